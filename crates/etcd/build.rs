@@ -1,5 +1,5 @@
-//! Tells the program from which commit it is built. It is here, and not in a crate below, so that a commit makes Cargo
-//! compile this crate alone.
+//! Embeds the Git commit in the binary. It is here, and not in a crate below, so that a commit
+//! makes Cargo compile this crate alone.
 
 use std::env;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Tells the crate which compiler builds it.
+//! Embeds the compiler version in the crate.
 
 use std::env;
 use std::process::Command;

@@ -43,7 +43,7 @@ pub(crate) struct LiveSettings {
 }
 
 /// The names of settings and their new values, neither of which has been checked.
-type Wanted = BTreeMap<String, String>;
+type RequestedValues = BTreeMap<String, String>;
 
 /// What a change may do.
 #[derive(Clone, Copy)]
@@ -58,11 +58,11 @@ struct Permit {
 impl LiveSettings {
     /// Serves requests on a dedicated thread until the process exits.
     pub(crate) fn serve(mut self, requests: Receiver<SettingsCall>) -> io::Result<()> {
-        let serve = move || requests.into_iter().for_each(|request| self.answer(request));
+        let serve = move || requests.into_iter().for_each(|request| self.handle_request(request));
         thread::Builder::new().name("settings".to_owned()).spawn(serve).map(drop)
     }
 
-    fn answer(&mut self, call: SettingsCall) {
+    fn handle_request(&mut self, call: SettingsCall) {
         let SettingsCall { action, requester, force, rights, answer, .. } = call;
         let result = match &action {
             SettingsAction::List => Ok(self.list().into()),
@@ -178,7 +178,7 @@ impl LiveSettings {
     /// Applies these settings atomically.
     fn change(
         &mut self,
-        wanted: &Wanted,
+        wanted: &RequestedValues,
         permit: Permit,
         need_restart: Vec<&'static str>,
     ) -> Result<SettingsReply, SettingsRefusal> {
@@ -203,7 +203,7 @@ impl LiveSettings {
         self.check_quota(&config, permit)?;
         self.member.reconfigure_with(&config, &extra)?;
         if let Some(restarter) = &self.restarter {
-            restarter.note_values(values.clone());
+            restarter.record_values(values.clone());
         }
         self.values = values;
         // The change is logged at the more verbose of the old and new levels.

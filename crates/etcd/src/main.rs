@@ -81,7 +81,7 @@ fn main() -> ExitCode {
     let program = arguments.next().unwrap_or_else(|| "etcd".to_owned());
     let arguments: Vec<String> = arguments.collect();
     if let Some("gateway" | "grpc-proxy") = arguments.first().map(String::as_str) {
-        end_on_panic(None, false);
+        exit_on_panic(None, false);
         return proxy::main(&arguments, purge_regularly());
     }
     if arguments.first().is_some_and(|word| word == "check-config") {
@@ -228,7 +228,7 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
         }
     };
     if let Some(restarter) = &restarter {
-        restarter.note_directory();
+        restarter.record_directory();
     }
     let Options { values, file, .. } = options;
     let live_settings = LiveSettings { values, file, member: member.reconfigurer(), restarter };
@@ -272,7 +272,7 @@ fn prepare_process(
             return None;
         }
     };
-    end_on_panic(restarter.clone(), heals);
+    exit_on_panic(restarter.clone(), heals);
     if let Err(err) = server::log::report_bus_errors() {
         warn!(error = %err, "cannot catch SIGBUS; it will end the member without a line in the log");
     }
@@ -366,7 +366,7 @@ enum Event {
 /// Installs a panic hook that logs the message and stack trace, and exits with Go's exit code. With
 /// a `restarter`, the process re-execs instead: for a failover, and after any panic if `heals` is
 /// set.
-fn end_on_panic(restarter: Option<Arc<Restarter>>, heals: bool) {
+fn exit_on_panic(restarter: Option<Arc<Restarter>>, heals: bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let takes_over = panic.payload().is::<server::RestartToTakeOver>();
         if !takes_over && !panic.payload().is::<server::RestartToHeal>() {

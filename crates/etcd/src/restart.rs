@@ -30,11 +30,12 @@ const COUNT_MAX: u32 = 8;
 
 /// The device and the inode of a directory.
 pub(crate) type DirectoryId = (u64, u64);
-/// The name of a setting, its text, and its key and line if it is from the configuration file.
+/// The name of a setting, its value as a string, and its key and line if it is from the
+/// configuration file.
 type Row = (String, String, Option<(String, usize)>);
 /// What the restarted process gets, as JSON: the settings, the path of their file, the data
 /// directory, and the contents of pipes.
-type Handover = (Vec<Row>, Option<String>, Option<DirectoryId>, Vec<(PathBuf, Vec<u8>)>);
+type InheritedState = (Vec<Row>, Option<String>, Option<DirectoryId>, Vec<(PathBuf, Vec<u8>)>);
 
 /// Re-execs the binary with its current settings.
 #[derive(Debug)]
@@ -73,12 +74,12 @@ impl Restarter {
     }
 
     /// Records the data directory, which the launch may have created.
-    pub(crate) fn note_directory(&self) {
+    pub(crate) fn record_directory(&self) {
         self.current().directory = identify(&self.data_dir);
     }
 
     /// Records settings that have changed.
-    pub(crate) fn note_values(&self, values: Values) {
+    pub(crate) fn record_values(&self, values: Values) {
         self.current().values = values;
     }
 
@@ -95,13 +96,13 @@ impl Restarter {
             warn!(signal = signal.name(), "{feature}: ending instead of a restart");
             signal.raise();
         }
-        let error = self.replace_program(&current, feature);
+        let error = self.exec_self(&current, feature);
         error!(level = "fatal", error, "{feature}: failed to restart");
         process::exit(EXIT_PANIC);
     }
 
     /// Returns only if there was no `exec`, with the reason.
-    fn replace_program(&self, current: &Current, feature: &str) -> String {
+    fn exec_self(&self, current: &Current, feature: &str) -> String {
         let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
         let count = if self.started.elapsed() < SHORT_RUN { count.unwrap_or(0) } else { 0 };
         if count >= COUNT_MAX {
@@ -109,8 +110,8 @@ impl Restarter {
         }
         warn!("{feature}: restarting");
         daemon::log::flush_briefly();
-        let rows = current.values.0.iter().map(to_row).collect();
-        let handover: Handover =
+        let rows = current.values.0.iter().map(to_record).collect();
+        let handover: InheritedState =
             (rows, self.file.clone(), current.directory, self.pipes.piped_files());
         let count = (count + 1).to_string();
         match serde_json::to_vec(&handover) {
@@ -130,8 +131,8 @@ pub(crate) fn take_options() -> Option<Options> {
 }
 
 fn to_options(bytes: &[u8]) -> io::Result<Options> {
-    let (rows, file, directory, pipes): Handover = serde_json::from_slice(bytes)?;
-    let given = rows.into_iter().map(from_row).collect::<Option<_>>();
+    let (rows, file, directory, pipes): InheritedState = serde_json::from_slice(bytes)?;
+    let given = rows.into_iter().map(from_record).collect::<Option<_>>();
     let mut options = Options::of(Values(given.ok_or(io::ErrorKind::InvalidData)?), file);
     options.former_directory = directory;
     for (path, contents) in pipes {
@@ -140,7 +141,7 @@ fn to_options(bytes: &[u8]) -> io::Result<Options> {
     Ok(options)
 }
 
-fn to_row(given: &Given) -> Row {
+fn to_record(given: &Given) -> Row {
     let place = match &given.source {
         Source::File { key, line } => Some((key.clone(), *line)),
         Source::CommandLine | Source::Variable => None,
@@ -148,7 +149,7 @@ fn to_row(given: &Given) -> Row {
     (given.setting.name.to_owned(), given.text.clone(), place)
 }
 
-fn from_row((name, text, place): Row) -> Option<Given> {
+fn from_record((name, text, place): Row) -> Option<Given> {
     let source = place.map_or(Source::CommandLine, |(key, line)| Source::File { key, line });
     Some(Given { setting: settings::find(&name)?, text, source })
 }

@@ -257,11 +257,11 @@ impl Config {
     /// The request timeout: 5 s for the disk and the queues, plus two election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
-        self.time_limits().request()
+        self.timeouts().request()
     }
 
     /// How long the member waits for other members and for disks.
-    pub(crate) fn time_limits(&self) -> TimeLimits {
+    pub(crate) fn timeouts(&self) -> TimeLimits {
         TimeLimits::new(Duration::from_millis(self.election_ms))
     }
 

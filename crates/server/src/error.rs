@@ -19,7 +19,7 @@ const EXIT_PANIC: u8 = 2;
 #[non_exhaustive]
 pub enum LaunchError {
     /// The data directory can't be used.
-    #[error("cannot access data directory: {}", in_go_words(operation, path, source))]
+    #[error("cannot access data directory: {}", go_error_message(operation, path, source))]
     #[non_exhaustive]
     DataDir {
         /// What was attempted.
@@ -66,7 +66,7 @@ pub enum LaunchError {
         /// Why they don't belong together.
         source: replica::BootError,
     },
-    /// No member of the running cluster answers.
+    /// No member of the running cluster responds.
     #[error("cannot fetch cluster info from peer urls: {0}")]
     ClusterUnreachable(String),
     /// The running cluster has other members than the initial cluster lists.
@@ -133,7 +133,7 @@ impl LaunchError {
         }
     }
 
-    /// An error of the database. The path is added if the text does not name it yet.
+    /// An error of the database. The path is added if the message does not name it yet.
     pub(crate) fn database(path: &Path, err: &dyn std::fmt::Display) -> Self {
         let path = path.display().to_string();
         let text = err.to_string();
@@ -158,7 +158,7 @@ impl LaunchError {
 }
 
 /// A failed operation on a file, as Go's `os.PathError` describes it.
-fn in_go_words(operation: &str, path: &Path, source: &io::Error) -> String {
+fn go_error_message(operation: &str, path: &Path, source: &io::Error) -> String {
     format!("{operation} {}: {}", path.display(), gotext::os_error(source))
 }
 
@@ -172,8 +172,9 @@ mod tests {
     use super::*;
     use crate::{AccessLogFile, Config, LaunchOptions, Member, Url};
 
-    /// Checks the advice and the exit code, and that the conversion to [`StartError`] keeps them and the text. Without `advice`, the
-    /// mistake is not a common one, and only [`LaunchError`] names a command.
+    /// Checks the advice and the exit code, and that the conversion to [`StartError`] keeps them
+    /// and the message. Without `advice`, the mistake is not a common one, and only [`LaunchError`]
+    /// names a command.
     #[track_caller]
     fn check(error: LaunchError, advice: Option<&str>, exit_code: u8) -> StartError {
         let text = error.to_string();

@@ -2,7 +2,7 @@
 //!
 //! Startup recovery ([`clearance`]) runs before the member starts, and [`monitor`] while it runs. A
 //! member that detects corruption cannot shut down gracefully, because that would write to the
-//! corrupted database. It records the corruption and exits ([`DamageExit`]), and the next startup
+//! corrupted database. It records the corruption and exits ([`CorruptionExit`]), and the next startup
 //! repairs or replaces it. In a dry run only the monitor runs.
 
 mod audit;
@@ -53,7 +53,7 @@ pub(crate) fn launch<T>(
         let record = HealRecord::new(files.history().map_err(failed)?, false);
         match start(&admitted, Some(Arc::new(record))) {
             // The operator has declared the data of a forced start to be the right one, so there is no other.
-            Err(error) if is_damage(&error) && !matches!(admitted, Start::Forced) => {
+            Err(error) if is_corruption(&error) && !matches!(admitted, Start::Forced) => {
                 error!(%error, "self-heal: found damaged data at the start");
                 files.record_loss(Loss::Damage, &error.to_string()).map_err(failed)?;
             }
@@ -71,7 +71,7 @@ pub(crate) fn launch_dry<T>(
     let history = files.history().map_err(|err| disk_error(&files, err))?;
     let started = start(&config.plain_start(), Some(Arc::new(HealRecord::new(history, true))));
     started.inspect_err(|error| {
-        if is_damage(error) {
+        if is_corruption(error) {
             warn!(%error, "self-heal: without the dry run, this member would now try to be repaired or replaced");
         }
     })
@@ -83,7 +83,7 @@ fn disk_error(files: &Files<OsDisk>, err: io::Error) -> LaunchError {
 
 /// Whether the error means corrupted files. Replacing the data would not fix a failing disk or a
 /// wrong flag.
-fn is_damage(error: &LaunchError) -> bool {
+fn is_corruption(error: &LaunchError) -> bool {
     use wal::Error::{Corrupt, NoSegment, SequenceGap, SnapshotNotFound};
     match error {
         LaunchError::Wal(
@@ -99,7 +99,7 @@ fn is_damage(error: &LaunchError) -> bool {
 }
 
 /// Logs the pages that were repaired with records from peers. A failing disk can have millions.
-fn log_mended(holes: &[backend::Hole]) {
+fn log_repaired(holes: &[backend::Hole]) {
     if let Some(first) = holes.first() {
         let rows = mvcc::describe_hole(first);
         let advice = "check this member's disk and memory";
@@ -108,9 +108,9 @@ fn log_mended(holes: &[backend::Hole]) {
 }
 
 /// Exits the process when a thread detects corruption. Without `--self-heal` this is [`fatal`].
-pub(crate) struct DamageExit(Option<Files<OsDisk>>);
+pub(crate) struct CorruptionExit(Option<Files<OsDisk>>);
 
-impl DamageExit {
+impl CorruptionExit {
     pub(crate) fn new(config: &Config) -> Self {
         Self(config.self_heal.then(|| config.files()))
     }
@@ -125,7 +125,7 @@ impl DamageExit {
         restart(&reason, files.record_loss(loss, &reason))
     }
 
-    /// Like [`DamageExit::exit`], for an error that may also be a failure of the disk.
+    /// Like [`CorruptionExit::exit`], for an error that may also be a failure of the disk.
     pub(crate) fn backend_failed(&self, what: &str, err: &backend::Error) -> ! {
         match err {
             backend::Error::Bolt(bolt::Error::Damaged(_)) => self.exit(what, err),

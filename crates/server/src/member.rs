@@ -126,7 +126,8 @@ impl Member {
         Ok(Self::try_launch(config, notify, options)?)
     }
 
-    /// Like [`Member::launch_with_options`], with an error that tells more causes apart and may gain further ones.
+    /// Like [`Member::launch_with_options`], with an error that distinguishes more causes and may
+    /// gain further ones.
     ///
     /// # Errors
     /// As [`Member::start`].

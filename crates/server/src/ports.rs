@@ -67,7 +67,7 @@ impl Ports {
 /// The running acceptors.
 #[derive(Debug)]
 pub(crate) struct Acceptors {
-    /// Tells the clients' acceptor that the member is ready, or that it stops before that.
+    /// Notifies the client acceptor that the member is ready, or that it stops before that.
     ready: Sender<bool>,
     stopper: Stopper,
     threads: Vec<JoinHandle<()>>,

@@ -93,7 +93,7 @@ impl Role {
         is_taken
     }
 
-    /// How this member answers the others.
+    /// How this member responds to its peers.
     pub(crate) fn contact(&self) -> Contact {
         match self.is_busy.load(Ordering::SeqCst) {
             true => Contact::Busy,
@@ -117,7 +117,7 @@ impl Tasks {
         lookout: Arc<SharedLookout>,
     ) -> Self {
         let files = StandbyFiles(config.files());
-        let limits = config.time_limits();
+        let limits = config.timeouts();
         let age = files.age(OsClock::new().unix_time(), uptime());
         let lag = Lag::new(extra.standby_max_staleness(), limits.lookout().silence, age);
         let (standby, calls) = Standby::new(lag);

@@ -64,7 +64,7 @@ struct Shared {
     options: Options,
     protocols: Vec<Vec<u8>>,
     identity: Arc<Identity>,
-    /// `None` if clients are not asked for certificates.
+    /// `None` if client certificates are not requested.
     authorities: Option<Bundle>,
     revoked: Option<Revocations>,
     current: Mutex<Current>,
@@ -258,7 +258,7 @@ impl Acceptor {
     ) -> Result<Stream<S>, Refused> {
         let shared = self.shared();
         let mut server_name = String::new();
-        let handshake = Box::pin(Self::shake_hands(&shared, socket, &mut server_name));
+        let handshake = Box::pin(Self::perform_handshake(&shared, socket, &mut server_name));
         let result = match tokio::time::timeout_at(deadline, permit::run(handshake)).await {
             Ok(result) => result.map_err(translate),
             Err(_) => Err(timed_out()),
@@ -289,7 +289,7 @@ impl Acceptor {
         }
     }
 
-    async fn shake_hands<S: Socket>(
+    async fn perform_handshake<S: Socket>(
         shared: &Shared,
         mut socket: S,
         server_name: &mut String,

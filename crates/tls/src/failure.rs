@@ -43,7 +43,7 @@ pub(crate) struct Explained {
     pub(crate) failure: Option<Failure>,
 }
 
-/// Shows only the text, as an `io::Error` that was made from one does.
+/// Prints only the message, as an `io::Error` that was made from one does.
 impl fmt::Debug for Explained {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.text.fmt(f)

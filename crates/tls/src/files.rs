@@ -32,7 +32,7 @@ struct Pipe {
     contents: Option<Contents>,
 }
 
-/// Shows nothing of the contents, which may be keys.
+/// Omits the contents, which may be private keys.
 impl std::fmt::Debug for Pipes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pipes").finish_non_exhaustive()

@@ -13,7 +13,7 @@ use crate::files::Contents;
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Memory(BTreeMap<PathBuf, Contents>);
 
-/// Shows nothing of the contents, which may be keys.
+/// Omits the contents, which may be private keys.
 impl fmt::Debug for Memory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Memory").finish_non_exhaustive()

@@ -83,8 +83,8 @@ impl Version {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CipherSuite(Id);
 
-/// Suites that Go supports if they are asked for, and this crate does not: they are broken, or have
-/// no forward secrecy.
+/// Suites that Go supports if they are configured, and this crate does not: they are broken, or
+/// have no forward secrecy.
 const WEAK: &[&str] = &[
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",

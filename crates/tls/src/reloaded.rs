@@ -87,9 +87,9 @@ impl<T> Reloaded<T> {
         let is_settled = is_settled(&stamps);
         let read = sources.read();
         let contents = digest(&read);
-        let damaged = read.as_deref().map(count_damaged).unwrap_or_default();
+        let damaged = read.as_deref().map(count_corrupted).unwrap_or_default();
         let value = Arc::new(read.and_then(|read| parse(&slices(&read))).or_else(fallback)?);
-        if let Err(error) = sources.check_damage(&damaged, &[]) {
+        if let Err(error) = sources.check_corruption(&damaged, &[]) {
             warn!(%error, "skipping a part of a TLS file");
         }
         let state = Mutex::new(State { value, stamps, is_settled, contents, damaged });
@@ -128,8 +128,8 @@ impl<T> Reloaded<T> {
         if std::mem::replace(&mut state.contents, contents) != contents {
             let parsed = read.and_then(|read| {
                 let value = (self.parse)(&slices(&read))?;
-                let damaged = count_damaged(&read);
-                self.sources.check_damage(&damaged, &state.damaged)?;
+                let damaged = count_corrupted(&read);
+                self.sources.check_corruption(&damaged, &state.damaged)?;
                 Ok((Arc::new(value), damaged))
             });
             match parsed {
@@ -152,7 +152,7 @@ impl Sources {
 
     /// Checks that no file has more malformed PEM blocks than `before`. Go skips such blocks, so a
     /// file that has always had one must work. A new one means that the file is half written.
-    fn check_damage(&self, now: &[usize], before: &[usize]) -> Result<(), Error> {
+    fn check_corruption(&self, now: &[usize], before: &[usize]) -> Result<(), Error> {
         match (0..now.len()).find(|at| now[*at] > before.get(*at).copied().unwrap_or(0)) {
             Some(at) => {
                 Err(Error::content(&self.files[at].0, "tls: a PEM block is cut off or damaged"))
@@ -192,7 +192,7 @@ fn is_settled(stamps: &[Option<Stamp>]) -> bool {
     stamps.iter().flatten().all(|stamp| stamp.inode.is_some_and(is_old))
 }
 
-fn count_damaged(contents: &[Contents]) -> Vec<usize> {
+fn count_corrupted(contents: &[Contents]) -> Vec<usize> {
     contents.iter().map(|contents| gotext::pem::count_damaged(contents)).collect()
 }
 

@@ -23,7 +23,7 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const YEARS_MAX: u32 = 5000;
 
 impl Options {
-    /// Uses the self-signed certificate in `folder`. If the directory has none, creates one for
+    /// Uses the self-signed certificate in `dir`. If the directory has none, creates one for
     /// `hosts`, with a validity of `years`. Since no CA signs such certificates, this side accepts
     /// any server, as etcd does.
     ///
@@ -32,15 +32,15 @@ impl Options {
     ///
     /// # Errors
     /// If the certificate cannot be made or written.
-    pub fn self_signed(folder: &Path, hosts: &[&str], years: u32) -> Result<Self, Error> {
+    pub fn self_signed(dir: &Path, hosts: &[&str], years: u32) -> Result<Self, Error> {
         if years == 0 {
             return Err(Error::Options(
                 "selfSignedCertValidity is invalid,it should be greater than 0".to_owned(),
             ));
         }
-        let folder = absolute(folder).map_err(|error| Error::Open(folder.to_owned(), error))?;
-        let cert = folder.join("cert.pem");
-        let key = folder.join("key.pem");
+        let dir = absolute(dir).map_err(|error| Error::Open(dir.to_owned(), error))?;
+        let cert = dir.join("cert.pem");
+        let key = dir.join("key.pem");
         let years = years.min(YEARS_MAX);
         let names = hosts.iter().filter_map(|host| alternative_name(host)).collect();
         let options = Self {
@@ -55,7 +55,7 @@ impl Options {
         if cert.exists() && key.exists() {
             options.renew(names);
         } else {
-            make(&folder, &cert, &key, names, years)?;
+            make(&dir, &cert, &key, names, years)?;
         }
         Ok(options)
     }
@@ -73,15 +73,9 @@ impl Options {
 /// Creates a key and a certificate. The certificate is removed first and written last, so after a
 /// crash either both files belong together, or one is missing and the next startup creates both
 /// again.
-fn make(
-    folder: &Path,
-    cert: &Path,
-    key: &Path,
-    names: Vec<SanType>,
-    years: u32,
-) -> Result<(), Error> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    created.map_err(|error| Error::Open(folder.to_owned(), error))?;
+fn make(dir: &Path, cert: &Path, key: &Path, names: Vec<SanType>, years: u32) -> Result<(), Error> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.map_err(|error| Error::Open(dir.to_owned(), error))?;
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).map_err(failed)?;
     let made = sign(&pair, names, years)?;
     if cert.exists() {
@@ -172,7 +166,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
-        path.parent().map_or(Ok(()), |folder| OsDisk.sync_dir(folder))
+        path.parent().map_or(Ok(()), |dir| OsDisk.sync_dir(dir))
     };
     replace().map_err(|error| Error::Open(path.to_owned(), error))
 }

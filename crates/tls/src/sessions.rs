@@ -49,7 +49,7 @@ mod tests {
     use crate::{Acceptor, Connector, Options};
 
     /// Options with a root, an intermediate and a leaf, of which the one at `first` expires in the year 3000.
-    fn options(folder: &std::path::Path, first: usize) -> Options {
+    fn options(dir: &std::path::Path, first: usize) -> Options {
         let mut issuer = None;
         let mut pems = Vec::new();
         let mut own_key = String::new();
@@ -68,8 +68,8 @@ mod tests {
             issuer = Some(Issuer::new(params, key));
         }
         let write = |name: &str, text: &str| {
-            std::fs::write(folder.join(name), text).expect("a file");
-            Some(folder.join(name))
+            std::fs::write(dir.join(name), text).expect("a file");
+            Some(dir.join(name))
         };
         Options {
             trusted_ca: write("ca", &pems[0]),
@@ -84,8 +84,8 @@ mod tests {
         let end = date_time_ymd(3000, 1, 1).unix_timestamp().unsigned_abs();
         let [last, after] = [end, end + 1].map(Duration::from_secs).map(UnixTime::since_unix_epoch);
         for first in 0..3 {
-            let folder = tempfile::tempdir().expect("a folder");
-            let options = options(folder.path(), first);
+            let dir = tempfile::tempdir().expect("a folder");
+            let options = options(dir.path(), first);
             let server = Acceptor::new(&options, &[]).expect("a server");
             let client = Connector::new(&options, &[]).expect("a client");
             let (near, far) = UnixStream::pair().expect("sockets");

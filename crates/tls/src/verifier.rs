@@ -112,7 +112,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// For servers: asks every client for a certificate and verifies it.
+/// For servers: requests a certificate from every client and verifies it.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     pub(crate) authorities: Arc<Authorities>,

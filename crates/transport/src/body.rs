@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
-use crate::renewals::RenewalsBody;
+use crate::renewals::KeepAliveBody;
 
 /// A body that is sent.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(crate) enum OutBody {
     /// A body that is streamed in chunks. An error aborts the connection.
     Parts(mpsc::Receiver<io::Result<Bytes>>),
     /// The first keep-alive results, and those that are still pending.
-    Renewals(Option<Bytes>, RenewalsBody),
+    Renewals(Option<Bytes>, KeepAliveBody),
 }
 
 impl OutBody {
@@ -46,7 +46,7 @@ impl Body for OutBody {
             }
             Self::Renewals(first, rest) => {
                 let part =
-                    if first.is_some() { Poll::Ready(first.take()) } else { rest.poll_part(cx) };
+                    if first.is_some() { Poll::Ready(first.take()) } else { rest.poll_chunk(cx) };
                 part.map(|part| part.map(|part| Ok(Frame::data(part))))
             }
         }

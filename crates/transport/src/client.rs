@@ -216,7 +216,7 @@ impl Call {
             ClientConnection::open(&self.url, self.tls.as_ref(), self.timeout, self.timeout)
                 .await?;
         let response = connection.send(self.request()?).await?;
-        self.read_answer(response).await
+        self.read_response(response).await
     }
 
     pub(crate) fn request(&self) -> io::Result<Request<OutBody>> {
@@ -231,7 +231,7 @@ impl Call {
         Ok(request)
     }
 
-    pub(crate) async fn read_answer(&self, response: Response<Incoming>) -> io::Result<Answer> {
+    pub(crate) async fn read_response(&self, response: Response<Incoming>) -> io::Result<Answer> {
         let (head, mut body) = response.into_parts();
         // The caller limits the time of the whole exchange.
         let timeouts =

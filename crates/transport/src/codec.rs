@@ -55,9 +55,9 @@ pub fn is_link_heartbeat(message: &Message) -> bool {
 
 /// Bytes that were received and are not decoded yet.
 #[derive(Debug, Default)]
-struct Arrived(BytesMut);
+struct ReadBuffer(BytesMut);
 
-impl Arrived {
+impl ReadBuffer {
     fn push(&mut self, part: &[u8]) {
         self.0.extend_from_slice(part);
     }

@@ -64,7 +64,7 @@ struct Pool {
 #[derive(Debug)]
 struct PoolState {
     /// The one that was used last is at the end.
-    idle: Vec<Kept>,
+    idle: Vec<PooledConnection>,
     /// Connections that were opened before this time are not kept.
     replaced_at: Instant,
     /// When a connection was last returned to the pool.
@@ -72,7 +72,7 @@ struct PoolState {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct PooledConnection {
     connection: ClientConnection,
     opened_at: Instant,
     _counted: Counted,
@@ -88,13 +88,13 @@ impl Drop for Counted {
     }
 }
 
-/// A connection, and the response headers that arrives on it.
-type Asked = (Kept, Response<Incoming>);
+/// A connection, and the response headers that arrive on it.
+type PendingResponse = (PooledConnection, Response<Incoming>);
 
 /// A connection on which a response is being read. It is closed unless [`InUse::keep`] is called.
 #[derive(Debug)]
 pub(crate) struct InUse {
-    kept: Kept,
+    kept: PooledConnection,
     pool: Arc<Pool>,
     _permit: OwnedSemaphorePermit,
 }
@@ -140,7 +140,7 @@ impl Connections {
     pub async fn send(&self, call: Call) -> io::Result<Answer> {
         within(call.timeout, async {
             let (in_use, response) = self.begin(&call).await?;
-            let answer = call.read_answer(response).await?;
+            let answer = call.read_response(response).await?;
             in_use.keep();
             Ok(answer)
         })
@@ -151,7 +151,7 @@ impl Connections {
     pub(crate) async fn begin(&self, call: &Call) -> io::Result<(InUse, Response<Incoming>)> {
         let pool = self.pool(&call.url);
         let permit = Arc::clone(&pool.requests).acquire_owned().await.map_err(io::Error::other)?;
-        let (kept, response) = pool.ask(call).await?;
+        let (kept, response) = pool.send_request(call).await?;
         Ok((InUse { kept, pool, _permit: permit }, response))
     }
 
@@ -191,34 +191,38 @@ async fn maintain(pools: Weak<Pools>, url: PeerUrl) -> Option<()> {
 }
 
 impl Pool {
-    async fn ask(&self, call: &Call) -> io::Result<Asked> {
+    async fn send_request(&self, call: &Call) -> io::Result<PendingResponse> {
         let kept = match self.take_idle() {
             Some(kept) => kept,
             None => tokio::select! {
                 biased;
-                opened = self.open(call.timeout) => return opened?.ask(call).await,
+                opened = self.open(call.timeout) => return opened?.send_request(call).await,
                 kept = self.wait_for_idle() => kept,
             },
         };
         let opened_at = kept.opened_at;
         tokio::select! {
             biased;
-            result = self.ask_kept(kept, call) => return result,
-            result = self.ask_after_silence(opened_at, call) => {
+            result = self.send_on_pooled(kept, call) => return result,
+            result = self.send_after_silence(opened_at, call) => {
                 if let Some(asked) = result? {
                     return Ok(asked);
                 }
             }
         }
-        self.open(call.timeout).await?.ask(call).await
+        self.open(call.timeout).await?.send_request(call).await
     }
 
     /// Sends the request on a pooled connection. The peer may have just closed it, so a failure is
     /// retried.
-    async fn ask_kept(&self, kept: Kept, call: &Call) -> io::Result<Asked> {
-        match kept.ask(call).await {
+    async fn send_on_pooled(
+        &self,
+        kept: PooledConnection,
+        call: &Call,
+    ) -> io::Result<PendingResponse> {
+        match kept.send_request(call).await {
             Ok(asked) => Ok(asked),
-            Err(_) => self.open(call.timeout).await?.ask(call).await,
+            Err(_) => self.open(call.timeout).await?.send_request(call).await,
         }
     }
 
@@ -226,39 +230,39 @@ impl Pool {
     /// connection that a firewall has dropped looks like a slow peer, so the first request stays
     /// open, and the first response wins. Returns `None` if the unresponsive connection has been
     /// retired, so that a new one can replace it without counting as a spare.
-    async fn ask_after_silence(
+    async fn send_after_silence(
         &self,
         opened_at: Instant,
         call: &Call,
-    ) -> io::Result<Option<Asked>> {
+    ) -> io::Result<Option<PendingResponse>> {
         sleep(self.options.round_trip * 3 / 2).await;
         let _spare = self.spares.acquire().await.map_err(io::Error::other)?;
         if opened_at < self.state.lock().replaced_at {
             return Ok(None);
         }
-        let asked = self.open(call.timeout).await?.ask(call).await?;
+        let asked = self.open(call.timeout).await?.send_request(call).await?;
         // The older ones are probably broken in the same way.
         self.retire_before(asked.0.opened_at);
         Ok(Some(asked))
     }
 
-    async fn open(&self, timeout: Duration) -> io::Result<Kept> {
+    async fn open(&self, timeout: Duration) -> io::Result<PooledConnection> {
         let opened_at = Instant::now();
         let Options { tls, open, .. } = &self.options;
         open.fetch_add(1, Ordering::Relaxed);
         let counted = Counted(Arc::clone(open));
         // The state of a handshake is large, and most requests need none.
         let opening = Box::pin(ClientConnection::open(&self.url, tls.as_ref(), timeout, timeout));
-        Ok(Kept { connection: opening.await?, opened_at, _counted: counted })
+        Ok(PooledConnection { connection: opening.await?, opened_at, _counted: counted })
     }
 
-    fn take_idle(&self) -> Option<Kept> {
+    fn take_idle(&self) -> Option<PooledConnection> {
         let mut state = self.state.lock();
         std::iter::from_fn(|| state.idle.pop()).find(|kept| kept.connection.is_usable())
     }
 
     /// Polls for an idle connection, in case dialling a new one hangs.
-    async fn wait_for_idle(&self) -> Kept {
+    async fn wait_for_idle(&self) -> PooledConnection {
         loop {
             sleep(self.options.round_trip / 2).await;
             if let Some(kept) = self.take_idle() {
@@ -292,8 +296,8 @@ impl Pool {
     }
 }
 
-impl Kept {
-    async fn ask(mut self, call: &Call) -> io::Result<Asked> {
+impl PooledConnection {
+    async fn send_request(mut self, call: &Call) -> io::Result<PendingResponse> {
         let response = self.connection.send(call.request()?).await?;
         Ok((self, response))
     }

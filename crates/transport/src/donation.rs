@@ -19,15 +19,15 @@ use crate::client::{ClientConnection, within};
 use crate::codec::MESSAGE_BYTES_MAX;
 use crate::headers::{self, CLUSTER_ID, CLUSTER_ID_MISMATCH};
 use crate::incoming::{InBody, ReadTimeouts, read_body};
-use crate::response::{Early, Page, content, early, error, wrong_method};
-use crate::snapshot::{PART_BYTES, PARTS_MAX};
+use crate::response::{EarlyResponse, HttpResponse, content, early, error, wrong_method};
+use crate::snapshot::{CHUNKS_MAX, PART_BYTES};
 use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};
 
 const BINARY: &str = "application/octet-stream";
 const REVISION: HeaderName = HeaderName::from_static("x-quorate-revision");
 const BYTES: HeaderName = HeaderName::from_static("x-quorate-bytes");
 /// A request contains two database keys.
-const QUESTION_BYTES_MAX: usize = 128 << 10;
+const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// How long a database download may stall. The sender verifies the database pages as it sends them.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
@@ -78,7 +78,7 @@ pub struct Download {
 }
 
 impl Download {
-    /// Asks a member for its database.
+    /// Requests a member's database.
     ///
     /// # Errors
     /// If the member gives none within `timeout`.
@@ -125,14 +125,14 @@ fn timeouts(silence: Duration) -> ReadTimeouts {
     ReadTimeouts { silence, min_throughput: MinThroughput::default() }
 }
 
-/// Answers a request for [`PeerPage::Rows`] or [`PeerPage::Database`].
+/// Handles a request for [`PeerPage::Rows`] or [`PeerPage::Database`].
 pub(crate) async fn serve(
     donor: Option<Arc<dyn Donor>>,
     page: PeerPage,
     method: &Method,
     headers: &HeaderMap,
     body: &mut Incoming,
-) -> Page {
+) -> HttpResponse {
     let Some(donor) = donor else { return error(StatusCode::NOT_FOUND, "404 page not found") };
     if method != Method::POST {
         return wrong_method(Some("POST"));
@@ -147,21 +147,21 @@ pub(crate) async fn serve(
     answer.unwrap_or_else(|page| *page)
 }
 
-fn unavailable() -> Early {
+fn unavailable() -> EarlyResponse {
     early(StatusCode::SERVICE_UNAVAILABLE, "this member has no sound data to give")
 }
 
-async fn rows(donor: Arc<dyn Donor>, body: &mut Incoming) -> Result<Page, Early> {
-    let question = read_body(body, QUESTION_BYTES_MAX, timeouts(DEFAULT_IO_TIMEOUT)).await;
+async fn rows(donor: Arc<dyn Donor>, body: &mut Incoming) -> Result<HttpResponse, EarlyResponse> {
+    let question = read_body(body, REQUEST_BYTES_MAX, timeouts(DEFAULT_IO_TIMEOUT)).await;
     let question = question.map_err(|_| early(StatusCode::BAD_REQUEST, "error reading body"))?;
     let rows = spawn_blocking(move || donor.rows(&question)).await.map_err(|_| unavailable())?;
     Ok(content(HeaderValue::from_static(BINARY), rows))
 }
 
-async fn database(donor: Arc<dyn Donor>) -> Result<Page, Early> {
+async fn database(donor: Arc<dyn Donor>) -> Result<HttpResponse, EarlyResponse> {
     let given = spawn_blocking(move || donor.database()).await.ok().flatten();
     let (mut database, revision) = given.ok_or_else(unavailable)?;
-    let (sender, parts) = mpsc::channel(PARTS_MAX);
+    let (sender, parts) = mpsc::channel(CHUNKS_MAX);
     let mut page = Response::new(OutBody::Parts(parts));
     page.headers_mut().extend([(REVISION, revision.into()), (BYTES, database.size().into())]);
     spawn_blocking(move || {

@@ -41,8 +41,8 @@ pub trait Owner: Send + Sync + 'static {
     /// member gets an error.
     fn request(&self, request: Request);
 
-    /// Like [`Owner::request`], for a request that changes the cluster. An owner that records who has asked for changes
-    /// implements this.
+    /// Like [`Owner::request`], for a request that changes the cluster. An owner that records who
+    /// has requested changes implements this.
     fn request_from(&self, request: Request, _caller: Caller) {
         self.request(request);
     }
@@ -159,7 +159,7 @@ pub enum Request {
     Promote {
         /// The learner's ID.
         id: u64,
-        /// The token of the client that asked, if it had one.
+        /// The token of the requesting client, if it had one.
         token: Option<String>,
         /// All members as a JSON array.
         reply: oneshot::Sender<Result<String, Refusal>>,
@@ -234,7 +234,7 @@ pub struct LeaseTtl {
     pub ttl: i64,
     /// The TTL that was granted, in seconds.
     pub granted_ttl: i64,
-    /// Its keys, if they were asked for.
+    /// Its keys, if they were requested.
     pub keys: Vec<Vec<u8>>,
 }
 

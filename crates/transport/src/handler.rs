@@ -22,7 +22,9 @@ use tracing::debug;
 
 use crate::event::Caller;
 use crate::io::{Connection, Timed};
-use crate::response::{Page, TEXT, content, error, redirect, with_cluster_id, wrong_method};
+use crate::response::{
+    HttpResponse, TEXT, content, error, redirect, with_cluster_id, wrong_method,
+};
 use crate::shared::Shared;
 use crate::stream_writer::Requested;
 use crate::{donation, pages, probe, raft_pages, renewals, snapshot, times_to_live};
@@ -79,7 +81,8 @@ async fn run_until<T>(
     }
 }
 
-/// Answers requests until the connection ends, or until a request for a stream is accepted, which is returned unanswered.
+/// Handles requests until the connection ends, or until a request for a stream is accepted, which
+/// is returned without a response.
 async fn serve_requests(
     shared: Arc<Shared>,
     connection: Box<dyn Connection>,
@@ -101,7 +104,7 @@ async fn serve_requests(
             *value = is_snapshot;
             has_changed
         });
-        async move { Ok::<_, Infallible>(answer(&shared, request, caller, stream).await) }
+        async move { Ok::<_, Infallible>(handle_request(&shared, request, caller, stream).await) }
     });
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -136,12 +139,12 @@ async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
 }
 
 /// Never returns for a request for a stream that is accepted, but puts that request into `stream`.
-async fn answer(
+async fn handle_request(
     shared: &Arc<Shared>,
     request: Request<Incoming>,
     caller: &Caller,
     stream: &Mutex<Option<Requested>>,
-) -> Page {
+) -> HttpResponse {
     let (head, mut body) = request.into_parts();
     let method = &head.method;
     let path = head.uri.path();
@@ -149,9 +152,9 @@ async fn answer(
         return redirect(method, &location);
     }
     let Some(page) = PeerPage::find(path) else {
-        let folder = format!("{path}/");
-        return match PeerPage::find(&folder) {
-            Some(_) => redirect(method, &folder),
+        let with_slash = format!("{path}/");
+        return match PeerPage::find(&with_slash) {
+            Some(_) => redirect(method, &with_slash),
             None => error(StatusCode::NOT_FOUND, "404 page not found"),
         };
     };

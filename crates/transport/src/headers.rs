@@ -21,7 +21,7 @@ pub(crate) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub(crate) const INTRODUCTION: HeaderName = HeaderName::from_static("x-quorate-introduction");
 
 /// The version that is assumed for a member that sends none, as releases before 2.1 do.
-const VERSION_UNSAID: Version = Version::new(2, 0, 0);
+const DEFAULT_VERSION: Version = Version::new(2, 0, 0);
 /// The first version that has both streams.
 const STREAMS_SINCE: Version = Version::new(2, 1, 0);
 
@@ -69,7 +69,7 @@ impl RefusedByPeer {
     }
 }
 
-/// A header's value as text; empty if the request does not have the header.
+/// A header's value as a string; empty if the request does not have the header.
 pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
@@ -119,7 +119,7 @@ pub(crate) fn peer_urls(headers: &HeaderMap) -> Option<Vec<String>> {
 /// The version in the header `name`; `None` if it is malformed.
 fn version(headers: &HeaderMap, name: &HeaderName) -> Option<Version> {
     match text(headers, name) {
-        "" => Some(VERSION_UNSAID),
+        "" => Some(DEFAULT_VERSION),
         text => Version::parse(text),
     }
 }

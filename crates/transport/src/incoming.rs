@@ -11,7 +11,7 @@ use crate::Config;
 use crate::client::{to_io, within};
 
 /// The largest response to Raft requests that is read.
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// The minimum throughput of a body: the bytes that must arrive in each window of time spent
 /// waiting for it. DIFF(etcd): in etcd, a peer that sends a byte now and then can keep a request
@@ -55,7 +55,7 @@ impl<'a> InBody<'a> {
     /// The next chunk, `None` at the end.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let begun = Instant::now();
-        let part = within(self.silence, next_part(self.body)).await?;
+        let part = within(self.silence, next_chunk(self.body)).await?;
         if let Some(part) = &part {
             self.meter.count(part.len(), begun.elapsed())?;
         }
@@ -92,7 +92,7 @@ impl Meter {
 }
 
 /// The next chunk of a body, however long it takes; `None` at its end.
-pub(crate) async fn next_part<B>(body: &mut B) -> io::Result<Option<Bytes>>
+pub(crate) async fn next_chunk<B>(body: &mut B) -> io::Result<Option<Bytes>>
 where
     B: Body<Data = Bytes, Error = hyper::Error> + Unpin,
 {
@@ -137,8 +137,8 @@ pub(crate) async fn read_body(
 }
 
 /// Reads the body of a response to Raft requests, which is empty or a line of text.
-pub(crate) async fn read_answer(body: &mut Incoming, config: &Config) -> io::Result<Bytes> {
-    read_body(body, ANSWER_BYTES_MAX, config.read_timeouts()).await.map_err(io::Error::other)
+pub(crate) async fn read_response(body: &mut Incoming, config: &Config) -> io::Result<Bytes> {
+    read_body(body, RESPONSE_BYTES_MAX, config.read_timeouts()).await.map_err(io::Error::other)
 }
 
 #[cfg(test)]

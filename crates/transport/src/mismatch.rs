@@ -46,7 +46,8 @@ impl Mismatches {
     }
 }
 
-/// Asks the member at `url` about its cluster, and says why this member is not part of it, and what to do.
+/// Queries the member at `url` about its cluster, and explains why this member is not part of it,
+/// and what to do.
 pub(crate) async fn advice(config: &Config, url: &PeerUrl) -> String {
     let call = Call::get(url.clone(), "/members", config.dial_timeout);
     let answer = call.with_tls(config.tls.as_ref()).send().await;

@@ -48,8 +48,9 @@ pub struct Declined {
     pub ids: Option<(u64, u64)>,
 }
 
-/// Answers one request on the peer port with the status 503 and `text`. Members treat this like a peer that is down. `tls` is
-/// set if the other side speaks TLS. Returns the peer URLs of the sender, if it names any.
+/// Responds to one request on the peer port with the status 503 and `text`. Members treat this like
+/// a peer that is down. `tls` is set if the other side speaks TLS. Returns the peer URLs of the
+/// sender, if it names any.
 pub async fn decline(socket: Socket, tls: Option<&Tls>, text: &'static str) -> Option<Vec<String>> {
     decline_request(socket, tls, text).await.peer_urls
 }

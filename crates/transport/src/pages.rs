@@ -23,10 +23,10 @@ use crate::hex;
 use crate::incoming::{BodyError, read_body};
 use crate::renewals::{self, LeaseIds, RENEWALS_PER_REQUEST_MAX};
 use crate::response::{
-    Early, Page, TEXT, content, early, error, json, with_cluster_id, wrong_method,
+    EarlyResponse, HttpResponse, TEXT, content, early, error, json, with_cluster_id, wrong_method,
 };
 use crate::shared::Shared;
-use crate::times_to_live::{self, Questions};
+use crate::times_to_live::{self, TtlRequests};
 
 /// The longest body to read. Requests about leases and hashes have a few kilobytes at most.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -34,29 +34,29 @@ const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 
 /// Sends a request to the server, and waits for its response. `make` gets the channel for the
 /// response.
-async fn ask<T>(
+async fn query_owner<T>(
     shared: &Shared,
     make: impl FnOnce(oneshot::Sender<T>) -> Request,
-) -> Result<T, Early> {
+) -> Result<T, EarlyResponse> {
     let (sender, reply) = oneshot::channel();
     shared.owner.request(make(sender));
-    answer_of(reply).await
+    await_reply(reply).await
 }
 
-async fn answer_of<T>(reply: oneshot::Receiver<T>) -> Result<T, Early> {
+async fn await_reply<T>(reply: oneshot::Receiver<T>) -> Result<T, EarlyResponse> {
     reply.await.map_err(|_| early(StatusCode::INTERNAL_SERVER_ERROR, "etcdserver: server stopped"))
 }
 
 /// Converts a result to a response, whether it is a success or an error.
-fn either(result: Result<Page, Early>) -> Page {
+fn either(result: Result<HttpResponse, EarlyResponse>) -> HttpResponse {
     result.unwrap_or_else(|page| *page)
 }
 
-pub(crate) async fn version(shared: &Shared, method: &Method) -> Page {
+pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResponse {
     if method != Method::GET {
         return wrong_method(Some("GET"));
     }
-    let versions = match ask(shared, |reply| Request::Version { reply }).await {
+    let versions = match query_owner(shared, |reply| Request::Version { reply }).await {
         Ok(versions) => versions,
         Err(page) => return *page,
     };
@@ -79,11 +79,11 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> Page {
     page
 }
 
-pub(crate) async fn members(shared: &Shared, method: &Method) -> Page {
+pub(crate) async fn members(shared: &Shared, method: &Method) -> HttpResponse {
     if method != Method::GET {
         return wrong_method(Some("GET"));
     }
-    let members = ask(shared, |reply| Request::Members { reply }).await;
+    let members = query_owner(shared, |reply| Request::Members { reply }).await;
     let mut page = either(members.map(|members| json(members + "\n")));
     // DIFF(etcd): etcd has no such header.
     if let Some(id) = shared.owner.successor().and_then(|id| hex(id).try_into().ok()) {
@@ -98,7 +98,7 @@ pub(crate) async fn promote(
     id_text: &str,
     token: Option<&HeaderValue>,
     caller: &Caller,
-) -> Page {
+) -> HttpResponse {
     if method != Method::POST {
         return wrong_method(Some("POST"));
     }
@@ -110,7 +110,7 @@ async fn promote_id(
     id_text: &str,
     token: Option<&HeaderValue>,
     caller: &Caller,
-) -> Result<Page, Early> {
+) -> Result<HttpResponse, EarlyResponse> {
     let is_number = !id_text.is_empty() && id_text.bytes().all(|b| b.is_ascii_digit());
     let id = is_number.then(|| id_text.parse::<u64>().ok()).flatten();
     let Some(id) = id else {
@@ -120,7 +120,7 @@ async fn promote_id(
     let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
     let (reply, answer) = oneshot::channel();
     shared.owner.request_from(Request::Promote { id, token, reply }, caller.clone());
-    match answer_of(answer).await? {
+    match await_reply(answer).await? {
         Ok(members) => Ok(json(members + "\n")),
         Err(refusal) => {
             warn!("member-id" = hex(id), error = refusal.text, "failed to promote a member");
@@ -192,7 +192,7 @@ pub(crate) async fn hash_kv(
     method: &Method,
     headers: &HeaderMap,
     body: &mut Incoming,
-) -> Page {
+) -> HttpResponse {
     if method != Method::GET {
         return wrong_method(Some("GET"));
     }
@@ -200,7 +200,7 @@ pub(crate) async fn hash_kv(
 }
 
 /// Checks the cluster ID in the headers, if there is one.
-fn check_cluster_if_given(shared: &Shared, headers: &HeaderMap) -> Result<(), Early> {
+fn check_cluster_if_given(shared: &Shared, headers: &HeaderMap) -> Result<(), EarlyResponse> {
     let id = headers::text(headers, &headers::CLUSTER_ID);
     if id.is_empty() || id == hex(shared.config.cluster_id) {
         return Ok(());
@@ -212,7 +212,7 @@ async fn hash_kv_at(
     shared: &Shared,
     headers: &HeaderMap,
     body: &mut Incoming,
-) -> Result<Page, Early> {
+) -> Result<HttpResponse, EarlyResponse> {
     check_cluster_if_given(shared, headers)?;
     let bytes = read_body(body, REQUEST_BYTES_MAX, shared.config.read_timeouts())
         .await
@@ -222,7 +222,7 @@ async fn hash_kv_at(
         early(StatusCode::BAD_REQUEST, "error unmarshalling request")
     })?;
     let revision = request.revision;
-    match ask(shared, |reply| Request::HashKv { revision, reply }).await? {
+    match query_owner(shared, |reply| Request::HashKv { revision, reply }).await? {
         Ok(answer) => Ok(with_cluster_id(shared, json(answer.to_json()))),
         Err(text) => {
             warn!("requested-revision" = revision, error = text, "failed to get hashKV");
@@ -232,16 +232,16 @@ async fn hash_kv_at(
 }
 
 // DIFF(etcd): etcd has no such endpoint.
-pub(crate) async fn history(shared: &Shared, method: &Method) -> Page {
+pub(crate) async fn history(shared: &Shared, method: &Method) -> HttpResponse {
     match shared.owner.history() {
         None => error(StatusCode::NOT_FOUND, "404 page not found"),
         Some(_) if method != Method::GET => wrong_method(Some("GET")),
-        Some(reply) => either(answer_of(reply).await.map(|page| json(page + "\n"))),
+        Some(reply) => either(await_reply(reply).await.map(|page| json(page + "\n"))),
     }
 }
 
 // DIFF(etcd): etcd has no such endpoint.
-pub(crate) fn defrag_turn(shared: &Shared, method: &Method) -> Page {
+pub(crate) fn defrag_turn(shared: &Shared, method: &Method) -> HttpResponse {
     match shared.owner.defrag_turn() {
         None => error(StatusCode::NOT_FOUND, "404 page not found"),
         Some(_) if method != Method::GET => wrong_method(Some("GET")),
@@ -249,11 +249,11 @@ pub(crate) fn defrag_turn(shared: &Shared, method: &Method) -> Page {
     }
 }
 
-pub(crate) async fn downgrade_enabled(shared: &Shared, method: &Method) -> Page {
+pub(crate) async fn downgrade_enabled(shared: &Shared, method: &Method) -> HttpResponse {
     if method != Method::GET {
         return wrong_method(Some("GET"));
     }
-    let page = match ask(shared, |reply| Request::DowngradeEnabled { reply }).await {
+    let page = match query_owner(shared, |reply| Request::DowngradeEnabled { reply }).await {
         Ok(Ok(enabled)) => content(HeaderValue::from_static("text/plain"), enabled.to_string()),
         Ok(Err(text)) => {
             error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed linearized read: {text}"))
@@ -268,7 +268,7 @@ async fn lease_request<M: prost::Message + Default>(
     shared: &Shared,
     method: &Method,
     body: &mut Incoming,
-) -> Result<M, Early> {
+) -> Result<M, EarlyResponse> {
     if method != Method::POST {
         return Err(Box::new(wrong_method(None)));
     }
@@ -280,7 +280,7 @@ async fn lease_request<M: prost::Message + Default>(
     M::decode(bytes).map_err(|_| early(StatusCode::BAD_REQUEST, "error unmarshalling request"))
 }
 
-fn lease_refused(refusal: LeaseRefusal, not_primary: StatusCode) -> Page {
+fn lease_refused(refusal: LeaseRefusal, not_primary: StatusCode) -> HttpResponse {
     let status = match refusal {
         LeaseRefusal::NotFound => StatusCode::NOT_FOUND,
         LeaseRefusal::NotPrimary => not_primary,
@@ -293,13 +293,13 @@ pub(crate) async fn lease_renew(
     shared: &Arc<Shared>,
     method: &Method,
     body: &mut Incoming,
-) -> Page {
+) -> HttpResponse {
     let request: LeaseKeepAliveRequest = match lease_request(shared, method, body).await {
         Ok(request) => request,
         Err(page) => return *page,
     };
     let id = request.id;
-    match ask(shared, |reply| Request::LeaseRenew { id, reply }).await {
+    match query_owner(shared, |reply| Request::LeaseRenew { id, reply }).await {
         Ok(Ok(ttl)) => {
             let answer = LeaseKeepAliveResponse { header: None, id, ttl };
             content(PROTOBUF, Bytes::from(answer.encode_to_vec()))
@@ -313,7 +313,7 @@ pub(crate) async fn lease_renew_many(
     shared: &Shared,
     method: &Method,
     body: &mut Incoming,
-) -> Page {
+) -> HttpResponse {
     match lease_request(shared, method, body).await {
         Ok(LeaseIds { ids }) if ids.len() > RENEWALS_PER_REQUEST_MAX => {
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
@@ -327,7 +327,7 @@ pub(crate) async fn lease_time_to_live(
     shared: &Arc<Shared>,
     method: &Method,
     body: &mut Incoming,
-) -> Page {
+) -> HttpResponse {
     let request: LeaseInternalRequest = match lease_request(shared, method, body).await {
         Ok(request) => request,
         Err(page) => return *page,
@@ -335,7 +335,7 @@ pub(crate) async fn lease_time_to_live(
     let request = request.lease_time_to_live_request.unwrap_or_default();
     let id = request.id;
     let keys = request.keys;
-    match ask(shared, |reply| Request::LeaseTimeToLive { id, keys, reply }).await {
+    match query_owner(shared, |reply| Request::LeaseTimeToLive { id, keys, reply }).await {
         Ok(Ok(found)) => content(PROTOBUF, time_to_live_response(id, found)),
         Ok(Err(refusal)) => lease_refused(refusal, StatusCode::INTERNAL_SERVER_ERROR),
         Err(page) => *page,
@@ -360,12 +360,12 @@ pub(crate) async fn lease_time_to_live_many(
     shared: &Shared,
     method: &Method,
     body: &mut Incoming,
-) -> Page {
+) -> HttpResponse {
     match lease_request(shared, method, body).await {
-        Ok(Questions { all }) if all.len() > RENEWALS_PER_REQUEST_MAX => {
+        Ok(TtlRequests { all }) if all.len() > RENEWALS_PER_REQUEST_MAX => {
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
-        Ok(Questions { all }) => times_to_live::serve(&shared.owner, all),
+        Ok(TtlRequests { all }) => times_to_live::serve(&shared.owner, all),
         Err(page) => *page,
     }
 }

@@ -17,7 +17,7 @@ use crate::client::{ClientConnection, SendError, within};
 use crate::event::Event;
 use crate::headers::{self, RefusedByPeer};
 use crate::hex;
-use crate::incoming::read_answer;
+use crate::incoming::read_response;
 use crate::mismatch::Mismatch;
 use crate::shared::Shared;
 use crate::status::{Failure, Status};
@@ -147,8 +147,8 @@ impl Pipeline {
         let open = connection.insert(opened);
         let answer = within(POST_TIMEOUT, async { Ok(open.try_send(request).await) }).await??;
         let (head, mut body) = answer.into_parts();
-        let text = read_answer(&mut body, config).await?;
-        check_answer(&self.shared, self.to, url, "/raft", head.status, &head.headers, &text)
+        let text = read_response(&mut body, config).await?;
+        check_response(&self.shared, self.to, url, "/raft", head.status, &head.headers, &text)
     }
 }
 
@@ -173,7 +173,7 @@ pub(crate) fn post_request(
 }
 
 /// Checks the response to a [`post_request`].
-pub(crate) fn check_answer(
+pub(crate) fn check_response(
     shared: &Shared,
     to: u64,
     url: &PeerUrl,

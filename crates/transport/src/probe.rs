@@ -80,7 +80,7 @@ async fn probe(shared: Arc<Shared>, urls: Vec<PeerUrl>, health: Arc<Mutex<Health
     loop {
         sleep_until(shared.probes.after(begun)).await;
         begun = Instant::now();
-        match ask(&connections, &urls[at], shared.config.read_timeout).await {
+        match send_probe(&connections, &urls[at], shared.config.read_timeout).await {
             Ok(theirs) => health.lock().record(begun.elapsed(), theirs, Timestamp::now()),
             Err(err) => {
                 health.lock().record_failure(err.to_string());
@@ -90,7 +90,11 @@ async fn probe(shared: Arc<Shared>, urls: Vec<PeerUrl>, health: Arc<Mutex<Health
     }
 }
 
-async fn ask(connections: &Connections, url: &PeerUrl, timeout: Duration) -> io::Result<Timestamp> {
+async fn send_probe(
+    connections: &Connections,
+    url: &PeerUrl,
+    timeout: Duration,
+) -> io::Result<Timestamp> {
     let answer = connections.send(Call::get(url.clone(), PATH, timeout)).await?;
     if answer.status != 200 {
         let status = answer.status;

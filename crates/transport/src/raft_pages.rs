@@ -20,7 +20,9 @@ use crate::headers;
 use crate::hex;
 use crate::incoming::read_body;
 use crate::peer::Peer;
-use crate::response::{Early, Page, early, error, no_content, with_cluster_id, wrong_method};
+use crate::response::{
+    EarlyResponse, HttpResponse, early, error, no_content, with_cluster_id, wrong_method,
+};
 use crate::shared::{MessageOutcome, Shared};
 use crate::snapshot::receive;
 use crate::snapshot::resume::{self, Transfer, TransferState};
@@ -28,7 +30,7 @@ use crate::stream_writer::{Requested, StreamType};
 
 /// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a sender that is not known yet.
 /// Returns the introduction.
-fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, Early> {
+fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, EarlyResponse> {
     headers::check(&shared.config, &shared.mismatches, headers)
         .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;
     let Some(id) = headers::parse_id(headers::text(headers, &headers::SERVER_FROM)) else {
@@ -49,7 +51,7 @@ pub(crate) async fn message(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
     body: &mut Incoming,
-) -> Page {
+) -> HttpResponse {
     if let Err(page) = check(shared, headers) {
         return *page;
     }
@@ -81,7 +83,7 @@ pub(crate) async fn message(
 
 /// etcd intends to return 403 if the sender was removed or the message is for another member, but
 /// it returns 500 then too.
-fn not_processed(shared: &Shared, why: &str) -> Page {
+fn not_processed(shared: &Shared, why: &str) -> HttpResponse {
     warn!("local-member-id" = hex(shared.config.id), error = why, "failed to process Raft message");
     error(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message")
 }
@@ -92,7 +94,11 @@ pub(crate) fn count_unknown_snapshot(shared: &Shared) {
 }
 
 /// `/raft/snapshot`: a snapshot with its database.
-pub(crate) async fn snapshot(shared: &Arc<Shared>, headers: &HeaderMap, body: Incoming) -> Page {
+pub(crate) async fn snapshot(
+    shared: &Arc<Shared>,
+    headers: &HeaderMap,
+    body: Incoming,
+) -> HttpResponse {
     match check(shared, headers) {
         Ok(introduction) => shared.owner.expect_snapshot(&introduction),
         Err(page) => {
@@ -107,7 +113,7 @@ pub(crate) async fn snapshot(shared: &Arc<Shared>, headers: &HeaderMap, body: In
 }
 
 /// `GET /raft/snapshot/resume`: where a transfer whose connection broke can continue.
-pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> Page {
+pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> HttpResponse {
     if let Err(page) = check(shared, headers) {
         return *page;
     }
@@ -130,11 +136,11 @@ pub(crate) fn stream(
     shared: &Arc<Shared>,
     request: &Parts,
     rest: &str,
-) -> Result<Requested, Early> {
+) -> Result<Requested, EarlyResponse> {
     if request.method != Method::GET {
         return Err(Box::new(wrong_method(Some("GET"))));
     }
-    let identified = |mut page: Page| {
+    let identified = |mut page: HttpResponse| {
         if let Ok(version) = HeaderValue::from_str(&shared.config.version) {
             page.headers_mut().insert(headers::SERVER_VERSION, version);
         }
@@ -164,7 +170,7 @@ fn find_stream(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
     rest: &str,
-) -> Result<(Arc<Peer>, StreamType), Early> {
+) -> Result<(Arc<Peer>, StreamType), EarlyResponse> {
     let local = hex(shared.config.id);
     headers::check(&shared.config, &shared.mismatches, headers)
         .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;

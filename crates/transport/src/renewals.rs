@@ -24,8 +24,8 @@ use crate::body::OutBody;
 use crate::client::{Answer, Call, within};
 use crate::connections::Connections;
 use crate::event::{LeaseRefusal, Owner, Request};
-use crate::incoming::next_part;
-use crate::response::Page;
+use crate::incoming::next_chunk;
+use crate::response::HttpResponse;
 use crate::url::PeerUrl;
 
 /// The maximum number of leases in one request.
@@ -70,9 +70,9 @@ pub enum LeasesPerRequest {
 }
 
 impl Connections {
-    /// Asks the leader at `url` to renew up to [`RENEWALS_PER_REQUEST_MAX`] leases. `on_answers`
-    /// gets the responses as they arrive. A lease that has none in the end may or may not be
-    /// renewed.
+    /// Sends the leader at `url` keep-alives for up to [`RENEWALS_PER_REQUEST_MAX`] leases.
+    /// `on_answers` gets the responses as they arrive. A lease that has none in the end may or may
+    /// not be renewed.
     ///
     /// # Errors
     /// If the member is unreachable, rejects the request as a whole, or has not finished within
@@ -98,7 +98,7 @@ impl Connections {
                 in_use.keep();
                 return Ok(LeasesPerRequest::Many);
             }
-            let answer = call.read_answer(response).await?;
+            let answer = call.read_response(response).await?;
             in_use.keep();
             on_answers(vec![read_single(&answer, ids)?]);
             Ok(LeasesPerRequest::One)
@@ -131,7 +131,7 @@ async fn read_records(
 ) -> io::Result<()> {
     let mut unread = BytesMut::new();
     let mut bytes_left = count * RECORD_BYTES;
-    while let Some(part) = next_part(&mut body).await? {
+    while let Some(part) = next_chunk(&mut body).await? {
         let too_long = || io::Error::other("more answers than leases");
         bytes_left = bytes_left.checked_sub(part.len()).ok_or_else(too_long)?;
         unread.extend_from_slice(&part);
@@ -156,12 +156,12 @@ async fn read_records(
 
 /// The pending keep-alives of a request, with their positions.
 #[derive(Debug)]
-pub(crate) struct RenewalsBody(Vec<(u16, oneshot::Receiver<Result<i64, LeaseRefusal>>)>);
+pub(crate) struct KeepAliveBody(Vec<(u16, oneshot::Receiver<Result<i64, LeaseRefusal>>)>);
 
-impl RenewalsBody {
+impl KeepAliveBody {
     /// The records of all keep-alives that have completed since the last call; `None` after the
     /// last.
-    pub(crate) fn poll_part(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+    pub(crate) fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if self.0.is_empty() {
             return Poll::Ready(None);
         }
@@ -189,14 +189,14 @@ impl RenewalsBody {
 }
 
 /// Passes the keep-alives to the owner, and returns the response as soon as it has a record.
-pub(crate) async fn serve(owner: &dyn Owner, ids: Vec<i64>) -> Page {
+pub(crate) async fn serve(owner: &dyn Owner, ids: Vec<i64>) -> HttpResponse {
     let begin = |(id, position)| {
         let (reply, receiver) = oneshot::channel();
         owner.request(Request::LeaseRenew { id, reply });
         (position, receiver)
     };
-    let mut rest = RenewalsBody(ids.into_iter().zip(0..=u16::MAX).map(begin).collect());
-    let first = std::future::poll_fn(|cx| rest.poll_part(cx)).await;
+    let mut rest = KeepAliveBody(ids.into_iter().zip(0..=u16::MAX).map(begin).collect());
+    let first = std::future::poll_fn(|cx| rest.poll_chunk(cx)).await;
     let body =
         if rest.0.is_empty() { OutBody::Full(first) } else { OutBody::Renewals(first, rest) };
     let mut page = Response::new(body);

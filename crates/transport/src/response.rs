@@ -9,9 +9,9 @@ use crate::headers;
 use crate::hex;
 use crate::shared::Shared;
 
-pub(crate) type Page = Response<OutBody>;
+pub(crate) type HttpResponse = Response<OutBody>;
 /// A response that ends the handling of a request early.
-pub(crate) type Early = Box<Page>;
+pub(crate) type EarlyResponse = Box<HttpResponse>;
 
 pub(crate) const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
@@ -19,7 +19,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const NOSNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 
 /// An error as etcd sends it: a line of text.
-pub(crate) fn error(status: StatusCode, text: &str) -> Page {
+pub(crate) fn error(status: StatusCode, text: &str) -> HttpResponse {
     let mut page = Response::new(OutBody::full(Bytes::from(format!("{text}\n"))));
     *page.status_mut() = status;
     page.headers_mut().insert(CONTENT_TYPE, TEXT);
@@ -28,12 +28,12 @@ pub(crate) fn error(status: StatusCode, text: &str) -> Page {
 }
 
 /// Like [`error`], for returning early.
-pub(crate) fn early(status: StatusCode, text: &str) -> Early {
+pub(crate) fn early(status: StatusCode, text: &str) -> EarlyResponse {
     Box::new(error(status, text))
 }
 
 /// Redirects to the path that the request should have had.
-pub(crate) fn redirect(method: &Method, location: &str) -> Page {
+pub(crate) fn redirect(method: &Method, location: &str) -> HttpResponse {
     let mut page = match *method {
         Method::GET => content(HTML, api::path::redirect_page(location)),
         Method::HEAD => content(HTML, ""),
@@ -47,7 +47,7 @@ pub(crate) fn redirect(method: &Method, location: &str) -> Page {
 }
 
 /// A 405 response, with an `Allow` header where etcd sends one.
-pub(crate) fn wrong_method(allowed: Option<&'static str>) -> Page {
+pub(crate) fn wrong_method(allowed: Option<&'static str>) -> HttpResponse {
     let mut page = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     if let Some(allowed) = allowed {
         page.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
@@ -55,25 +55,25 @@ pub(crate) fn wrong_method(allowed: Option<&'static str>) -> Page {
     page
 }
 
-pub(crate) fn content(content_type: HeaderValue, body: impl Into<Bytes>) -> Page {
+pub(crate) fn content(content_type: HeaderValue, body: impl Into<Bytes>) -> HttpResponse {
     let mut page = Response::new(OutBody::full(body.into()));
     page.headers_mut().insert(CONTENT_TYPE, content_type);
     page
 }
 
-pub(crate) fn json(body: String) -> Page {
+pub(crate) fn json(body: String) -> HttpResponse {
     content(JSON, body)
 }
 
 /// Adds the header `X-Etcd-Cluster-ID`, which most responses have.
-pub(crate) fn with_cluster_id(shared: &Shared, mut page: Page) -> Page {
+pub(crate) fn with_cluster_id(shared: &Shared, mut page: HttpResponse) -> HttpResponse {
     if let Ok(id) = HeaderValue::from_str(&hex(shared.config.cluster_id)) {
         page.headers_mut().insert(headers::CLUSTER_ID, id);
     }
     page
 }
 
-pub(crate) fn no_content() -> Page {
+pub(crate) fn no_content() -> HttpResponse {
     let mut page = Response::new(OutBody::empty());
     *page.status_mut() = StatusCode::NO_CONTENT;
     page

@@ -58,8 +58,8 @@ impl std::fmt::Debug for Shared {
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     pub(crate) peers: BTreeMap<u64, Arc<Peer>>,
-    /// Members that are not in this member's Raft log yet. They are known only so that they can be
-    /// answered.
+    /// Members that are not in this member's Raft log yet. They are known only so that this member
+    /// can respond to them.
     pub(crate) remotes: BTreeMap<u64, Remote>,
     /// The IDs of removed members. Their messages are rejected.
     pub(crate) removed: BTreeSet<u64>,
@@ -164,7 +164,8 @@ impl Shared {
         if is_known || id == self.config.id { hex(id) } else { "unknown".to_owned() }
     }
 
-    /// Remembers the URLs of a member that is not a peer yet, so that it can be answered.
+    /// Remembers the URLs of a member that is not a peer yet, so that this member can respond to
+    /// it.
     pub(crate) fn add_remote(self: &Arc<Self>, id: u64, urls: &[String]) {
         let mut members = self.members.write();
         if members.is_stopped

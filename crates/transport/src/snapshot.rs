@@ -19,7 +19,7 @@ pub use self::send::{OutSnapshot, SnapshotDb};
 
 pub(crate) const PATH: &str = api::page::PeerPage::Snapshot.path();
 /// How many chunks of a database may wait for the socket or the disk.
-pub(crate) const PARTS_MAX: usize = 4;
+pub(crate) const CHUNKS_MAX: usize = 4;
 /// The size of the chunks in which a database is read.
 pub(crate) const PART_BYTES: usize = 256 << 10;
 

@@ -238,7 +238,7 @@ impl Reader {
         let received = self.peer.metrics().peer_received_bytes_total.with_label_values(&[&from]);
         let mut introduction = Vec::new();
         loop {
-            let Some(part) = response.next_part().await? else {
+            let Some(part) = response.next_chunk().await? else {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "EOF").into());
             };
             received.inc_by(part.len() as u64);

@@ -90,7 +90,8 @@ pub(crate) struct Requested {
 }
 
 impl Requested {
-    /// Answers the request, and serves the stream until it ends. A stream of the same kind that is still open is closed.
+    /// Responds to the request, and serves the stream until it ends. A stream of the same kind that
+    /// is still open is closed.
     pub(crate) async fn serve(self, connection: Timed) -> io::Result<()> {
         let task = Task::attach(self, connection);
         let mut heartbeat = pin!(sleep_until(task.peer.shared().heartbeats.after(Instant::now())));
@@ -251,7 +252,7 @@ impl Stream {
                 wire.introduce(shared.owner.introduction());
             }
             wire.push(&message);
-            if wire.part_len() >= PART_BYTES {
+            if wire.chunk_len() >= PART_BYTES {
                 break;
             }
         }

@@ -2,9 +2,9 @@
 //! a request for each lease.
 //!
 //! The body is etcd's `LeaseInternalRequest` once for each lease, and the header [`MANY`] says so.
-//! Protobuf merges them into the last one, so a member that does not know the header answers that
-//! as usual. A member that knows it echoes it, and sends a record for each lease as soon as it has
-//! a definitive response.
+//! Protobuf merges them into the last one, so a member that does not know the header responds to
+//! that as usual. A member that knows it echoes it, and sends a record for each lease as soon as it
+//! has a definitive response.
 
 use std::io;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::body::OutBody;
 use crate::client::{Call, within};
 use crate::connections::Connections;
 use crate::event::{LeaseRefusal, LeaseTtl, Owner, Request};
-use crate::incoming::next_part;
+use crate::incoming::next_chunk;
 use crate::pages::time_to_live_response;
 use crate::renewals::{LeasesPerRequest, MANY_VALUE};
-use crate::response::Page;
+use crate::response::HttpResponse;
 use crate::url::PeerUrl;
 
 /// The header that marks a batched request and its response.
@@ -34,24 +34,24 @@ pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-times-to-
 
 /// A record begins with the position of the lease in the request in two bytes, and a length in four, both big-endian. Then etcd's
 /// `LeaseInternalResponse` follows, or nothing if the lease does not exist.
-const RECORD_HEAD_BYTES: usize = 6;
+const RECORD_HEADER_BYTES: usize = 6;
 /// The largest response about one lease, which may have all its keys.
-const ANSWER_BYTES_MAX: usize = 512 << 20;
+const RESPONSE_BYTES_MAX: usize = 512 << 20;
 /// The maximum number of lists of keys of one request that are being read. As many again may wait
 /// for the connection.
 const KEY_LISTS_MAX: usize = 32;
 
 /// The body of a request.
 #[derive(prost::Message)]
-pub(crate) struct Questions {
+pub(crate) struct TtlRequests {
     #[prost(message, repeated, tag = "1")]
-    pub(crate) all: Vec<Question>,
+    pub(crate) all: Vec<TtlRequest>,
 }
 
 /// etcd's `LeaseTimeToLiveRequest`. Zeros are sent too, so that they replace the values of the
 /// preceding queries.
 #[derive(Clone, Copy, prost::Message)]
-pub(crate) struct Question {
+pub(crate) struct TtlRequest {
     #[prost(int64, required, tag = "1")]
     id: i64,
     #[prost(bool, required, tag = "2")]
@@ -59,7 +59,7 @@ pub(crate) struct Question {
 }
 
 impl Connections {
-    /// Asks the leader at `url` for the TTLs of up to
+    /// Queries the leader at `url` for the TTLs of up to
     /// [`RENEWALS_PER_REQUEST_MAX`](crate::RENEWALS_PER_REQUEST_MAX) leases, each with whether its
     /// keys are wanted. `on_answer` gets the position and the response of each lease as that
     /// arrives; `None` if the lease does not exist. A lease may have no response in the end.
@@ -74,12 +74,12 @@ impl Connections {
         timeout: Duration,
         mut on_answer: impl FnMut(usize, Option<LeaseTtl>),
     ) -> io::Result<LeasesPerRequest> {
-        let all = leases.iter().map(|&(id, keys)| Question { id, keys }).collect();
+        let all = leases.iter().map(|&(id, keys)| TtlRequest { id, keys }).collect();
         let call = Call {
             method: Method::POST,
             headers: vec![(MANY, MANY_VALUE)],
-            content: Some(("application/protobuf", Questions { all }.encode_to_vec().into())),
-            answer_bytes_max: ANSWER_BYTES_MAX,
+            content: Some(("application/protobuf", TtlRequests { all }.encode_to_vec().into())),
+            answer_bytes_max: RESPONSE_BYTES_MAX,
             ..Call::get(url, PeerPage::LeaseTimeToLive.path(), timeout)
         };
         within(timeout, async {
@@ -89,7 +89,7 @@ impl Connections {
                 in_use.keep();
                 return Ok(LeasesPerRequest::Many);
             }
-            let answer = call.read_answer(response).await?;
+            let answer = call.read_response(response).await?;
             in_use.keep();
             let position = leases.len().saturating_sub(1);
             let lease = match answer.status {
@@ -123,19 +123,19 @@ async fn read_records(
 ) -> io::Result<()> {
     let mut unread = BytesMut::new();
     let mut is_open = vec![true; leases.len()];
-    while let Some(part) = next_part(&mut body).await? {
+    while let Some(part) = next_chunk(&mut body).await? {
         unread.extend_from_slice(&part);
-        while let Some(mut head) = unread.get(..RECORD_HEAD_BYTES) {
+        while let Some(mut head) = unread.get(..RECORD_HEADER_BYTES) {
             let position = usize::from(head.get_u16());
             let length = head.get_u32() as usize;
-            if is_open.get(position) != Some(&true) || length > ANSWER_BYTES_MAX {
+            if is_open.get(position) != Some(&true) || length > RESPONSE_BYTES_MAX {
                 return Err(io::Error::other("the answer has an invalid record"));
             }
-            if unread.len() < RECORD_HEAD_BYTES + length {
+            if unread.len() < RECORD_HEADER_BYTES + length {
                 break;
             }
             is_open[position] = false;
-            unread.advance(RECORD_HEAD_BYTES);
+            unread.advance(RECORD_HEADER_BYTES);
             let answer = unread.split_to(length).freeze();
             let lease = (length > 0).then(|| read_lease(answer, leases.get(position)));
             on_answer(position, lease.transpose()?);
@@ -145,7 +145,7 @@ async fn read_records(
 }
 
 /// What the tasks of one request share. The response ends when the last of them has dropped it.
-struct Answering {
+struct Responder {
     owner: Arc<dyn Owner>,
     records: mpsc::Sender<io::Result<Bytes>>,
     key_lists: Semaphore,
@@ -153,22 +153,26 @@ struct Answering {
     is_crowded: bool,
 }
 
-impl Answering {
-    async fn answer(self: Arc<Self>, position: u16, Question { id, keys }: Question) -> Option<()> {
+impl Responder {
+    async fn answer(
+        self: Arc<Self>,
+        position: u16,
+        TtlRequest { id, keys }: TtlRequest,
+    ) -> Option<()> {
         // A query for a missing lease waits for a quorum. Query without keys first, so that it
         // holds no permit while it waits.
         let asks_first = !keys || self.is_crowded;
-        let mut lease = if asks_first { self.ask(id, false).await? } else { None };
+        let mut lease = if asks_first { self.query_owner(id, false).await? } else { None };
         let reads_keys = keys && (lease.is_some() || !asks_first);
         let _permit = if reads_keys { self.key_lists.acquire().await.ok() } else { None };
         if self.records.is_closed() {
             return None;
         }
         if reads_keys {
-            lease = self.ask(id, true).await?;
+            lease = self.query_owner(id, true).await?;
         }
         let answer = lease.map(|lease| time_to_live_response(id, lease)).unwrap_or_default();
-        let mut record = BytesMut::with_capacity(RECORD_HEAD_BYTES + answer.len());
+        let mut record = BytesMut::with_capacity(RECORD_HEADER_BYTES + answer.len());
         record.put_u16(position);
         record.put_u32(answer.len().try_into().ok()?);
         record.put(answer);
@@ -177,7 +181,7 @@ impl Answering {
 
     /// `Some(None)` if the lease does not exist, and `None` if the owner has no definitive
     /// response.
-    async fn ask(&self, id: i64, keys: bool) -> Option<Option<LeaseTtl>> {
+    async fn query_owner(&self, id: i64, keys: bool) -> Option<Option<LeaseTtl>> {
         let (reply, answer) = oneshot::channel();
         self.owner.request(Request::LeaseTimeToLive { id, keys, reply });
         match answer.await.ok()? {
@@ -188,16 +192,16 @@ impl Answering {
     }
 }
 
-/// Asks the owner about the leases, and returns the response, whose records follow.
-pub(crate) fn serve(owner: &Arc<dyn Owner>, questions: Vec<Question>) -> Page {
+/// Queries the owner about the leases, and returns the response, whose records follow.
+pub(crate) fn serve(owner: &Arc<dyn Owner>, ttl_requests: Vec<TtlRequest>) -> HttpResponse {
     let (records, body) = mpsc::channel(KEY_LISTS_MAX);
-    let answering = Arc::new(Answering {
+    let answering = Arc::new(Responder {
         owner: Arc::clone(owner),
         records,
         key_lists: Semaphore::new(KEY_LISTS_MAX),
-        is_crowded: questions.iter().filter(|question| question.keys).count() > KEY_LISTS_MAX,
+        is_crowded: ttl_requests.iter().filter(|question| question.keys).count() > KEY_LISTS_MAX,
     });
-    for (question, position) in questions.into_iter().zip(0..=u16::MAX) {
+    for (question, position) in ttl_requests.into_iter().zip(0..=u16::MAX) {
         tokio::spawn(Arc::clone(&answering).answer(position, question));
     }
     let mut page = Response::new(OutBody::Parts(body));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::source::{Launch, Reader, Variables, flags_of, read_text};
 
 /// systemd's search path for units and drop-ins, in order of precedence.
-const FOLDERS: [&str; 5] = [
+const UNIT_DIRS: [&str; 5] = [
     "/etc/systemd/system",
     "/run/systemd/system",
     "/usr/local/lib/systemd/system",
@@ -25,21 +25,21 @@ pub(super) fn read(given: &str) -> Result<Launch, String> {
     if !is_path && !name.ends_with(".service") {
         name += ".service";
     }
-    let mut folders = FOLDERS.map(PathBuf::from).to_vec();
+    let mut dirs = UNIT_DIRS.map(PathBuf::from).to_vec();
     let parent = if is_path { path.parent() } else { None };
     // A unit in another directory is not installed, so the drop-ins of this machine are not its
     // own.
-    if let Some(parent) = parent.filter(|parent| !folders.iter().any(|it| it == parent)) {
-        folders = vec![parent.to_owned()];
+    if let Some(parent) = parent.filter(|parent| !dirs.iter().any(|it| it == parent)) {
+        dirs = vec![parent.to_owned()];
     }
     let template = name.split_once('@').map(|(stem, _)| format!("{stem}@.service"));
     let names: Vec<&String> = [&name].into_iter().chain(&template).collect();
-    let places = || names.iter().flat_map(|name| folders.iter().map(move |it| it.join(name)));
+    let places = || names.iter().flat_map(|name| dirs.iter().map(move |it| it.join(name)));
     let unit = if is_path { Some(path.to_owned()) } else { places().find(|it| it.is_file()) };
     let unit = unit.ok_or_else(|| format!("there is no unit {name}; give its name or its path"))?;
     let mut drop_ins = BTreeMap::new();
-    for folder in places().map(|it| PathBuf::from(format!("{}.d", it.display()))) {
-        for file in folder.read_dir().into_iter().flatten().flatten() {
+    for dir in places().map(|it| PathBuf::from(format!("{}.d", it.display()))) {
+        for file in dir.read_dir().into_iter().flatten().flatten() {
             if file.path().extension().is_some_and(|it| it == "conf") {
                 drop_ins.entry(file.file_name()).or_insert_with(|| file.path());
             }

@@ -15,7 +15,8 @@ use crate::size;
 const EXPECTED_RULES: &str =
     "expected a list of rules like \"- /tenants/* keys=1000\", without a colon after the prefix";
 
-/// Converts a value to the text that it would have on the command line; `None` if the default applies.
+/// Converts a value to the string that it would have on the command line; `None` if the default
+/// applies.
 pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
     let text = match &node.value {
         _ if node.is_null() => return Ok(None),

@@ -25,7 +25,7 @@ pub(super) fn read(values: &Values, notes: &mut Vec<Note>) -> Result<Config, Str
         default_host::find,
     );
     if config.initial_cluster == table::INITIAL_CLUSTER.default {
-        config.initial_cluster = cluster_of_one(&config);
+        config.initial_cluster = single_member_cluster(&config);
     }
     raise_raft_timeout(&mut config.raft_read_timeout, &table::RAFT_READ_TIMEOUT, notes);
     raise_raft_timeout(&mut config.raft_write_timeout, &table::RAFT_WRITE_TIMEOUT, notes);
@@ -94,7 +94,7 @@ fn advertise_default_host(
 }
 
 /// The member's own name and advertised URLs, with which etcd replaces the default of `--initial-cluster`.
-fn cluster_of_one(config: &Config) -> String {
+fn single_member_cluster(config: &Config) -> String {
     // A member with an empty name is not in this list, and is rejected for that reason.
     let name = if config.name.is_empty() { table::NAME.default } else { &config.name };
     let pairs = config.advertise_peer_urls.iter().map(|url| format!("{name}={url}"));

@@ -61,8 +61,8 @@ fn allowed_names(values: &Values, setting: &Setting<Names>) -> Vec<String> {
     if names.is_empty() { vec![String::new()] } else { names }
 }
 
-/// The text for a list of allowed names. It is a JSON array if a comma-separated list would change a name, such as
-/// `Example, Inc.`.
+/// Formats a list of allowed names. It is a JSON array if a comma-separated list would change a
+/// name, such as `Example, Inc.`.
 pub(crate) fn join_names(names: &[&str]) -> String {
     let is_plain =
         |name: &&str| !name.is_empty() && name.trim() == *name && !name.contains([',', '[']);

@@ -1,5 +1,5 @@
-//! Attacks on the client port of a real server. Their cost is read from /proc, and an honest client
-//! must get answers while they go on. Nothing here depends on how fast anything is.
+//! Attacks on the client port of a real server. Their cost is read from /proc, and a well-behaved
+//! client must get responses while they go on. Nothing here depends on how fast anything is.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,11 +24,12 @@ use crate::processors::Processor;
 const HONEST_CALLS: usize = 6;
 /// The number of connections that attack at the same time.
 const ATTACKERS: usize = 2;
-/// The CPU time that the server may need for honest calls, new connections and the pages.
+/// The CPU time that the server may need for well-behaved RPCs, new connections and the HTTP
+/// endpoints.
 pub(crate) const CPU_BASE: Duration = Duration::from_secs(2);
 /// The CPU time for each frame of an attacker, in a debug build.
 const CPU_PER_FRAME: Duration = Duration::from_micros(60);
-/// The CPU time for a call that goes through a whole database of 4 MiB.
+/// The CPU time for an RPC that scans a whole database of 4 MiB.
 const CPU_PER_PASS: Duration = Duration::from_millis(20);
 const CPU_PER_BYTE: Duration = Duration::from_nanos(500);
 const LARGE_BYTES: usize = 256 << 10;
@@ -38,7 +39,7 @@ const MEMORY_MIB: u64 = 32;
 /// How the server ends an attacker's connection.
 #[derive(Clone, Copy)]
 enum End {
-    /// It sends a GOAWAY with this code, and this in its text.
+    /// It sends a GOAWAY with this code, and this in its debug data.
     SentAway(u32, &'static str),
     /// It does not end it. It may reset streams, but only with these codes.
     Stays(&'static [u32]),
@@ -144,13 +145,13 @@ pub(crate) fn range(key: &[u8]) -> pb::RangeRequest {
     pb::RangeRequest { key: key.to_vec().into(), serializable: true, ..Default::default() }
 }
 
-/// A complete call that is answered at once.
+/// A complete RPC that gets an immediate response.
 fn whole_call(stream: u32) -> Vec<u8> {
     [call(stream, "KV/Range"), message(stream, &range(b"a"), END_STREAM)].concat()
 }
 
-/// A call whose answer has [`LARGE_BYTES`].
-fn ask_for_large(stream: u32) -> Vec<u8> {
+/// An RPC whose response has [`LARGE_BYTES`].
+fn request_large(stream: u32) -> Vec<u8> {
     [call(stream, "KV/Range"), message(stream, &range(b"large"), END_STREAM)].concat()
 }
 
@@ -350,18 +351,18 @@ fn windows_that_overflow_or_stay_shut() {
         &[
             row("windows of nothing, and large answers", 200, |address| {
                 let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
-                attacker.flood(500, |turn| ask_for_large(2 * turn + 1));
+                attacker.flood(500, |turn| request_large(2 * turn + 1));
                 attacker
             }),
             row("nothing is read of large answers", 200, |address| {
                 let mut attacker = Attacker::deaf(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
                 attacker.say(&window_update(0, 0x7fff_0000));
-                attacker.flood(500, |turn| ask_for_large(2 * turn + 1));
+                attacker.flood(500, |turn| request_large(2 * turn + 1));
                 attacker
             }),
             row("requests that wait for room, and are reset", 200, |address| {
                 let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
-                attacker.flood(100, |turn| ask_for_large(2 * turn + 1));
+                attacker.flood(100, |turn| request_large(2 * turn + 1));
                 attacker.flood(4000, |turn| {
                     let stream = 2 * (turn + 100) + 1;
                     let message = message(stream, &range(&[b'k'; 48_000]), 0);
@@ -374,14 +375,14 @@ fn windows_that_overflow_or_stay_shut() {
             }),
             row("a byte at a time is taken of a large answer", MEMORY_MIB, |address| {
                 let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
-                attacker.say(&ask_for_large(1));
+                attacker.say(&request_large(1));
                 attacker.flood(3000, |_| window_update(1, 1));
                 attacker
             }),
             row("a byte at a time is read of a large answer", MEMORY_MIB, |address| {
                 let mut attacker = Attacker::deaf(address, &[(INITIAL_WINDOW_SIZE, 1 << 20)]);
                 attacker.say(&window_update(0, 1 << 20));
-                attacker.say(&ask_for_large(1));
+                attacker.say(&request_large(1));
                 for _ in 0..5000 {
                     attacker.read_exact(&mut [0]);
                 }
@@ -479,7 +480,7 @@ fn watch_progress() -> pb::WatchRequest {
     pb::WatchRequest { request_union: Some(RequestUnion::ProgressRequest(progress)) }
 }
 
-/// Makes an attack that sends endless requests on one stream and does not read the answers.
+/// Makes an attack that sends endless requests on one stream and does not read the responses.
 macro_rules! endless {
     ($name:literal, $method:literal, $request:expr) => {
         Attack {
@@ -516,8 +517,8 @@ fn streams_of_requests_without_end() {
     );
 }
 
-/// Makes an attack of 20 concurrent calls that read or rewrite the whole database. It goes on when
-/// each of them is answered at least in part.
+/// Makes an attack of 20 concurrent RPCs that read or rewrite the whole database. It goes on when
+/// each of them has at least a partial response.
 macro_rules! all_of_it {
     ($name:literal, $method:literal, $request:expr, $memory_mib:expr, $parameters:expr) => {
         Attack {
@@ -578,8 +579,8 @@ fn calls_that_go_through_all_of_the_database() {
     server.terminate();
 }
 
-/// A large answer has used up the connection's window when a put is answered on the same
-/// connection. When the window opens again, the large answer must not take all of it.
+/// A large response has used up the connection's window when a put completes on the same
+/// connection. When the window opens again, the large response must not take all of it.
 #[test]
 fn a_small_answer_does_not_wait_for_a_large_one() {
     const ROWS: usize = 100;

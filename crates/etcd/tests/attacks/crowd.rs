@@ -129,7 +129,8 @@ fn twenty_thousand_connections() {
     let server = Launch::new(&scratch.data()).start();
     let before = usage(server.pid());
     let served = room.min(CROWD);
-    // Places are left for the honest client, which has up to two connections, and for the pages.
+    // Slots are left for the well-behaved client, which has up to two connections, and for the HTTP
+    // endpoints.
     let mut parts: Vec<Part> =
         (0..2).map(|_| Part::start("http2", &server.address, (served - 10) / 2)).collect();
     parts.iter_mut().for_each(Part::wait);

@@ -24,8 +24,8 @@ pub(crate) const END_HEADERS: u8 = 4;
 pub(crate) const PADDED: u8 = 8;
 
 pub(crate) const INITIAL_WINDOW_SIZE: u16 = 4;
-/// The longest wait for an answer, however slow the machine is.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The longest wait for a response, however slow the machine is.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to go on writing to a server that does not read.
 const HELD_BACK: Duration = Duration::from_millis(300);
 
@@ -76,7 +76,7 @@ pub(crate) fn block(fields: &[(&str, &[u8])]) -> Vec<u8> {
     block
 }
 
-/// The header block of a call, with additional fields.
+/// The header block of an RPC, with additional fields.
 pub(crate) fn head(method: &str, more: &[(&str, &[u8])]) -> Vec<u8> {
     let path = format!("/etcdserverpb.{method}");
     let fields: [(&str, &[u8]); 6] = [
@@ -90,7 +90,7 @@ pub(crate) fn head(method: &str, more: &[(&str, &[u8])]) -> Vec<u8> {
     [block(&fields), block(more)].concat()
 }
 
-/// Opens a call.
+/// Starts an RPC.
 pub(crate) fn call(stream: u32, method: &str) -> Vec<u8> {
     frame(HEADERS, END_HEADERS, stream, &head(method, &[]))
 }
@@ -165,11 +165,11 @@ impl Attacker {
         let socket = TcpStream::connect(address).expect("connect");
         socket.set_nodelay(true).expect("TCP");
         socket.set_write_timeout(Some(HELD_BACK)).expect("a timeout");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
         Self { socket, listener: None, is_over: false, frames: 0, bytes: 0 }
     }
 
-    /// Connects, sends these settings, and reads all answers.
+    /// Connects, sends these settings, and reads all responses.
     pub(crate) fn greet(address: &str, parameters: &[(u16, u32)]) -> Self {
         let mut attacker = Self::deaf(address, parameters);
         attacker.listen();
@@ -185,7 +185,7 @@ impl Attacker {
 
     /// Waits even if the server does not read for a while, so that everything arrives.
     pub(crate) fn be_patient(&self) {
-        self.socket.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+        self.socket.set_write_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
     }
 
     fn listen(&mut self) {

@@ -1,4 +1,4 @@
-//! Permitted requests that are expensive: answers as large as the database, and watches by the
+//! Permitted requests that are expensive: responses as large as the database, and watches by the
 //! hundred thousand.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -70,7 +70,7 @@ fn open_wide(address: &str) -> Attacker {
     asker
 }
 
-/// An answer that is not read must be in memory only once.
+/// A response that is not read must be in memory only once.
 #[test]
 fn answers_of_large_rows() {
     const ROWS: u64 = 64;
@@ -98,7 +98,8 @@ fn answers_of_large_rows() {
         while !matches!(asker.next_frame(), (DATA, 1, _)) {}
         vec![asker]
     });
-    // A connection may have one answer of any size, and in addition those that begin below the limit of 32 MiB.
+    // A connection may have one response of any size, and in addition those that begin below the
+    // limit of 32 MiB.
     assert!(cost.memory_bytes <= (2 * ROWS + 64) << 20, "{} bytes", cost.memory_bytes);
     assert!(cost.cpu <= CPU_BASE, "{:?}", cost.cpu);
     server.terminate();
@@ -109,7 +110,8 @@ fn answers_of_large_rows() {
 fn answers_of_many_rows() {
     const ROWS: usize = 3000;
     const CLIENTS: usize = 100;
-    /// Memory for a row in the answer, and for the copy of the row from which the answer is made.
+    /// Memory for a key-value pair in the response, and for the copy from which the response is
+    /// built.
     const BYTES_PER_ROW: usize = 300;
     const CPU_PER_ROW: Duration = Duration::from_micros(8);
     let _processor = Processor::reserve();
@@ -145,7 +147,7 @@ fn answers_of_many_rows() {
     server.terminate();
 }
 
-/// Opens streams with watches on each, and reads the answers.
+/// Opens streams with watches on each, and reads the responses.
 fn watch(address: &str, streams: u32, watches: u32) -> Attacker {
     let mut watcher = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
     watcher.be_patient();

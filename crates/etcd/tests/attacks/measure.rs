@@ -1,4 +1,4 @@
-//! What a server uses, and an honest client that needs answers meanwhile.
+//! Measures a server's resource usage while a well-behaved client sends requests.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;

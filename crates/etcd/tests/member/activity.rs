@@ -15,7 +15,8 @@ use crate::auth::{PASSWORD, add_users, enable, login};
 const HOSTILE_KEY: &[u8] = b"/a/b/\n\x1b[2J\"\xff";
 const HOSTILE_TEXT: &str = r#"/a/b/\n\x1b[2J\"\xff"#;
 
-/// Sends a request such as `POST /path` with more header lines and a body. Returns the answer's status and body.
+/// Sends a request such as `POST /path` with more header lines and a body. Returns the response's
+/// status and body.
 pub(crate) fn request(server: &Server, line: &str, headers: &str, body: &str) -> (u16, String) {
     http_with(&server.address, line, headers, body)
 }

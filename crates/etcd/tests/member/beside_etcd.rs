@@ -33,7 +33,7 @@ fn failure(code: i32, error: Error) -> Option<Failure> {
     Some(Failure::Status(code, error.to_string()))
 }
 
-/// Answers `/version` at a peer URL as this release of etcd does, until the tests end.
+/// Serves `/version` at a peer URL as this release of etcd does, until the tests end.
 fn play_etcd(url: &str, release: &'static str) {
     let listener = TcpListener::bind(url.trim_start_matches("http://")).expect("a free port");
     thread::spawn(move || {
@@ -84,7 +84,7 @@ fn authentication_stays_off_beside_a_release_that_is_safe_only_without_it() {
     let replaced = cluster.follower();
     drop(cluster.take(replaced).kill());
     play_etcd(&cluster.peer_url(replaced), "3.6.8");
-    // This request has the members asked for their releases.
+    // This request triggers a query for the members' releases.
     add_learner(&client, cluster.peer_url(4)).expect_err("no room beside etcd");
     let refused = enable();
     let names_upgrade =

@@ -17,7 +17,7 @@ const POST: &str = "POST /debug/settings";
 const SET_LEVEL: &str = r#"{"set": {"log-level": "info"}}"#;
 const SET_PATH: &str = r#"{"set": {"client-crl-file": "missing.crl"}}"#;
 
-/// The status of all pages and of a change, which must be the same.
+/// The status of all endpoints and of a change, which must be the same.
 fn status(address: &str, headers: &str) -> u16 {
     let changed = http_with(address, POST, headers, SET_LEVEL).0;
     let read = PAGES.map(|page| http_with(address, &format!("GET {page}"), headers, "").0);
@@ -123,7 +123,7 @@ fn rights_count_as_they_are_when_the_request_is_complete() {
     let root = server.client().with(&token);
     let header = format!("Authorization: {token}\r\n");
     assert_eq!(status(&server.address, &header), 200);
-    // Root may name a file, so the answer is about the file.
+    // Root may name a file, so the response is about the file.
     assert_eq!(http_with(&server.address, POST, &header, SET_PATH).0, 400);
     let role = pb::AuthRoleAddRequest { name: "new".to_owned() };
     let _: pb::AuthRoleAddResponse = root.call("Auth/RoleAdd", &role).expect("added");

@@ -88,7 +88,7 @@ enum Verdict {
     Refuses(End),
 }
 
-/// Damages a copy of the directory, and starts a server on it.
+/// Corrupts a copy of the directory, and starts a server on it.
 fn verdict(scratch: &Scratch, history: &WriteHistory, damage: impl FnOnce(&Path)) -> Verdict {
     let dir = scratch.join("damaged");
     let _ = fs::remove_dir_all(&dir);

@@ -6,7 +6,7 @@ use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable
 use testkit::etcd::{Cluster, Failure, Launch, Server, refused};
 use testkit::{Scratch, eventually};
 
-/// The cluster version in the response, or the code and text of the error.
+/// The cluster version in the response, or the code and message of the error.
 fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {
     let request = pb::DowngradeRequest { action: action.into(), version: version.to_owned() };
     match server.client().call::<pb::DowngradeResponse>("Maintenance/Downgrade", &request) {
@@ -16,7 +16,7 @@ fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {
     }
 }
 
-/// Repeats a call that an election has interrupted.
+/// Retries an RPC that an election has interrupted.
 fn downgrade_through(cluster: &Cluster, number: usize, action: DowngradeAction) -> String {
     eventually("an answer", || {
         let answer = downgrade(cluster.server(number), action, "3.6");

@@ -31,7 +31,7 @@ fn a_member_restarts_in_the_same_process() {
             range_end: Bytes::from_static(b"l"),
             ..Default::default()
         };
-        // Both answers are larger than what a socket buffers, and the client does not read them.
+        // Both responses are larger than what a socket buffers, and the client does not read them.
         let range = client.stream("KV/Range", &all);
         let snapshot = client.stream("Maintenance/Snapshot", &pb::SnapshotRequest {});
         member.stop();

@@ -125,7 +125,7 @@ fn learners_are_promoted_and_an_emptied_lone_founder_finds_them() {
         let request =
             pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
         let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
-        // A new member may ask any other, so all must know of it.
+        // A new member may query any other, so all must know of it.
         (0..number).for_each(|other| drop(cluster.list(other)));
         cluster.run(number, number + 1);
         assert_eq!(cluster.id(number), added.member.expect("a member").id);

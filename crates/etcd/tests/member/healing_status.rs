@@ -12,7 +12,7 @@ fn page(server: &Server) -> Value {
     serde_json::from_str(&server.page("/debug/self-heal")).expect("JSON")
 }
 
-/// The page, as soon as it has such a field.
+/// The endpoint's response, as soon as it has such a field.
 fn page_when(server: &Server, pointer: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let has_field = |page: &Value| page.pointer(pointer).is_some_and(&is_wanted);
     eventually(pointer, || Some(page(server)).filter(has_field))

@@ -27,7 +27,8 @@ fn threads(server: &Server) -> Vec<(String, String)> {
     tasks.flatten().filter_map(parse).collect()
 }
 
-/// Checks that the server has this many front-door threads, and that each gets the answers to its own requests.
+/// Checks that the server has this many client I/O threads, and that each gets the responses to its
+/// own requests.
 fn assert_front_door_threads(server: &Server, count: usize) {
     for turn in 0..=count {
         let client = server.client();

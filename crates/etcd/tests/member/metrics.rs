@@ -1,4 +1,4 @@
-//! Tests of the metrics that a server shows.
+//! Tests of the metrics that a server exports.
 
 use std::collections::BTreeMap;
 
@@ -95,7 +95,7 @@ fn metrics_tell_of_background_work() {
     ] {
         assert_eq!(metrics.get(name), Some(&value), "{name}");
     }
-    // A physical compaction is answered after the backend was committed.
+    // A physical compaction returns after the backend was committed.
     for name in [
         "etcd_disk_backend_commit_duration_seconds_count",
         "etcd_debugging_disk_backend_commit_write_duration_seconds_sum",
@@ -138,7 +138,7 @@ fn internal_requests_are_counted() {
     assert_eq!(counts(&metrics, name), expected);
 }
 
-/// The metrics that a member shows from its start on, except those of the v2 store.
+/// The metrics that a member exports from startup, except those of the v2 store.
 const ETCD_NAMES: &[&str] = &[
     "etcd_debugging_auth_revision",
     "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",

@@ -18,7 +18,7 @@ fn answer(address: &str, request: &[u8]) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The status of the answer to `METHOD /path [body]`; `-` if there is no answer.
+/// The response status for `METHOD /path [body]`; `-` if there is no response.
 fn status(address: &str, request: &str) -> String {
     let mut words = request.splitn(3, ' ');
     let mut word = || words.next().unwrap_or_default();

@@ -316,7 +316,7 @@ fn systemd_gives_a_start_more_time_and_is_told_when_it_serves_and_when_it_stops(
 
 #[test]
 fn systemd_gives_no_more_time_to_a_member_that_waits_for_others() {
-    // With self-healing, a member also asks at its own URL.
+    // With self-healing, a member also queries its own URL.
     let closed = Port::reserve();
     let own = format!("http://{}", closed.address());
     let cluster = format!("--initial-cluster=default={own},other=unix://absent:1");

@@ -146,7 +146,7 @@ fn members_without_slots_do_not_hold_up_the_others() {
         });
     };
     set_ratio(&cluster, "0.5", 200);
-    // Member 1 answers like etcd, and member 2 is down.
+    // Member 1 responds like etcd, and member 2 is down.
     cluster.take(2).terminate();
     cluster.leader();
     fragment(&cluster, &[0, 1]);

@@ -31,7 +31,7 @@ fn one_port_serves_calls_pages_and_the_gateway() {
     let (status, body) = client.page(request("POST", "/v3/kv/range"), r#"{"key":"YQ=="}"#);
     assert!(status == 200 && body.contains(r#""value":"Yg==""#), "{status} {body}");
     assert_eq!(client.page(request("GET", "/nope"), "").0, 404);
-    // This answer is larger than a frame.
+    // This response is larger than a frame.
     let (status, metrics) = client.page(request("GET", "/metrics"), "");
     assert!(status == 200 && metrics.len() > 16 << 10, "{status}");
     assert!(client.put(b"c", b"d").is_ok());

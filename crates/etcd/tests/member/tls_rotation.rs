@@ -33,7 +33,7 @@ fn a_revoked_certificate_opens_no_port() {
     let at = |port: u16| host.address(port);
     let [good, bad] = ["good", "bad"]
         .map(|name| (authority.client(Some(name), "h2"), authority.client(Some(name), "http/1.1")));
-    // Whether a client is accepted at the ports for calls, for pages, for metrics and for members.
+    // Whether a client is accepted at the gRPC, HTTP, metrics and peer ports.
     let gets_in = |(calls, pages): &(testkit::etcd::TlsClient, testkit::etcd::TlsClient)| {
         let calls = calls.connect(&at(4001)).is_ok_and(|client| client.get(b"a").is_ok());
         let pages = [(4002, "/health"), (4003, "/metrics"), (4004, "/members")]

@@ -24,9 +24,9 @@ impl Config {
     pub(crate) fn placeholders(&self) -> Placeholders {
         let urls = texts(&self.advertise_peer_urls);
         let alone: Vec<String> = urls.iter().map(|url| format!("{}={url}", self.name)).collect();
-        // The cluster is asked when the command runs, because the ID may be lost with the WAL, and
-        // changes in a replacement. An outdated URL may now be another member's, so the name must
-        // match, too.
+        // The cluster is queried when the command runs, because the ID may be lost with the WAL,
+        // and changes in a replacement. An outdated URL may now be another member's, so the name
+        // must match, too.
         let id = format!(
             "$(etcdctl member list | grep -Fw {} | grep -F {} | cut -d, -f1)",
             shell::word(urls.first().unwrap_or(&self.name)),
@@ -54,7 +54,8 @@ impl Config {
             .with("[WAL-DIR]", wal_dir.unwrap_or_default())
     }
 
-    /// The peer URL of another member, after the options with which curl shows this member's certificate.
+    /// The peer URL of another member, after the options with which curl presents this member's
+    /// certificate.
     fn other_peer_for_curl(&self, own_urls: &[String]) -> String {
         let tls = self.peer_tls.as_ref().map_or_else(|| self.peer_security.clone(), Into::into);
         let mut words = Vec::new();

@@ -13,7 +13,7 @@ pub enum Discovery {
     Dns {
         /// The domain of the records.
         domain: String,
-        /// Tells clusters of one domain apart; may be empty.
+        /// Distinguishes clusters in one domain; may be empty.
         suffix: String,
     },
     /// In another etcd cluster, at which all members register.

@@ -81,7 +81,7 @@ pub(crate) fn replica(
         leader_priority: extra.leader_priority(),
         hands_over_when_slow: extra.slow_leader_transfer(),
         pre_vote: config.pre_vote,
-        change_ticks: config.time_limits().request_ticks(tick),
+        change_ticks: config.timeouts().request_ticks(tick),
         catchup_entries: config.snapshot_catchup_entries,
         cache_bytes: log_bytes(resources).min(LOG_CACHE_BYTES_MAX),
         log_bytes: Some(log_bytes(resources)),

@@ -116,7 +116,7 @@ fn or_self_signed<'a>(
         Options::self_signed(&dir, &hosts, config.self_signed_cert_validity).map_err(|error| {
             LaunchError::Tls(format!("failed to get {role} self-signed certs: {error}"))
         })?;
-    // Clients are not asked for a certificate, because there is no CA that could have issued one.
+    // No client certificate is requested, because there is no CA that could have issued one.
     let has_names = !given.allowed_common_names.is_empty() || !given.allowed_host_names.is_empty();
     if given.client_cert_auth || given.trusted_ca.is_some() || given.crl.is_some() || has_names {
         warn!(

@@ -18,7 +18,7 @@ impl Config {
     /// Makes those of etcd's checks that need nothing but the configuration.
     ///
     /// # Errors
-    /// etcd's text, for the log line `failed to verify flags`.
+    /// etcd's error message, for the log line `failed to verify flags`.
     pub fn validate(&self) -> Result<(), String> {
         self.check_access_log()?;
         for url in self

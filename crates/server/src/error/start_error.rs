@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use super::{EXIT_PANIC, LaunchError, advice, in_go_words};
+use super::{EXIT_PANIC, LaunchError, advice, go_error_message};
 
 /// Why [`crate::Member::start`] failed. [`LaunchError`] distinguishes more causes, and has the same
 /// messages.
@@ -62,7 +62,7 @@ impl From<LaunchError> for StartError {
         let text = error.to_string();
         match error {
             LaunchError::DataDir { operation, path, source } => {
-                Self::DataDir(in_go_words(operation, &path, &source))
+                Self::DataDir(go_error_message(operation, &path, &source))
             }
             LaunchError::Disk { .. } => Self::Disk(text),
             LaunchError::Wal(error) => Self::Wal(error),
@@ -105,7 +105,8 @@ const JOIN: [(&str, &str); 4] = [
     ("too many learner members", advice::TOO_MANY_LEARNERS),
 ];
 
-/// The beginning of the text of [`cluster::Cluster::verify_server_version`], by which that error is recognised.
+/// The prefix of the error message of [`cluster::Cluster::verify_server_version`], by which that
+/// error is recognised.
 const INVALID_DOWNGRADE: &str = "invalid downgrade; ";
 
 impl StartError {
@@ -136,7 +137,7 @@ impl StartError {
             | Self::Wal(_)
             | Self::Backend(_)
             | Self::Database(_) => {
-                // Go's text of the system's error is in lowercase, and Rust's is not.
+                // Go's OS error messages are lowercase, and Rust's are not.
                 text.to_ascii_lowercase().contains(": permission denied").then(advice::about_owner)
             }
             Self::Log(_) | Self::Boot { .. } | Self::Corrupt(_) | Self::Unsupported(_) => None,

@@ -9,54 +9,58 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
-use super::inquiry::{Inquiry, Question};
+use super::inquiry::{PeerQuerier, PeerQuery};
 use crate::peers::requests::PeerRequests;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
 
 /// Runs the local member's hash checks.
 #[derive(Clone)]
-pub(super) struct Auditor {
+pub(super) struct HashChecker {
     pub(super) requests: Arc<PeerRequests>,
     pub(super) record: Arc<HealRecord>,
-    pub(super) inquiry: Inquiry,
+    pub(super) querier: PeerQuerier,
 }
 
-impl Auditor {
+impl HashChecker {
     /// Returns the findings. Unless `hears_all` is set, it does not wait for voters that cannot change a confirmation.
     pub(super) async fn audit(&self, revisions: Vec<i64>, hears_all: bool) -> Audit {
-        let read = timeout(self.inquiry.pages.timeout, self.requests.linearizable_read()).await;
+        let read =
+            timeout(self.querier.peer_client.timeout, self.requests.linearizable_read()).await;
         let is_current = matches!(read, Ok(Ok(())));
-        let Some(own) = self.requests.testify(&self.record).await else { return Audit::default() };
+        let Some(own) = self.requests.self_heal_report(&self.record).await else {
+            return Audit::default();
+        };
         let mut audit = Audit { is_current, own, ..Audit::default() };
 
         // All members hash at the same time, so that a compaction seldom comes in between.
         let state = &self.requests.state;
-        let question = Question {
+        let question = PeerQuery {
             cluster_id: state.cluster_id,
             revisions: revisions.clone(),
             database_bytes: state.db_size.load(Ordering::Relaxed).unsigned_abs(),
         };
         let cluster = state.cluster();
-        let mut asking = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         for voter in cluster.voters().filter(|voter| voter.id != cluster.local_id()) {
             let id = voter.id;
             let urls = voter.peer_urls.clone();
-            let inquiry = self.inquiry.clone();
+            let querier = self.querier.clone();
             let question = question.clone();
-            asking.spawn(
-                async move { Some((id, hear(&inquiry, &urls, &question, is_current).await?)) },
-            );
+            in_flight.spawn(async move {
+                Some((id, fetch_hash(&querier, &urls, &question, is_current).await?))
+            });
         }
-        let auditor = self.clone();
+        let hash_checker = self.clone();
         let runtime = Handle::current();
-        let checked = spawn_blocking(move || auditor.check_and_mend(&revisions, &runtime)).await;
+        let checked =
+            spawn_blocking(move || hash_checker.check_and_repair(&revisions, &runtime)).await;
         match checked.unwrap_or_else(|panic| Err(panic.to_string())) {
             Ok(hashes) => audit.hashes = hashes,
             Err(damage) => audit.damage = Some(damage),
         }
         while (hears_all || !audit.is_confirmed(&cluster))
-            && let Some(answer) = asking.join_next().await
+            && let Some(answer) = in_flight.join_next().await
         {
             audit.witnesses.extend(answer.ok().flatten());
         }
@@ -64,7 +68,7 @@ impl Auditor {
     }
 
     /// Like [`check_database`], but repairs corrupted pages while the member goes on serving.
-    fn check_and_mend(
+    fn check_and_repair(
         &self,
         revisions: &[i64],
         runtime: &Handle,
@@ -80,15 +84,15 @@ impl Auditor {
         let members = cluster.voters().chain(cluster.members().filter(|member| member.is_learner));
         let others = members.filter(|member| member.id != cluster.local_id());
         for url in others.flat_map(|member| &member.peer_urls) {
-            let ask = |question| {
-                let inquiry = self.inquiry.clone();
+            let query = |question| {
+                let querier = self.querier.clone();
                 let url = url.clone();
                 let cluster_id = cluster.id();
                 // As a task, the request ends with the runtime when the member stops.
-                let asking = async move { inquiry.rows(&url, cluster_id, question).await };
-                runtime.block_on(runtime.spawn(asking)).ok().flatten()
+                let in_flight = async move { querier.rows(&url, cluster_id, question).await };
+                runtime.block_on(runtime.spawn(in_flight)).ok().flatten()
             };
-            let written = mender.write_pages(ask);
+            let written = mender.write_pages(query);
             let is_unchanged = written.as_ref().is_ok_and(Vec::is_empty);
             if !is_unchanged && let Err(err) = mender.sync() {
                 fatal("self-heal: failed to sync mended pages", &err);
@@ -100,7 +104,7 @@ impl Auditor {
                     break;
                 }
             };
-            super::log_mended(&mended);
+            super::log_repaired(&mended);
             self.record.mended.fetch_add(mended.len() as u64, Ordering::Relaxed);
         }
         check_database(&reader, revisions)
@@ -108,15 +112,15 @@ impl Auditor {
 }
 
 /// Queries a member at its first responsive URL. Without a quorum, it could not catch up.
-async fn hear(
-    inquiry: &Inquiry,
+async fn fetch_hash(
+    querier: &PeerQuerier,
     urls: &[String],
-    question: &Question,
+    question: &PeerQuery,
     has_quorum: bool,
 ) -> Option<Witness> {
     for url in urls {
-        let is_current = has_quorum && inquiry.pages.catch_up(url).await.is_ok();
-        if let Some(witness) = inquiry.hear(url, question, is_current).await {
+        let is_current = has_quorum && querier.peer_client.catch_up(url).await.is_ok();
+        if let Some(witness) = querier.fetch_hash(url, question, is_current).await {
             return Some(witness);
         }
     }

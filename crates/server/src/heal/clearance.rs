@@ -17,8 +17,8 @@ use tracing::{info, warn};
 use transport::{Declined, Donor, Tls};
 
 use super::donor::Data;
-use super::inquiry::{EMPTY, HEALING, Inquiry, Replies, WAITING};
-use super::{disk_error, log_mended};
+use super::inquiry::{EMPTY, HEALING, PeerQuerier, Replies, WAITING};
+use super::{disk_error, log_repaired};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
 use crate::ports::peer_port::PeerPort;
@@ -54,9 +54,9 @@ pub(super) fn admit(
             "self-heal: ignoring --force-new-cluster, because this member has no sound data"
         );
     }
-    let short_wait = config.time_limits().short_request();
+    let short_wait = config.timeouts().short_request();
     match resumed {
-        Some(Start::Ordinary) if !precheck(Inquiry::new(tls, short_wait), files)? => {}
+        Some(Start::Ordinary) if !precheck(PeerQuerier::new(tls, short_wait), files)? => {}
         Some(start) => return Ok(start),
         None => {}
     }
@@ -94,7 +94,7 @@ pub(super) fn admit(
             drop(permit);
         });
     })?;
-    let inquiry = Inquiry::new(tls, short_wait);
+    let querier = PeerQuerier::new(tls, short_wait);
     let work = move || {
         // If there are other members, they dial this one ten times a second.
         if !clearance.knows_others()
@@ -106,7 +106,7 @@ pub(super) fn admit(
         Rounds {
             placeholders: config.placeholders(),
             clearance,
-            inquiry,
+            querier,
             files,
             report,
             runtime,
@@ -122,12 +122,12 @@ pub(super) fn admit(
 
 /// Returns whether a member with intact data may join the members that run at the URLs of its
 /// cluster.
-fn precheck(inquiry: Inquiry, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
+fn precheck(querier: PeerQuerier, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
     let failed = |err| disk_error(files, err);
     let check = Precheck::new(files).map_err(failed)?;
     let runtime = new_runtime()?;
     let open = &check;
-    let testimonies = on_own_thread(move || runtime.block_on(inquiry.testimonies(open)));
+    let testimonies = on_own_thread(move || runtime.block_on(querier.testimonies(open)));
     check.finish(&testimonies).map_err(failed)
 }
 
@@ -166,7 +166,7 @@ fn applicant(
         is_standby: extra.standby(),
         others,
         max_learners: config.max_learners,
-        patience: 2 * config.time_limits().short_request(),
+        patience: 2 * config.timeouts().short_request(),
     })
 }
 
@@ -193,7 +193,7 @@ fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> 
 /// runtime.
 struct Rounds<'a> {
     clearance: Clearance<OsDisk>,
-    inquiry: Inquiry,
+    querier: PeerQuerier,
     placeholders: shell::Placeholders,
     files: &'a Files<OsDisk>,
     report: &'a StartReport,
@@ -213,13 +213,13 @@ impl Rounds<'_> {
         let mut last_line = LastLine::default();
         loop {
             self.mend().map_err(failed)?;
-            let Self { clearance, inquiry, runtime, begun, .. } = &mut self;
+            let Self { clearance, querier, runtime, begun, .. } = &mut self;
             let compared =
                 clearance.revision_to_compare().map(|revision| (revision, database_bytes));
             let Replies { mut round, failures, reached, hashing } =
-                runtime.block_on(inquiry.ask_all(clearance.urls(), compared));
+                runtime.block_on(querier.query_all(clearance.urls(), compared));
             if clearance.needs_releases(&round) {
-                runtime.block_on(inquiry.ask_for_releases(reached, &mut round));
+                runtime.block_on(querier.query_releases(reached, &mut round));
             }
             round.elapsed = begun.elapsed();
             while let Ok((from, to, urls)) = calls.try_recv() {
@@ -236,7 +236,7 @@ impl Rounds<'_> {
                 }
                 Step::Propose { url, cluster_id, purpose, message } => {
                     report.working(&format!("self-heal: proposing to {purpose}"));
-                    let proposing = self.inquiry.propose(&url, cluster_id, &message);
+                    let proposing = self.querier.propose(&url, cluster_id, &message);
                     let error = self.runtime.block_on(proposing).err().map(|it| it.to_string());
                     if last_line.is_due(&purpose) {
                         info!(through = url, error, "self-heal: proposed to {purpose}");
@@ -252,7 +252,7 @@ impl Rounds<'_> {
                     }
                     // The first calls of the others may take a moment.
                     let is_early = matches!(obstacle, Obstacle::NotCalled | Obstacle::Unasked)
-                        && round.elapsed < self.inquiry.pages.timeout;
+                        && round.elapsed < self.querier.peer_client.timeout;
                     if !is_early && last_line.is_due(&reason) {
                         let damaged = self.clearance.holes().first().map(mvcc::describe_hole);
                         warn!(reason, damaged, unanswered = ?List::new(&failures), "self-heal: waiting");
@@ -269,17 +269,17 @@ impl Rounds<'_> {
     }
 
     fn mend(&mut self) -> io::Result<()> {
-        let Self { clearance, inquiry, runtime, .. } = self;
+        let Self { clearance, querier, runtime, .. } = self;
         let cluster_id = clearance.cluster_id();
-        let ask = |url: &str, question| runtime.block_on(inquiry.rows(url, cluster_id, question));
-        clearance.mend(ask).map(|mended| log_mended(&mended))
+        let query = |url: &str, question| runtime.block_on(querier.rows(url, cluster_id, question));
+        clearance.mend(query).map(|mended| log_repaired(&mended))
     }
 
     /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction seldom comes in between.
     fn copy(&mut self, url: &str) -> io::Result<Step> {
         self.report.working("self-heal: copying the database of another member");
         let fetching = async {
-            let download = self.inquiry.database(url, self.clearance.cluster_id()).await?;
+            let download = self.querier.database(url, self.clearance.cluster_id()).await?;
             let revision = download.revision;
             let bytes = download.bytes;
             let file = self.files.receive_copy(bytes)?;
@@ -292,8 +292,8 @@ impl Rounds<'_> {
                 }
                 file.write_all_at(part, offset)
             });
-            let asking = self.inquiry.ask_all(self.clearance.urls(), Some((revision, bytes)));
-            let (written, replies) = tokio::join!(writing, asking);
+            let in_flight = self.querier.query_all(self.clearance.urls(), Some((revision, bytes)));
+            let (written, replies) = tokio::join!(writing, in_flight);
             written.and_then(|()| file.sync_all()).map(|()| replies.round)
         };
         let round = self.runtime.block_on(fetching).unwrap_or_else(|error| {

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
 
-use crate::peers::pages::{HashRefusal, PageClient, PageError, expect_status};
+use crate::peers::pages::{HashRefusal, PeerHttpClient, PeerHttpError, expect_status};
 
 /// The least speed at which a member is expected to hash its database, in bytes per second.
 const HASH_SPEED_MIN: u64 = 20 << 20;
@@ -35,18 +35,18 @@ const NOT_A_PEER: &str = "status 404: this is not a peer port. Is it the one for
 
 /// The hashes to request from a peer.
 #[derive(Clone, Debug)]
-pub(super) struct Question {
+pub(super) struct PeerQuery {
     pub(super) cluster_id: u64,
     pub(super) revisions: Vec<i64>,
     /// The size of the local database, which is all that is known about the size of theirs.
     pub(super) database_bytes: u64,
 }
 
-/// The result of [`Inquiry::ask_all`].
+/// The result of [`PeerQuerier::query_all`].
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     pub(super) round: Round,
-    /// Why the other URLs gave no answer.
+    /// Why the other URLs did not respond.
     pub(super) failures: Vec<String>,
     /// The URLs that have responded, even if only with an error.
     pub(super) reached: BTreeSet<String>,
@@ -63,41 +63,41 @@ struct PeerResponse<T> {
 
 /// Makes requests to other members.
 #[derive(Clone)]
-pub(super) struct Inquiry {
-    pub(super) pages: PageClient,
+pub(super) struct PeerQuerier {
+    pub(super) peer_client: PeerHttpClient,
 }
 
-impl Inquiry {
+impl PeerQuerier {
     pub(super) fn new(tls: &Tls, timeout: Duration) -> Self {
-        Self { pages: PageClient::new(tls, timeout) }
+        Self { peer_client: PeerHttpClient::new(tls, timeout) }
     }
 
     /// Fetches the member list from all URLs concurrently. Given a revision and a database size, it
     /// also fetches their hashes.
-    pub(super) async fn ask_all(
+    pub(super) async fn query_all(
         &self,
         urls: BTreeSet<String>,
         compared: Option<(i64, u64)>,
     ) -> Replies {
-        let mut asking = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         for url in urls {
-            let inquiry = self.clone();
-            asking.spawn(async move {
-                let answer = inquiry.ask(&url).await;
+            let querier = self.clone();
+            in_flight.spawn(async move {
+                let answer = querier.query_member(&url).await;
                 let begun = Instant::now();
                 let given = answer.as_ref().ok().map(|response| &response.body);
-                let witness = inquiry.hear_sender(&url, given, compared).await;
+                let witness = querier.fetch_sender_hash(&url, given, compared).await;
                 (url, answer, witness, begun.elapsed())
             });
         }
         let mut replies = Replies::default();
-        for (url, answer, witness, hashing) in asking.join_all().await {
+        for (url, answer, witness, hashing) in in_flight.join_all().await {
             replies.hashing = replies.hashing.max(hashing);
             replies.round.witnesses.extend(witness.map(|witness| (url.clone(), witness)));
-            if !matches!(answer, Err(PageError::Unreachable(_))) {
+            if !matches!(answer, Err(PeerHttpError::Unreachable(_))) {
                 replies.reached.insert(url.clone());
             }
-            if matches!(&answer, Err(PageError::Status(503, text)) if text == WAITING) {
+            if matches!(&answer, Err(PeerHttpError::Status(503, text)) if text == WAITING) {
                 replies.round.waiting_urls.insert(url.clone());
             }
             match answer {
@@ -107,7 +107,7 @@ impl Inquiry {
                     }
                     replies.round.answers.insert(url, answer);
                 }
-                Err(PageError::Status(404, _)) => {
+                Err(PeerHttpError::Status(404, _)) => {
                     replies.failures.push(format!("{url}: {NOT_A_PEER}"))
                 }
                 Err(why) => replies.failures.push(format!("{url}: {why}")),
@@ -117,13 +117,13 @@ impl Inquiry {
     }
 
     /// Adds to a round where quorate and standbys run, and the cluster's version.
-    pub(super) async fn ask_for_releases(&self, urls: BTreeSet<String>, round: &mut Round) {
-        let mut asking = JoinSet::new();
+    pub(super) async fn query_releases(&self, urls: BTreeSet<String>, round: &mut Round) {
+        let mut in_flight = JoinSet::new();
         for url in urls {
-            let pages = self.pages.clone();
-            asking.spawn(async move { pages.version(&url).await.map(|it| (url, it)) });
+            let peer_client = self.peer_client.clone();
+            in_flight.spawn(async move { peer_client.version(&url).await.map(|it| (url, it)) });
         }
-        for (url, page) in asking.join_all().await.into_iter().flatten() {
+        for (url, page) in in_flight.join_all().await.into_iter().flatten() {
             let is_healing =
                 page.status == 503 && [EMPTY, WAITING, HEALING].contains(&page.text.trim());
             if !matches!(page.contact, Contact::Silent | Contact::Ordinary) {
@@ -144,18 +144,18 @@ impl Inquiry {
     ) -> BTreeMap<String, Testimony> {
         let begun = Instant::now();
         let mut awaited = BTreeSet::from_iter(check.urls());
-        let mut asking = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         for url in awaited.clone() {
-            let inquiry = self.clone();
-            asking.spawn(async move { (inquiry.testimony(&url).await, url) });
+            let querier = self.clone();
+            in_flight.spawn(async move { (querier.testimony(&url).await, url) });
         }
         let mut testimonies = BTreeMap::new();
         loop {
             let next = if check.is_in_doubt(&testimonies, &awaited) {
-                asking.join_next().await
+                in_flight.join_next().await
             } else {
                 let left = TimeLimits::GRACE.saturating_sub(begun.elapsed());
-                timeout(left, asking.join_next()).await.ok().flatten()
+                timeout(left, in_flight.join_next()).await.ok().flatten()
             };
             let Some(Ok((testimony, url))) = next else { return testimonies };
             awaited.remove(&url);
@@ -164,21 +164,21 @@ impl Inquiry {
     }
 
     pub(super) async fn testimony(&self, url: &str) -> Option<Testimony> {
-        Testimony::from_json(&self.pages.get(url, PeerPage::History).await.ok()?.body)
+        Testimony::from_json(&self.peer_client.get(url, PeerPage::History).await.ok()?.body)
     }
 
     /// Fetches a member's view of the membership, and determines whether it is up to date.
-    async fn ask(&self, url: &str) -> Result<PeerResponse<Answer>, PageError> {
+    async fn query_member(&self, url: &str) -> Result<PeerResponse<Answer>, PeerHttpError> {
         let PeerResponse { body: stale, is_fenced } = match self.members(url).await {
-            Err(PageError::Status(503, text)) if text == EMPTY => {
+            Err(PeerHttpError::Status(503, text)) if text == EMPTY => {
                 return Ok(PeerResponse { body: Answer::Empty, is_fenced: false });
             }
             result => result?,
         };
         // A cluster that is bootstrapping may have no leader, and a read would wait for one.
         let answer = if !stale.members().any(Member::is_published) {
-            self.ask_for_data(url, stale).await?
-        } else if self.pages.catch_up(url).await.is_err() {
+            self.probe_for_keys(url, stale).await?
+        } else if self.peer_client.catch_up(url).await.is_err() {
             Answer::Stale(stale)
         } else {
             Answer::Current(self.members(url).await?.body)
@@ -186,13 +186,14 @@ impl Inquiry {
         Ok(PeerResponse { body: answer, is_fenced })
     }
 
-    /// Like [`PageClient::members`], with the barred URLs, and with whether the member knows of a
+    /// Like [`PeerHttpClient::members`], with the barred URLs, and with whether the member knows of a
     /// failover.
-    async fn members(&self, url: &str) -> Result<PeerResponse<Cluster>, PageError> {
-        let page = expect_status(self.pages.get(url, PeerPage::Members).await?, 200)?;
+    async fn members(&self, url: &str) -> Result<PeerResponse<Cluster>, PeerHttpError> {
+        let page = expect_status(self.peer_client.get(url, PeerPage::Members).await?, 200)?;
         let id = page.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
         let id = id.unwrap_or_default();
-        let id = u64::from_str_radix(id, 16).map_err(|_| PageError::ClusterId(id.to_owned()))?;
+        let id =
+            u64::from_str_radix(id, 16).map_err(|_| PeerHttpError::ClusterId(id.to_owned()))?;
         Ok(PeerResponse {
             body: Cluster::from_page(id, &page.body)?,
             is_fenced: page.headers.contains_key(SUCCESSOR_HEADER),
@@ -200,18 +201,18 @@ impl Inquiry {
     }
 
     /// Finds out whether a member of a cluster that has not served has keys all the same.
-    async fn ask_for_data(&self, url: &str, cluster: Cluster) -> Result<Answer, PageError> {
-        // A member with a large database is slow to hash it, but one without keys answers at once.
-        if self.pages.hash(url, cluster.id(), FIRST_WRITE).await == Err(HashRefusal::Future) {
+    async fn probe_for_keys(&self, url: &str, cluster: Cluster) -> Result<Answer, PeerHttpError> {
+        // A member with a large database is slow to hash it, but one without keys responds at once.
+        if self.peer_client.hash(url, cluster.id(), FIRST_WRITE).await == Err(HashRefusal::Future) {
             return Ok(Answer::Stale(cluster));
         }
-        // The keys may also have been written since the first answer, or the member may be gone.
-        let cluster = self.pages.members(url).await?;
+        // The keys may also have been written since the first response, or the member may be gone.
+        let cluster = self.peer_client.members(url).await?;
         let has_served = cluster.members().any(Member::is_published);
         Ok(if has_served { Answer::Stale(cluster) } else { Answer::Restored(cluster) })
     }
 
-    async fn hear_sender(
+    async fn fetch_sender_hash(
         &self,
         url: &str,
         answer: Option<&Answer>,
@@ -224,37 +225,40 @@ impl Inquiry {
             Answer::Current(cluster) => (cluster, true),
         };
         let question =
-            Question { cluster_id: cluster.id(), revisions: vec![revision], database_bytes };
-        self.hear(url, &question, is_current).await
+            PeerQuery { cluster_id: cluster.id(), revisions: vec![revision], database_bytes };
+        self.fetch_hash(url, &question, is_current).await
     }
 
     /// Fetches a member's self-healing report and hashes. `is_current` says whether it has just
-    /// [caught up](PageClient::catch_up).
-    pub(super) async fn hear(
+    /// [caught up](PeerHttpClient::catch_up).
+    pub(super) async fn fetch_hash(
         &self,
         url: &str,
-        question: &Question,
+        question: &PeerQuery,
         is_current: bool,
     ) -> Option<Witness> {
-        let page = self.pages.get(url, PeerPage::History).await.ok()?;
+        let page = self.peer_client.get(url, PeerPage::History).await.ok()?;
         let testimony = match page.status {
             200 => Some(Testimony::from_json(&page.body)?),
             404 => None,
             _ => return None,
         };
         let hashing = Duration::from_secs(question.database_bytes / HASH_SPEED_MIN);
-        let patient = self.pages.with_timeout(2 * self.pages.timeout + hashing);
+        let long_timeout_client =
+            self.peer_client.with_timeout(2 * self.peer_client.timeout + hashing);
         let mut hashes = Vec::new();
         for revision in &question.revisions {
-            hashes.push(match patient.hash(url, question.cluster_id, *revision).await {
-                Ok(HashKv { hash, compact_revision, hash_revision: revision, .. }) => {
-                    Some(PeerHash::Known(KvHash { hash, compact_revision, revision }))
-                }
-                Err(HashRefusal::Compacted) => Some(PeerHash::Compacted),
-                Err(HashRefusal::Future) => Some(PeerHash::Future),
-                Err(HashRefusal::Failed(_)) => None,
-                Err(HashRefusal::OtherCluster) => return None,
-            });
+            hashes.push(
+                match long_timeout_client.hash(url, question.cluster_id, *revision).await {
+                    Ok(HashKv { hash, compact_revision, hash_revision: revision, .. }) => {
+                        Some(PeerHash::Known(KvHash { hash, compact_revision, revision }))
+                    }
+                    Err(HashRefusal::Compacted) => Some(PeerHash::Compacted),
+                    Err(HashRefusal::Future) => Some(PeerHash::Future),
+                    Err(HashRefusal::Failed(_)) => None,
+                    Err(HashRefusal::OtherCluster) => return None,
+                },
+            );
         }
         Some(Witness { is_current, testimony, hashes })
     }
@@ -264,23 +268,25 @@ impl Inquiry {
         url: &str,
         cluster_id: u64,
         message: &raft::Message,
-    ) -> Result<(), PageError> {
+    ) -> Result<(), PeerHttpError> {
         let url = PeerUrl::parse(url).map_err(io::Error::other)?;
         // A proposal must not be sent twice, so it gets a connection of its own.
-        let call = Call::raft(url, cluster_id, message, self.pages.timeout);
-        expect_status(call.with_tls(Some(&self.pages.tls)).send().await?, 204).map(drop)
+        let call = Call::raft(url, cluster_id, message, self.peer_client.timeout);
+        expect_status(call.with_tls(Some(&self.peer_client.tls)).send().await?, 204).map(drop)
     }
 
     /// Sends the repair request of a [`backend::Mender`] to a member.
     pub(super) async fn rows(&self, url: &str, cluster_id: u64, question: Bytes) -> Option<Bytes> {
-        let call = Call::rows(PeerUrl::parse(url).ok()?, cluster_id, question, self.pages.timeout);
-        let page = self.pages.connections.send(call).await.ok()?;
+        let call =
+            Call::rows(PeerUrl::parse(url).ok()?, cluster_id, question, self.peer_client.timeout);
+        let page = self.peer_client.connections.send(call).await.ok()?;
         (page.status == 200).then_some(page.body)
     }
 
-    /// Asks a member for its database.
+    /// Requests a member's database.
     pub(super) async fn database(&self, url: &str, cluster_id: u64) -> io::Result<Download> {
         let url = PeerUrl::parse(url).map_err(io::Error::other)?;
-        Download::begin(url, Some(&self.pages.tls), cluster_id, self.pages.timeout).await
+        Download::begin(url, Some(&self.peer_client.tls), cluster_id, self.peer_client.timeout)
+            .await
     }
 }

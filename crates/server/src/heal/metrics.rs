@@ -9,8 +9,8 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 use replica::heal::{Repairs, Status, Verdict};
 use rpc::State;
 
-/// Adds the metrics `etcd_server_self_heal_*`, which show [`State::self_heal`]. A member without self-healing does not have
-/// them.
+/// Adds the metrics `etcd_server_self_heal_*`, which export [`State::self_heal`]. A member without
+/// self-healing does not have them.
 ///
 /// # Panics
 /// If it is called twice.

@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::audit::Auditor;
-use super::inquiry::Inquiry;
+use super::audit::HashChecker;
+use super::inquiry::PeerQuerier;
 use crate::LaunchError;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
@@ -30,7 +30,7 @@ use crate::shared::spawn::{join, new_runtime, start_thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval of the periodic hash check, unless `--corrupt-check-time` sets it.
-const AUDIT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const HASH_CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time after which an alarm is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 const JOURNAL_UNSAFE: &str = "self-heal: failed to revoke a note in the journal that is no longer safe; free some space on the disk, or repair it";
@@ -74,7 +74,7 @@ pub(crate) fn start(
     let files = config.files();
     let interval = Some(config.corrupt_check_time).filter(|time| !time.is_zero());
     let options = MonitorOptions {
-        interval: interval.unwrap_or(AUDIT_INTERVAL),
+        interval: interval.unwrap_or(HASH_CHECK_INTERVAL),
         is_dry_run: record.is_dry_run,
     };
     let monitor = Monitor::new(files.clone(), options, start);
@@ -85,10 +85,10 @@ pub(crate) fn start(
     let (queue, inputs) = mpsc::channel();
     let mut thread = MonitorThread {
         monitor,
-        auditor: Auditor {
+        hash_checker: HashChecker {
             requests: Arc::clone(requests),
             record: Arc::clone(record),
-            inquiry: Inquiry::new(&requests.tls, config.time_limits().short_request()),
+            querier: PeerQuerier::new(&requests.tls, config.timeouts().short_request()),
         },
         audits_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
         incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),
@@ -123,7 +123,7 @@ pub(crate) fn start(
 
 struct MonitorThread {
     monitor: Monitor<OsDisk>,
-    auditor: Auditor,
+    hash_checker: HashChecker,
     /// Whether clients wait for the first hash check, which takes the place of etcd's
     /// `InitialCorruptCheck`.
     audits_before_serving: bool,
@@ -148,7 +148,7 @@ struct MonitorThread {
 
 impl MonitorThread {
     async fn run(&mut self) {
-        let record = Arc::clone(&self.auditor.record);
+        let record = Arc::clone(&self.hash_checker.record);
         tokio::select! {
             () = self.watch() => {}
             () = record.removed.notified() => self.on_removed().await,
@@ -158,23 +158,24 @@ impl MonitorThread {
     /// Stops the member as etcd does, unless it was removed by its own replacement. It then runs on
     /// data from before that.
     async fn on_removed(&mut self) {
-        let own = self.auditor.requests.state.cluster();
-        let mut asking = JoinSet::new();
+        let own = self.hash_checker.requests.state.cluster();
+        let mut in_flight = JoinSet::new();
         let others = own.members().filter(|member| member.id != own.local_id());
         for url in others.flat_map(|member| member.peer_urls.clone()) {
-            let inquiry = self.auditor.inquiry.clone();
+            let querier = self.hash_checker.querier.clone();
             let own = own.clone();
-            asking.spawn(async move {
-                // In this order, the addition of the successor cannot fall between the two answers unseen.
-                inquiry.testimony(&url).await.is_some_and(|it| it.keeps_place_of(&own))
-                    || inquiry
-                        .pages
+            in_flight.spawn(async move {
+                // In this order, the addition of the successor cannot fall between the two
+                // responses unseen.
+                querier.testimony(&url).await.is_some_and(|it| it.keeps_place_of(&own))
+                    || querier
+                        .peer_client
                         .members(&url)
                         .await
                         .is_ok_and(|it| heal::is_replaced(&own, &it))
             });
         }
-        while let Some(answer) = asking.join_next().await {
+        while let Some(answer) = in_flight.join_next().await {
             if matches!(answer, Ok(true)) {
                 let reason = "the data directory is from before this member's last replacement";
                 super::restart(reason, self.monitor.record_loss(Loss::Membership, reason));
@@ -187,7 +188,7 @@ impl MonitorThread {
     /// Records in the journal if a member with `--join` exits because it was removed. It has either
     /// applied its removal, or was refused first.
     fn record_removal(&self) {
-        let cluster = self.auditor.requests.state.cluster();
+        let cluster = self.hash_checker.requests.state.cluster();
         if let Some(incarnation) = &self.incarnation
             && (self.is_refused || cluster.is_removed(cluster.local_id()))
             && let Err(err) = self.monitor.record_removal(incarnation)
@@ -208,7 +209,7 @@ impl MonitorThread {
                     MonitorInput::Installed => self.monitor.audit_soon(),
                 }
             }
-            self.take_notes();
+            self.collect_updates();
             let due = self.with_facts(Monitor::poll);
             self.publish();
             self.report_journal();
@@ -223,8 +224,8 @@ impl MonitorThread {
     }
 
     /// Collects the updates that other threads have recorded.
-    fn take_notes(&mut self) {
-        let record = &self.auditor.record;
+    fn collect_updates(&mut self) {
+        let record = &self.hash_checker.record;
         self.monitor.note_mended(record.mended.swap(0, Ordering::Relaxed));
         let refused = record.refused.swap(0, Ordering::Relaxed);
         if refused != 0 && self.monitor.note_refusal(self.started.elapsed()) {
@@ -237,8 +238,8 @@ impl MonitorThread {
     }
 
     fn with_facts<T>(&mut self, call: impl FnOnce(&mut Monitor<OsDisk>, Facts<'_>) -> T) -> T {
-        let requests = &self.auditor.requests;
-        let history = self.auditor.record.history.lock().clone();
+        let requests = &self.hash_checker.requests;
+        let history = self.hash_checker.record.history.lock().clone();
         let releases = requests.state.peer_releases().known();
         let facts = Facts {
             releases: &releases,
@@ -252,10 +253,10 @@ impl MonitorThread {
         call(&mut self.monitor, facts)
     }
 
-    /// Shows the monitor's state to other members and to operators, and logs what is new in it.
+    /// Publishes the monitor's state to other members and to operators, and logs changes.
     fn publish(&mut self) {
-        self.auditor.record.is_sound.store(self.monitor.is_sound(), Ordering::SeqCst);
-        let state = &self.auditor.requests.state;
+        self.hash_checker.record.is_sound.store(self.monitor.is_sound(), Ordering::SeqCst);
+        let state = &self.hash_checker.requests.state;
         let old = state.self_heal().unwrap_or_default();
         let new = self.monitor.status();
         if let Some(verdict) = self.monitor.verdict()
@@ -289,7 +290,7 @@ impl MonitorThread {
     }
 
     fn alarms(&self) -> Vec<u64> {
-        let alarms = self.auditor.requests.state.alarms.read();
+        let alarms = self.hash_checker.requests.state.alarms.read();
         let corrupt = alarms.iter().filter(|alarm| alarm.alarm == i32::from(AlarmType::Corrupt));
         corrupt.map(|alarm| alarm.member_id).collect()
     }
@@ -298,7 +299,7 @@ impl MonitorThread {
         let is_clean =
             matches!(self.monitor.verdict(), Some(Verdict::Confirmed | Verdict::Unknown));
         if (is_clean || !self.audits_before_serving)
-            && self.monitor.may_serve(&self.auditor.requests.state.cluster())
+            && self.monitor.may_serve(&self.hash_checker.requests.state.cluster())
             && let Ok(is_ready) = self.published.try_recv()
         {
             let _ = self.ready.send(is_ready);
@@ -306,7 +307,7 @@ impl MonitorThread {
     }
 
     async fn audit(&mut self, revisions: Vec<i64>) {
-        let audit = self.auditor.audit(revisions, self.monitor.must_hear_all()).await;
+        let audit = self.hash_checker.audit(revisions, self.monitor.must_hear_all()).await;
         match self.with_facts(|monitor, facts| monitor.on_audit(facts, audit)) {
             Ok(actions) => actions.into_iter().for_each(|action| self.perform(action)),
             Err(err) => fatal(JOURNAL_UNSAFE, &err),
@@ -316,7 +317,7 @@ impl MonitorThread {
     fn perform(&self, action: Action) {
         match action {
             Action::Audit(_) => unreachable!("only a poll asks for an audit"),
-            Action::Adopt(history) => self.auditor.record.history.lock().adopt(&history),
+            Action::Adopt(history) => self.hash_checker.record.history.lock().adopt(&history),
             // The queues are closed only when the member stops.
             Action::Consensus(event) => {
                 if let Err(TrySendError::Full(event)) = self.consensus.try_send(event) {
@@ -329,7 +330,7 @@ impl MonitorThread {
             }
             Action::ClearAlarm(id) => {
                 info!("member-id" = hex(id), "self-heal: clearing the CORRUPT alarm");
-                self.auditor.requests.propose_corrupt_alarm(AlarmAction::Deactivate, id);
+                self.hash_checker.requests.propose_corrupt_alarm(AlarmAction::Deactivate, id);
             }
             Action::Stop(loss, reason) => {
                 super::restart(&reason, self.monitor.record_loss(loss, &reason))

@@ -9,7 +9,7 @@ use crate::shared::heal_record::HealRecord;
 
 impl PeerRequests {
     /// This member's self-healing report; `None` if apply is busy or has stopped.
-    pub(crate) async fn testify(&self, record: &HealRecord) -> Option<Testimony> {
+    pub(crate) async fn self_heal_report(&self, record: &HealRecord) -> Option<Testimony> {
         let hashing = self.command(apply::Command::HashTables);
         let answer = tokio::time::timeout(self.timeout, hashing).await.ok()??;
         let apply::Answer::Tables { index, hash } = answer else { return None };

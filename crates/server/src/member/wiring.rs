@@ -88,7 +88,7 @@ impl Launch<'_> {
         let role = standby.as_ref().map(|tasks| Arc::clone(&tasks.role));
         let presence = Presence { hold: self.hold, standby: role, lookout };
         let peers = self.start_peers(shared, &applier, &peers, &reporters, presence)?;
-        let leader = threads::peers::start_asking_leader(shared, &peers, descriptors);
+        let leader = threads::peers::start_forwarder(shared, &peers, descriptors);
         if let Some(tasks) = standby {
             let committed = replica.logged_commit();
             let startup = Startup { committed, published: admitted, ready: ready.clone() };

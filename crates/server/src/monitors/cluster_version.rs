@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use super::leader_timer::LeaderTimer;
 use crate::VERSION;
 use crate::config::version_hold::VersionHold;
-use crate::peers::pages::PageClient;
+use crate::peers::pages::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::peers::waits::{is_connected, while_expected};
 
@@ -30,7 +30,7 @@ const SHORT_INTERVALS: u32 = 100;
 /// Checks the cluster version while this member leads. Runs as long as the runtime.
 pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
     let highest = hold.highest();
-    let pages = PageClient::new(&requests.tls, requests.timeout);
+    let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
     let mut has_warned = false;
     let mut term = 0;
     let mut checks_in_term = 0;
@@ -42,16 +42,16 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
         checks_in_term = if now == term { checks_in_term + 1 } else { 0 };
         term = now;
         let cluster = requests.state.cluster();
-        has_warned = has_warned || warn_about_way_back(&cluster, hold);
-        // Apply sets the first version. At the beginning of a term, other members may still be starting, so they are
-        // asked only if the version may have to change.
+        has_warned = has_warned || warn_about_rollback(&cluster, hold);
+        // Apply sets the first version. At the beginning of a term, other members may still be
+        // starting, so they are queried only if the version may have to change.
         if !requests.state.is_leader()
             || cluster.version().is_none()
             || is_new_term && !may_change(&cluster, highest)
         {
             continue;
         }
-        let versions = versions(&cluster, &requests.state, &pages, !is_new_term).await;
+        let versions = versions(&cluster, &requests.state, &peer_client, !is_new_term).await;
         if let Some(version) = decide(&cluster, &versions, highest) {
             let proposal = Some((term, version));
             if is_new_term && proposed == proposal {
@@ -71,7 +71,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
 }
 
 /// Warns if rollback to an older etcd is impossible, or soon will be. Returns whether it warned.
-fn warn_about_way_back(cluster: &Cluster, hold: VersionHold) -> bool {
+fn warn_about_rollback(cluster: &Cluster, hold: VersionHold) -> bool {
     let Some(version) = cluster.version() else { return false };
     if version > hold.highest() {
         warn!(
@@ -92,14 +92,17 @@ fn warn_about_way_back(cluster: &Cluster, hold: VersionHold) -> bool {
 
 /// Checks at each `interval` whether a downgrade is complete, and ends it then. Runs as long as the runtime.
 pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Duration) {
-    let pages = PageClient::new(&requests.tls, requests.timeout);
+    let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
     let mut timer = LeaderTimer::new(interval);
     while !interval.is_zero() {
         timer.wait(&requests.state).await;
         let term = requests.state.term.load(Ordering::Relaxed);
         let cluster = requests.state.cluster();
         if cluster.downgrade().enabled
-            && is_downgraded(&cluster, &versions(&cluster, &requests.state, &pages, false).await)
+            && is_downgraded(
+                &cluster,
+                &versions(&cluster, &requests.state, &peer_client, false).await,
+            )
         {
             let version = cluster.downgrade().target_version.as_str();
             info!("cluster-version" = version, "the cluster has been downgraded");
@@ -109,7 +112,8 @@ pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Durati
     }
 }
 
-/// Whether the version may have to change. Otherwise a check only shows whether all members answer.
+/// Whether the version may have to change. Otherwise a check only shows whether all members
+/// respond.
 fn may_change(cluster: &Cluster, highest: Version) -> bool {
     cluster.downgrade().enabled || cluster.version().is_some_and(|it| it < highest)
 }
@@ -139,29 +143,35 @@ fn is_downgraded(cluster: &Cluster, versions: &[Version]) -> bool {
     downgrade.enabled && !versions.is_empty() && versions.iter().all(is_there)
 }
 
-/// The server versions of all members. Empty if one does not answer, which is logged if `warns` is set.
+/// The server versions of all members. Empty if one does not respond, which is logged if `warns` is
+/// set.
 async fn versions(
     cluster: &Cluster,
     state: &Arc<State>,
-    pages: &PageClient,
+    peer_client: &PeerHttpClient,
     warns: bool,
 ) -> Vec<Version> {
-    let mut asking = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
-        asking.spawn(server_version(member.clone(), Arc::clone(state), pages.clone(), warns));
+        in_flight.spawn(server_version(
+            member.clone(),
+            Arc::clone(state),
+            peer_client.clone(),
+            warns,
+        ));
     }
-    let others = asking.join_all().await;
+    let others = in_flight.join_all().await;
     others.into_iter().chain([Some(VERSION)]).collect::<Option<_>>().unwrap_or_default()
 }
 
 async fn server_version(
     member: Member,
     state: Arc<State>,
-    pages: PageClient,
+    peer_client: PeerHttpClient,
     warns: bool,
 ) -> Option<Version> {
-    let asking = pages.version_of(&member, warns);
-    let error = match while_expected(asking, || is_connected(&state, member.id)).await {
+    let in_flight = peer_client.version_of(&member, warns);
+    let error = match while_expected(in_flight, || is_connected(&state, member.id)).await {
         Some(Ok(page)) if page.server.is_some() => return page.server,
         Some(Ok(page)) => format!("not a version: {}", page.text),
         Some(Err(error)) => error.to_string(),

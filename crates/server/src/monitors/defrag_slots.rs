@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 use transport::Call;
 
-use crate::peers::pages::PageClient;
+use crate::peers::pages::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::peers::waits::{is_connected, while_expected};
 use crate::shared::Shared;
@@ -30,16 +30,16 @@ const REPORT_BYTES_MAX: usize = 16 << 10;
 
 /// This member's part in sharing the slots. Its task and its endpoint both run on the thread
 /// `peers`.
-pub(crate) struct SlotTaker {
+pub(crate) struct DefragCoordinator {
     slots: Mutex<DefragSlots>,
     state: watch::Receiver<DefragState>,
     requests: Arc<PeerRequests>,
     apply: SyncSender<Input>,
-    pages: PageClient,
+    peer_client: PeerHttpClient,
     clock: OsClock,
 }
 
-impl SlotTaker {
+impl DefragCoordinator {
     pub(crate) fn new(shared: &Shared<'_>, requests: &Arc<PeerRequests>) -> Arc<Self> {
         let seed = shared.clock.unix_time().as_micros() as u64;
         Arc::new(Self {
@@ -47,7 +47,7 @@ impl SlotTaker {
             state: shared.defrag_state.subscribe(),
             requests: Arc::clone(requests),
             apply: shared.apply.clone(),
-            pages: PageClient::new(&requests.tls, shared.config.request_timeout()),
+            peer_client: PeerHttpClient::new(&requests.tls, shared.config.request_timeout()),
             clock: shared.clock,
         })
     }
@@ -59,12 +59,12 @@ impl SlotTaker {
 
     /// Takes a slot whenever the database needs one. Ends with the apply thread.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::spawn(Arc::clone(&self).ask_for_space());
+        tokio::spawn(Arc::clone(&self).poll_peer_space());
         let mut changes = self.state.clone();
         while changes.changed().await.is_ok() {
             let mut awaited = None;
             while self.current().is_waiting() {
-                let answers = self.ask_all(DefragSlots::asks).await;
+                let answers = self.query_all(DefragSlots::asks).await;
                 let step = self.current().handle_answers(self.clock.monotonic(), &answers);
                 match step {
                     SlotStep::Confirm => continue,
@@ -79,12 +79,13 @@ impl SlotTaker {
         }
     }
 
-    /// Brings apply the reports of the other voters for as long as it asks for them, also during a defragmentation.
-    async fn ask_for_space(self: Arc<Self>) {
+    /// Polls the other voters for their reports for as long as apply needs them, even during a
+    /// defragmentation.
+    async fn poll_peer_space(self: Arc<Self>) {
         let mut changes = self.state.clone();
         while changes.wait_for(|state| state.asks_for_room).await.is_ok() {
-            let answers = self.ask_all(|_, member| !member.is_learner).await;
-            // If the queue is full, the next round brings newer answers.
+            let answers = self.query_all(|_, member| !member.is_learner).await;
+            // If the queue is full, the next round delivers newer responses.
             if let Err(TrySendError::Disconnected(_)) =
                 self.apply.try_send(Input::OtherDisks(answers))
             {
@@ -113,30 +114,38 @@ impl SlotTaker {
         self.slots.lock().handle_finished();
     }
 
-    async fn ask_all(&self, is_asked: fn(&Cluster, &Member) -> bool) -> BTreeMap<u64, SlotAnswer> {
+    async fn query_all(
+        &self,
+        is_asked: fn(&Cluster, &Member) -> bool,
+    ) -> BTreeMap<u64, SlotAnswer> {
         let cluster = self.requests.state.cluster();
-        let mut asking = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         for member in
             cluster.members().filter(|it| it.id != cluster.local_id() && is_asked(&cluster, it))
         {
             let member = member.clone();
-            let pages = self.pages.clone();
+            let peer_client = self.peer_client.clone();
             let state = Arc::clone(&self.requests.state);
-            asking.spawn(async move {
-                let answer = Box::pin(ask(&member, &pages));
+            in_flight.spawn(async move {
+                let answer = Box::pin(fetch_report(&member, &peer_client));
                 let answer = while_expected(answer, || is_connected(&state, member.id)).await;
                 (member.id, answer.unwrap_or(SlotAnswer::Silent))
             });
         }
-        asking.join_all().await.into_iter().collect()
+        in_flight.join_all().await.into_iter().collect()
     }
 }
 
-/// Asks a member at each of its URLs, until one has its report.
-pub(super) async fn ask(member: &Member, pages: &PageClient) -> SlotAnswer {
+/// Tries each of a member's URLs until one returns its report.
+pub(super) async fn fetch_report(member: &Member, peer_client: &PeerHttpClient) -> SlotAnswer {
     let mut result = SlotAnswer::Down;
-    for call in member.peer_urls.iter().flat_map(|url| pages.call(url, PeerPage::DefragTurn)) {
-        match pages.connections.send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call }).await {
+    for call in member.peer_urls.iter().flat_map(|url| peer_client.call(url, PeerPage::DefragTurn))
+    {
+        match peer_client
+            .connections
+            .send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call })
+            .await
+        {
             Ok(page) if matches!(page.status, 200 | 404) => {
                 let text = String::from_utf8_lossy(&page.body);
                 if let Some(report) = SlotReport::parse(&text, member.id) {

@@ -1,6 +1,7 @@
 //! Finds out what the other members run, and warns of releases that can apply this cluster's entries differently from this one.
 //!
-//! A member changes its release only by a restart. So it is asked when it connects, and when a request depends on the answer.
+//! A member changes its release only by a restart. So it is queried when it connects, and when a
+//! request depends on its release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,17 +16,17 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use crate::peers::pages::PageClient;
+use crate::peers::pages::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::peers::waits::{is_connected, while_expected};
 
 /// The time after which the warnings are logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// The time after which a connected member that has not answered is asked again.
+/// The retry interval for a connected member that has not responded.
 const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
 /// By ID, what the members run and whether they are standbys.
-type Answers = BTreeMap<u64, (PeerRelease, Contact)>;
+type Responses = BTreeMap<u64, (PeerRelease, Contact)>;
 
 /// The metrics about unsafe peers. Until there is one, the member has only etcd's metrics.
 struct Gauges {
@@ -90,7 +91,7 @@ impl Usage {
 // DIFF(etcd): etcd does not warn of a peer's patch release.
 pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     let state = &requests.state;
-    // For each member that has answered, the start of the connection that it had then.
+    // For each member that has responded, the start of the connection that it had then.
     let mut answered = BTreeMap::new();
     let mut usage = Usage::default();
     let mut verdicts: BTreeMap<u64, Verdict> = BTreeMap::new();
@@ -107,11 +108,11 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
             true => asks_all || !answered.contains_key(&member.id),
             false => asks_all && member.is_started(),
         });
-        let answers = ask(due.cloned().collect(), &answered, &requests).await;
+        let answers = query_releases(due.cloned().collect(), &answered, &requests).await;
         answered.extend(answers.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
-        note_ordinary(&requests, &answers, &connections);
+        record_non_standbys(&requests, &answers, &connections);
 
-        // A member that does not answer keeps its last known release.
+        // A member that does not respond keeps its last known release.
         let before = state.peer_releases().known();
         let is_reminder = Instant::now() >= remind_at;
         let met = usage.conditions(state, &cluster);
@@ -123,7 +124,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
             else {
                 continue;
             };
-            let verdict = judge(*release, &met);
+            let verdict = check_release(*release, &met);
             let is_new =
                 known != Some(release) || earlier_verdicts.get(&member.id) != Some(&verdict);
             if is_new || (is_reminder && is_unsafe(&verdict)) {
@@ -149,29 +150,30 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
 /// Queries members concurrently, and returns the releases of those that respond. A client may be
 /// waiting, so only connected members that have not `answered` on their connection get the full
 /// request timeout.
-async fn ask(
+async fn query_releases(
     members: Vec<Member>,
     answered: &BTreeMap<u64, std::time::Instant>,
     requests: &PeerRequests,
-) -> Answers {
-    let mut asking = JoinSet::new();
+) -> Responses {
+    let mut in_flight = JoinSet::new();
     for member in members {
-        // A release is asked for once after each start of a member, so no connection is kept.
-        let pages = PageClient::new(&requests.tls, requests.timeout);
+        // A member is queried only once per startup, so the connection is not pooled.
+        let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
         let state = Arc::clone(&requests.state);
         let is_known = answered.contains_key(&member.id);
-        asking.spawn(async move {
+        in_flight.spawn(async move {
             let is_expected = || !is_known && is_connected(&state, member.id);
-            let page = while_expected(pages.version_of(&member, false), is_expected).await?.ok()?;
+            let page =
+                while_expected(peer_client.version_of(&member, false), is_expected).await?.ok()?;
             Some((member.id, (page.release?, page.contact)))
         });
     }
-    asking.join_all().await.into_iter().flatten().collect()
+    in_flight.join_all().await.into_iter().flatten().collect()
 }
 
-fn note_ordinary(
+fn record_non_standbys(
     requests: &PeerRequests,
-    answers: &Answers,
+    answers: &Responses,
     connections: &BTreeMap<u64, std::time::Instant>,
 ) {
     let mut known = requests.ordinary_peers.lock();
@@ -180,7 +182,7 @@ fn note_ordinary(
     known.extend(connections.iter().filter(|(id, _)| is_ordinary(*id)));
 }
 
-fn judge(release: PeerRelease, met: &[Condition]) -> Verdict {
+fn check_release(release: PeerRelease, met: &[Condition]) -> Verdict {
     match release {
         PeerRelease::Quorate { .. } => Verdict::Safe,
         PeerRelease::Other(version) => Verdict::of(version, met),

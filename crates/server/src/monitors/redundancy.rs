@@ -1,7 +1,7 @@
 //! Finds out when the cluster could lose another member, for `/readyz?include=redundancy`.
 //!
-//! Nothing is sent before the first such request. Once the answer is yes it stays so, since a member that serves must not lose
-//! its clients because another one has failed.
+//! Nothing is sent before the first such request. A positive result is final, since a member that
+//! serves must not lose its clients because another one has failed.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,11 +12,11 @@ use tokio::task::JoinSet;
 use tracing::info;
 use transport::Transport;
 
-use crate::peers::pages::PageClient;
+use crate::peers::pages::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::peers::waits::{is_connected, while_expected};
 
-/// The pause before the members are asked again.
+/// The pause before the members are queried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Waits until [`rpc::State::redundancy`] is awaited, and then until it is reached. A learner first
@@ -29,7 +29,7 @@ pub(crate) async fn run(
     let state = &requests.state;
     // The state outlives this task, and with it the sender.
     let _ = state.redundancy().subscribe().wait_for(|it| *it == Redundancy::Awaited).await;
-    let pages = PageClient::new(&requests.tls, requests.timeout);
+    let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
     let mut logged = Vec::new();
     loop {
         let cluster = state.cluster();
@@ -42,14 +42,19 @@ pub(crate) async fn run(
             }
         };
         let others = || cluster.voters().filter(|member| member.id != state.member_id);
-        let mut asking = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         for member in others() {
-            asking.spawn(ask(member.clone(), Arc::clone(state), transport.clone(), pages.clone()));
+            in_flight.spawn(query_member(
+                member.clone(),
+                Arc::clone(state),
+                transport.clone(),
+                peer_client.clone(),
+            ));
         }
         let mut partners: Vec<Partner> = Vec::new();
-        while let Some(partner) = asking.join_next().await {
+        while let Some(partner) = in_flight.join_next().await {
             partners.extend(partner.ok().flatten());
-            // Once a quorum is connected, no further answer can change a yes.
+            // Once a quorum is connected, no further response can change a positive result.
             let connected = partners.iter().filter(|it| it.has_connected).count();
             if cluster.is_quorum(connected) && is_ready(&partners) {
                 break;
@@ -73,16 +78,17 @@ pub(crate) async fn run(
     }
 }
 
-/// `None` if the member does not answer, or has not caught up with a quorum.
-async fn ask(
+/// `None` if the member does not respond, or has not caught up with a quorum.
+async fn query_member(
     member: Member,
     state: Arc<State>,
     transport: Weak<Transport>,
-    pages: PageClient,
+    peer_client: PeerHttpClient,
 ) -> Option<Partner> {
     let id = member.id;
-    let both =
-        async { tokio::join!(pages.version_of(&member, false), pages.catch_up_member(&member)) };
+    let both = async {
+        tokio::join!(peer_client.version_of(&member, false), peer_client.catch_up_member(&member))
+    };
     let (version, caught_up) = while_expected(both, || is_connected(&state, id)).await?;
     let is_waiting = caught_up.and(version.ok())?.awaits_redundancy;
     let has_connected = transport.upgrade().is_some_and(|it| it.open_streams(id) > 0);

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
-use super::defrag_slots::ask;
-use crate::peers::pages::PageClient;
+use super::defrag_slots::fetch_report;
+use crate::peers::pages::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::peers::waits::{is_connected, while_expected};
 
@@ -29,7 +29,7 @@ const PREFIXES_MAX: usize = 5;
 enum Cause {
     Database,
     Disk,
-    /// The member has the alarm, and cannot be asked.
+    /// The member has the alarm, and cannot be queried.
     Unknown,
 }
 
@@ -58,7 +58,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, own: watch::Receiver<Defrag
         ids.retain(|id| !warned_at.contains_key(id));
         for id in ids {
             let cause = if id != state.member_id {
-                ask_for_cause(&requests, id).await
+                query_cause(&requests, id).await
             } else if own.borrow().disk_limit == Some(0) {
                 Cause::Disk
             } else {
@@ -71,12 +71,12 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, own: watch::Receiver<Defrag
     }
 }
 
-async fn ask_for_cause(requests: &PeerRequests, id: u64) -> Cause {
+async fn query_cause(requests: &PeerRequests, id: u64) -> Cause {
     let cluster = requests.state.cluster();
     let Some(member) = cluster.member(id) else { return Cause::Unknown };
-    let pages = PageClient::new(&requests.tls, requests.timeout);
-    let asking = Box::pin(ask(member, &pages));
-    match while_expected(asking, || is_connected(&requests.state, id)).await {
+    let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
+    let in_flight = Box::pin(fetch_report(member, &peer_client));
+    match while_expected(in_flight, || is_connected(&requests.state, id)).await {
         Some(SlotAnswer::Report(report)) if report.is_disk_full() => Cause::Disk,
         // A member without a report never raises the alarm for its disk.
         Some(SlotAnswer::Report(_) | SlotAnswer::Absent) => Cause::Database,

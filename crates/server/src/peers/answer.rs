@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use transport::{Caller, HashKv, LeaseRefusal, LeaseTtl, Request, Versions};
 
 use super::ask_leader;
-use super::promotion_line::PromotionLine;
+use super::promotion_line::PromotionLogEntry;
 use super::requests::PeerRequests;
 
 impl PeerRequests {
@@ -22,7 +22,7 @@ impl PeerRequests {
                 send(reply, Versions { cluster, storage });
             }
             Request::Promote { id, token, reply } => {
-                let line = PromotionLine::begin(&self, id, &caller, token.as_deref());
+                let line = PromotionLogEntry::begin(&self, id, &caller, token.as_deref());
                 let result = ask_leader::promote(id, token, self.timeout, &self).await;
                 line.end(result.as_ref().map(drop).map_err(|error| *error));
                 send(reply, result.map_err(ask_leader::promote_refusal));
@@ -67,7 +67,7 @@ async fn in_time<T>(
     timeout(limit, answer).await.unwrap_or(Err(LeaseRefusal::Timeout))
 }
 
-/// Sends an answer. The receiver may be gone.
+/// Sends a response. The receiver may be gone.
 fn send<T>(reply: oneshot::Sender<T>, answer: T) {
     let _ = reply.send(answer);
 }

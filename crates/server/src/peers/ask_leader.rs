@@ -39,12 +39,13 @@ pub(crate) async fn run(
 ) {
     // It holds at most one message for each in-flight request, and one for each attempt.
     let (progress_sender, mut progress) = mpsc::unbounded_channel();
-    let mut asker = Asker::new(requests, own_promotions, inboxes, descriptors, progress_sender);
+    let mut forwarder =
+        Forwarder::new(requests, own_promotions, inboxes, descriptors, progress_sender);
     let mut timer = std::pin::pin!(sleep(Duration::ZERO));
     loop {
-        let now = asker.epoch.elapsed();
-        asker.advance(now);
-        let due = asker.relay.next_due(now).map(|due| asker.epoch + due);
+        let now = forwarder.epoch.elapsed();
+        forwarder.advance(now);
+        let due = forwarder.relay.next_due(now).map(|due| forwarder.epoch + due);
         // Moving the timer can cost a system call, so one that ends earlier stays as it is.
         if let Some(due) = due.filter(|due| *due < timer.deadline() || timer.is_elapsed()) {
             timer.as_mut().reset(due);
@@ -56,20 +57,22 @@ pub(crate) async fn run(
             () = &mut timer, if due.is_some() => {}
             question = questions.recv() => {
                 let Some(question) = question else { return };
-                asker.add(question);
+                forwarder.add(question);
             }
         }
         // Requests that arrive meanwhile wait for the next pass, so that a flood does not hold up
         // the thread.
         let waiting = questions.len();
-        std::iter::from_fn(|| questions.try_recv().ok()).take(waiting).for_each(|it| asker.add(it));
+        std::iter::from_fn(|| questions.try_recv().ok())
+            .take(waiting)
+            .for_each(|it| forwarder.add(it));
         let more_progress = std::iter::from_fn(|| progress.try_recv().ok());
-        first_progress.into_iter().chain(more_progress).for_each(|it| asker.on_progress(it));
+        first_progress.into_iter().chain(more_progress).for_each(|it| forwarder.on_progress(it));
     }
 }
 
 /// Forwards the RPC layer's requests to the leader, and returns the responses.
-struct Asker {
+struct Forwarder {
     requests: Arc<PeerRequests>,
     inboxes: Arc<[Arc<Inbox>]>,
     relay: Relay,
@@ -83,7 +86,7 @@ struct Asker {
     own_promotions: Arc<OwnPromotions>,
 }
 
-impl Asker {
+impl Forwarder {
     fn new(
         requests: Arc<PeerRequests>,
         own_promotions: OwnPromotions,
@@ -171,7 +174,7 @@ impl Asker {
                     }
                 }
                 Ok(_permit) => {
-                    Box::pin(ask_to_promote(id, auth_token, question.deadline, &requests)).await
+                    Box::pin(request_promotion(id, auth_token, question.deadline, &requests)).await
                 }
                 Err(_) => Err(too_late(&requests)),
             };
@@ -207,11 +210,12 @@ pub(crate) async fn promote(
     requests: &PeerRequests,
 ) -> Result<String, Error> {
     requests.state.check_admin(token.as_deref())?;
-    let members = ask_to_promote(id, token.as_deref(), Instant::now() + timeout, requests).await?;
+    let members =
+        request_promotion(id, token.as_deref(), Instant::now() + timeout, requests).await?;
     Ok(cluster::members_to_json(members.iter()))
 }
 
-/// The answer on the peer port to a promotion that has failed.
+/// The response on the peer port to a promotion that has failed.
 pub(crate) fn promote_refusal(error: Error) -> Refusal {
     let status = match error {
         Error::MemberNotFound => 404,
@@ -227,8 +231,9 @@ pub(crate) fn promote_refusal(error: Error) -> Refusal {
 /// The members after a promotion, or why it was refused.
 type Promoted = Result<Vec<cluster::Member>, Error>;
 
-/// Asks the current leader until there is a conclusive answer or the deadline has passed.
-async fn ask_to_promote(
+/// Sends the promotion to the current leader, and retries until there is a definitive response or
+/// the deadline has passed.
+async fn request_promotion(
     id: u64,
     auth_token: Option<&str>,
     deadline: Instant,
@@ -237,11 +242,11 @@ async fn ask_to_promote(
     while Instant::now() < deadline {
         let leader = requests.state.leader.load(Ordering::Relaxed);
         let result = if leader == requests.state.member_id {
-            timeout_at(deadline, promote_here(id, requests)).await.ok().flatten()
+            timeout_at(deadline, promote_locally(id, requests)).await.ok().flatten()
         } else {
             tokio::select! {
                 biased;
-                result = promote_there(id, auth_token, leader, deadline, requests) => result,
+                result = forward_promotion(id, auth_token, leader, deadline, requests) => result,
                 () = until_replaced(leader, requests) => continue,
             }
         };
@@ -261,15 +266,15 @@ async fn until_replaced(leader: u64, requests: &PeerRequests) {
 }
 
 /// Promotes here, because this member has become the leader. Returns `None` if that is not possible now.
-async fn promote_here(id: u64, requests: &PeerRequests) -> Option<Promoted> {
+async fn promote_locally(id: u64, requests: &PeerRequests) -> Option<Promoted> {
     match requests.promote(id).await {
         Err(Error::NotLeader | Error::NoLeader) => None,
         result => Some(result.map(|cluster| cluster.members().cloned().collect())),
     }
 }
 
-/// Asks the leader at each of its URLs. Returns `None` if there is no conclusive answer.
-async fn promote_there(
+/// Tries each of the leader's URLs. Returns `None` if there is no definitive response.
+async fn forward_promotion(
     id: u64,
     auth_token: Option<&str>,
     leader: u64,

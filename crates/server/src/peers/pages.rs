@@ -12,13 +12,13 @@ use transport::{
     STANDBY_HEADER, Tls,
 };
 
-use super::waits::first_answer;
+use super::waits::hedged_request;
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
 /// An HTTP client for peers. It keeps its connections until its last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct PageClient {
+pub(crate) struct PeerHttpClient {
     pub(crate) tls: Tls,
     pub(crate) connections: Connections,
     /// The request timeout.
@@ -27,7 +27,7 @@ pub(crate) struct PageClient {
 
 /// Why a request to a peer endpoint failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PageError {
+pub(crate) enum PeerHttpError {
     #[error(transparent)]
     Unreachable(#[from] io::Error),
     #[error("status {0}: {1:.100}")]
@@ -53,7 +53,7 @@ pub(crate) enum HashRefusal {
 }
 
 /// What a member says about itself on `/version`.
-pub(crate) struct VersionPage {
+pub(crate) struct VersionResponse {
     pub(crate) status: u16,
     pub(crate) text: String,
     pub(crate) server: Option<Version>,
@@ -64,13 +64,13 @@ pub(crate) struct VersionPage {
     pub(crate) awaits_redundancy: bool,
 }
 
-/// The answer of a member that has applied everything that is committed.
+/// The response of a member that has applied everything that is committed.
 pub(crate) struct CaughtUp {
     pub(crate) cluster_id: Option<u64>,
     pub(crate) is_downgrading: bool,
 }
 
-impl PageClient {
+impl PeerHttpClient {
     pub(crate) fn new(tls: &Tls, timeout: Duration) -> Self {
         Self { tls: tls.clone(), connections: Connections::new(Some(tls)), timeout }
     }
@@ -80,17 +80,22 @@ impl PageClient {
         Self { timeout, ..self.clone() }
     }
 
-    pub(crate) async fn version(&self, url: &str) -> io::Result<VersionPage> {
-        self.get(url, PeerPage::Version).await.map(|page| VersionPage::read(&page))
+    pub(crate) async fn version(&self, url: &str) -> io::Result<VersionResponse> {
+        self.get(url, PeerPage::Version).await.map(|page| VersionResponse::read(&page))
     }
 
-    /// Reads `/version` at the first URL of a member that answers. Those that fail are logged if `warns` is set.
-    pub(crate) async fn version_of(&self, member: &Member, warns: bool) -> io::Result<VersionPage> {
+    /// Reads `/version` at the first URL of a member that responds. Those that fail are logged if
+    /// `warns` is set.
+    pub(crate) async fn version_of(
+        &self,
+        member: &Member,
+        warns: bool,
+    ) -> io::Result<VersionResponse> {
         let id = member.id;
-        let ask = |url: String| {
-            let pages = self.clone();
+        let query = |url: String| {
+            let peer_client = self.clone();
             async move {
-                let page = pages.version(&url).await;
+                let page = peer_client.version(&url).await;
                 if warns && let Err(error) = &page {
                     warn!(
                         address = format!("{url}/version"),
@@ -102,33 +107,34 @@ impl PageClient {
                 page
             }
         };
-        let page = first_answer(&member.peer_urls, ask).await;
+        let page = hedged_request(&member.peer_urls, query).await;
         page.map_err(|last| last.unwrap_or_else(|| io::Error::other(InitialError::NoUrls)))
     }
 
     /// The cluster as the member at `url` knows it.
-    pub(crate) async fn members(&self, url: &str) -> Result<Cluster, PageError> {
+    pub(crate) async fn members(&self, url: &str) -> Result<Cluster, PeerHttpError> {
         read_members(self.get(url, PeerPage::Members).await?)
     }
 
     /// Has a member apply everything that is committed. `/downgrade/enabled` is the only endpoint
     /// of etcd's peer port that makes a linearizable read.
-    pub(crate) async fn catch_up(&self, url: &str) -> Result<CaughtUp, PageError> {
+    pub(crate) async fn catch_up(&self, url: &str) -> Result<CaughtUp, PeerHttpError> {
         let page = expect_status(self.get(url, PeerPage::DowngradeEnabled).await?, 200)?;
         let is_downgrading = page.body.trim_ascii() == b"true";
         Ok(CaughtUp { cluster_id: cluster_id(&page).ok(), is_downgrading })
     }
 
-    /// Like [`PageClient::catch_up`], at the first URL of a member that answers.
+    /// Like [`PeerHttpClient::catch_up`], at the first URL of a member that responds.
     pub(crate) async fn catch_up_member(&self, member: &Member) -> Option<CaughtUp> {
-        let ask = |url: String| {
-            let pages = self.clone();
-            async move { pages.catch_up(&url).await }
+        let query = |url: String| {
+            let peer_client = self.clone();
+            async move { peer_client.catch_up(&url).await }
         };
-        first_answer(&member.peer_urls, ask).await.ok()
+        hedged_request(&member.peer_urls, query).await.ok()
     }
 
-    /// The hash of the member at `url` at a revision. The answer has a `hash_revision` even if the member has sent none.
+    /// The hash of the member at `url` at a revision. The response has a `hash_revision` even if
+    /// the member has sent none.
     pub(crate) async fn hash(
         &self,
         url: &str,
@@ -174,7 +180,7 @@ impl PageClient {
     }
 }
 
-impl VersionPage {
+impl VersionResponse {
     fn read(page: &Answer) -> Self {
         let text = String::from_utf8_lossy(&page.body).into_owned();
         let server = field(&text, "etcdserver").and_then(Version::parse);
@@ -199,24 +205,24 @@ impl VersionPage {
     }
 }
 
-/// The cluster in an answer of `/members`.
-pub(crate) fn read_members(page: Answer) -> Result<Cluster, PageError> {
+/// Parses the cluster from a `/members` response.
+pub(crate) fn read_members(page: Answer) -> Result<Cluster, PeerHttpError> {
     let page = expect_status(page, 200)?;
     let members = cluster::members_from_json(&page.body)?;
     Ok(Cluster::from_members(cluster_id(&page)?, members))
 }
 
-pub(crate) fn expect_status(page: Answer, status: u16) -> Result<Answer, PageError> {
+pub(crate) fn expect_status(page: Answer, status: u16) -> Result<Answer, PeerHttpError> {
     if page.status == status {
         return Ok(page);
     }
-    Err(PageError::Status(page.status, String::from_utf8_lossy(&page.body).trim().to_owned()))
+    Err(PeerHttpError::Status(page.status, String::from_utf8_lossy(&page.body).trim().to_owned()))
 }
 
-fn cluster_id(page: &Answer) -> Result<u64, PageError> {
+fn cluster_id(page: &Answer) -> Result<u64, PeerHttpError> {
     let text = page.headers.get(CLUSTER_ID).and_then(|id| id.to_str().ok());
     let text = text.unwrap_or("no such header");
-    u64::from_str_radix(text, 16).map_err(|_| PageError::ClusterId(text.to_owned()))
+    u64::from_str_radix(text, 16).map_err(|_| PeerHttpError::ClusterId(text.to_owned()))
 }
 
 /// The value of `name` in a flat JSON object whose strings have no escapes, like a version.

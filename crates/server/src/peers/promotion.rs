@@ -4,7 +4,7 @@
 //! proposes the change itself, like any other membership change. It cannot see how much of the Raft
 //! log the learner has, and instead has it make a linearizable read, which succeeds only when the
 //! learner has applied everything that is committed.
-// DIFF(etcd): etcd asks the leader without a token until the call times out.
+// DIFF(etcd): etcd retries at the leader without a token until the RPC times out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use replica::{ConfProposal, Event};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::pages::PageClient;
+use super::pages::PeerHttpClient;
 use super::requests::PeerRequests;
 use super::waits::{is_connected, while_expected};
 use crate::shared::Shared;
@@ -41,7 +41,7 @@ impl OwnPromotions {
             consensus: shared.consensus.clone(),
             metrics: Arc::clone(&shared.metrics),
             is_strict: shared.config.strict_reconfig_check,
-            read_timeout: shared.config.time_limits().short_request(),
+            read_timeout: shared.config.timeouts().short_request(),
         }
     }
 
@@ -85,13 +85,14 @@ impl OwnPromotions {
 
     /// Whether a learner runs and has caught up.
     async fn is_ready(&self, learner: &Member) -> bool {
-        // Until a learner has published its name, it may be another server that answers at its URLs.
+        // Until a learner has published its name, it may be another server that responds at its
+        // URLs.
         if learner.name.is_empty() {
             return false;
         }
         let state = &self.requests.state;
-        let pages = PageClient::new(&self.requests.tls, self.read_timeout);
-        let read = pages.catch_up_member(learner);
+        let peer_client = PeerHttpClient::new(&self.requests.tls, self.read_timeout);
+        let read = peer_client.catch_up_member(learner);
         let answer = while_expected(read, || is_connected(state, learner.id)).await.flatten();
         answer.is_some_and(|answer| answer.cluster_id == Some(state.cluster_id))
     }

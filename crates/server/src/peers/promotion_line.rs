@@ -1,4 +1,4 @@
-//! Records a promotion that was asked for on the peer port in the access log.
+//! Records a promotion that was requested on the peer port in the access log.
 
 use api::Error;
 use rpc::{AccessLog, Requester};
@@ -8,14 +8,14 @@ use super::requests::PeerRequests;
 
 /// Writes its line when it is dropped, so that a promotion also has one if the member stops while
 /// it is in flight.
-pub(super) struct PromotionLine<'a> {
+pub(super) struct PromotionLogEntry<'a> {
     /// `None` if the access log is off.
     log: Option<(&'a AccessLog, Requester)>,
     member: u64,
     result: Result<(), Error>,
 }
 
-impl<'a> PromotionLine<'a> {
+impl<'a> PromotionLogEntry<'a> {
     pub(super) fn begin(
         requests: &'a PeerRequests,
         member: u64,
@@ -33,7 +33,7 @@ impl<'a> PromotionLine<'a> {
     }
 }
 
-impl Drop for PromotionLine<'_> {
+impl Drop for PromotionLogEntry<'_> {
     fn drop(&mut self) {
         if let Some((log, requester)) = &self.log {
             log.record_promotion(requester, self.member, self.result);

@@ -30,7 +30,7 @@ use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::{LEASE_QUESTIONS_MAX, leader_questions_max};
 
 /// Requests between members: those of this member that go through the Raft log, and those of other
-/// members that this one answers. Each is a task on the thread `peers`, and waits here for the
+/// members that this one handles. Each is a task on the thread `peers`, and waits here for the
 /// threads of the member.
 pub(crate) struct PeerRequests {
     pub(crate) state: Arc<State>,
@@ -47,10 +47,11 @@ pub(crate) struct PeerRequests {
     reader: Mutex<mvcc::Reader>,
     waiting: Mutex<Waiting>,
     /// Permits for in-flight lease requests, and for those in the consensus queue.
-    open_questions: Semaphore,
-    queued_questions: Semaphore,
+    open_lease_requests: Semaphore,
+    queued_lease_requests: Semaphore,
     key_lists: Semaphore,
-    /// The members that have answered without `--standby`, each with the start of the connection that it had then.
+    /// The members that have responded without `--standby`, each with the start of the connection
+    /// that it had then.
     pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
 }
 
@@ -70,12 +71,12 @@ impl PeerRequests {
             is_strict: shared.config.strict_reconfig_check,
             tls,
             timeout,
-            limits: shared.config.time_limits(),
+            limits: shared.config.timeouts(),
             consensus: shared.consensus.clone(),
             apply: shared.apply.clone(),
             reader: Mutex::new(reader),
-            open_questions: Semaphore::new(leader_questions_max(shared.resources)),
-            queued_questions: Semaphore::new(LEASE_QUESTIONS_MAX),
+            open_lease_requests: Semaphore::new(leader_questions_max(shared.resources)),
+            queued_lease_requests: Semaphore::new(LEASE_QUESTIONS_MAX),
             key_lists: Semaphore::new(KEY_LISTS_MAX),
             ordinary_peers: Mutex::default(),
             waiting: Mutex::new(Waiting::new(
@@ -90,19 +91,19 @@ impl PeerRequests {
         *self.reader.lock() = reader;
     }
 
-    /// Tells the waiting task that its read may be served.
+    /// Notifies the waiting task that its read may be served.
     pub(crate) fn on_read_ready(&self, id: u64) {
         self.waiting.lock().reads.answer(id, Ok(()));
     }
 
-    /// Tells the waiting task that its proposal was applied or refused.
+    /// Notifies the waiting task that its proposal was applied or rejected.
     pub(crate) fn on_reply(&self, id: u64, result: Result<(), Error>) {
         let mut waiting = self.waiting.lock();
         waiting.own_requests.on_applied(id);
         waiting.proposals.answer(id, result);
     }
 
-    /// Passes apply's answer to the task that waits for it.
+    /// Passes apply's response to the task that waits for it.
     pub(crate) fn on_answer(&self, token: u64, answer: apply::Answer) {
         self.waiting.lock().answers.answer(token, answer);
     }
@@ -169,7 +170,8 @@ impl PeerRequests {
         receiver.await.unwrap_or(Err(Error::Stopped))
     }
 
-    /// Sends a command to apply, and waits for the answer; `None` if its queue is full or the member stops.
+    /// Sends a command to apply, and waits for the response; `None` if its queue is full or the
+    /// member stops.
     pub(crate) async fn command(&self, command: apply::Command) -> Option<apply::Answer> {
         let (token, receiver) = self.waiting.lock().add_command();
         self.apply.try_send(apply::Input::Command { token, command }).ok()?;

@@ -9,18 +9,19 @@ use rpc::State;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How often a wait checks whether its answer is still expected.
+/// How often a wait checks whether its response is still expected.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a URL may be silent before the next one is asked, too.
+/// The hedging delay: how long to wait for a URL before also trying the next one.
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// Whether Raft's messages pass between this member and another. That tells a distant member from
-/// one that is down.
+/// Whether Raft's messages pass between this member and another. That distinguishes a distant
+/// member from one that is down.
 pub(crate) fn is_connected(state: &State, id: u64) -> bool {
     state.active_since.read().contains_key(&id)
 }
 
-/// Waits for an answer for [`TimeLimits::GRACE`], and then for as long as it is expected. The answer must have a limit of its own.
+/// Waits for a response for [`TimeLimits::GRACE`], and then for as long as it is expected. The
+/// request must have a timeout of its own.
 pub(crate) async fn while_expected<T>(
     answer: impl Future<Output = T>,
     is_expected: impl Fn() -> bool,
@@ -39,9 +40,9 @@ pub(crate) async fn while_expected<T>(
 /// Sends a hedged request to the URLs in order, and returns the first response. The next URL is
 /// tried when the previous one fails or is slow; earlier requests stay in flight. The error is the
 /// last one, or `None` if there is no URL.
-pub(crate) async fn first_answer<T, E, F>(
+pub(crate) async fn hedged_request<T, E, F>(
     urls: &[String],
-    ask: impl Fn(String) -> F,
+    query: impl Fn(String) -> F,
 ) -> Result<T, Option<E>>
 where
     F: Future<Output = Result<T, E>> + Send + 'static,
@@ -49,16 +50,16 @@ where
     E: Send + 'static,
 {
     let mut urls = urls.iter();
-    let mut asking = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     let mut last_error = None;
     loop {
         let next = match urls.next() {
             Some(url) => {
-                asking.spawn(ask(url.clone()));
-                timeout(HEAD_START, asking.join_next()).await.ok().flatten()
+                in_flight.spawn(query(url.clone()));
+                timeout(HEAD_START, in_flight.join_next()).await.ok().flatten()
             }
-            None if asking.is_empty() => return Err(last_error),
-            None => asking.join_next().await,
+            None if in_flight.is_empty() => return Err(last_error),
+            None => in_flight.join_next().await,
         };
         match next {
             Some(Ok(Ok(answer))) => return Ok(answer),
@@ -76,7 +77,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_an_answer_that_is_expected_is_waited_for_beyond_the_grace() {
-        // When the answer comes and until when it is expected, then whether it counts and when the wait ends, in milliseconds.
+        // When the response arrives and until when it is expected, then whether it counts and when
+        // the wait ends, in milliseconds.
         let cases = [
             (900, 0, true, 900),
             (3650, 0, false, 1000),
@@ -94,7 +96,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_url_does_not_hold_up_the_others_and_a_distant_one_still_counts() {
-        // Each URL says whether it answers or fails, and after how many milliseconds.
+        // Each URL says whether it responds or fails, and after how many milliseconds.
         let cases: [(&[&str], _, _); 6] = [
             (&["+200", "+0"], Ok(200), 200),
             (&["-0", "-0", "+10"], Ok(10), 10),
@@ -105,13 +107,13 @@ mod tests {
         ];
         for (urls, expected, end) in cases {
             let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
-            let ask = |url: String| async move {
+            let query = |url: String| async move {
                 let millis: u64 = url[1..].parse().expect("a number");
                 sleep(Duration::from_millis(millis)).await;
                 if url.starts_with('+') { Ok(millis) } else { Err(millis) }
             };
             let begun = Instant::now();
-            assert_eq!(first_answer(&urls, ask).await, expected, "{urls:?}");
+            assert_eq!(hedged_request(&urls, query).await, expected, "{urls:?}");
             assert_eq!(begun.elapsed().as_millis(), end, "{urls:?}");
         }
     }

@@ -21,8 +21,8 @@ use crate::{Config, LaunchError, Url};
 pub(crate) struct ClientPorts {
     /// These are served once the member is ready, and with `--standby` from the start.
     clients: Vec<(Listener, Protocols)>,
-    /// These are served from the start, because probes ask here whether the process is alive, also while it waits for
-    /// other members.
+    /// These are served from the start, because probes check here whether the process is alive,
+    /// also while it waits for other members.
     metrics: Vec<(Listener, Protocols)>,
 }
 

@@ -15,7 +15,7 @@ use crate::{Config, LaunchError, Url};
 
 /// How long a connection may be silent.
 const IO_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many requests are answered at a time, each on a thread.
+/// How many requests are handled concurrently, each on a thread.
 const CONNECTIONS_MAX: usize = 16;
 /// How much of a request is read.
 const REQUEST_BYTES_MAX: u64 = 8 << 10;
@@ -42,7 +42,7 @@ impl ProbePort {
                 let Socket::Tcp(stream) = socket else { return };
                 // If either fails, the probe fails and is repeated.
                 let _ = start_thread("probe", move || {
-                    let _ = answer(&stream);
+                    let _ = respond(&stream);
                     drop(permit);
                 });
             });
@@ -58,8 +58,8 @@ impl Drop for ProbePort {
     }
 }
 
-/// Answers one request: the process is alive, and has nothing else to show.
-fn answer(mut stream: &TcpStream) -> io::Result<()> {
+/// Handles one request, reporting only that the process is alive.
+fn respond(mut stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
     let lines = BufReader::new(stream.take(REQUEST_BYTES_MAX)).lines();

@@ -11,7 +11,8 @@ pub(crate) const CONSENSUS_EVENTS_MAX: usize = 8192;
 /// About how many events consensus takes before it performs their effects.
 pub(crate) const CONSENSUS_BATCH_MAX: usize = 512;
 
-/// Inputs for apply. When it is full, consensus keeps its inputs. A reactor keeps a backlog of commands, and then answers "too many requests".
+/// Inputs for apply. When it is full, consensus keeps its inputs. A reactor keeps a backlog of
+/// commands, and then responds with "too many requests".
 pub(crate) const APPLY_INPUTS_MAX: usize = 4096;
 
 /// How many inputs apply takes before it passes its output on.

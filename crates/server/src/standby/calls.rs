@@ -1,4 +1,4 @@
-//! Answers the requests to `/standby`.
+//! Handles requests to `/standby`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,16 +15,17 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{error, info, warn};
 
 use super::{RestartToTakeOver, Role, lag};
-use crate::peers::pages::PageClient;
+use crate::peers::pages::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits::{first_answer, is_connected, while_expected};
+use crate::peers::waits::{hedged_request, is_connected, while_expected};
 use crate::shared::fatal::end_with;
 
-/// The longest that a report waits for its linearizable read, and for members that are not connected. Both may never answer, and
-/// the report must still arrive within the default `--command-timeout` of `etcdctl`.
+/// The longest that a report waits for its linearizable read, and for members that are not
+/// connected. Both may never respond, and the report must still arrive within the default
+/// `--command-timeout` of `etcdctl`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// The time allowed to send the response before restarting. A command that misses it retries.
-const ANSWER_TIME: Duration = Duration::from_millis(200);
+const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// The most requests that are worked on at a time.
 const RUNNING_MAX: usize = 16;
 
@@ -39,11 +40,11 @@ pub(super) async fn serve(
         if running.len() == RUNNING_MAX {
             running.join_next().await;
         }
-        running.spawn(answer(Arc::clone(&role), Arc::clone(&requests), call));
+        running.spawn(handle_request(Arc::clone(&role), Arc::clone(&requests), call));
     }
 }
 
-async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall) {
+async fn handle_request(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall) {
     match call {
         // A report would be out of date at once, and make the command retry its plan.
         StandbyCall::Report(_) if role.contact() == Contact::Busy => {}
@@ -58,22 +59,24 @@ async fn answer(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall)
             let _ = reply.send(answer);
         }
         StandbyCall::Announce(announcement, reply) => {
-            drop(reply.send(note(role, announcement).await))
+            drop(reply.send(persist_announcement(role, announcement).await))
         }
         StandbyCall::Takeover(plan, reply) => take_over(&role, &requests, plan, reply).await,
     }
 }
 
-/// Asks these members and the quorum, and then looks at this member.
+/// Queries these members and the quorum, and then inspects this member.
 async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Report {
     let state = &requests.state;
-    let pages = PageClient::new(&requests.tls, role.limits.request());
+    let peer_client = PeerHttpClient::new(&requests.tls, role.limits.request());
     let end = Instant::now() + role.limits.short_request().min(TIMEOUT_MAX);
-    let asking: JoinSet<_> =
-        members.into_iter().map(|it| ask(it, Arc::clone(state), pages.clone(), end)).collect();
+    let in_flight: JoinSet<_> = members
+        .into_iter()
+        .map(|it| query_member(it, Arc::clone(state), peer_client.clone(), end))
+        .collect();
     let has_quorum = timeout_at(end, lag::read(role, requests)).await.unwrap_or(false);
     let disk_fault = if has_quorum { None } else { find_disk_fault(role).await };
-    let mut answers = asking.join_all().await;
+    let mut answers = in_flight.join_all().await;
     answers.sort_by(|(a, _), (b, _)| (&a.name, a.id).cmp(&(&b.name, b.id)));
     let (members, listings): (Vec<Seat>, Vec<Option<Listing>>) = answers.into_iter().unzip();
     let is_own_damage = |alarm: &apply::Alarm| {
@@ -115,7 +118,7 @@ async fn find_disk_fault(role: &Role) -> Option<String> {
 }
 
 /// Persists the announcement of a planned switchover, and then passes it to failover detection.
-async fn note(role: Arc<Role>, announcement: Announcement) -> Result<(), String> {
+async fn persist_announcement(role: Arc<Role>, announcement: Announcement) -> Result<(), String> {
     if announcement.cluster_id != role.cluster_id {
         return Err("it is in another cluster".to_owned());
     }
@@ -133,15 +136,15 @@ async fn note(role: Arc<Role>, announcement: Announcement) -> Result<(), String>
 }
 
 /// A standby that has left for a failover is not connected, so such members have until `end`.
-async fn ask(
+async fn query_member(
     seat: Seat,
     state: Arc<State>,
-    pages: PageClient,
+    peer_client: PeerHttpClient,
     end: Instant,
 ) -> (Seat, Option<Listing>) {
     let member = Member::from(seat.clone());
     let is_expected = || Instant::now() < end || is_connected(&state, member.id);
-    let page = while_expected(pages.version_of(&member, false), is_expected).await;
+    let page = while_expected(peer_client.version_of(&member, false), is_expected).await;
     let contact = page.and_then(Result::ok).map_or(Contact::Silent, |page| page.contact);
     let seat = Seat { contact, ..seat };
     if contact == Contact::Silent || member.id == state.member_id {
@@ -149,10 +152,11 @@ async fn ask(
     }
     // Only this endpoint shows the cluster of a member without `--standby`.
     let read = |url: String| {
-        let pages = pages.clone();
-        async move { pages.members(&url).await }
+        let peer_client = peer_client.clone();
+        async move { peer_client.members(&url).await }
     };
-    let page = while_expected(first_answer(&member.peer_urls, read), || Instant::now() < end).await;
+    let page =
+        while_expected(hedged_request(&member.peer_urls, read), || Instant::now() < end).await;
     (seat, page.and_then(Result::ok).map(|cluster| Listing::new(member.id, &cluster)))
 }
 
@@ -188,7 +192,7 @@ async fn take_over(
         // The member is stopping.
         Err(_) => return,
     }
-    sleep(ANSWER_TIME).await;
+    sleep(RESPONSE_GRACE_PERIOD).await;
     end_with(RestartToTakeOver)
 }
 

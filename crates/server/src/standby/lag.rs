@@ -14,7 +14,7 @@ use super::Role;
 use crate::peers::requests::PeerRequests;
 
 /// How often the time of a read is written to the disk. After a restart, the lag seems up to this much greater.
-const NOTE_INTERVAL: Duration = Duration::from_secs(30);
+const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
 /// The longest pause after a read that has failed. Clients are refused until one succeeds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the leader's silence is looked at within its limit.
@@ -29,8 +29,8 @@ pub(super) async fn measure(role: Arc<Role>, requests: Arc<PeerRequests>) {
         let begun = role.standby.now();
         let is_current = read(&role, &requests).await;
         if is_current && role.standby.now() >= note_at {
-            note_at = role.standby.now() + NOTE_INTERVAL;
-            tokio::spawn(note(Arc::clone(&role), Arc::clone(&requests), time));
+            note_at = role.standby.now() + PERSIST_INTERVAL;
+            tokio::spawn(persist_read_time(Arc::clone(&role), Arc::clone(&requests), time));
         }
         let pause = if is_current { interval } else { interval.min(RETRY_INTERVAL) };
         sleep((begun + pause).saturating_sub(role.standby.now())).await;
@@ -50,7 +50,7 @@ pub(super) async fn read(role: &Role, requests: &PeerRequests) -> bool {
 }
 
 /// Persists the time of a read for the next startup, once the backend has committed what was read.
-async fn note(role: Arc<Role>, requests: Arc<PeerRequests>, time: Duration) {
+async fn persist_read_time(role: Arc<Role>, requests: Arc<PeerRequests>, time: Duration) {
     if !matches!(requests.command(apply::Command::View).await, Some(apply::Answer::View(_))) {
         return;
     }

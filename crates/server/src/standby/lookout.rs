@@ -22,7 +22,7 @@ use tracing::{error, info, warn};
 use transport::SUCCESSOR_HEADER;
 
 use crate::Config;
-use crate::peers::pages::{PageClient, read_members};
+use crate::peers::pages::{PeerHttpClient, read_members};
 use crate::peers::requests::PeerRequests;
 use crate::peers::waits;
 
@@ -40,7 +40,7 @@ pub(crate) struct SharedLookout {
 impl SharedLookout {
     pub(crate) fn new(config: &Config, is_standby: bool, cluster_id: u64) -> Arc<Self> {
         let files = StandbyFiles(config.files());
-        let limits = config.time_limits().lookout();
+        let limits = config.timeouts().lookout();
         let mut lookout = Lookout::new(is_standby, limits, files.successor(cluster_id), uptime());
         if is_standby {
             lookout.on_announcement(files.announcement(cluster_id));
@@ -84,26 +84,26 @@ impl SharedLookout {
         result
     }
 
-    /// Runs as long as the runtime. It sets no timer while there is no member to ask.
+    /// Runs as long as the runtime. It sets no timer while there is no member to query.
     async fn run(self: Arc<Self>, requests: Arc<PeerRequests>, mut reporter: Reporter) {
         let state = &requests.state;
         let is_connected = |id| waits::is_connected(state, id);
-        let mut asking = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         let mut questions = Vec::new();
         loop {
             let now = uptime();
             questions.extend(self.change(state, |it, own| it.poll(own, is_connected, now)));
             for question in std::mem::take(&mut questions) {
-                let pages = PageClient::new(&requests.tls, question.limit);
-                asking.spawn(async move {
-                    let answer = sighting(&pages, &question.url).await;
+                let peer_client = PeerHttpClient::new(&requests.tls, question.limit);
+                in_flight.spawn(async move {
+                    let answer = sighting(&peer_client, &question.url).await;
                     (question, answer)
                 });
             }
             reporter.report(&self, state).await;
             let pause = self.lock().due_at(now).map(|at| at - now);
             tokio::select! {
-                Some(Ok((question, answer))) = asking.join_next() => {
+                Some(Ok((question, answer))) = in_flight.join_next() => {
                     questions =
                         self.change(state, |it, own| it.on_answer(own, question, answer, uptime()));
                 }
@@ -196,8 +196,8 @@ fn log_successor(id: u64, is_superseded: bool) {
 }
 
 /// The cluster of the member at `url`, with its successor if the member knows of one.
-async fn sighting(pages: &PageClient, url: &str) -> Option<Sighting> {
-    let page = pages.get(url, PeerPage::Members).await.ok()?;
+async fn sighting(peer_client: &PeerHttpClient, url: &str) -> Option<Sighting> {
+    let page = peer_client.get(url, PeerPage::Members).await.ok()?;
     let successor = page.headers.get(SUCCESSOR_HEADER);
     let successor = successor.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
     Some(Sighting { cluster: read_members(page).ok()?, successor })

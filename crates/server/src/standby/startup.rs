@@ -25,7 +25,7 @@ pub(crate) struct Startup {
     pub(crate) ready: Sender<bool>,
 }
 
-/// Lets `/standby` answer once the member has all its data, and clients in once it has started.
+/// Enables `/standby` once the member has all its data, and admits clients once it has started.
 pub(super) async fn run(
     Startup { committed, published, ready }: Startup,
     role: Arc<Role>,

@@ -87,7 +87,7 @@ pub(crate) fn data_dir(config: &Config) -> bool {
     is_member
 }
 
-/// etcd's text for a directory whose permissions are not those that etcd gives it.
+/// etcd's message for a directory whose permissions are not those that etcd gives it.
 fn too_open(dir: &Path, mode: u32) -> Option<String> {
     (mode & 0o777 != PRIVATE_MODE).then(|| {
         format!(

@@ -40,8 +40,9 @@ pub(crate) fn load<D: Disk>(
         Some(beginning) => Ok(beginning),
         None => first_start::by_flags(config, joins_only_once, tls),
     };
-    // DIFF(etcd): etcd creates the database before it asks the other members, and leaves it if they refuse or do not answer. k0s takes
-    // that file for proof that the member has joined, and next starts it without the flags for joining.
+    // DIFF(etcd): etcd creates the database before it contacts the other members, and leaves it if
+    // they reject it or do not respond. k0s takes that file for proof that the member has joined,
+    // and next starts it without the flags for joining.
     let has_database = disk.exists(&db).map_err(|err| LaunchError::data_dir("open", &db, err))?;
     let is_new = !has_database && !wal::exists(disk, &files.wal_dir)?;
     let found = if is_new { Some(find_beginning()?) } else { None };

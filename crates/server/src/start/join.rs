@@ -1,4 +1,4 @@
-//! Asks the members of a running cluster about a member that has no WAL yet.
+//! Queries the members of a running cluster about a member that has no WAL yet.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,8 +15,8 @@ use tracing::{error, info, warn};
 use transport::Tls;
 
 use super::resolve;
-use crate::peers::pages::{PageClient, PageError, VersionPage};
-use crate::peers::waits::first_answer;
+use crate::peers::pages::{PeerHttpClient, PeerHttpError, VersionResponse};
+use crate::peers::waits::hedged_request;
 use crate::shared::spawn::block_on;
 use crate::{Config, LaunchError, VERSION};
 
@@ -34,9 +34,10 @@ pub(crate) fn join(
     initial.verify_join(&config.name)?;
     let mut cluster = Cluster::bootstrap(initial, &config.initial_cluster_token)?;
     let urls = urls_of_others(&cluster, &config.name);
-    let pages = || PageClient::new(tls, config.request_timeout());
-    let patient = pages().with_timeout(config.request_timeout().max(MEMBERS_TIMEOUT_MIN));
-    let existing = block_on(fetch(&urls, patient, true))
+    let peer_client = || PeerHttpClient::new(tls, config.request_timeout());
+    let long_timeout_client =
+        peer_client().with_timeout(config.request_timeout().max(MEMBERS_TIMEOUT_MIN));
+    let existing = block_on(fetch(&urls, long_timeout_client, true))
         .map_err(LaunchError::resources)?
         .map_err(|err| LaunchError::ClusterUnreachable(err.to_string()))?;
     let names = resolve::look_up(cluster.names_to_resolve(&existing));
@@ -49,7 +50,9 @@ pub(crate) fn join(
     if joins_only_once && has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
         return Err(LaunchError::AlreadyBootstrapped(local));
     }
-    if !block_on(is_compatible(config, &cluster, local, pages())).map_err(LaunchError::resources)? {
+    if !block_on(is_compatible(config, &cluster, local, peer_client()))
+        .map_err(LaunchError::resources)?
+    {
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
     if !accepts_learners(&existing, config.max_learners) {
@@ -89,10 +92,12 @@ fn log_other_members(config: &Config, existing: &Cluster) {
 /// client URLs.
 pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool {
     let Some(local) = cluster.member_by_name(name) else { return false };
-    // The other members of a new cluster may start later, so they get little time, and it is not logged if they don't answer.
+    // The other members of a new cluster may start later, so the timeout is short, and failures are
+    // not logged.
     let urls = urls_of_others(cluster, name);
-    let asking = fetch(&urls, PageClient::new(tls, TimeLimits::GRACE), false);
-    let Ok(Ok(Ok(existing))) = block_on(async { timeout(TimeLimits::GRACE, asking).await }) else {
+    let in_flight = fetch(&urls, PeerHttpClient::new(tls, TimeLimits::GRACE), false);
+    let Ok(Ok(Ok(existing))) = block_on(async { timeout(TimeLimits::GRACE, in_flight).await })
+    else {
         return false;
     };
     existing.member(local.id).is_some_and(|member| !member.client_urls.is_empty())
@@ -105,42 +110,54 @@ fn urls_of_others(cluster: &Cluster, name: &str) -> Vec<String> {
     urls
 }
 
-/// Gets the members of the cluster from the first of `urls` that answers. Those that fail are logged if `warns` is set.
-async fn fetch(urls: &[String], pages: PageClient, warns: bool) -> Result<Cluster, &'static str> {
-    let ask = |url: String| {
-        let pages = pages.clone();
+/// Gets the members of the cluster from the first of `urls` that responds. Those that fail are
+/// logged if `warns` is set.
+async fn fetch(
+    urls: &[String],
+    peer_client: PeerHttpClient,
+    warns: bool,
+) -> Result<Cluster, &'static str> {
+    let query = |url: String| {
+        let peer_client = peer_client.clone();
         async move {
-            let members = pages.members(&url).await;
+            let members = peer_client.members(&url).await;
             if warns && let Err(error) = &members {
                 log_failure(&url, error);
             }
             members
         }
     };
-    match first_answer(urls, ask).await {
+    match hedged_request(urls, query).await {
         Ok(cluster) if cluster.members().next().is_some() => Ok(cluster),
         Ok(_) => Err("failed to get raft cluster member(s) from the given URLs"),
         Err(_) => Err("could not retrieve cluster information from the given URLs"),
     }
 }
 
-fn log_failure(url: &str, error: &PageError) {
+fn log_failure(url: &str, error: &PeerHttpError) {
     const NO_RESPONSE: &str = "failed to get cluster response";
     let (message, error) = match error {
-        PageError::Status(status, _) => (NO_RESPONSE, format!("status {status}")),
-        PageError::Unreachable(error) => (NO_RESPONSE, error.to_string()),
-        PageError::Json(error) => ("failed to unmarshal cluster response", error.to_string()),
-        PageError::ClusterId(text) => ("failed to parse cluster ID", text.clone()),
+        PeerHttpError::Status(status, _) => (NO_RESPONSE, format!("status {status}")),
+        PeerHttpError::Unreachable(error) => (NO_RESPONSE, error.to_string()),
+        PeerHttpError::Json(error) => ("failed to unmarshal cluster response", error.to_string()),
+        PeerHttpError::ClusterId(text) => ("failed to parse cluster ID", text.clone()),
     };
     warn!(address = format!("{url}/members"), %error, "{message}");
 }
 
 /// Whether at least one other member reports a cluster version, and this server can serve all versions that are
 /// reported.
-async fn is_compatible(config: &Config, cluster: &Cluster, local: u64, pages: PageClient) -> bool {
+async fn is_compatible(
+    config: &Config,
+    cluster: &Cluster,
+    local: u64,
+    peer_client: PeerHttpClient,
+) -> bool {
     let others: Vec<&Member> = cluster.members().filter(|member| member.id != local).collect();
-    let (versions, is_downgrading) =
-        tokio::join!(cluster_versions(&others, &pages), is_downgrading(&others, &pages));
+    let (versions, is_downgrading) = tokio::join!(
+        cluster_versions(&others, &peer_client),
+        is_downgrading(&others, &peer_client)
+    );
     let range = versions_to_join(is_downgrading);
     for (id, version) in &versions {
         if !range.contains(version) {
@@ -186,42 +203,45 @@ fn versions_to_join(is_downgrading: bool) -> RangeInclusive<Version> {
     }
 }
 
-/// Whether a downgrade is enabled, according to the first member that answers.
-async fn is_downgrading(others: &[&Member], pages: &PageClient) -> bool {
+/// Whether a downgrade is enabled, according to the first member that responds.
+async fn is_downgrading(others: &[&Member], peer_client: &PeerHttpClient) -> bool {
     let urls: Vec<String> = others.iter().flat_map(|member| member.peer_urls.clone()).collect();
-    let ask = |url: String| {
-        let pages = pages.clone();
+    let query = |url: String| {
+        let peer_client = peer_client.clone();
         async move {
-            pages.catch_up(&url).await.inspect_err(|error| match error {
+            peer_client.catch_up(&url).await.inspect_err(|error| match error {
                 // Releases before 3.5 have no such endpoint.
-                PageError::Status(404, _) => {}
-                PageError::Status(status, _) => {
+                PeerHttpError::Status(404, _) => {}
+                PeerHttpError::Status(status, _) => {
                     warn!(%url, status, "failed to get downgrade enabled status");
                 }
                 error => warn!(%url, %error, "failed to get downgrade enabled status"),
             })
         }
     };
-    first_answer(&urls, ask).await.is_ok_and(|answer| answer.is_downgrading)
+    hedged_request(&urls, query).await.is_ok_and(|answer| answer.is_downgrading)
 }
 
 /// The cluster version that each member reports. One is enough, so each further one has only [`TimeLimits::GRACE`].
-async fn cluster_versions(others: &[&Member], pages: &PageClient) -> BTreeMap<u64, Version> {
-    let mut asking = JoinSet::new();
+async fn cluster_versions(
+    others: &[&Member],
+    peer_client: &PeerHttpClient,
+) -> BTreeMap<u64, Version> {
+    let mut in_flight = JoinSet::new();
     for member in others {
         let member = Member::clone(member);
-        let pages = pages.clone();
-        asking.spawn(async move {
-            let ask = |url: String| cluster_version(url, pages.clone());
-            Some((member.id, first_answer(&member.peer_urls, ask).await.ok()?))
+        let peer_client = peer_client.clone();
+        in_flight.spawn(async move {
+            let query = |url: String| cluster_version(url, peer_client.clone());
+            Some((member.id, hedged_request(&member.peer_urls, query).await.ok()?))
         });
     }
     let mut versions = BTreeMap::new();
     loop {
         let next = if versions.is_empty() {
-            asking.join_next().await
+            in_flight.join_next().await
         } else {
-            timeout(TimeLimits::GRACE, asking.join_next()).await.ok().flatten()
+            timeout(TimeLimits::GRACE, in_flight.join_next()).await.ok().flatten()
         };
         let Some(answer) = next else { return versions };
         versions.extend(answer.ok().flatten());
@@ -229,10 +249,10 @@ async fn cluster_versions(others: &[&Member], pages: &PageClient) -> BTreeMap<u6
 }
 
 /// A failure is logged here.
-async fn cluster_version(url: String, pages: PageClient) -> Result<Version, ()> {
-    match pages.version(&url).await {
-        Ok(VersionPage { cluster: Some(version), .. }) => return Ok(version),
-        Ok(VersionPage { text, .. }) => {
+async fn cluster_version(url: String, peer_client: PeerHttpClient) -> Result<Version, ()> {
+    match peer_client.version(&url).await {
+        Ok(VersionResponse { cluster: Some(version), .. }) => return Ok(version),
+        Ok(VersionResponse { text, .. }) => {
             error!(%url, text, "failed to parse cluster version of remote member");
         }
         Err(error) => warn!(%url, %error, "failed to reach the peer URL"),
@@ -240,7 +260,7 @@ async fn cluster_version(url: String, pages: PageClient) -> Result<Version, ()> 
     Err(())
 }
 
-/// The cluster as in etcd's error text, where Go prints it as a structure.
+/// The cluster as in etcd's error message, where Go prints it as a structure.
 fn describe(cluster: &Cluster) -> String {
     let members = cluster.members().map(|member| {
         format!(

@@ -21,9 +21,9 @@ use crate::{Config, LaunchError};
 
 /// The time between two reports. A start that is quicker makes none.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A report asks for as much time as startup has taken, within these bounds. The lower one leaves a
-/// short limit of the unit in force for a member that had little to do. The upper one is systemd's
-/// default limit.
+/// A report extends the timeout by as much time as startup has taken, within these bounds. The
+/// lower one leaves a short timeout of the unit in force for a member that had little to do. The
+/// upper one is systemd's default timeout.
 const EXTENSION_MIN: Duration = Duration::from_secs(15);
 const EXTENSION_MAX: Duration = Duration::from_secs(90);
 /// Work counts as stuck after this time, unless a snapshot has grown since.
@@ -35,7 +35,7 @@ enum Stage {
     Working(String),
     /// Waiting for other members or for the operator.
     Waiting(String),
-    /// The member's threads run, and their state tells.
+    /// The member's threads are running, and progress is read from their state.
     Running(Arc<State>),
 }
 

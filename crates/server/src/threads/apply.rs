@@ -280,12 +280,12 @@ impl ApplyStage {
             self.publisher.on_applied(&self.applier, entries, took);
         }
         // The applier freezes a batch only after the previous one was committed, so there is at most one here.
-        self.hand_to_commit(out);
+        self.submit_commit(out);
     }
 
     /// Passes work to the commit thread, in this order: when the file is rewritten, it must have
     /// the records of the batch.
-    fn hand_to_commit(&self, out: &mut Output) {
+    fn submit_commit(&self, out: &mut Output) {
         commit(&self.outputs.commit, out);
         if let Some(snapshot) = out.install.take() {
             let _ = self.outputs.commit.send(CommitInput::Install(snapshot));
@@ -302,7 +302,7 @@ impl ApplyStage {
 
     /// Passes the output on. Where the order matters, a comment says why.
     fn dispatch(&mut self, out: &mut Output) {
-        self.hand_to_commit(out);
+        self.submit_commit(out);
         for apply::Skipped { index, reason } in out.skipped.drain(..) {
             warn!(index, reason, "skipped a committed entry that this release can't read");
         }
@@ -328,7 +328,7 @@ impl ApplyStage {
         if let Some(reader) = out.restored.take() {
             self.replace_reader(&reader);
         }
-        self.tell_peers(out);
+        self.notify_transport(out);
         let leader_proposals = out.leader_proposals.iter().map(|(_, request)| request);
         let lease_requests = out.lease_requests.iter().flat_map(|requests| {
             requests.revocations.iter().map(|(_, request)| request).chain(&requests.checkpoints)
@@ -337,24 +337,24 @@ impl ApplyStage {
             self.own_requests.on_proposed(request);
         }
         if !out.conf_changes.is_empty() {
-            // Sent before the replies: a client that gets the reply to a change of members may ask
-            // for the next change at once, which Raft refuses until it knows that the first one is
-            // applied.
-            self.tell_consensus(out);
+            // Sent before the replies: a client that gets the reply to a membership change may
+            // request the next change at once, which Raft rejects until it knows that the first one
+            // is applied.
+            self.notify_consensus(out);
         }
         // Events are sent before replies: a client that gets the reply to its write and then starts a watch must not
         // see that write again.
         let notified = self.watchers.notify(&mut out.events);
         let responses = notified.as_ref().map_or(&[][..], Notified::responses);
-        let _visit = reactor_to_visit(&self.inboxes, out, responses).and_then(Inbox::visit);
+        let _visit = reactor_to_run_inline(&self.inboxes, out, responses).and_then(Inbox::visit);
         drop(notified);
-        self.hand_to_scans(out);
+        self.submit_scans(out);
         self.deliver_replies(out);
-        self.deliver_answers(out);
-        self.tell_consensus(out);
+        self.deliver_command_responses(out);
+        self.notify_consensus(out);
     }
 
-    fn tell_consensus(&mut self, out: &mut Output) {
+    fn notify_consensus(&mut self, out: &mut Output) {
         self.untold.add(out, self.applier.applied_index());
         let send = |event| {
             let _visit = self.consensus_task.visit();
@@ -376,7 +376,7 @@ impl ApplyStage {
         }
     }
 
-    fn hand_to_scans(&self, out: &mut Output) {
+    fn submit_scans(&self, out: &mut Output) {
         for unfinished in out.unfinished.drain(..) {
             if let Err(TrySendError::Full(unsent) | TrySendError::Disconnected(unsent)) =
                 self.outputs.scans.try_send(unfinished)
@@ -403,7 +403,7 @@ impl ApplyStage {
     }
 
     /// Passes membership changes and snapshots to the transport.
-    fn tell_peers(&self, out: &mut Output) {
+    fn notify_transport(&self, out: &mut Output) {
         let transport = &self.outputs.peers.transport;
         for change in out.membership.drain(..) {
             members::change(transport, self.publisher.state.member_id, &change);
@@ -438,8 +438,8 @@ impl ApplyStage {
         deliver_all(&self.inboxes, replies, ReactorMessage::Replies);
     }
 
-    /// Delivers the answers to commands, which do not go through the Raft log.
-    fn deliver_answers(&self, out: &mut Output) {
+    /// Delivers the responses to commands, which do not go through the Raft log.
+    fn deliver_command_responses(&self, out: &mut Output) {
         for (token, answer) in out.answers.drain(..) {
             if matches!(answer, apply::Answer::Defragmented(_)) {
                 // The next defragmentation may have begun already.
@@ -457,7 +457,7 @@ impl ApplyStage {
 }
 
 /// The reactor that apply runs inline: the first that gets a message, if there are few.
-fn reactor_to_visit<'a>(
+fn reactor_to_run_inline<'a>(
     inboxes: &'a [Arc<Inbox>],
     out: &Output,
     responses: &[Response],

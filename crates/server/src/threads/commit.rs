@@ -13,7 +13,7 @@ use wal::snap::Snapshotter;
 
 use super::reclaim::{OldFile, Reclaimer};
 use crate::LaunchError;
-use crate::heal::DamageExit;
+use crate::heal::CorruptionExit;
 use crate::shared::Shared;
 use crate::shared::failpoint::reach;
 use crate::shared::fatal::fatal;
@@ -24,8 +24,8 @@ use crate::storage::metered_disk::{Meter, MeteredDisk};
 use crate::storage::progress_file::ProgressFile;
 use crate::storage::seal::seal;
 
-/// What the thread is asked to do, in order. There is at most one batch at a time, because the backend freezes the next
-/// one only after the previous one was committed.
+/// The thread's inputs, which it handles in order. There is at most one batch at a time, because
+/// the backend freezes the next one only after the previous one was committed.
 #[derive(Debug)]
 pub(crate) enum CommitInput {
     /// Write a batch.
@@ -56,7 +56,7 @@ pub(crate) fn start<D: Disk>(
         options,
         snapshotter,
         memory_lock,
-        on_damage: DamageExit::new(shared.config),
+        on_damage: CorruptionExit::new(shared.config),
         written: ProgressFile::written(shared.config),
         revision_ages: ProgressFile::revision_ages(shared.config),
         defragmentation: None,
@@ -77,7 +77,7 @@ struct CommitThread<D: Disk, C> {
     options: backend::Options,
     snapshotter: Snapshotter<D>,
     memory_lock: Option<MemoryLock>,
-    on_damage: DamageExit,
+    on_damage: CorruptionExit,
     written: ProgressFile,
     revision_ages: ProgressFile,
     /// The defragmentation in progress, and the file that it replaces.

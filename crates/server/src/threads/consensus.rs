@@ -36,7 +36,7 @@ use self::observer::Observer;
 use self::timer::Timer;
 use super::disk::DiskInput;
 use crate::LaunchError;
-use crate::heal::DamageExit;
+use crate::heal::CorruptionExit;
 use crate::heal::monitor::MonitorInput;
 use crate::peers::Peers;
 use crate::shared::Shared;
@@ -99,7 +99,7 @@ pub(crate) fn start(
         peers: peers.clone(),
         monitor,
         healing,
-        on_damage: DamageExit::new(shared.config),
+        on_damage: CorruptionExit::new(shared.config),
         promoter: shared.config.feature_gates.auto_promote_learners.then(Promoter::default),
         election_ticks: shared.config.election_ticks() as u32,
         advances: shared.config.initial_election_tick_advance,
@@ -134,7 +134,7 @@ struct Consensus<C> {
     monitor: Option<Sender<MonitorInput>>,
     /// With self-healing, its record and the opening that it was last given.
     healing: Option<(Arc<HealRecord>, Opening)>,
-    on_damage: DamageExit,
+    on_damage: CorruptionExit,
     /// Set if learners are promoted automatically.
     promoter: Option<Promoter>,
     /// The number of ticks in an election timeout.
@@ -168,7 +168,7 @@ impl<C: Clock> Consensus<C> {
                 }
                 if matches!(event, Event::Lease { token, .. } if Token(token).reactor() == PEER_REACTOR)
                 {
-                    self.peers.requests.on_lease_question_taken();
+                    self.peers.requests.on_lease_request_dequeued();
                 }
                 observer.on_event(&event, &self.replica, self.clock.monotonic());
                 #[cfg(feature = "failpoints")]
@@ -184,7 +184,7 @@ impl<C: Clock> Consensus<C> {
                 // heard in that time, so it must not count against the leader.
                 next_tick = Some((tick_at + self.tick).max(now));
                 self.replica.handle(Event::Tick, &mut effects);
-                self.note_connections();
+                self.publish_connections();
                 self.promote_learner();
                 if self.advances && now < advance_until {
                     self.advance(&mut effects);
@@ -287,7 +287,7 @@ impl<C: Clock> Consensus<C> {
     }
 
     /// Publishes since when each of the other members has been connected.
-    fn note_connections(&self) {
+    fn publish_connections(&self) {
         let cluster = self.state.cluster();
         let active_since = cluster
             .members()
@@ -382,7 +382,7 @@ impl<C: Clock> Consensus<C> {
             }
             Effect::LeaseAnswers(answers) => {
                 for (token, answer) in answers {
-                    self.deliver_lease_answer(token, answer);
+                    self.deliver_lease_response(token, answer);
                 }
             }
             Effect::LeasesDue(due) => self.apply.send(apply::Input::LeasesDue(due)),
@@ -428,15 +428,15 @@ impl<C: Clock> Consensus<C> {
         deliver(&self.inboxes, reactor, message);
     }
 
-    /// A reactor asks only for the order of leases. All other requests come through the task that
+    /// A reactor queries only the order of leases. All other requests come through the task that
     /// finds the leader.
-    fn deliver_lease_answer(&self, token: u64, answer: LeaseAnswer) {
+    fn deliver_lease_response(&self, token: u64, answer: LeaseAnswer) {
         match answer {
             LeaseAnswer::Sorted(ids) => {
                 let result = Ok(LeaderAnswer::Leases(ids));
                 self.deliver(Token(token).reactor(), ReactorMessage::Leader { token, result });
             }
-            answer => self.peers.requests.on_lease_answer(token, answer),
+            answer => self.peers.requests.on_lease_response(token, answer),
         }
     }
 

@@ -32,7 +32,7 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// How often surplus files are removed, as in etcd.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What the thread is asked to do, in order.
+/// The thread's inputs, which it handles in order.
 #[derive(Debug)]
 pub(crate) enum DiskInput {
     /// Append to the WAL.
@@ -176,13 +176,13 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
             self.measure(spent, must_sync, written);
         }
         if !responses.is_empty() {
-            self.tell_consensus(Event::Persisted(responses));
+            self.notify_consensus(Event::Persisted(responses));
         }
     }
 
     /// Runs consensus inline for `event`, if it is idle. Consensus may have ended, and does not
     /// need the event then.
-    fn tell_consensus(&self, event: Event) {
+    fn notify_consensus(&self, event: Event) {
         let visit = self.consensus_task.visit();
         let sent = self.consensus.try_send(event);
         drop(visit);

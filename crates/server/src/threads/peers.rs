@@ -17,7 +17,7 @@ use wal::snap::Snapshotter;
 use crate::LaunchError;
 use crate::config::version_hold::VersionHold;
 use crate::heal::donor::RunningMember;
-use crate::monitors::defrag_slots::SlotTaker;
+use crate::monitors::defrag_slots::DefragCoordinator;
 use crate::monitors::{cluster_version, corruption, peer_releases, redundancy, space_refusals};
 use crate::peers::promotion::OwnPromotions;
 use crate::peers::requests::PeerRequests;
@@ -29,7 +29,7 @@ use crate::shared::notices::Notices;
 use crate::shared::queues::leader_questions_max;
 use crate::standby::{Role, SharedLookout};
 
-/// What this member tells the others about itself.
+/// What this member advertises to its peers.
 pub(crate) struct Presence {
     pub(crate) hold: VersionHold,
     /// Set with `--standby`.
@@ -80,8 +80,8 @@ pub(crate) fn start<D: Disk>(
     Ok(Peers { transport, requests })
 }
 
-/// Starts the task that asks the leader, and returns its queue.
-pub(crate) fn start_asking_leader(
+/// Starts the task that forwards requests to the leader, and returns its queue.
+pub(crate) fn start_forwarder(
     shared: &Shared<'_>,
     peers: &Peers,
     descriptors: Arc<Descriptors>,
@@ -90,8 +90,8 @@ pub(crate) fn start_asking_leader(
     let requests = Arc::clone(&peers.requests);
     let promotions = OwnPromotions::new(shared, Arc::clone(&requests));
     let inboxes = Arc::clone(&shared.inboxes);
-    let asking = ask_leader::run(questions, requests, promotions, inboxes, descriptors);
-    peers.transport.handle().spawn(asking);
+    let forwarding = ask_leader::run(questions, requests, promotions, inboxes, descriptors);
+    peers.transport.handle().spawn(forwarding);
     leader
 }
 
@@ -111,7 +111,7 @@ fn start_transport<D: Disk>(
         cluster_id: shared.state.cluster_id,
         urls: shared.config.advertise_peer_urls.iter().map(ToString::to_string).collect(),
         version: version.to_string(),
-        dial_timeout: shared.config.time_limits().dial(),
+        dial_timeout: shared.config.timeouts().dial(),
         read_timeout: shared.config.raft_read_timeout,
         write_timeout: shared.config.raft_write_timeout,
         pace: MinThroughput::default(),
@@ -119,7 +119,7 @@ fn start_transport<D: Disk>(
     };
     let consensus = shared.consensus.clone();
     let notices = shared.notices.clone();
-    let slots = SlotTaker::new(shared, &requests);
+    let slots = DefragCoordinator::new(shared, &requests);
     let owner = Arc::new(EventReceiver {
         requests,
         consensus,
@@ -141,7 +141,7 @@ struct EventReceiver {
     requests: Arc<PeerRequests>,
     consensus: mpsc::Sender<Event>,
     notices: Notices,
-    slots: Arc<SlotTaker>,
+    slots: Arc<DefragCoordinator>,
     self_heal: Option<Arc<HealRecord>>,
     max_learners: usize,
     standby: Option<Arc<Role>>,
@@ -198,7 +198,7 @@ impl Owner for EventReceiver {
         let requests = Arc::clone(&self.requests);
         let (reply, page) = oneshot::channel();
         tokio::spawn(async move {
-            if let Some(testimony) = requests.testify(&record).await {
+            if let Some(testimony) = requests.self_heal_report(&record).await {
                 // The other member may have given up.
                 let _ = reply.send(testimony.to_json());
             }

@@ -292,7 +292,7 @@ impl Publisher {
         if *published != version {
             let before = published.as_deref().and_then(Version::parse);
             if let Some(version) = cluster.version() {
-                self.note_version(cluster, before, version);
+                self.record_version(cluster, before, version);
             }
             published.clone_from(&version);
         }
@@ -301,7 +301,7 @@ impl Publisher {
         *self.state.storage_version.write() = storage.map(|version| version.to_string());
     }
 
-    fn note_version(&self, cluster: &Cluster, before: Option<Version>, now: Version) {
+    fn record_version(&self, cluster: &Cluster, before: Option<Version>, now: Version) {
         let gauge = &self.metrics.cluster_version;
         let text = now.major_minor();
         let id = hex(cluster.id());

@@ -127,7 +127,8 @@ impl ScrubThread {
                 let rows = mvcc::describe_hole(hole);
                 error!(error = %hole.damage, rows, advice, "scrub: found a damaged page");
             }
-            // Without a good copy in the cache, this read has self-healing ask the other members.
+            // Without a good copy in the cache, this read makes self-healing query the other
+            // members.
             if healing.is_some() {
                 match file.mend_from_cache(hole) {
                     Ok(is_mended) => mended += u64::from(is_mended),

@@ -17,12 +17,12 @@ thread_local! {
 
 /// A waker for a future that records the call and wakes the surrounding task.
 #[derive(Default)]
-struct Bell {
+struct WakeSignal {
     has_rung: AtomicBool,
     task: Mutex<Option<Waker>>,
 }
 
-impl Wake for Bell {
+impl Wake for WakeSignal {
     fn wake(self: Arc<Self>) {
         self.has_rung.store(true, Ordering::Release);
         let task = self.task.lock().take();
@@ -34,7 +34,7 @@ impl Wake for Bell {
 
 /// Runs `future`. Each poll waits for the thread's permit, and the future is polled again only after it was woken.
 pub(super) async fn run<T>(mut future: Pin<Box<impl Future<Output = T>>>) -> T {
-    let bell = Arc::new(Bell::default());
+    let bell = Arc::new(WakeSignal::default());
     let waker = Waker::from(Arc::clone(&bell));
     loop {
         let permits = PERMIT.with(Arc::clone);

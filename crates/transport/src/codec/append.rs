@@ -12,7 +12,7 @@
 use raft::{Entry, Message, MessageType};
 
 use super::{
-    Arrived, CodecError, ENTRIES_MAX, MESSAGE_BYTES_MAX, is_link_heartbeat, link_heartbeat,
+    CodecError, ENTRIES_MAX, MESSAGE_BYTES_MAX, ReadBuffer, is_link_heartbeat, link_heartbeat,
 };
 
 const LINK_HEARTBEAT: u8 = 0;
@@ -91,7 +91,7 @@ enum Step {
 /// Reads what [`AppendEncoder`] writes.
 #[derive(Debug)]
 pub struct AppendDecoder {
-    arrived: Arrived,
+    arrived: ReadBuffer,
     step: Step,
     context: Context,
     local: u64,
@@ -104,7 +104,7 @@ impl AppendDecoder {
     #[must_use]
     pub fn new(local: u64, remote: u64) -> Self {
         Self {
-            arrived: Arrived::default(),
+            arrived: ReadBuffer::default(),
             step: Step::Type,
             context: Context::default(),
             local,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raft::Message;
 
-use super::{Arrived, CodecError, MESSAGE_BYTES_MAX, SNAPSHOT_MESSAGE_BYTES_MAX};
+use super::{CodecError, MESSAGE_BYTES_MAX, ReadBuffer, SNAPSHOT_MESSAGE_BYTES_MAX};
 
 /// Writes messages: eight bytes of length, big-endian, and the encoded message.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,7 +22,7 @@ impl MessageEncoder {
 /// Reads what [`MessageEncoder`] writes.
 #[derive(Debug)]
 pub struct MessageDecoder {
-    arrived: Arrived,
+    arrived: ReadBuffer,
     bytes_max: u64,
 }
 
@@ -30,13 +30,13 @@ impl MessageDecoder {
     /// Creates a decoder for a stream of messages.
     #[must_use]
     pub fn stream() -> Self {
-        Self { arrived: Arrived::default(), bytes_max: MESSAGE_BYTES_MAX }
+        Self { arrived: ReadBuffer::default(), bytes_max: MESSAGE_BYTES_MAX }
     }
 
     /// Creates a decoder for the single message before a database.
     #[must_use]
     pub fn snapshot() -> Self {
-        Self { arrived: Arrived::default(), bytes_max: SNAPSHOT_MESSAGE_BYTES_MAX }
+        Self { arrived: ReadBuffer::default(), bytes_max: SNAPSHOT_MESSAGE_BYTES_MAX }
     }
 
     /// Buffers received bytes.

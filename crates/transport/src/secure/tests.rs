@@ -13,8 +13,8 @@ use crate::{Call, Connections, PeerUrl};
 /// The name of all CAs, so that only their keys tell them apart.
 const AUTHORITY: &str = "peers";
 
-fn write(folder: &Scratch, name: &str, text: &str) -> PathBuf {
-    let path = folder.join(name);
+fn write(dir: &Scratch, name: &str, text: &str) -> PathBuf {
+    let path = dir.join(name);
     std::fs::write(&path, text).expect("a file");
     path
 }
@@ -23,7 +23,7 @@ fn write(folder: &Scratch, name: &str, text: &str) -> PathBuf {
 /// `trusted`.
 fn issue(
     issuer: &Authority,
-    folder: &Scratch,
+    dir: &Scratch,
     name: &str,
     names: &[&str],
     trusted: &Authority,
@@ -33,9 +33,9 @@ fn issue(
     wanted.extended_key_usages.clear();
     let (cert, key) = issuer.sign(&wanted);
     TlsFiles {
-        cert: write(folder, &format!("{name}.crt"), &cert),
-        key: write(folder, &format!("{name}.key"), &key),
-        trusted_ca: write(folder, &format!("{name}-ca.crt"), &trusted.pem),
+        cert: write(dir, &format!("{name}.crt"), &cert),
+        key: write(dir, &format!("{name}.key"), &key),
+        trusted_ca: write(dir, &format!("{name}-ca.crt"), &trusted.pem),
         min: TlsVersion::V12,
         max: TlsVersion::V13,
     }
@@ -74,9 +74,9 @@ fn exchange(server: &Tls, client: &Tls, host: &str) -> (io::Result<()>, io::Resu
 
 #[test]
 fn members_of_one_authority_speak() {
-    let folder = Scratch::new("tls");
+    let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
-    let [one, two] = ["one", "two"].map(|name| issue(&authority, &folder, name, HERE, &authority));
+    let [one, two] = ["one", "two"].map(|name| issue(&authority, &dir, name, HERE, &authority));
     let cases = [
         (TlsVersion::V12, TlsVersion::V12),
         (TlsVersion::V12, TlsVersion::V13),
@@ -99,28 +99,28 @@ fn members_of_one_authority_speak() {
 
 #[test]
 fn untrusted_certificates_are_refused_on_both_sides() {
-    let folder = Scratch::new("tls");
+    let dir = Scratch::new("tls");
     let ours = Authority::new(AUTHORITY);
     let theirs = Authority::new(AUTHORITY);
     let load = |files: &TlsFiles| Tls::load(files).expect("files that fit");
-    let member = load(&issue(&ours, &folder, "member", HERE, &ours));
-    let stranger = load(&issue(&theirs, &folder, "stranger", HERE, &ours));
+    let member = load(&issue(&ours, &dir, "member", HERE, &ours));
+    let stranger = load(&issue(&theirs, &dir, "stranger", HERE, &ours));
     let (served, called) = exchange(&member, &stranger, "localhost");
     assert!(served.is_err() && called.is_err(), "a client of another authority");
     let (served, called) = exchange(&stranger, &member, "localhost");
     assert!(served.is_err() && called.is_err(), "a server of another authority");
     let elsewhere = ["elsewhere.invalid", "192.0.2.1"];
-    let elsewhere = load(&issue(&ours, &folder, "elsewhere", &elsewhere, &ours));
+    let elsewhere = load(&issue(&ours, &dir, "elsewhere", &elsewhere, &ours));
     let (_, called) = exchange(&elsewhere, &member, "localhost");
     assert!(called.is_err(), "a server that is not who was called");
 }
 
 #[test]
 fn a_peer_address_must_match_its_certificate() {
-    let folder = Scratch::new("tls");
+    let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
     let load = |name: &str, names: &[&str]| {
-        Tls::load(&issue(&authority, &folder, name, names, &authority)).expect("files that fit")
+        Tls::load(&issue(&authority, &dir, name, names, &authority)).expect("files that fit")
     };
     let server = load("server", HERE);
     let cases = [
@@ -139,26 +139,26 @@ fn a_peer_address_must_match_its_certificate() {
 
 #[test]
 fn a_certificate_is_replaced_while_the_member_runs() {
-    let folder = Scratch::new("tls");
+    let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
-    let elsewhere = issue(&authority, &folder, "server", &["elsewhere.invalid"], &authority);
+    let elsewhere = issue(&authority, &dir, "server", &["elsewhere.invalid"], &authority);
     let server = Tls::load(&elsewhere).expect("a server");
-    let client = issue(&authority, &folder, "client", HERE, &authority);
+    let client = issue(&authority, &dir, "client", HERE, &authority);
     let client = Tls::load(&client).expect("a client");
     assert!(exchange(&server, &client, "localhost").1.is_err());
-    issue(&authority, &folder, "server", HERE, &authority);
+    issue(&authority, &dir, "server", HERE, &authority);
     exchange(&server, &client, "localhost").1.expect("the new certificate");
 }
 
 #[test]
 fn unusable_tls_files_are_reported() {
-    let folder = Scratch::new("tls");
+    let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
-    let good = issue(&authority, &folder, "good", HERE, &authority);
-    let other = issue(&authority, &folder, "other", HERE, &authority);
-    let empty = write(&folder, "empty", "");
-    let broken = write(&folder, "broken", "-----BEGIN CERTIFICATE-----\nAAAA\n");
-    let missing = folder.join("missing");
+    let good = issue(&authority, &dir, "good", HERE, &authority);
+    let other = issue(&authority, &dir, "other", HERE, &authority);
+    let empty = write(&dir, "empty", "");
+    let broken = write(&dir, "broken", "-----BEGIN CERTIFICATE-----\nAAAA\n");
+    let missing = dir.join("missing");
     let with = |change: &dyn Fn(&mut TlsFiles)| {
         let mut files = good.clone();
         change(&mut files);
@@ -188,9 +188,9 @@ fn unusable_tls_files_are_reported() {
 
 #[test]
 fn invalid_handshakes_are_refused() {
-    let folder = Scratch::new("tls");
+    let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
-    let server = Tls::load(&issue(&authority, &folder, "server", HERE, &authority));
+    let server = Tls::load(&issue(&authority, &dir, "server", HERE, &authority));
     let server = server.expect("a server");
     let hello = [0x16, 3, 1, 0xff, 0xff, 1, 0xff, 0xff, 0xff];
     for bytes in [b"GET /members HTTP/1.1\r\n\r\n".as_slice(), &hello, &[0; 64], b""] {
@@ -212,10 +212,10 @@ fn invalid_handshakes_are_refused() {
 /// must fail after a while.
 async fn distrust_takes_effect(is_at_server: bool) {
     const LIMIT: Duration = Duration::from_secs(60);
-    let folder = Scratch::new("tls");
+    let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
     let load = |name, trusted: &Authority| {
-        Tls::load(&issue(&authority, &folder, name, HERE, trusted)).expect("valid files")
+        Tls::load(&issue(&authority, &dir, name, HERE, trusted)).expect("valid files")
     };
     let server = load("server", &authority);
     let client = load("client", &authority);

@@ -6,10 +6,10 @@
 //! POST /raft/snapshot/resume   id, size, offset   the message and the rest of the database
 //! ```
 //!
-//! ID, size and offset are headers, which etcd ignores. It answers the second request with 404, and
-//! the sender gives up. The sender generates a new ID for each snapshot, and keeps the same state
-//! of the database open until the transfer ends. The receiver continues a file only if ID, size,
-//! offset and message all match, so it never joins two snapshots.
+//! ID, size and offset are headers, which etcd ignores. It responds to the second request with 404,
+//! and the sender gives up. The sender generates a new ID for each snapshot, and keeps the same
+//! state of the database open until the transfer ends. The receiver continues a file only if ID,
+//! size, offset and message all match, so it never joins two snapshots.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -126,7 +126,8 @@ impl Latest {
     }
 }
 
-/// Asks the receiver where to continue, until it answers. `None` if the transfer can't be resumed.
+/// Queries the receiver for the resume offset until it responds. `None` if the transfer can't be
+/// resumed.
 pub(super) async fn find_offset(
     peer: &Peer,
     transfer: Transfer,
@@ -135,7 +136,7 @@ pub(super) async fn find_offset(
     while stuck_since.elapsed() < RETRY_TIME {
         tokio::time::sleep(RETRY_INTERVAL).await;
         let url = peer.picker.pick();
-        match ask(peer, url.clone(), transfer).await {
+        match query_state(peer, url.clone(), transfer).await {
             Ok(TransferState::At(offset)) => return (offset <= transfer.size).then_some(offset),
             Ok(TransferState::Unknown) => return None,
             Ok(TransferState::Busy) => {}
@@ -147,7 +148,7 @@ pub(super) async fn find_offset(
     None
 }
 
-async fn ask(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Result<TransferState> {
+async fn query_state(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Result<TransferState> {
     let config = peer.config();
     let mut all = HeaderMap::from_iter(transfer.headers());
     headers::identify(config, &mut all);

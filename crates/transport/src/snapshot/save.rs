@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use super::progress::Progress;
 use super::resume::{self, KEEP_TIME, Transfer};
-use super::{Incomplete, PARTS_MAX, index_of};
+use super::{CHUNKS_MAX, Incomplete, index_of};
 use crate::incoming::InBody;
 use crate::metrics::Metrics;
 use crate::shared::Shared;
@@ -85,7 +85,7 @@ pub(super) async fn save(
     mut part: Bytes,
     body: &mut InBody<'_>,
 ) -> Result<u64, SaveError> {
-    let (parts, received) = mpsc::channel(PARTS_MAX);
+    let (parts, received) = mpsc::channel(CHUNKS_MAX);
     let for_writer = Arc::clone(shared);
     // The writer also finishes cleanly if this future is dropped with its connection.
     let writer = shared.snapshots.spawn_blocking(move || write(&for_writer, announced, received));

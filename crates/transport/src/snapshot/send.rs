@@ -11,16 +11,16 @@ use tracing::{info, warn};
 
 use super::progress::Progress;
 use super::resume::{self, Transfer};
-use super::{InFlight, PART_BYTES, PARTS_MAX, PATH, human_size, index_of};
+use super::{CHUNKS_MAX, InFlight, PART_BYTES, PATH, human_size, index_of};
 use crate::body::OutBody;
 use crate::client::ClientConnection;
 use crate::codec::MessageEncoder;
 use crate::event::Event;
 use crate::headers::RefusedByPeer;
 use crate::hex;
-use crate::incoming::read_answer;
+use crate::incoming::read_response;
 use crate::peer::Peer;
-use crate::pipeline::{PostError, check_answer, post_request};
+use crate::pipeline::{PostError, check_response, post_request};
 use crate::status::Failure;
 use crate::url::PeerUrl;
 
@@ -89,7 +89,7 @@ impl Outgoing {
 
     /// Passes on the message and then the database from `offset` on, until its end or until the channel is closed. Returns
     /// the snapshot for another attempt, unless it can't be read.
-    fn read_parts(
+    fn read_chunks(
         mut self,
         mut offset: u64,
         parts: &mpsc::Sender<io::Result<Bytes>>,
@@ -99,13 +99,13 @@ impl Outgoing {
         MessageEncoder::encode(&self.message, &mut part);
         while !part.is_empty() && parts.blocking_send(Ok(part.into())).is_ok() {
             progress.update(offset);
-            part = self.read_part(offset).map_err(|err| parts.blocking_send(Err(err))).ok()?;
+            part = self.read_chunk(offset).map_err(|err| parts.blocking_send(Err(err))).ok()?;
             offset += part.len() as u64;
         }
         Some(self)
     }
 
-    fn read_part(&mut self, offset: u64) -> io::Result<Vec<u8>> {
+    fn read_chunk(&mut self, offset: u64) -> io::Result<Vec<u8>> {
         let mut part = vec![0; PART_BYTES];
         loop {
             let read = match &mut self.db {
@@ -183,9 +183,9 @@ async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), Post
     let mut offset = None;
     let mut stuck_since = None;
     loop {
-        let (sender, parts) = mpsc::channel(PARTS_MAX);
+        let (sender, parts) = mpsc::channel(CHUNKS_MAX);
         let reading =
-            tokio::task::spawn_blocking(move || snapshot.read_parts(offset.unwrap_or(0), &sender));
+            tokio::task::spawn_blocking(move || snapshot.read_chunks(offset.unwrap_or(0), &sender));
         let url = peer.picker.pick();
         let Err(err) = post(peer, &url, transfer, offset, OutBody::Parts(parts)).await else {
             return Ok(());
@@ -236,6 +236,6 @@ async fn post(
         ClientConnection::open(url, config.tls.as_ref(), config.dial_timeout, WRITE_TIMEOUT);
     let mut connection = opening.await.map_err(PostError::Unsent)?;
     let (head, mut body) = connection.send(request).await?.into_parts();
-    let text = read_answer(&mut body, config).await?;
-    check_answer(peer.shared(), peer.id, url, path, head.status, &head.headers, &text)
+    let text = read_response(&mut body, config).await?;
+    check_response(peer.shared(), peer.id, url, path, head.status, &head.headers, &text)
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::framing::{Framing, invalid};
 use crate::client::{timed_out, within};
 use crate::grid::Grid;
-use crate::incoming::{ANSWER_BYTES_MAX, BodyError, Meter, MinThroughput};
+use crate::incoming::{BodyError, Meter, MinThroughput, RESPONSE_BYTES_MAX};
 use crate::io::Connection;
 
 /// The buffer begins with the first size, and doubles whenever a read fills it. The second size
@@ -72,7 +72,7 @@ impl Response {
     }
 
     /// The next bytes of the body; `None` at its end.
-    pub(super) async fn next_part(&mut self) -> io::Result<Option<&[u8]>> {
+    pub(super) async fn next_chunk(&mut self) -> io::Result<Option<&[u8]>> {
         let mut begun = None;
         loop {
             let data = self.framing.next_data(self.input.unread())?;
@@ -99,10 +99,10 @@ impl Response {
         let mut meter = Meter::new(pace);
         loop {
             let begun = Instant::now();
-            let Some(part) = self.next_part().await? else { return Ok(text) };
+            let Some(part) = self.next_chunk().await? else { return Ok(text) };
             meter.count(part.len(), begun.elapsed())?;
-            if text.len() + part.len() > ANSWER_BYTES_MAX {
-                return Err(BodyError::TooLong(ANSWER_BYTES_MAX));
+            if text.len() + part.len() > RESPONSE_BYTES_MAX {
+                return Err(BodyError::TooLong(RESPONSE_BYTES_MAX));
             }
             text.extend_from_slice(part);
         }
@@ -262,7 +262,7 @@ mod tests {
             let mut response = request(&bytes, 6, false, LONG).await.expect("a head");
             let deadline = response.input.timer.deadline();
             for _ in 0..count {
-                assert_eq!(response.next_part().await.expect("a part"), Some(b"a".as_slice()));
+                assert_eq!(response.next_chunk().await.expect("a part"), Some(b"a".as_slice()));
             }
             assert_eq!(response.input.timer.deadline(), deadline);
             assert_eq!(response.input.buffer.len(), BUFFER_BYTES_MIN);

@@ -97,7 +97,7 @@ impl Wire {
     }
 
     /// The size of the chunk that is being built.
-    pub(super) const fn part_len(&self) -> usize {
+    pub(super) const fn chunk_len(&self) -> usize {
         self.buffer.len().saturating_sub(SIZE_LINE_BYTES)
     }
 
@@ -122,7 +122,7 @@ impl Wire {
 
     /// Ends the chunk, unless it is empty.
     pub(super) fn seal(&mut self) {
-        let len = self.part_len();
+        let len = self.chunk_len();
         if len == 0 {
             return;
         }

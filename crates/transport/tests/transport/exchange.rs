@@ -206,7 +206,7 @@ fn a_member_whose_process_ends_is_gone() {
 #[test]
 fn messages_that_overflow_a_queue_are_dropped_and_reported() {
     let one = Node::start(1);
-    // A listener that accepts and never answers.
+    // A listener that accepts and never responds.
     let (_silent, url) = listen();
     one.transport.add_peer(2, &[url]).expect("a URL");
     let message = message(MessageType::Heartbeat, 1, 2);
@@ -223,7 +223,7 @@ fn an_owner_without_room_hears_of_a_snapshot_later() {
     one.wait(|event| matches!(event, Event::Snapshot { to: 2, .. }).then_some(()));
 }
 
-/// A peer that answers requests for streams with `stream`, and then sends nothing more.
+/// A peer that responds to requests for streams with `stream`, and then sends nothing more.
 struct Fake {
     url: String,
     requests: Receiver<String>,
@@ -307,7 +307,7 @@ fn read_post(connection: &mut TcpStream) -> Option<Message> {
 fn what_may_have_arrived_is_not_sent_again() {
     let (listener, url) = listen();
     let (sender, arrived) = channel();
-    // Answers only the first message of each connection.
+    // Responds to only the first message of each connection.
     thread::spawn(move || {
         for mut connection in listener.incoming().flatten() {
             let sender = sender.clone();

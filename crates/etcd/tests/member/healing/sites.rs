@@ -27,7 +27,7 @@ fn sites(name: &str, voters: usize, standbys: usize) -> Cluster {
         let request =
             pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
         let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
-        // A new member may ask any other, so all must know of it.
+        // A new member may query any other, so all must know of it.
         cluster.agree();
         cluster.insert(number, standby(&cluster, number).start());
     }

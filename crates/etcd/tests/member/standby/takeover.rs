@@ -214,7 +214,7 @@ fn post(address: &str, json: &str) {
         json.len()
     );
     write!(socket, "POST /standby HTTP/1.0\r\n{head}\r\n\r\n{json}").expect("a request");
-    // The member may restart before it has answered.
+    // The member may restart before it has responded.
     let _ = socket.read_to_end(&mut Vec::new());
 }
 

@@ -7,7 +7,7 @@ use mvcc::KvHash;
 use replica::to_hash;
 use tracing::{error, info, warn};
 
-use super::hashes::{Answers, Peer, fetch_all, hash_in};
+use super::hashes::{Peer, PeerHashes, fetch_all, hash_in};
 use super::learners::DifferingLearners;
 use crate::peers::requests::PeerRequests;
 
@@ -29,19 +29,19 @@ pub(super) async fn check(
     hashes.sort_unstable_by_key(|hash| std::cmp::Reverse(hash.revision));
     let mut count = hashes.len();
     for (number, local) in (1..).zip(hashes) {
-        let Answers { peers, differing_learners } =
+        let PeerHashes { peers, differing_learners } =
             fetch_all(&requests.state.cluster(), local, requests.timeout, &requests.tls).await;
         learners.add(&differing_learners);
         if peers.is_empty() {
             continue;
         }
-        let verdict = judge(local_id, local, &peers);
+        let verdict = compare_hashes(local_id, local, &peers);
         match &verdict {
-            Verdict::Unknown => continue,
+            CheckResult::Unknown => continue,
             // The comparison is repeated, so that it raises the alarm if such a learner is promoted.
-            Verdict::Equal if !differing_learners.is_empty() => {}
-            Verdict::Equal => *checked = local.revision,
-            Verdict::Differ(ids) => ids.iter().for_each(|id| requests.raise_corrupt_alarm(*id)),
+            CheckResult::Equal if !differing_learners.is_empty() => {}
+            CheckResult::Equal => *checked = local.revision,
+            CheckResult::Differ(ids) => ids.iter().for_each(|id| requests.raise_corrupt_alarm(*id)),
         }
         count = number;
         break;
@@ -51,7 +51,7 @@ pub(super) async fn check(
 
 /// The result of comparing the hashes of a compaction.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum CheckResult {
     /// Unknown, because a member did not return a hash that can be compared.
     Unknown,
     /// All members have the same data.
@@ -60,7 +60,7 @@ pub(super) enum Verdict {
     Differ(Vec<u64>),
 }
 
-pub(super) fn judge(local_id: u64, local: KvHash, peers: &[Peer]) -> Verdict {
+pub(super) fn compare_hashes(local_id: u64, local: KvHash, peers: &[Peer]) -> CheckResult {
     let mut votes = vec![(local_id, local.hash)];
     for peer in peers {
         let reason = match &peer.answer {
@@ -83,7 +83,7 @@ pub(super) fn judge(local_id: u64, local: KvHash, peers: &[Peer]) -> Verdict {
         );
     }
     if votes.iter().any(|(_, hash)| *hash != local.hash) {
-        return Verdict::Differ(minorities(local_id, local, &votes, peers.len() + 1));
+        return CheckResult::Differ(minorities(local_id, local, &votes, peers.len() + 1));
     }
     let known = votes.len() - 1;
     if known < peers.len() {
@@ -94,7 +94,7 @@ pub(super) fn judge(local_id: u64, local: KvHash, peers: &[Peer]) -> Verdict {
             "compactRevision" = local.compact_revision,
             "skipped revision in compaction hash check; was not able to check all peers"
         );
-        return Verdict::Unknown;
+        return CheckResult::Unknown;
     }
     info!(
         "number-of-peers-checked" = known,
@@ -102,7 +102,7 @@ pub(super) fn judge(local_id: u64, local: KvHash, peers: &[Peer]) -> Verdict {
         "compactRevision" = local.compact_revision,
         "successfully checked hash on whole cluster"
     );
-    Verdict::Equal
+    CheckResult::Equal
 }
 
 /// The members whose hash is not that of the majority; 0 if no hash has a majority.

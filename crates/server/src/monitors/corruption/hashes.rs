@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 use tracing::{error, warn};
 use transport::{HashKv, Tls};
 
-use crate::peers::pages::{HashRefusal, PageClient};
+use crate::peers::pages::{HashRefusal, PeerHttpClient};
 
-/// Another member, with its answer.
+/// A peer and its response.
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) id: u64,
@@ -20,32 +20,32 @@ pub(super) struct Peer {
     pub(super) answer: Result<HashKv, HashRefusal>,
 }
 
-/// What the other members have answered.
+/// The responses of the peers.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(super) struct PeerHashes {
     /// The members that [count](counts).
     pub(super) peers: Vec<Peer>,
     /// The IDs of those that do not count, and have other data.
     pub(super) differing_learners: Vec<u64>,
 }
 
-/// The hash in a member's answer.
+/// The hash in a member's response.
 pub(super) fn hash_in(answer: &HashKv) -> Hash {
     let HashKv { hash: value, compact_revision, hash_revision: revision, .. } = *answer;
     Hash { value, compact_revision, revision }
 }
 
-/// Asks all other members for their hash at the revision of `local`, except those without URLs.
+/// Queries all other members for their hash at the revision of `local`, except those without URLs.
 pub(super) async fn fetch_all(
     cluster: &Cluster,
     local: KvHash,
     timeout: Duration,
     tls: &Tls,
-) -> Answers {
+) -> PeerHashes {
     let revision = local.revision;
     let local_id = cluster.local_id();
     let cluster_id = cluster.id();
-    let mut asking = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     for member in cluster.members() {
         if member.id == local_id || member.peer_urls.is_empty() {
             continue;
@@ -53,12 +53,12 @@ pub(super) async fn fetch_all(
         let id = member.id;
         let urls = member.peer_urls.clone();
         let member = member.clone();
-        let pages = PageClient::new(tls, timeout);
-        asking.spawn(async move {
+        let peer_client = PeerHttpClient::new(tls, timeout);
+        in_flight.spawn(async move {
             let hashing = async {
                 let mut answer = Err(HashRefusal::Failed("no URL".to_owned()));
                 for url in &urls {
-                    answer = pages.hash(url, cluster_id, revision).await;
+                    answer = peer_client.hash(url, cluster_id, revision).await;
                     let Err(refusal) = &answer else { break };
                     warn!(
                         "local-member-id" = hex(local_id),
@@ -70,18 +70,18 @@ pub(super) async fn fetch_all(
                 }
                 answer
             };
-            let (answer, known) = tokio::join!(hashing, counts(&member, &pages));
+            let (answer, known) = tokio::join!(hashing, counts(&member, &peer_client));
             let is_counted = match known {
                 Some(is_counted) => is_counted,
                 // A learner that has sent a hash is ordinary unless it says otherwise. It gets a second chance, since an alarm stops all writes.
-                None if answer.is_ok() => counts(&member, &pages).await.unwrap_or(true),
+                None if answer.is_ok() => counts(&member, &peer_client).await.unwrap_or(true),
                 None => false,
             };
             (Peer { id, urls, answer }, is_counted)
         });
     }
-    let mut answers = Answers::default();
-    for (peer, is_counted) in asking.join_all().await {
+    let mut answers = PeerHashes::default();
+    for (peer, is_counted) in in_flight.join_all().await {
         if is_counted {
             answers.peers.push(peer);
         } else if peer.answer.is_ok_and(|remote| hash_in(&remote).contradicts(to_hash(local))) {
@@ -102,14 +102,14 @@ pub(super) async fn fetch_all(
 /// Whether a member's hash can raise CORRUPT or fail startup; `None` for a learner that does not
 /// say whether it is a standby.
 // DIFF(etcd): in etcd every learner counts.
-async fn counts(member: &Member, pages: &PageClient) -> Option<bool> {
+async fn counts(member: &Member, peer_client: &PeerHttpClient) -> Option<bool> {
     if !member.is_learner {
         return Some(true);
     }
     if has_added_itself(member.id) {
         return Some(false);
     }
-    match pages.version_of(member, false).await.ok()?.contact {
+    match peer_client.version_of(member, false).await.ok()?.contact {
         Contact::Silent => None,
         Contact::Ordinary => Some(true),
         Contact::Standby(_) | Contact::Busy => Some(false),

@@ -5,7 +5,7 @@ use mvcc::KvHash;
 use replica::to_hash;
 use tracing::{info, warn};
 
-use super::hashes::{Answers, Peer, fetch_all, hash_in};
+use super::hashes::{Peer, PeerHashes, fetch_all, hash_in};
 use super::learners::DifferingLearners;
 use crate::peers::requests::PeerRequests;
 
@@ -15,7 +15,7 @@ pub(super) async fn check(
     learners: &DifferingLearners,
 ) -> Result<(), String> {
     let (before, _) = requests.hash_kv(0).await?;
-    let Answers { peers, differing_learners } =
+    let PeerHashes { peers, differing_learners } =
         fetch_all(&requests.state.cluster(), before, requests.timeout, &requests.tls).await;
     learners.add(&differing_learners);
     requests.linearizable_read().await.map_err(|err| err.to_string())?;

@@ -15,8 +15,8 @@ use crate::LaunchError;
 use crate::peers::pages::HashRefusal;
 use crate::shared::spawn::block_on;
 
-/// Compares the data with that of the other members before clients are served. A member that can't be asked, or that
-/// has other revisions, proves nothing.
+/// Compares the data with that of the other members before clients are served. A member that is
+/// unreachable, or that has other revisions, proves nothing.
 pub(crate) fn check_at_start(
     reader: &Reader,
     cluster: &Cluster,

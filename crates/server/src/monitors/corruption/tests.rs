@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use transport::{HashKv, Tls};
 
-use super::compactions::{Verdict, judge};
+use super::compactions::{CheckResult, compare_hashes};
 use super::hashes::{Peer, fetch_all};
 use super::revisions::find_corrupt;
 use super::start::differs;
@@ -17,7 +17,7 @@ fn local(hash: u32, compact_revision: i64, revision: i64) -> KvHash {
     KvHash { hash, compact_revision, revision }
 }
 
-/// A member that stands at `revision`, and was asked for revision 9.
+/// A member at `revision` that was queried for revision 9.
 fn peer(id: u64, hash: u32, compact_revision: i64, revision: i64) -> Peer {
     let answer = HashKv { revision, hash, compact_revision, hash_revision: 9 };
     Peer { id, urls: Vec::new(), answer: Ok(answer) }
@@ -69,25 +69,26 @@ fn the_first_member_inconsistent_with_the_leader_is_found() {
 fn members_that_differ_from_the_majority_get_an_alarm() {
     let here = local(7, 3, 9);
     for (peers, expected) in [
-        (vec![peer(2, 7, 3, 9), peer(3, 7, 3, 9)], Verdict::Equal),
-        (vec![peer(2, 7, 3, 9), silent(3, Refusal::Future)], Verdict::Unknown),
-        (vec![peer(2, 7, 3, 9), peer(3, 8, 2, 9)], Verdict::Unknown),
-        (vec![peer(2, 7, 3, 9), peer(3, 8, 3, 9)], Verdict::Differ(vec![3])),
-        (vec![peer(2, 8, 3, 9), peer(3, 8, 3, 9)], Verdict::Differ(vec![1])),
-        (vec![peer(2, 8, 3, 9), peer(3, 9, 3, 9)], Verdict::Differ(vec![0])),
-        (vec![peer(2, 8, 3, 9)], Verdict::Differ(vec![0])),
+        (vec![peer(2, 7, 3, 9), peer(3, 7, 3, 9)], CheckResult::Equal),
+        (vec![peer(2, 7, 3, 9), silent(3, Refusal::Future)], CheckResult::Unknown),
+        (vec![peer(2, 7, 3, 9), peer(3, 8, 2, 9)], CheckResult::Unknown),
+        (vec![peer(2, 7, 3, 9), peer(3, 8, 3, 9)], CheckResult::Differ(vec![3])),
+        (vec![peer(2, 8, 3, 9), peer(3, 8, 3, 9)], CheckResult::Differ(vec![1])),
+        (vec![peer(2, 8, 3, 9), peer(3, 9, 3, 9)], CheckResult::Differ(vec![0])),
+        (vec![peer(2, 8, 3, 9)], CheckResult::Differ(vec![0])),
         // One member is down and the other differs, so it is unknown which data is right.
-        (vec![silent(2, Refusal::Future), peer(3, 8, 3, 9)], Verdict::Differ(vec![0])),
+        (vec![silent(2, Refusal::Future), peer(3, 8, 3, 9)], CheckResult::Differ(vec![0])),
         (
             vec![peer(2, 8, 3, 9), peer(3, 7, 3, 9), peer(4, 9, 3, 9), peer(5, 7, 3, 9)],
-            Verdict::Differ(vec![2, 4]),
+            CheckResult::Differ(vec![2, 4]),
         ),
     ] {
-        assert_eq!(judge(1, here, &peers), expected, "{peers:?}");
+        assert_eq!(compare_hashes(1, here, &peers), expected, "{peers:?}");
     }
 }
 
-/// Plays a member whose hash is 8. It answers `/version` with each of these status lines and headers in turn.
+/// Mocks a member whose hash is 8. It responds to `/version` with each of these status lines and
+/// headers in turn.
 async fn serve_wrong_hash(listener: TcpListener, versions: [&str; 2]) {
     const BODY: &str = r#"{"header":{"revision":9},"hash":8,"compact_revision":3}"#;
     let mut versions = versions.into_iter();

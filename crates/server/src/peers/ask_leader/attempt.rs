@@ -17,9 +17,9 @@ use crate::peers::requests::PeerRequests;
 
 /// What an attempt reports.
 pub(super) enum Progress {
-    /// The conclusive answer to the request at `position`.
+    /// The definitive response to the request at `position`.
     Answer { attempt: u64, position: usize, answer: LeaderAnswer },
-    /// No more answers will come.
+    /// No more responses will come.
     End { attempt: u64, end: End },
 }
 
@@ -35,10 +35,10 @@ impl Sender {
     pub(super) async fn run(self) {
         let end = if self.attempt.leader == self.requests.state.member_id {
             // Requests without a response by then are retried.
-            let _ = tokio::time::timeout(self.timeout(), self.ask_here()).await;
+            let _ = tokio::time::timeout(self.timeout(), self.run_locally()).await;
             End::Whole
         } else {
-            let result = self.ask_there().await;
+            let result = self.forward_to_leader().await;
             result
                 .inspect_err(|error| debug!(%error, "failed to ask the leader"))
                 .unwrap_or(End::Failed)
@@ -51,9 +51,9 @@ impl Sender {
     }
 
     /// Handles the requests here, because this member leads. Consensus shares the thread, and would wait behind a task for each.
-    async fn ask_here(&self) {
+    async fn run_locally(&self) {
         let ask = async |(position, &request)| {
-            if let Some(answer) = answer_here(request, &self.requests).await {
+            if let Some(answer) = handle_locally(request, &self.requests).await {
                 self.answer(position, answer);
             }
         };
@@ -62,7 +62,7 @@ impl Sender {
         unconstrained(requests.map(ask).collect::<FuturesUnordered<_>>().count()).await;
     }
 
-    async fn ask_there(&self) -> io::Result<End> {
+    async fn forward_to_leader(&self) -> io::Result<End> {
         let url = self.url()?;
         let mut renewals = Vec::new();
         let mut times_to_live = Vec::new();
@@ -113,8 +113,8 @@ impl Sender {
     }
 }
 
-/// This member's answer as the leader; `None` if it has none now.
-async fn answer_here(request: Request, requests: &PeerRequests) -> Option<LeaderAnswer> {
+/// This member's response as the leader; `None` if it has none now.
+async fn handle_locally(request: Request, requests: &PeerRequests) -> Option<LeaderAnswer> {
     match request {
         Request::Renew(id) => conclusive(requests.renew(id).await).map(LeaderAnswer::Renewed),
         Request::TimeToLive { id, keys } => {

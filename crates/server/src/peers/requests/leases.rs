@@ -12,12 +12,12 @@ pub(super) const KEY_LISTS_MAX: usize = 64;
 
 impl PeerRequests {
     /// Records that consensus has dequeued a lease request.
-    pub(crate) fn on_lease_question_taken(&self) {
-        self.queued_questions.add_permits(1);
+    pub(crate) fn on_lease_request_dequeued(&self) {
+        self.queued_lease_requests.add_permits(1);
     }
 
-    /// Passes the answer of consensus to the task that waits for it.
-    pub(crate) fn on_lease_answer(&self, token: u64, answer: LeaseAnswer) {
+    /// Passes the response from consensus to the task that waits for it.
+    pub(crate) fn on_lease_response(&self, token: u64, answer: LeaseAnswer) {
         self.waiting.lock().leases.answer(token, answer);
     }
 
@@ -25,7 +25,7 @@ impl PeerRequests {
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
         reach_in_task!(beforeServeHTTPLeaseRenew);
         reach_in_task!(beforeCheckpointInLeaseRenew);
-        let lease = self.ask_consensus(LeaseQuestion::Renew(id)).await?;
+        let lease = self.query_consensus(LeaseQuestion::Renew(id)).await?;
         self.metrics.debugging_lease_renewed_total.inc();
         Ok(lease.ttl)
     }
@@ -39,9 +39,9 @@ impl PeerRequests {
         reach_in_task!(beforeLookupWhenLeaseTimeToLive);
         reach_in_task!(beforeLookupWhenForwardLeaseTimeToLive);
         if !wants_keys {
-            return self.ask_consensus(LeaseQuestion::TimeToLive(id)).await;
+            return self.query_consensus(LeaseQuestion::TimeToLive(id)).await;
         }
-        let lease = self.ask_consensus(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
+        let lease = self.query_consensus(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
         let _permit = self.key_lists.acquire().await;
         // Without the box, every keep-alive future would be large enough for a command.
         let listing = Box::pin(self.command(apply::Command::KeysOfLease(id)));
@@ -53,14 +53,15 @@ impl PeerRequests {
 
     /// Returns the lease's state after the request, without its keys. The sender sets the timeout,
     /// and retries a rejected request.
-    async fn ask_consensus(
+    async fn query_consensus(
         &self,
         question: LeaseQuestion,
     ) -> Result<apply::LeaseTtl, LeaseRefusal> {
-        let _open = self.open_questions.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
-        let queued = self.queued_questions.acquire().await.map_err(|_| LeaseRefusal::NotPrimary)?;
+        let _open = self.open_lease_requests.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
+        let queued =
+            self.queued_lease_requests.acquire().await.map_err(|_| LeaseRefusal::NotPrimary)?;
         let place = self.consensus.reserve().await.map_err(|_| LeaseRefusal::NotPrimary)?;
-        let (token, answer) = self.waiting.lock().add_lease_question();
+        let (token, answer) = self.waiting.lock().add_lease_request();
         // Consensus gives the permit back, so a request holds none while it waits for a quorum.
         queued.forget();
         place.send(Event::Lease { token, question });

@@ -44,7 +44,7 @@ impl Waiting {
         (id, self.reads.add(id))
     }
 
-    /// Adds a task that waits for apply's answer to a command. Returns the command's token.
+    /// Adds a task that waits for apply's response to a command. Returns the command's token.
     pub(super) fn add_command(&mut self) -> (u64, oneshot::Receiver<apply::Answer>) {
         let token = self.next_token();
         (token, self.answers.add(token))
@@ -52,7 +52,7 @@ impl Waiting {
 
     /// Registers a task that waits for consensus to handle a lease request. Returns the request's
     /// token.
-    pub(super) fn add_lease_question(&mut self) -> (u64, oneshot::Receiver<LeaseAnswer>) {
+    pub(super) fn add_lease_request(&mut self) -> (u64, oneshot::Receiver<LeaseAnswer>) {
         let token = self.next_token();
         (token, self.leases.add(token))
     }
@@ -64,7 +64,7 @@ impl Waiting {
     }
 }
 
-/// Tasks that wait for answers of one kind, by the IDs of their requests.
+/// Tasks that wait for responses of one kind, by the IDs of their requests.
 pub(super) struct Waiters<T>(BTreeMap<u64, oneshot::Sender<T>>);
 
 impl<T> Default for Waiters<T> {

@@ -55,7 +55,7 @@ pub(super) struct Registry {
     pub(super) size: usize,
     /// The keys and values of the first `size` registrations. All members agree on them, because the service has
     /// ordered them by revision.
-    pub(super) founders: Vec<(String, String)>,
+    pub(super) initial_members: Vec<(String, String)>,
 }
 
 impl Registry {
@@ -65,28 +65,30 @@ impl Registry {
         let size = text(&size.ok_or(Error::NoSize)?.value).parse::<NonZeroUsize>();
         let size = size.map_err(|_| Error::BadSize)?.get();
         members.sort_by_key(|row| row.create_revision);
-        let founders = members.iter().filter(|row| row.value.contains(&b'=')).take(size);
+        let initial_members = members.iter().filter(|row| row.value.contains(&b'=')).take(size);
         Ok(Self {
             size,
-            founders: founders.map(|row| (text(&row.key), text(&row.value))).collect(),
+            initial_members: initial_members
+                .map(|row| (text(&row.key), text(&row.value)))
+                .collect(),
         })
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.founders.len() == self.size
+        self.initial_members.len() == self.size
     }
 
     /// Whether this is the key of an initial member.
     pub(super) fn has(&self, key: &str) -> bool {
-        self.founders.iter().any(|(found, _)| found == key)
+        self.initial_members.iter().any(|(found, _)| found == key)
     }
 
     pub(super) fn initial_cluster(&self) -> Result<InitialCluster, Error> {
         let mut cluster = InitialCluster::default();
-        for (_, value) in &self.founders {
-            let founder =
+        for (_, value) in &self.initial_members {
+            let initial_member =
                 InitialCluster::parse(value).map_err(|_| Error::InvalidUrl(value.clone()))?;
-            for (name, urls) in founder.members {
+            for (name, urls) in initial_member.members {
                 if cluster.members.insert(name.clone(), urls).is_some() {
                     return Err(Error::DuplicateName(name));
                 }

@@ -94,16 +94,16 @@ impl Candidate<'_> {
         let size = self.client.get(size.as_str()).await?;
         let rows = self.client.get(members.as_str()).prefix().await?;
         let registry = Registry::new(size.kvs.first(), rows.kvs)?;
-        for (key, value) in &registry.founders {
+        for (key, value) in &registry.initial_members {
             if self.logged.insert(key.clone()) {
                 info!(memberKey = key, memberInfo = value, "found peer from discovery service");
             }
         }
-        let is_founder = registry.has(own);
-        if !is_founder && registry.is_complete() {
+        let is_initial_member = registry.has(own);
+        if !is_initial_member && registry.is_complete() {
             return Err(Error::Full);
         }
-        if !is_founder || !self.has_registered {
+        if !is_initial_member || !self.has_registered {
             self.register().await?;
         } else if registry.is_complete() {
             return registry.initial_cluster().map(Some);
@@ -124,7 +124,7 @@ impl Candidate<'_> {
 
     /// Waits for a registration after `revision`.
     async fn wait(&self, registry: &Registry, revision: i64) -> client::Result<()> {
-        let found = registry.founders.len();
+        let found = registry.initial_members.len();
         info!(
             clusterSize = registry.size,
             "found-peers" = found,
@@ -155,7 +155,7 @@ fn client_config(settings: &DiscoveryService) -> client::Config {
     }
 }
 
-/// Tells the operator what to do about an error.
+/// Logs how the operator can resolve an error.
 fn log_advice(error: &Error, settings: &DiscoveryService, keys: &Keys) {
     match error {
         // DIFF(etcd): etcd gives this advice for every error.

@@ -1,4 +1,4 @@
-//! What consensus has to tell apply.
+//! Pending messages from consensus to apply.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{SyncSender, TrySendError};

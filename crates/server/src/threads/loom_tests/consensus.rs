@@ -16,7 +16,7 @@ use super::{model, spawn};
 /// The last index that apply reaches.
 const LAST: u64 = 2;
 
-/// Tells consensus of each index as `ApplyStage::tell_consensus` does. The entry at `change` changes the members.
+/// Tells consensus of each index as `ApplyStage::notify_consensus` does. The entry at `change` changes the members.
 fn run_apply(applied: &AppliedIndex, queue: &SyncSender<Event>, change: Option<u64>) {
     let mut untold = Untold::new(0);
     let tell = |untold: &mut Untold| {

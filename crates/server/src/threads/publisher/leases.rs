@@ -1,4 +1,4 @@
-//! Says in the log when leases fill the database. They belong to no prefix, so no list of keys shows them.
+//! Warns when leases fill the database. They belong to no prefix, so no list of keys shows them.
 
 use apply::Applier;
 use apply::quota::LEASE_COST;

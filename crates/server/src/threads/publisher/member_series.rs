@@ -21,8 +21,8 @@ pub(super) struct MemberSeries {
 }
 
 impl MemberSeries {
-    /// Shows the `current` members as known, and the last few that were removed as unknown. The order of earlier removals is
-    /// not stored, so the first call takes any of `all_removed`.
+    /// Exports the `current` members as known, and the last few that were removed as unknown. The
+    /// order of earlier removals is not stored, so the first call takes any of `all_removed`.
     pub(super) fn set_members(
         &mut self,
         metrics: &Metrics,
@@ -53,7 +53,7 @@ impl MemberSeries {
         }
     }
 
-    /// Shows all active alarms. One that has ended stays at 0 as long as its member has series.
+    /// Exports all active alarms. One that has ended stays at 0 as long as its member has series.
     pub(super) fn set_alarms(&self, metrics: &Metrics, before: &[Alarm], active: &[Alarm]) {
         let gauge = &metrics.debugging_server_alarms;
         for ended in before.iter().filter(|alarm| !active.contains(alarm)) {

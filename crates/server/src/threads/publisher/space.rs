@@ -1,4 +1,4 @@
-//! Shows the prefix quotas, and what a member does to free space, in its log and its metrics.
+//! Reports the prefix quotas, and what a member does to free space, in its log and its metrics.
 //! Without these settings it has neither.
 
 use std::sync::{Arc, Weak};
@@ -159,7 +159,7 @@ fn log_event(event: &SpaceEvent, room: Room) {
             "member-ids" = ids.iter().map(|id| hex(*id)).collect::<Vec<_>>().join(","),
             "auto-free: other members keep NOSPACE raised; see \"If the alarm stays\" in docs/tasks/auto-free.md"
         ),
-        SpaceEvent::Census(prefixes) => log_census(prefixes, room),
+        SpaceEvent::Census(prefixes) => log_prefix_scan(prefixes, room),
     }
 }
 
@@ -191,7 +191,7 @@ fn log_disk(what: &str, room: Room) {
     );
 }
 
-fn log_census(prefixes: &[PrefixSize], room: Room) {
+fn log_prefix_scan(prefixes: &[PrefixSize], room: Room) {
     let current: u64 = prefixes.iter().map(|it| it.bytes).sum();
     // Pages can be half empty.
     let message = if current >= room.in_use * 2 / 5 {

@@ -15,7 +15,7 @@ use super::retry::Failure;
 
 /// The timeout for connecting and for one call together.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// This is shorter, so that a lookup without an answer fails with its own error.
+/// This is shorter, so that a lookup without a response fails with its own error.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(9);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const USER_AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));

@@ -1,4 +1,4 @@
-//! Tells the operator what becomes of exports, without a line for each batch.
+//! Logs the outcome of exports, without a line for each batch.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::retry::Failure;
 
 /// The least time between two lines about partial successes.
 const PARTIAL_INTERVAL: Duration = Duration::from_secs(60);
-/// How much of a collector's text is logged.
+/// How much of a collector's message is logged.
 const TEXT_CHARS_MAX: usize = 1024;
 
 /// What the log has said about a collector.

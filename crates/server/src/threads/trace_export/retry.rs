@@ -13,14 +13,15 @@ use prost::Message as _;
 
 /// The least pause before each further attempt to send a batch, in seconds.
 const BACKOFF_SECONDS: [u64; 5] = [1, 2, 4, 8, 16];
-/// The longest pause that a collector can ask for. One wrong answer must not end tracing until the member restarts.
+/// The longest backoff that a collector can request. One wrong response must not end tracing until
+/// the member restarts.
 const THROTTLE_MAX: Duration = Duration::from_secs(600);
 
 /// Why a collector has not taken a batch.
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) status: Status,
-    /// The pause for which the collector has asked.
+    /// The backoff that the collector has requested.
     pub(super) throttle: Option<Duration>,
 }
 

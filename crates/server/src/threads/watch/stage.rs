@@ -185,7 +185,7 @@ fn reach_command(command: &mvcc::watch::Command) {
     }
 }
 
-/// Reaches the failpoint before responses are sent. In etcd it does not apply to answers to commands.
+/// Reaches the failpoint before responses are sent. In etcd it does not apply to command responses.
 #[cfg(feature = "failpoints")]
 fn reach_responses(responses: &[Response]) {
     let is_counted = |kind: &Kind| matches!(kind, Kind::Events { .. } | Kind::Progress);

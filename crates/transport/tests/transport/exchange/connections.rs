@@ -102,7 +102,7 @@ async fn renew(
     (result.ok(), answers)
 }
 
-/// Asks for TTLs. Returns the result, and the position and the number of keys of each response, by
+/// Requests TTLs. Returns the result, and the position and the number of keys of each response, by
 /// position.
 async fn times_to_live(
     url: &PeerUrl,

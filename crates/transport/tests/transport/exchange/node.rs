@@ -27,7 +27,7 @@ pub(crate) const SNAP: &str = "/member/snap";
 /// The lease whose keep-alives the test answers itself.
 pub(crate) const SLOW_LEASE: i64 = 3;
 
-/// Passes events to the test, and answers requests as a member would.
+/// Passes events to the test, and handles requests as a member would.
 pub(crate) struct Recorder {
     events: Sender<Event>,
     pub(crate) is_full: AtomicBool,

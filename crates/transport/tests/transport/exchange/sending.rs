@@ -163,7 +163,7 @@ fn settle(node: &Node) {
     done.recv_timeout(LIMIT).expect("a turn");
 }
 
-/// Member 1 without timeouts or link heartbeats, and the port of its peer, which never answers.
+/// Member 1 without timeouts or link heartbeats, and the port of its peer, which never responds.
 fn sender(change: impl FnOnce(&mut Config)) -> (Node, TcpListener) {
     let node = Node::start_changed(1, |config| {
         config.read_timeout = Duration::from_secs(3600);
