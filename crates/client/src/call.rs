@@ -34,11 +34,11 @@ pub(crate) struct Method {
     effect: Effect,
 }
 
-/// What a call changes in the cluster.
+/// What an RPC changes in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
     None,
-    /// The result is the same, however often the call is made.
+    /// The result is the same, however often the RPC is made.
     Idempotent,
     /// Each call changes something again.
     Repeated,
@@ -60,9 +60,10 @@ impl Method {
         Self { path, effect: Effect::Repeated }
     }
 
-    /// Whether the call is retried after this failure although a server may have begun to process it.
+    /// Whether the RPC is retried after this failure although a server may have begun to process
+    /// it.
     fn is_retried_after(self, code: Code) -> bool {
-        // If a server or a proxy cancels a call or times it out, the next attempt may still
+        // If a server or a proxy cancels an RPC or times it out, the next attempt may still
         // succeed.
         let is_temporary =
             matches!(code, Code::Unavailable | Code::Canceled | Code::DeadlineExceeded);
@@ -72,11 +73,11 @@ impl Method {
     }
 }
 
-/// What is known about a call in progress, for its error if it times out. Behind a lock, since the call and its timeout
-/// may be polled on any thread; it is held only briefly.
+/// What is known about an RPC in progress, for its error if it times out. Behind a lock, since the
+/// RPC and its timeout may be polled on any thread; it is held only briefly.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The call changes something in the cluster.
+    /// The RPC changes something in the cluster.
     has_effect: bool,
     known: Mutex<Known>,
 }
@@ -120,7 +121,8 @@ impl Progress {
         known.may_have_happened |= self.has_effect && error.may_have_taken_effect();
     }
 
-    /// The error of a call that timed out. `connection` is the reason why no endpoint is connected, if none is.
+    /// The error of an RPC that timed out. `connection` is the reason why no endpoint is connected,
+    /// if none is.
     fn timed_out(&self, connection: Option<String>) -> Error {
         let known = std::mem::take(&mut *self.known());
         let reason = connection.or(known.failure);
@@ -132,7 +134,7 @@ impl Progress {
 /// The settings that a client handle has for its calls.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallOptions {
-    /// For all attempts of a call together.
+    /// For all attempts of an RPC together.
     pub(crate) timeout: Option<Duration>,
     pub(crate) require_leader: bool,
     /// The token of another client, which a relay sends instead of this client's own.
@@ -212,7 +214,7 @@ impl Caller {
         self.last_connect_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Records the cause of a call that has timed out or found no endpoint.
+    /// Records the cause of an RPC that has timed out or found no endpoint.
     pub(crate) fn set_connect_error(&self, error: Option<&ConnectError>) {
         *self.last_connect_error.lock().unwrap_or_else(PoisonError::into_inner) = error.cloned();
     }
@@ -300,7 +302,7 @@ impl Caller {
         loop {
             let metadata = self.metadata(options);
             match self.send(method, &metadata, progress, request.clone()).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(failure) => {
                     attempts += 1;
                     self.recover(options, method, attempts, &metadata, progress, failure).await?;
@@ -313,7 +315,7 @@ impl Caller {
     /// valid, and waits if necessary.
     ///
     /// # Errors
-    /// If the call must not be retried, or authentication fails.
+    /// If the RPC must not be retried, or authentication fails.
     async fn recover(
         &self,
         options: &CallOptions,
@@ -342,7 +344,8 @@ impl Caller {
         Ok(())
     }
 
-    /// Whether a call is retried after this number of attempts, the last of which failed with this error.
+    /// Whether an RPC is retried after this number of attempts, the last of which failed with this
+    /// error.
     pub(crate) fn may_retry(
         &self,
         method: Method,
@@ -439,7 +442,7 @@ impl Caller {
         Metadata { token, require_leader: options.require_leader }
     }
 
-    /// Whether the call may succeed with a new token.
+    /// Whether the RPC may succeed with a new token.
     pub(crate) fn wants_login(&self, error: &Error) -> bool {
         self.identity.wants_login(error)
     }

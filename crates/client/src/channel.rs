@@ -49,7 +49,7 @@ pub(crate) struct ConnectionOptions {
     pub(crate) paces_responses: bool,
 }
 
-/// How a call failed.
+/// How an RPC failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) status: Status,
@@ -90,7 +90,7 @@ struct State {
     connection: Connection,
     /// The wakers of calls that wait for a response.
     call_wakers: FxHashMap<CallId, Waker>,
-    /// Whether a call may be waiting for [`Shared::capacity_freed`].
+    /// Whether an RPC may be waiting for [`Shared::capacity_freed`].
     is_capacity_awaited: bool,
     /// The waker of the connection's task; `None` if the task is already awake.
     task_waker: Option<Waker>,
@@ -114,7 +114,7 @@ impl State {
         }
     }
 
-    /// Registers the waker of a call that waits for a response.
+    /// Registers the waker of an RPC that waits for a response.
     fn wake_later(&mut self, call: CallId, context: &Context<'_>) {
         match self.call_wakers.get_mut(&call) {
             Some(waker) => waker.clone_from(context.waker()),
@@ -194,11 +194,11 @@ impl Channel {
                 connection.send(call, &message, true);
             })
             .await?;
-        let Some(answer) = poll_fn(|context| call.poll_next(context)).await? else {
+        let Some(response) = poll_fn(|context| call.poll_next(context)).await? else {
             let status = Status::fixed(Code::Internal, "an answer without a message");
             return Err(Failure { status, is_unsent: false });
         };
-        decode(answer).map_err(|status| Failure { status, is_unsent: false })
+        decode(response).map_err(|status| Failure { status, is_unsent: false })
     }
 
     /// Opens a bidirectional streaming RPC. Returns when the server has begun to respond, which may
@@ -273,7 +273,7 @@ async fn pump<Q: Message>(
     state.wake_task();
 }
 
-/// A call in progress. It is cancelled if it is dropped before its end.
+/// An RPC in progress. It is cancelled if it is dropped before its end.
 #[derive(Debug)]
 struct Call {
     id: CallId,

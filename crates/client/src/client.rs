@@ -154,7 +154,7 @@ impl Client {
 
     /// Returns a handle with monotonic reads: if a response is older than what the handle has
     /// already returned, the read is retried at another endpoint. This matters for serializable
-    /// reads, since the members that answer them may lag behind.
+    /// reads, since the members that serve them may lag behind.
     #[must_use]
     pub fn with_ordering(&self) -> Self {
         Self { order: Some(Arc::default()), ..self.clone() }
@@ -219,7 +219,7 @@ impl Client {
         self.shared.caller.balancer.set_endpoints(&endpoints)
     }
 
-    /// Asks the cluster for its members, and replaces the endpoints with the client URLs of all
+    /// Queries the cluster for its members, and replaces the endpoints with the client URLs of all
     /// started voting members.
     ///
     /// If the future is dropped, the endpoints stay as they are.

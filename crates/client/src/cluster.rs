@@ -26,7 +26,8 @@ fn strings<S: Into<String>>(urls: impl IntoIterator<Item = S>) -> Vec<String> {
 }
 
 impl Client {
-    /// The advertised URLs at which this client may ask a member directly, the most promising first.
+    /// The advertised URLs at which this client may query a member directly, the most promising
+    /// first.
     ///
     /// If all of the client's endpoints use TLS, so do these URLs, because its password or token
     /// would otherwise be sent in plaintext. A Unix socket reaches a member only on its own host,

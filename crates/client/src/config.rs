@@ -17,7 +17,7 @@ pub const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
 /// The default timeout of a connection attempt (grpc-go's minimum).
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The default for the maximum number of attempts of a call.
+/// The default for the maximum number of attempts of an RPC.
 const ATTEMPTS_MAX: u32 = 100;
 
 /// The default backoff between two rounds of attempts.

@@ -17,7 +17,8 @@ const IS_OPEN: &str = "; the call may have taken effect";
 
 /// Why a call failed. The messages are those of etcd.
 ///
-/// After a failed write, [`Error::may_have_taken_effect`] tells whether it can simply be retried.
+/// After a failed write, [`Error::may_have_taken_effect`] indicates whether it can simply be
+/// retried.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

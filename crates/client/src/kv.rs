@@ -32,7 +32,7 @@ const TXN: Method = Method::once("/etcdserverpb.KV/Txn");
 const TXN_IDEMPOTENT: Method = Method::idempotent("/etcdserverpb.KV/Txn");
 const COMPACT: Method = Method::once("/etcdserverpb.KV/Compact");
 
-/// How often each endpoint is asked for a response that is new enough (as in clientv3).
+/// How often each endpoint is queried for a response that is new enough (as in clientv3).
 const ORDER_ROUNDS: usize = 5;
 
 /// The wait between two of these attempts.

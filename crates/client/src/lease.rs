@@ -42,7 +42,7 @@ const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 const RETRY_WAIT: Duration = Duration::from_millis(500);
 
 /// How many keep-alive responses are buffered for the owner of a lease. Further ones are dropped.
-const ANSWERS_MAX: usize = 16;
+const RESPONSES_MAX: usize = 16;
 
 /// Grants a lease.
 #[derive(Clone, Debug)]
@@ -138,7 +138,7 @@ impl Client {
 
     /// As [`Client::lease_keep_alive`]. For a lease that was granted just now, `ttl` is its TTL.
     pub(crate) fn keep_alive(&self, id: i64, ttl: Option<Duration>) -> LeaseKeepAlive {
-        let (sender, responses) = mpsc::channel(ANSWERS_MAX);
+        let (sender, responses) = mpsc::channel(RESPONSES_MAX);
         let (end_sender, end) = mpsc::unbounded_channel();
         let ttl = ttl.unwrap_or_else(|| assumed_ttl(self.caller().dial_timeout()));
         let deadline = Deadline::first(ttl);
@@ -248,8 +248,8 @@ impl Stream for LeaseKeepAlive {
         if self.is_over {
             return Poll::Ready(None);
         }
-        if let Some(answer) = ready!(self.responses.poll_recv(context)) {
-            return Poll::Ready(Some(Ok(answer)));
+        if let Some(response) = ready!(self.responses.poll_recv(context)) {
+            return Poll::Ready(Some(Ok(response)));
         }
         let error = ready!(self.end.poll_recv(context)).unwrap_or(Error::KeepAliveHalted);
         self.is_over = true;

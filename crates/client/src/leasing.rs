@@ -159,14 +159,14 @@ impl Leasing {
         let (Some(session), true) =
             (session, request.range_end.is_empty() && request.revision == 0)
         else {
-            return keys.ask(get).await;
+            return keys.fetch(get).await;
         };
-        let ask = || keys.ask(Get::new(request.key.clone()));
-        if let Some(answer) = keys.cache.get(request, ask).await {
+        let fetch = || keys.fetch(Get::new(request.key.clone()));
+        if let Some(answer) = keys.cache.get(request, fetch).await {
             return answer;
         }
         if request.serializable || !keys.cache.may_acquire(&request.key) {
-            return keys.ask(get).await;
+            return keys.fetch(get).await;
         }
         // A task does this, since a lease that was taken must be watched even if this future is dropped.
         let acquired = tokio::spawn(Arc::clone(keys).acquire(get.request, session.lease())).await;
@@ -251,7 +251,7 @@ impl Keys {
         (self.lease_key(key), end)
     }
 
-    async fn ask(&self, get: Get) -> Result<GetResponse> {
+    async fn fetch(&self, get: Get) -> Result<GetResponse> {
         Get { request: get.request, client: self.client.clone() }.await
     }
 
@@ -259,7 +259,7 @@ impl Keys {
     async fn acquire(self: Arc<Self>, request: RangeRequest, lease: i64) -> Result<GetResponse> {
         let key = request.key.clone();
         let lease_key = self.lease_key(&request.key);
-        // Always read the whole key, since the cache must be able to answer other reads, too.
+        // Always read the whole key, since the cache must be able to serve other reads, too.
         let get = || Get::new(key.clone());
         let txn = self
             .client
@@ -307,7 +307,7 @@ impl Keys {
         collect_writes(&request.success, &mut writes);
         collect_writes(&request.failure, &mut writes);
         loop {
-            // No read may be answered from the cache while the cluster changes these keys.
+            // No read may be served from the cache while the cluster changes these keys.
             let held = self.cache.hold(&writes).await;
             let mut txn = self.client.txn();
             for (key, range_end) in &writes {
@@ -364,8 +364,8 @@ impl Keys {
     async fn revoke(&self, holder: &KeyValue) -> Result<()> {
         let same =
             Compare::create_revision(holder.key.clone(), Comparison::Equal, holder.create_revision);
-        let ask = Put::new(holder.key.clone(), REVOKE).ignore_lease();
-        let answer = self.client.txn().when(same).then(ask).await?;
+        let fetch = Put::new(holder.key.clone(), REVOKE).ignore_lease();
+        let answer = self.client.txn().when(same).then(fetch).await?;
         if !answer.succeeded {
             return Ok(());
         }
@@ -384,7 +384,7 @@ impl Keys {
         Err(Error::Unexpected("lost watcher waiting for a lease on a key"))
     }
 
-    /// Releases a lease that a writer has asked for at this revision.
+    /// Releases a lease that a writer has requested at this revision.
     async fn rescind(&self, key: &Bytes, revision: i64) {
         if self.cache.evict(key) > revision {
             return;
@@ -404,7 +404,7 @@ impl Keys {
     }
 }
 
-/// Watches a lease of this client, and releases it when a writer asks for it. Ends when the lease
+/// Watches a lease of this client, and releases it when a writer requests it. Ends when the lease
 /// is gone. `known` is a revision at which the lease existed.
 async fn monitor(keys: Arc<Keys>, key: Bytes, mut known: Option<i64>) {
     let lease_key = keys.lease_key(&key);

@@ -1,7 +1,7 @@
 //! The identity of a client: its credentials, and the token that it got for them.
 //!
-//! A call that fails because its token is no longer valid requests a new one here, and is then
-//! retried. If many calls fail at the same time, they share one `Authenticate` RPC, and its result
+//! An RPC that fails because its token is no longer valid requests a new one here, and is then
+//! retried. If many RPCs fail at the same time, they share one `Authenticate` RPC, and its result
 //! applies to all of them.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -80,8 +80,8 @@ impl Identity {
         known.token = token;
     }
 
-    /// Whether a call that failed with this error may succeed with a new token. A token that the user has configured is
-    /// never replaced.
+    /// Whether an RPC that failed with this error may succeed with a new token. A token that the
+    /// user has configured is never replaced.
     pub(crate) fn wants_login(&self, error: &Error) -> bool {
         let is_old =
             error.is(api::Error::InvalidAuthToken) || error.is(api::Error::AuthOldRevision);
@@ -92,11 +92,11 @@ impl Identity {
         }
         match &known.credentials {
             Some(Credentials::Token(_)) => false,
-            // `UserEmpty` means that the call had no token, for example because authentication was
+            // `UserEmpty` means that the RPC had no token, for example because authentication was
             // off when the client authenticated.
             Some(Credentials::Password { .. }) => is_old || error.is(api::Error::UserEmpty),
-            // A client with a certificate needs no token. The error only says that users or roles have changed during
-            // the call, so that a retry may succeed.
+            // A client with a certificate needs no token. The error only says that users or roles
+            // have changed during the RPC, so that a retry may succeed.
             None => error.is(api::Error::AuthOldRevision),
         }
     }

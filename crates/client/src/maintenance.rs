@@ -138,7 +138,7 @@ impl Client {
         self.unary(DOWNGRADE, request).await
     }
 
-    /// Makes a call to one endpoint, which need not be one of the client's.
+    /// Makes an RPC to one endpoint, which need not be one of the client's.
     async fn unary_at<Q: RequestMessage, A: ResponseMessage>(
         &self,
         endpoint: &str,

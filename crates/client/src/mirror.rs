@@ -62,8 +62,8 @@ impl Syncer {
     /// If a request fails.
     pub async fn sync_base(&mut self) -> Result<BaseStream> {
         if self.revision == 0 {
-            let answer = self.range(Bytes::new()).count_only().await?;
-            self.revision = answer.header.map_or(0, |header| header.revision);
+            let response = self.range(Bytes::new()).count_only().await?;
+            self.revision = response.header.map_or(0, |header| header.revision);
         }
         let next = Some(self.prefix.clone());
         Ok(BaseStream { syncer: self.clone(), next, reading: Step::default() })

@@ -173,8 +173,8 @@ impl Manager {
     /// # Errors
     /// If the request fails.
     pub async fn list(&self) -> Result<BTreeMap<String, Endpoint>> {
-        let answer = self.client.get(format!("{}/", self.target)).prefix().serializable().await?;
-        Ok(answer.kvs.iter().filter_map(endpoint).collect())
+        let response = self.client.get(format!("{}/", self.target)).prefix().serializable().await?;
+        Ok(response.kvs.iter().filter_map(endpoint).collect())
     }
 
     /// Follows the endpoints: reports those that exist, and then all changes.
@@ -192,10 +192,10 @@ impl Manager {
     /// Reads the endpoints that exist, and starts to watch for changes.
     async fn start(self) -> Result<Start> {
         let prefix = format!("{}/", self.target);
-        let answer = self.client.get(prefix.as_str()).prefix().serializable().await?;
-        let since = answer.header.map_or(0, |header| header.revision).saturating_add(1);
+        let response = self.client.get(prefix.as_str()).prefix().serializable().await?;
+        let since = response.header.map_or(0, |header| header.revision).saturating_add(1);
         let watcher = self.client.watch(prefix).prefix().start_revision(since).await?;
-        Ok(Start { existing: answer.kvs.iter().filter_map(endpoint).collect(), watcher })
+        Ok(Start { existing: response.kvs.iter().filter_map(endpoint).collect(), watcher })
     }
 }
 
@@ -295,7 +295,7 @@ impl EndpointWatcher {
     }
 
     /// Records which endpoints the caller knows after these changes.
-    fn note_reported(&mut self, updates: &[Update]) {
+    fn record_reported(&mut self, updates: &[Update]) {
         for update in updates {
             match update {
                 Update::Add { key, .. } => self.known.insert(key.clone()),
@@ -312,7 +312,7 @@ impl Stream for EndpointWatcher {
         let this = self.get_mut();
         let item = ready!(this.poll_updates(context));
         match &item {
-            Some(Ok(updates)) => this.note_reported(updates),
+            Some(Ok(updates)) => this.record_reported(updates),
             Some(Err(_)) => this.state = State::Failed,
             None => {}
         }

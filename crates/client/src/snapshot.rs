@@ -23,7 +23,7 @@ const SNAPSHOT: Method = Method::read("/etcdserverpb.Maintenance/Snapshot");
 /// The size of the trailer, which is the SHA-256 of everything before it.
 const TRAILER_BYTES: usize = 32;
 
-/// The size of a database is a multiple of this, which tells whether a file has a trailer.
+/// The size of a database is a multiple of this, which indicates whether a file has a trailer.
 const SECTOR_BYTES: u64 = 512;
 
 /// Only the owner of the file may read it, since it contains all data.

@@ -125,13 +125,13 @@ impl Watch {
         self
     }
 
-    /// Asks for progress notifications from time to time while there are no events.
+    /// Requests progress notifications from time to time while there are no events.
     pub fn progress_notify(mut self) -> Self {
         self.request.progress_notify = true;
         self
     }
 
-    /// Asks for a first response which says that the watcher was created.
+    /// Requests a first response which says that the watcher was created.
     pub fn created_notify(mut self) -> Self {
         self.created_notify = true;
         self
@@ -286,8 +286,8 @@ async fn run(
         };
         debug!(%error, "the watch stream ended");
         watches.on_stream_end();
-        // A stream that requires a leader ends when the cluster loses its leader. Its watchers end, too, because their
-        // owners asked for that.
+        // A stream that requires a leader ends when the cluster loses its leader. Its watchers end,
+        // too, because their owners requested that.
         let is_final = !error.is_transient() || error.is(api::Error::NoLeader);
         if is_final && !caller.wants_login(&error) {
             watches.end_all(&error);

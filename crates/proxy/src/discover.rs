@@ -14,9 +14,9 @@ use crate::flags;
 /// How long an endpoint has to show its certificate.
 const VALIDATE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the usable endpoints of the domain; none without the flag. DNS answers can be forged, so an endpoint must
-/// have a certificate for the domain from a CA in the file of `ca_flag`, unless `--insecure-discovery` is set. `pipes` are the other
-/// options that may name this file.
+/// Returns the usable endpoints of the domain; none without the flag. DNS responses can be forged,
+/// so an endpoint must have a certificate for the domain from a CA in the file of `ca_flag`, unless
+/// `--insecure-discovery` is set. `pipes` are the other options that may name this file.
 pub(crate) async fn endpoints(
     input: &Input,
     ca_flag: &str,

@@ -22,7 +22,7 @@ pub(crate) fn duration(input: &Input, name: &str) -> Option<Duration> {
     u64::try_from(input.nanos(name)).ok().filter(|nanos| *nanos > 0).map(Duration::from_nanos)
 }
 
-/// The value of a text; `None` if it is empty.
+/// The value of a string; `None` if it is empty.
 pub(crate) fn text(input: &Input, name: &str) -> Option<String> {
     Some(input.text(name)).filter(|text| !text.is_empty())
 }

@@ -89,7 +89,7 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
         metrics,
     });
     if let Some(url) = flags::text(input, "metrics-addr") {
-        Port::open_for_pages(&url, Rc::clone(&proxy), acceptor.clone())?;
+        Port::open_for_http(&url, Rc::clone(&proxy), acceptor.clone())?;
     }
     Port { proxy, acceptor, serves_grpc: true }.serve(listener);
     info!(%address, "started gRPC proxy");

@@ -44,7 +44,7 @@ pub(crate) struct CallInfo {
     pub(crate) is_congested: bool,
     /// Whether a put with `ignore_value` may get a [`mvcc::quota::PinnedValue`].
     pub(crate) may_be_pinned: bool,
-    /// The credentials with which the call is made.
+    /// The credentials with which the RPC is made.
     pub(crate) credentials: CredentialsId,
     pub(crate) flow: Flow,
 }

@@ -42,7 +42,7 @@
 //! - **A put:** `read_connections` reads the socket. `reactor/connection/http2/events.rs` parses
 //!   the bytes into events, and `requests.rs` beside it passes the request to `service::dispatch`,
 //!   which calls `service::kv::put`. This adds a Raft entry to the iteration's batch
-//!   (`reactor_state/pending/proposals.rs`), which `ReactorState::hand_over` sends to consensus at
+//!   (`reactor_state/pending/proposals.rs`), which `ReactorState::submit` sends to consensus at
 //!   the end of the iteration. The reply arrives at `on_replies` in `reactor/messages.rs`;
 //!   `service/outcome.rs` writes the response, and `reactor/connection/http2/responses.rs` sends
 //!   it.

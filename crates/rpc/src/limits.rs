@@ -19,7 +19,8 @@ pub struct Limits {
     pub keepalive_min_time: Duration,
     /// `--grpc-keepalive-interval`: a client that is silent for this long gets a PING; zero means never.
     pub keepalive_interval: Duration,
-    /// `--grpc-keepalive-timeout`: a client that does not answer that PING in this time is disconnected.
+    /// `--grpc-keepalive-timeout`: a client that does not acknowledge that PING in this time is
+    /// disconnected.
     pub keepalive_timeout: Duration,
     /// How long a client may take until its protocol is known and, with HTTP/2, its first SETTINGS have arrived;
     /// grpc-go's `ConnectionTimeout`.

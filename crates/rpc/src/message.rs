@@ -175,7 +175,7 @@ impl Frame {
         self.bytes.len() + self.splices.bytes() - self.start
     }
 
-    /// The whole content, if it is in one piece and short enough to be copied.
+    /// The whole content, if it is contiguous and short enough to be copied.
     pub(crate) fn small(&self) -> Option<&[u8]> {
         let bytes = self.bytes.get(self.start..).unwrap_or_default();
         (self.splices.is_empty() && bytes.len() < LARGE).then_some(bytes)
@@ -207,7 +207,7 @@ impl Frame {
 
     /// Removes and returns the single message, without its prefix, in chunks. A long one is not
     /// copied.
-    pub(crate) fn take_message_pieces(&mut self) -> Vec<Bytes> {
+    pub(crate) fn take_message_chunks(&mut self) -> Vec<Bytes> {
         if self.is_borrowed || self.len() < ROWS_BYTES {
             return vec![self.take_message()];
         }

@@ -95,7 +95,7 @@ impl Observer {
     }
 
     #[inline]
-    pub(crate) fn begin_turn(&mut self, now: Instant) {
+    pub(crate) fn begin_iteration(&mut self, now: Instant) {
         self.now = now;
     }
 
@@ -113,7 +113,7 @@ impl Observer {
 
     /// Passes the bytes of this iteration to the metrics, and its lines to the access log.
     #[inline]
-    pub(crate) fn hand_over(&mut self) {
+    pub(crate) fn submit(&mut self) {
         for (bytes, counter) in [
             (&mut self.received_bytes, &self.metrics.network_client_grpc_received_bytes_total),
             (&mut self.sent_bytes, &self.metrics.network_client_grpc_sent_bytes_total),
@@ -123,7 +123,7 @@ impl Observer {
             }
         }
         if let Some(logger) = &mut self.activity.logger {
-            logger.hand_over();
+            logger.submit();
         }
     }
 

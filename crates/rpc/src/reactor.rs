@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 
 use crate::call::ConnectionKey;
-use crate::http::pages::Pages;
+use crate::http::pages::HttpEndpoints;
 use crate::member::load_board::Reporter;
 use crate::reactor_state::{Failure, ReactorState};
 use crate::service;
@@ -54,7 +54,7 @@ pub struct Reactor {
 }
 
 impl Reactor {
-    /// A reactor that takes its sockets and answers from `inbox`; `ids` says which reactor it is.
+    /// A reactor that takes its sockets and responses from `inbox`; `ids` says which reactor it is.
     #[must_use]
     pub fn new(link: Link, ids: RequestIds, inbox: Arc<Inbox>) -> Self {
         Self { link, ids, inbox }
@@ -94,7 +94,7 @@ struct EventLoop {
     connections: Connections,
     internal_calls: InternalCalls,
     ready: Arc<ReadyList>,
-    pages: Pages,
+    pages: HttpEndpoints,
     task_messages: mpsc::UnboundedReceiver<TaskMessage>,
     timer: Pin<Box<Sleep>>,
     /// Whether the timer is registered to wake this reactor.
@@ -108,7 +108,7 @@ struct EventLoop {
     /// Connections with output, which is written at the end of the iteration.
     dirty: Vec<ConnectionKey>,
     /// Connections that write their output in the next iteration, so that one write serves both.
-    dirty_next_turn: Vec<ConnectionKey>,
+    dirty_next_iteration: Vec<ConnectionKey>,
     /// Interrupts a run of iterations that write long responses.
     yielder: Yielder,
     // These two are emptied in each iteration, and keep their memory.
@@ -121,7 +121,7 @@ impl EventLoop {
         let now = Instant::now();
         let (tasks, task_messages) = Tasks::new();
         let reporter = Reporter::open(&link.state.load_board, &inbox);
-        let pages = Pages::new(&link, &tasks);
+        let pages = HttpEndpoints::new(&link, &tasks);
         let reactor = ReactorState::new(link, ids, tasks, now);
         Self {
             inbox,
@@ -139,7 +139,7 @@ impl EventLoop {
             stop_at: None,
             buffer: vec![0; READ_BYTES],
             dirty: Vec::new(),
-            dirty_next_turn: Vec::new(),
+            dirty_next_iteration: Vec::new(),
             yielder: Yielder::default(),
             ready_connections: Vec::new(),
             messages: Vec::new(),
@@ -148,7 +148,7 @@ impl EventLoop {
 
     /// One event loop iteration: receives results and requests, handles them, and sends the output.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.reactor.begin_turn(Instant::now());
+        self.reactor.begin_iteration(Instant::now());
         self.reactor.is_visited = self.inbox.reactor.is_visited();
         if self.reactor.becomes_superseded() {
             self.end_superseded_calls();
@@ -167,7 +167,7 @@ impl EventLoop {
         }
         self.read_connections(cx);
         self.tick_if_due();
-        self.end_turn();
+        self.end_iteration();
         if !self.ready_connections.is_empty() && self.reactor.pending.is_waiting() {
             // The next iteration follows at once, and the threads for which calls wait may need
             // this CPU.
@@ -180,8 +180,8 @@ impl EventLoop {
         if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Ends the open calls before the iteration can answer one, or submit a write that has waited
-    /// for a leader.
+    /// Ends the open calls before the iteration can respond to one, or submit a write that has
+    /// waited for a leader.
     #[cold]
     fn end_superseded_calls(&mut self) {
         self.end_failed_calls();
@@ -195,7 +195,7 @@ impl EventLoop {
         // This comes after the inbox was emptied and before the messages are handled: a client that learns from one
         // of them that a permission was revoked must find it revoked on this reactor.
         self.reactor.users.refresh(self.reactor.now);
-        if self.reporter.has_news() {
+        if self.reporter.has_updates() {
             self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
         }
         if self.messages.is_empty() {
@@ -304,18 +304,18 @@ impl EventLoop {
 
     /// Sends the iteration's requests to the other threads, and writes the iteration's responses to
     /// the sockets.
-    fn end_turn(&mut self) {
+    fn end_iteration(&mut self) {
         self.end_incomplete();
-        self.reactor.hand_over();
+        self.reactor.submit();
         if self.reactor.pending.has_failures() {
             self.end_failed_calls();
         }
-        if !self.dirty_next_turn.is_empty() {
-            let mut dirty_next_turn = std::mem::take(&mut self.dirty_next_turn);
-            for key in dirty_next_turn.drain(..) {
+        if !self.dirty_next_iteration.is_empty() {
+            let mut dirty_next_iteration = std::mem::take(&mut self.dirty_next_iteration);
+            for key in dirty_next_iteration.drain(..) {
                 self.mark_dirty(key);
             }
-            self.dirty_next_turn = dirty_next_turn;
+            self.dirty_next_iteration = dirty_next_iteration;
         }
         let mut dirty = std::mem::take(&mut self.dirty);
         for key in dirty.drain(..) {
@@ -329,7 +329,7 @@ impl EventLoop {
         self.internal_calls.acknowledge(&mut self.reactor);
         self.reactor.frame.give_back();
         // Writing can cause new requests, such as acknowledgements for the watch hub.
-        self.reactor.hand_over();
+        self.reactor.submit();
         if !self.reactor.pending.has_failures() {
             self.reactor.observer.forget_ended_requests();
         }
@@ -438,12 +438,12 @@ impl EventLoop {
         }
     }
 
-    /// Does what a connection has asked for.
+    /// Does what a connection has requested.
     fn perform(&mut self, key: ConnectionKey, action: NextAction) {
         match action {
             NextAction::Wait => {}
             NextAction::Continue => self.ready_connections.push(key.index),
-            NextAction::WriteNextTurn => self.dirty_next_turn.push(key),
+            NextAction::WriteNextTurn => self.dirty_next_iteration.push(key),
             NextAction::Close => {
                 if let Some(mut connection) = self.connections.remove(key) {
                     connection.abandon(&mut self.reactor);

@@ -27,7 +27,7 @@ pub(crate) use pending::{
 };
 
 /// What all calls of a reactor share. Handlers write responses into `frame`, and leave requests to
-/// other threads in `pending`. At the end of the iteration [`ReactorState::hand_over`] sends all of
+/// other threads in `pending`. At the end of the iteration [`ReactorState::submit`] sends all of
 /// these requests.
 #[derive(Debug)]
 pub(crate) struct ReactorState {
@@ -84,12 +84,12 @@ impl ReactorState {
     }
 
     #[inline]
-    pub(crate) fn begin_turn(&mut self, now: Instant) {
+    pub(crate) fn begin_iteration(&mut self, now: Instant) {
         self.now = now;
         let elapsed = now.saturating_duration_since(self.origin);
         self.now_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         self.has_alarm = !self.link.state.alarms.read().is_empty();
-        self.observer.begin_turn(now);
+        self.observer.begin_iteration(now);
     }
 
     /// Records whether the member is fenced. Returns whether that is new, so that open calls must
@@ -155,8 +155,8 @@ impl ReactorState {
     }
 
     /// Sends what the iteration has produced to the other threads.
-    pub(crate) fn hand_over(&mut self) {
-        self.observer.hand_over();
-        self.pending.hand_over(&self.link, self.now, &mut self.observer);
+    pub(crate) fn submit(&mut self) {
+        self.observer.submit();
+        self.pending.submit(&self.link, self.now, &mut self.observer);
     }
 }

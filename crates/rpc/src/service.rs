@@ -1,5 +1,5 @@
-//! The handlers of all services. Each turns the request of a call into a response, a proposal, a read, a command or a
-//! stream.
+//! The handlers of all services. Each turns the request of an RPC into a response, a proposal, a
+//! read, a command or a stream.
 //!
 //! A handler is a plain function. It makes the checks that need no state, in etcd's order, and returns in [`Next`]
 //! what its call waits for: another thread (`ask`), or a task or a worker (`spawn`).
@@ -41,7 +41,7 @@ use crate::reactor_state::{PendingRead, ReactorState, ReadOp};
 pub(crate) use ask::on_prepared;
 pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
 
-/// The result of a handler. An error is the status of the call.
+/// The result of a handler. An error is the status of the RPC.
 pub(crate) type Result<T> = std::result::Result<T, Status>;
 
 /// Rejects a request as etcd's learners do, which makes clients try another endpoint.
@@ -50,7 +50,8 @@ fn refuse_any_learner(reactor: &ReactorState) -> Result<()> {
     if is_learner { Err(Error::NotSupportedForLearner.into()) } else { Ok(()) }
 }
 
-/// Handles the request of a call that has only one, if the member serves it and the user may make it.
+/// Handles the request of an RPC that has only one, if the member serves it and the user may make
+/// it.
 pub(crate) fn dispatch(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -120,7 +121,7 @@ pub(crate) fn handle(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     }
 }
 
-/// Continues a call whose linearizable read may be served.
+/// Continues an RPC whose linearizable read may be served.
 pub(crate) fn read_ready(
     reactor: &mut ReactorState,
     waiter: PendingRead,
@@ -185,9 +186,9 @@ fn decode_for_voter<M: prost::Message + Default>(
 }
 
 /// Writes `message` into the reactor's frame as the response.
-fn answer(reactor: &mut ReactorState, message: &impl prost::Message) -> Result<Next> {
+fn write_response(reactor: &mut ReactorState, message: &impl prost::Message) -> Result<Next> {
     reactor.frame.set_message(message).map_err(unary_too_large)?;
-    Ok(Next::Answer)
+    Ok(Next::Respond)
 }
 
 /// The status for a unary response that is too large for gRPC.
@@ -246,7 +247,7 @@ fn store_error(error: &mvcc::Error) -> Status {
 }
 
 /// The status of a read that has met corruption. Its code makes clients try another member.
-// DIFF(etcd): etcd cannot tell, and answers with the corrupted bytes.
+// DIFF(etcd): etcd cannot detect this, and responds with the corrupted bytes.
 pub(crate) fn damaged() -> Status {
     Status::new(
         Code::Unavailable,

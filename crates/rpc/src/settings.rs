@@ -12,7 +12,7 @@ use crate::Requester;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SettingsCall {
-    /// What is asked for.
+    /// What is requested.
     pub action: SettingsAction,
     /// The origin of the request, for the access log.
     pub requester: Requester,
@@ -21,12 +21,12 @@ pub struct SettingsCall {
     /// The limits for [`SettingsAction::Set`], which the receiver must enforce. They do not apply to a reload, whose values
     /// come from the operator's file.
     pub rights: SettingsRights,
-    /// Takes the answer, or the reason why nothing was changed. `None` if no client waits.
+    /// Takes the response, or the reason why nothing was changed. `None` if no client waits.
     pub answer: Option<oneshot::Sender<Result<SettingsReply, SettingsRefusal>>>,
 }
 
 impl SettingsCall {
-    /// The reload that a signal to the process asks for.
+    /// The reload that a signal to the process requests.
     #[must_use]
     pub fn signal() -> Self {
         Self {
@@ -71,7 +71,7 @@ impl SettingsRights {
     }
 }
 
-/// The answer to a [`SettingsCall`], which is sent as JSON.
+/// The response to a [`SettingsCall`], which is sent as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct SettingsReply {
@@ -128,15 +128,15 @@ impl std::error::Error for SettingsRefusal {}
 /// A [`SettingsCall`] without `force` and rights. Its user was checked, and so was the right to name the paths of TLS files.
 #[derive(Debug)]
 pub struct SettingsRequest {
-    /// What is asked for.
+    /// What is requested.
     pub action: SettingsAction,
     /// The origin of the request, for the access log.
     pub requester: Requester,
-    /// Takes the answer, or the reason why nothing was changed. `None` if no client waits.
+    /// Takes the response, or the reason why nothing was changed. `None` if no client waits.
     pub answer: Option<oneshot::Sender<Result<SettingsAnswer, String>>>,
 }
 
-/// What a [`SettingsRequest`] asks for.
+/// What a [`SettingsRequest`] requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SettingsAction {
     /// List the settings.
@@ -147,18 +147,18 @@ pub enum SettingsAction {
     Reload,
 }
 
-/// The answer to a [`SettingsRequest`], which is sent as JSON.
+/// The response to a [`SettingsRequest`], which is sent as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum SettingsAnswer {
-    /// The answer to [`SettingsAction::List`].
+    /// The response to [`SettingsAction::List`].
     List {
         /// The settings that can change while the member runs.
         settings: Vec<SettingValue>,
         /// The names of all others.
         need_restart: Vec<&'static str>,
     },
-    /// The answer to a change.
+    /// The response to a change.
     Changed {
         /// The settings that have another value now.
         changed: Vec<SettingChange>,

@@ -24,7 +24,7 @@ use crate::transport::Transport;
 use claim::ClaimReport;
 use internal_client::{InternalCallCommand, InternalClient};
 pub(crate) use job::{Demand, Job};
-use page_part::PagePart;
+use page_part::HttpResponsePart;
 use password::PasswordResult;
 use snapshot::SnapshotCursor;
 
@@ -48,7 +48,7 @@ impl Tasks {
 #[derive(Debug)]
 pub(crate) enum TaskMessage {
     /// An HTTP request needs a linearizable read.
-    PageRead(oneshot::Sender<Result<(), Error>>),
+    HttpRead(oneshot::Sender<Result<(), Error>>),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
     /// A range has proved too large for its [trial](Job::start_trial), or for the free memory. It has at least `bytes`.
@@ -66,12 +66,12 @@ pub(crate) enum TaskMessage {
     /// A client has completed the TLS handshake.
     Secured(Transport, Port),
     /// A task that serves an HTTP request over HTTP/2 has made progress.
-    PagePart(ConnectionKey, PagePart),
+    HttpResponsePart(ConnectionKey, HttpResponsePart),
     /// A task holds more or less memory for an HTTP client.
     Claim(ClaimReport),
 }
 
-/// The result of a call that another thread has worked on.
+/// The result of an RPC that another thread has worked on.
 #[derive(Debug)]
 pub(crate) struct WorkerResult {
     pub(crate) call: CallInfo,
@@ -82,7 +82,7 @@ pub(crate) struct WorkerResult {
     pub(crate) result: Result<Frame, Status>,
 }
 
-/// Cancels a task when its call ends: the call owns this, and the task gets [`Cancelled`].
+/// Cancels a task when its RPC ends: the RPC owns this, and the task gets [`Cancelled`].
 #[derive(Debug)]
 pub(crate) struct CancelOnDrop(#[expect(dead_code, reason = "held only for its `Drop`")] Sender);
 
@@ -96,12 +96,12 @@ impl CancelOnDrop {
     }
 }
 
-/// Tells a task that the owner of the [`CancelOnDrop`] has dropped it.
+/// Notifies a task that the owner of the [`CancelOnDrop`] has dropped it.
 #[derive(Debug)]
 pub(crate) struct Cancelled(oneshot::Receiver<Infallible>);
 
 impl Cancelled {
-    /// Waits until the call has ended.
+    /// Waits until the RPC has ended.
     pub(crate) async fn wait(&mut self) {
         let _ = (&mut self.0).await;
     }
@@ -127,7 +127,7 @@ impl Drop for CancelFlag {
     }
 }
 
-/// Tells work that the owner of the [`CancelFlag`] has dropped it.
+/// Notifies work that the owner of the [`CancelFlag`] has dropped it.
 #[derive(Debug, Default)]
 pub(crate) struct Cancellation {
     is_set: AtomicBool,
@@ -139,7 +139,7 @@ impl Cancellation {
         self.is_set.load(Ordering::Relaxed)
     }
 
-    /// Waits until the call has ended. Only one task may do so.
+    /// Waits until the RPC has ended. Only one task may do so.
     async fn wait(&self) {
         self.news.notified().await;
     }

@@ -15,17 +15,18 @@ use tokio::net::{TcpStream, UnixStream};
 use crate::call::Flow;
 use crate::{ConnectionPermit, Socket};
 
-/// The client of a connection, for logs and hot spots. The texts are made once for each connection.
+/// The client of a connection, for logs and hot spots. The strings are made once for each
+/// connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Remote {
-    texts: Arc<RemoteTexts>,
+    texts: Arc<RemoteStrings>,
     /// Inline, because following a pointer to it would be a cache miss for each request that the hot spots sample.
     name: SmallVec<[u8; 40]>,
     flow: Flow,
 }
 
 #[derive(Debug)]
-struct RemoteTexts {
+struct RemoteStrings {
     address: String,
     host: String,
     common_name: Option<String>,
@@ -44,7 +45,7 @@ impl Remote {
             client: Flow::number(name.as_bytes()),
             connection: Flow::number(address.as_bytes()),
         };
-        let texts = RemoteTexts { address, host, common_name: common_name.map(str::to_owned) };
+        let texts = RemoteStrings { address, host, common_name: common_name.map(str::to_owned) };
         Self { texts: Arc::new(texts), name: SmallVec::from_slice(name.as_bytes()), flow }
     }
 

@@ -40,7 +40,7 @@ pub(super) async fn open(
     let mut socket = Socket::connect(target, tls, options.connect_timeout).await?;
     let new = if options.paces_responses { Connection::paced } else { Connection::new };
     let mut connection = new(target.authority());
-    shake_hands(&mut socket, &mut connection).await?;
+    perform_handshake(&mut socket, &mut connection).await?;
     let state = State {
         connection,
         call_wakers: FxHashMap::default(),
@@ -69,7 +69,7 @@ pub(super) async fn open(
 }
 
 /// Sends the HTTP/2 preface, and waits for the server's SETTINGS.
-async fn shake_hands(
+async fn perform_handshake(
     socket: &mut Socket,
     connection: &mut Connection,
 ) -> Result<(), ConnectFailure> {
@@ -155,7 +155,8 @@ impl Pings {
         Self { settings, since: now, steps: 0, timer: Box::pin(tokio::time::sleep_until(now)) }
     }
 
-    /// Ready when a ping was not answered in time. `ping` is called when one is due, and returns whether it has sent one.
+    /// Ready when a ping was not acknowledged in time. `ping` is called when one is due, and
+    /// returns whether it has sent one.
     fn poll_silence(
         &mut self,
         context: &mut Context<'_>,
@@ -230,7 +231,8 @@ impl Driver {
         }
     }
 
-    /// Sends a ping if the server has been silent for too long. Returns a reason if the ping is not answered in time.
+    /// Sends a ping if the server has been silent for too long. Returns a reason if the ping is not
+    /// acknowledged in time.
     fn check_alive(&mut self, context: &mut Context<'_>) -> Poll<String> {
         let Some(pings) = &mut self.pings else { return Poll::Pending };
         ready!(pings.poll_silence(context, || {
@@ -357,7 +359,7 @@ mod tests {
         let pause = 3600 * second;
         let mut pings =
             Pings::new(KeepAlive { time: 2 * second, timeout: 10 * second }, Instant::now());
-        // One pause is before the ping, and one before its answer is read.
+        // One pause is before the ping, and one before its response is read.
         for _ in 0..2 {
             tokio::time::advance(pause).await;
             let polled = poll_fn(|context| Poll::Ready(pings.poll_silence(context, || true))).await;

@@ -9,7 +9,7 @@ use crate::secret::Secret;
 /// The `user-agent` of this client.
 pub(crate) const USER_AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
 
-/// The settings of a call that are sent as header fields.
+/// The settings of an RPC that are sent as header fields.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metadata {
     pub(crate) token: Option<Secret>,

@@ -44,14 +44,14 @@ impl Socket {
         match tls {
             None => Ok(Self::Plain(plain)),
             #[cfg(feature = "tls")]
-            Some(tls) => Self::shake_hands(plain, target, tls).await,
+            Some(tls) => Self::perform_handshake(plain, target, tls).await,
             #[cfg(not(feature = "tls"))]
             Some(never) => match *never {},
         }
     }
 
     #[cfg(feature = "tls")]
-    async fn shake_hands(
+    async fn perform_handshake(
         plain: Plain,
         target: &Target,
         tls: &Connector,

@@ -168,19 +168,19 @@ impl Attempt {
             }
             result
         };
-        let answer = self.client.pending_changes().finish(&self.name, change).await??;
-        let header = answer.header.unwrap_or_default();
-        let before = if answer.succeeded { None } else { found(&answer, 0).cloned() };
+        let response = self.client.pending_changes().finish(&self.name, change).await??;
+        let header = response.header.unwrap_or_default();
+        let before = if response.succeeded { None } else { found(&response, 0).cloned() };
         let created = match &before {
             Some(kv) => kv.create_revision,
-            None if answer.succeeded => header.revision,
+            None if response.succeeded => header.revision,
             None => {
                 return Err(Error::Unexpected(
                     "the response has neither a new key nor the existing one",
                 ));
             }
         };
-        let is_first = found(&answer, 1).is_none_or(|kv| kv.create_revision == created);
+        let is_first = found(&response, 1).is_none_or(|kv| kv.create_revision == created);
         self.keys.change(&self.name, |uses| {
             uses.created = created;
             if uses.held != created {
@@ -220,9 +220,9 @@ impl Attempt {
     /// # Errors
     /// If the key is gone, because the lease has ended or another client has deleted the key.
     pub(super) async fn confirm(&self, created: i64) -> Result<GetResponse> {
-        let answer = retry_transient(&self.client, || self.client.get(self.key.clone())).await?;
-        let is_there = answer.kvs.first().is_some_and(|kv| kv.create_revision == created);
-        if is_there { Ok(answer) } else { Err(Error::SessionExpired) }
+        let response = retry_transient(&self.client, || self.client.get(self.key.clone())).await?;
+        let is_there = response.kvs.first().is_some_and(|kv| kv.create_revision == created);
+        if is_there { Ok(response) } else { Err(Error::SessionExpired) }
     }
 
     /// Deletes the key that was created at this revision, but no later one. This is completed even if the future is
@@ -293,10 +293,10 @@ pub(super) async fn remove(
             let never = Compare::version(key.clone(), Comparison::Equal, -1);
             let look = Txn::new().when(never).then(Delete::new(key.clone()));
             let look = look.otherwise(Get::new(key.clone()));
-            let answer = retry_transient(&client, || send(look.clone())).await?;
-            match found(&answer, 0) {
+            let response = retry_transient(&client, || send(look.clone())).await?;
+            match found(&response, 0) {
                 Some(kv) => created = kv.create_revision,
-                None => return Ok(answer),
+                None => return Ok(response),
             }
         }
         let is_it = Compare::create_revision(key.clone(), Comparison::Equal, created);

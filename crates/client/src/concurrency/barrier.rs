@@ -34,8 +34,8 @@ impl Barrier {
     pub async fn hold(&self) -> Result<()> {
         let is_new = Compare::version(self.key.clone(), Comparison::Equal, 0);
         let put = Put::new(self.key.clone(), "");
-        let answer = self.client.txn().when(is_new).then(put).await?;
-        if answer.succeeded { Ok(()) } else { Err(Error::KeyExists) }
+        let response = self.client.txn().when(is_new).then(put).await?;
+        if response.succeeded { Ok(()) } else { Err(Error::KeyExists) }
     }
 
     /// Releases the barrier: all waiting calls continue.
@@ -57,11 +57,11 @@ impl Barrier {
     /// If a request fails.
     pub async fn wait(&self) -> Result<()> {
         loop {
-            let answer = self.client.get(self.key.clone()).await?;
-            if answer.kvs.is_empty() {
+            let response = self.client.get(self.key.clone()).await?;
+            if response.kvs.is_empty() {
                 return Ok(());
             }
-            let since = revision(answer.header.as_ref());
+            let since = revision(response.header.as_ref());
             wait_delete(&self.client, self.key.clone(), since).await?;
         }
     }
@@ -146,11 +146,11 @@ impl DoubleBarrier {
             if retry_transient(client, ready).await?.is_some() {
                 return Ok(());
             }
-            let answer = retry_transient(client, || client.get(self.ready())).await?;
-            if answer.kvs.first().is_some_and(|kv| kv.mod_revision >= came) {
+            let response = retry_transient(client, || client.get(self.ready())).await?;
+            if response.kvs.first().is_some_and(|kv| kv.mod_revision >= came) {
                 return Ok(());
             }
-            since = revision(answer.header.as_ref()).saturating_add(1);
+            since = revision(response.header.as_ref()).saturating_add(1);
         }
     }
 

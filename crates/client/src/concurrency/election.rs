@@ -111,12 +111,12 @@ impl Election {
     /// fails.
     pub async fn proclaim(&mut self, value: impl Into<Vec<u8>>) -> Result<()> {
         let Some((key, created)) = &self.lead else { return Err(Error::ElectionNotLeader) };
-        let answer = self.put(key, *created, &value.into()).await?;
-        if !answer.succeeded {
+        let response = self.put(key, *created, &value.into()).await?;
+        if !response.succeeded {
             self.lead = None;
             return Err(Error::ElectionNotLeader);
         }
-        self.header = answer.header.unwrap_or_default();
+        self.header = response.header.unwrap_or_default();
         Ok(())
     }
 
@@ -129,8 +129,8 @@ impl Election {
     /// If the request fails. The client then keeps trying as long as the lease can live.
     pub async fn resign(&mut self) -> Result<()> {
         let Some((key, created)) = self.lead.take() else { return Ok(()) };
-        let answer = self.session.attempt(key).release(created).await?;
-        self.header = answer.header.unwrap_or_default();
+        let response = self.session.attempt(key).release(created).await?;
+        self.header = response.header.unwrap_or_default();
         Ok(())
     }
 
@@ -272,9 +272,9 @@ impl Stream for Observer {
 /// Reads the current leader, or waits for the first candidate. Returns its key, and a watch of that key.
 async fn find_leader(client: Client, prefix: String) -> Result<(KeyValue, Watcher)> {
     loop {
-        let answer = client.get(prefix.as_str()).first_by(SortTarget::Create).await?;
-        let mut since = revision(answer.header.as_ref());
-        let kv = match answer.kvs.into_iter().next() {
+        let response = client.get(prefix.as_str()).first_by(SortTarget::Create).await?;
+        let mut since = revision(response.header.as_ref());
+        let kv = match response.kvs.into_iter().next() {
             Some(kv) => kv,
             None => {
                 let watch = client.watch(prefix.as_str()).prefix();

@@ -29,19 +29,22 @@ pub(super) fn lease_name(id: i64) -> String {
 /// Whether an error only means that the cluster was unavailable for a moment.
 fn is_temporary(client: &Client, error: &Error) -> bool {
     // A handle that requires a leader reports a missing leader to its owner instead of trying again.
-    let is_asked_for = client.options().require_leader && error.is(api::Error::NoLeader);
+    let is_requested = client.options().require_leader && error.is(api::Error::NoLeader);
     let is_late = matches!(error, Error::DeadlineExceeded { .. });
-    (error.is_transient() || is_late) && !is_asked_for
+    (error.is_transient() || is_late) && !is_requested
 }
 
 /// Retries a call until it succeeds or fails permanently. Transient failures of connections and
 /// members don't end it, so the caller must do so when its session has ended.
-pub(super) async fn retry_transient<T, F>(client: &Client, ask: impl Fn() -> F) -> Result<T>
+pub(super) async fn retry_transient<T, F>(
+    client: &Client,
+    send_request: impl Fn() -> F,
+) -> Result<T>
 where
     F: IntoFuture<Output = Result<T>>,
 {
     loop {
-        match ask().await {
+        match send_request().await {
             Err(error) if is_temporary(client, &error) => tokio::time::sleep(PAUSE).await,
             result => return result,
         }
@@ -85,9 +88,9 @@ async fn wait_deletes(client: &Client, prefix: &str, create_revision: i64) -> Re
     loop {
         let youngest =
             || client.get(prefix).last_by(SortTarget::Create).max_create_revision(create_revision);
-        let answer = retry_transient(client, youngest).await?;
-        let Some(kv) = answer.kvs.into_iter().next() else { return Ok(()) };
-        wait_delete(client, kv.key, revision(answer.header.as_ref())).await?;
+        let response = retry_transient(client, youngest).await?;
+        let Some(kv) = response.kvs.into_iter().next() else { return Ok(()) };
+        wait_delete(client, kv.key, revision(response.header.as_ref())).await?;
     }
 }
 

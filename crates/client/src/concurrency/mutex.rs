@@ -61,9 +61,9 @@ impl Mutex {
         let attempt = self.session.attempt(self.key.clone());
         let Entered { mut header, created, is_first, .. } = self.enter(&attempt).await?;
         if !is_first {
-            let answer =
+            let response =
                 wait_for_predecessors(&self.session, &self.prefix, &attempt, created).await?;
-            header = answer.header.unwrap_or_default();
+            header = response.header.unwrap_or_default();
         }
         attempt.hold(created);
         self.revision = created;

@@ -36,8 +36,8 @@ impl Queue {
     /// If the future is dropped, the item may or may not be in the queue.
     ///
     /// # Errors
-    /// If the request fails. [`Error::may_have_taken_effect`] tells whether the item may be in the
-    /// queue nevertheless.
+    /// If the request fails. [`Error::may_have_taken_effect`] indicates whether the item may be in
+    /// the queue nevertheless.
     pub async fn enqueue(&self, value: impl Into<Vec<u8>>) -> Result<()> {
         let value = value.into();
         loop {
@@ -56,7 +56,7 @@ impl Queue {
     /// the next call, or back to the end of the queue.
     ///
     /// # Errors
-    /// If a request fails. [`Error::may_have_taken_effect`] tells whether an item may have been
+    /// If a request fails. [`Error::may_have_taken_effect`] indicates whether an item may have been
     /// taken out nevertheless.
     pub async fn dequeue(&self) -> Result<Bytes> {
         let first = || self.client.get(self.prefix.as_str()).first_by(SortTarget::Mod);
@@ -86,8 +86,8 @@ impl PriorityQueue {
     /// If the future is dropped, the item may or may not be in the queue.
     ///
     /// # Errors
-    /// If the request fails. [`Error::may_have_taken_effect`] tells whether the item may be in the
-    /// queue nevertheless.
+    /// If the request fails. [`Error::may_have_taken_effect`] indicates whether the item may be in
+    /// the queue nevertheless.
     pub async fn enqueue(&self, value: impl Into<Vec<u8>>, priority: u16) -> Result<()> {
         let prefix = format!("{}{priority:05}", self.prefix);
         put_in_sequence(&self.client, &prefix, value.into()).await
@@ -99,7 +99,7 @@ impl PriorityQueue {
     /// the next call, or back to its place in the queue.
     ///
     /// # Errors
-    /// If a request fails. [`Error::may_have_taken_effect`] tells whether an item may have been
+    /// If a request fails. [`Error::may_have_taken_effect`] indicates whether an item may have been
     /// taken out nevertheless.
     pub async fn dequeue(&self) -> Result<Bytes> {
         let first = || self.client.get(self.prefix.as_str()).first_by(SortTarget::Key);
@@ -123,11 +123,11 @@ async fn dequeue(
                 return Ok(taken.deliver());
             }
         }
-        let answer: GetResponse = first().await?;
-        let kv = match answer.kvs.into_iter().next() {
+        let response: GetResponse = first().await?;
+        let kv = match response.kvs.into_iter().next() {
             Some(kv) => kv,
             None => {
-                let since = revision(answer.header.as_ref()).saturating_add(1);
+                let since = revision(response.header.as_ref()).saturating_add(1);
                 let watch = client.watch(prefix).prefix().start_revision(since);
                 let Some(event) = wait_event(watch, EventType::Put).await? else { continue };
                 event.kv.ok_or(Error::Unexpected("an event without a key"))?
@@ -254,8 +254,8 @@ async fn put_in_sequence(client: &Client, prefix: &str, value: Vec<u8>) -> Resul
     // was used and deleted since.
     let base = format!("__{prefix}");
     loop {
-        let answer = client.get(prefix).last_by(SortTarget::Key).await?;
-        let number = match answer.kvs.first() {
+        let response = client.get(prefix).last_by(SortTarget::Key).await?;
+        let number = match response.kvs.first() {
             None => 0,
             Some(kv) => {
                 let name = kv.key.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
@@ -265,14 +265,14 @@ async fn put_in_sequence(client: &Client, prefix: &str, value: Vec<u8>) -> Resul
                 number.ok_or(Error::Unexpected("a queue key without a sequence number"))?
             }
         };
-        let since = revision(answer.header.as_ref()).saturating_add(1);
-        let answer = client
+        let since = revision(response.header.as_ref()).saturating_add(1);
+        let response = client
             .txn()
             .when(Compare::mod_revision(base.as_str(), Comparison::Less, since))
             .then(Put::new(base.as_str(), ""))
             .then(Put::new(format!("{prefix}/{number:016}"), value.clone()))
             .await?;
-        if answer.succeeded {
+        if response.succeeded {
             return Ok(());
         }
     }

@@ -33,7 +33,7 @@ impl RwMutex {
         Self { session: session.clone(), prefix: format!("{prefix}/"), held: None }
     }
 
-    /// Acquires the lock for reading, after all writers that asked for it earlier. Waits as long as
+    /// Acquires the lock for reading, after all writers that requested it earlier. Waits as long as
     /// the session lives, like [`Mutex::lock`](super::Mutex::lock).
     ///
     /// If the future is dropped, the place in the queue is given up before the next attempt of this client begins.
@@ -44,7 +44,7 @@ impl RwMutex {
         self.acquire(false).await
     }
 
-    /// Acquires the lock for writing, after all others that asked for it earlier. If this value
+    /// Acquires the lock for writing, after all others that requested it earlier. If this value
     /// holds the lock for reading, that is given up first. Waits as long as the session lives, like
     /// [`Mutex::lock`](super::Mutex::lock).
     ///
@@ -75,9 +75,9 @@ impl RwMutex {
                     let last = client.get(others.as_str()).last_by(SortTarget::Mod);
                     last.max_mod_revision(created.saturating_sub(1))
                 };
-                let answer = retry_transient(client, last).await?;
-                let header = answer.header.unwrap_or_default();
-                let Some(kv) = answer.kvs.into_iter().next() else { break };
+                let response = retry_transient(client, last).await?;
+                let header = response.header.unwrap_or_default();
+                let Some(kv) = response.kvs.into_iter().next() else { break };
                 wait_delete(client, kv.key, header.revision).await?;
             }
             // The older keys are gone, but the key of this attempt may be gone, too.

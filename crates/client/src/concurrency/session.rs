@@ -97,7 +97,7 @@ impl SessionBuilder {
         });
         let keeper = Arc::new(Keeper { task: task.abort_handle(), done, deadline, confirmed });
         let keys = self.client.session_keys().of_lease(lease);
-        // A cluster with a long election timeout grants more than a short TTL that was asked for.
+        // A cluster with a long election timeout grants more than a short TTL that was requested.
         let ttl = ttl.unwrap_or(Duration::from_secs(u64::try_from(self.ttl_s).unwrap_or(1)));
         Ok(Session { client: self.client, lease, ttl, keeper, keys })
     }

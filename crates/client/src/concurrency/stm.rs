@@ -93,7 +93,7 @@ impl Stm {
             txn.fetch(&self.prefetch).await?;
             program(txn.clone()).await?;
             known = match txn.commit().await? {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(found) => found,
             };
         }
@@ -144,7 +144,7 @@ impl StmTxn {
         }
         self.fetch(std::slice::from_ref(&key)).await?;
         let state = self.state();
-        let found = state.reads.get(&key).and_then(|answer| answer.kvs.first());
+        let found = state.reads.get(&key).and_then(|response| response.kvs.first());
         Ok(found.map(|kv| kv.value.clone()))
     }
 
@@ -198,10 +198,10 @@ impl StmTxn {
         for key in &missing {
             txn = txn.then(get(key));
         }
-        let answer = txn.await?;
+        let response = txn.await?;
         let mut state = self.state();
-        state.base = state.base.or(Some(revision(answer.header.as_ref())));
-        for (key, range) in ranges(missing, answer)? {
+        state.base = state.base.or(Some(revision(response.header.as_ref())));
+        for (key, range) in ranges(missing, response)? {
             // If a key was read twice at the same time, the first response counts.
             state.reads.entry(key).or_insert(range);
         }
@@ -228,11 +228,11 @@ impl StmTxn {
         for key in &again {
             txn = txn.otherwise(Get::new(key.clone()));
         }
-        let answer = txn.await?;
-        if answer.succeeded {
-            return Ok(Ok(answer));
+        let response = txn.await?;
+        if response.succeeded {
+            return Ok(Ok(response));
         }
-        Ok(Err(ranges(again, answer)?.into_iter().collect()))
+        Ok(Err(ranges(again, response)?.into_iter().collect()))
     }
 }
 
@@ -254,11 +254,11 @@ impl State {
         if isolation == Isolation::ReadCommitted {
             return Vec::new();
         }
-        let equal = |(key, answer): (&Bytes, &GetResponse)| {
-            Compare::mod_revision(key.clone(), Comparison::Equal, mod_revision(answer))
+        let equal = |(key, response): (&Bytes, &GetResponse)| {
+            Compare::mod_revision(key.clone(), Comparison::Equal, mod_revision(response))
         };
         let mut conditions: Vec<Compare> = self.reads.iter().map(equal).collect();
-        let first = self.reads.values().map(|answer| revision(answer.header.as_ref())).min();
+        let first = self.reads.values().map(|response| revision(response.header.as_ref())).min();
         if let (Isolation::SerializableSnapshot, Some(first)) = (isolation, first) {
             conditions.extend(self.writes.keys().map(|key| {
                 Compare::mod_revision(key.clone(), Comparison::Less, first.saturating_add(1))
@@ -280,6 +280,6 @@ fn ranges(keys: Vec<Bytes>, answer: TxnResponse) -> Result<Vec<(Bytes, GetRespon
     Ok(found)
 }
 
-fn mod_revision(answer: &GetResponse) -> i64 {
-    answer.kvs.first().map_or(0, |kv| kv.mod_revision)
+fn mod_revision(response: &GetResponse) -> i64 {
+    response.kvs.first().map_or(0, |kv| kv.mod_revision)
 }

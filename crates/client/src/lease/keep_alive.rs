@@ -20,8 +20,8 @@ use crate::on_demand_task::OnDemandTask;
 
 /// How long a lease is at least assumed to live until its TTL is known (as in clientv3).
 ///
-/// DIFF(etcd): clientv3 assumes this for leases that it has just granted, too, and ends their sessions when no member
-/// answers for that long.
+/// DIFF(etcd): clientv3 assumes this for leases that it has just granted, too, and ends their
+/// sessions when no member responds for that long.
 const FIRST_TTL: Duration = Duration::from_secs(5);
 
 /// The longest sleep. Timers stop while the machine is suspended, but leases expire.
@@ -188,9 +188,9 @@ impl Leases {
         lease.ttl = ttl;
         // The wait counts from the last request, so that a high RTT is not added to it. It is
         // shorter if the deadline is near.
-        let last_asked = lease.unanswered.back().copied().unwrap_or(asked);
+        let last_requested = lease.unanswered.back().copied().unwrap_or(asked);
         let left = lease.deadline.saturating_sub(now);
-        lease.next_keep_alive = (last_asked + ttl / 3).min(now + left / 3);
+        lease.next_keep_alive = (last_requested + ttl / 3).min(now + left / 3);
         for listener in &lease.listeners {
             listener.deadline.set(lease.deadline);
             // A listener that has too many unread keep-alives does not get this one.
@@ -297,8 +297,8 @@ fn stream_options() -> CallOptions {
 
 /// Keeps leases alive until their stream breaks or no lease is left.
 ///
-/// DIFF(etcd): clientv3 stays with a member that hangs. Here an overdue lease is renewed at other endpoints, too, and
-/// the stream that answers first is kept.
+/// DIFF(etcd): clientv3 stays with a member that hangs. Here an overdue lease is renewed at other
+/// endpoints, too, and the stream that responds first is kept.
 async fn serve(
     caller: &Arc<Caller>,
     leases: &mut Leases,

@@ -57,12 +57,12 @@ impl Cache {
         self.state().entries.clear();
     }
 
-    /// Serves a read if the client has a lease on the key. If the value is not cached, `ask` reads
+    /// Serves a read if the client has a lease on the key. If the value is not cached, `fetch` reads
     /// it.
     pub(super) async fn get<F>(
         &self,
         request: &RangeRequest,
-        ask: impl Fn() -> F,
+        fetch: impl Fn() -> F,
     ) -> Option<Result<GetResponse>>
     where
         F: Future<Output = Result<GetResponse>>,
@@ -81,7 +81,7 @@ impl Cache {
             if answer.is_some() || !self.is_current(&request.key, &entry) {
                 continue;
             }
-            return Some(match ask().await {
+            return Some(match fetch().await {
                 Ok(found) => Ok(select(answer.insert(found), request)),
                 Err(error) => Err(error),
             });

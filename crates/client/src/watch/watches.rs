@@ -23,7 +23,7 @@ const AUTO_ID: i64 = 0;
 /// What is known of how the server of a stream treats watch IDs.
 ///
 /// As in clientv3, the server chooses the IDs. Only one request can then be in flight, because kine
-/// and etcd's proxy answer in any order. IDs of the client's choice save those round trips, but
+/// and etcd's proxy respond in any order. IDs of the client's choice save those round trips, but
 /// kine rejects them, and etcd's proxy ignores them. So the client tries one only when watchers
 /// queue up at a server that may be etcd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -221,7 +221,7 @@ impl Watches {
             }
             self.handle_refusal(error);
         } else {
-            self.handle_made(response.watch_id, response.header.unwrap_or_default());
+            self.handle_accepted(response.watch_id, response.header.unwrap_or_default());
         }
         // Once all responses are in, the watchers that remain are those that were rejected.
         if self.refusals.len() >= self.creating.len() {
@@ -252,7 +252,7 @@ impl Watches {
     }
 
     /// Handles the response that the server has created a watcher with this ID.
-    fn handle_made(&mut self, id: i64, header: pb::ResponseHeader) {
+    fn handle_accepted(&mut self, id: i64, header: pb::ResponseHeader) {
         self.ids = match self.ids {
             Ids::Unknown if id == 0 => Ids::Untried,
             Ids::Trying if self.creating.contains_key(&id) => Ids::ClientChooses,

@@ -138,7 +138,7 @@ async fn read_request(socket: &mut TcpStream) {
 }
 
 /// Starts a server that sends this reply to the first request, and forwards the next connection to a real server.
-async fn first_says(reply: &'static [u8], target: String) -> (String, JoinHandle<()>) {
+async fn first_sends(reply: &'static [u8], target: String) -> (String, JoinHandle<()>) {
     const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
@@ -176,7 +176,7 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
     run(async {
         let (cluster, direct) = alone().await;
         for (reply, expected) in table {
-            let (address, server) = first_says(reply, cluster.address(0)).await;
+            let (address, server) = first_sends(reply, cluster.address(0)).await;
             let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
             let put = client.put("k", "v").await;
             assert_eq!(put.as_ref().err().map(client::Error::code), expected, "{reply:?} {put:?}");
@@ -187,11 +187,11 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
         }
         // Reads are retried.
         for reply in [GOES_AWAY_AFTER_IT, CANCELED, b""] {
-            let (address, server) = first_says(reply, cluster.address(0)).await;
+            let (address, server) = first_sends(reply, cluster.address(0)).await;
             let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
             client.get("k").await.expect("get");
             server.abort();
-            let (address, server) = first_says(reply, cluster.address(0)).await;
+            let (address, server) = first_sends(reply, cluster.address(0)).await;
             let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
             client.txn().then(client::Get::new("k")).await.expect("txn");
             server.abort();

@@ -146,7 +146,7 @@ async fn serve(mut socket: TcpStream, shared: Arc<Shared>) {
                 Ok(count @ 1..) => connection.receive(&buffer[..count]),
                 _ => return,
             },
-            _ = changes.changed() => connection.tell_watchers(),
+            _ = changes.changed() => connection.notify_watchers(),
         }
     }
 }
@@ -226,7 +226,7 @@ impl Connection {
                         0 => *shared.revision.borrow(),
                         start => start - 1,
                     });
-                    self.tell_watchers();
+                    self.notify_watchers();
                 }
             }
             "LeaseKeepAlive" => {
@@ -247,7 +247,7 @@ impl Connection {
         }
     }
 
-    fn tell_watchers(&mut self) {
+    fn notify_watchers(&mut self) {
         let revision = *self.shared.revision.borrow();
         let mut news = Vec::new();
         for (&stream, call) in &mut self.calls {

@@ -15,7 +15,7 @@ pub struct KeepalivePolicy {
     pub min_time: Duration,
     /// A client that is silent for this long gets a PING; zero means never.
     pub interval: Duration,
-    /// A client that does not answer that PING in this time is disconnected.
+    /// A client that does not acknowledge that PING in this time is disconnected.
     pub timeout: Duration,
 }
 
@@ -41,7 +41,7 @@ pub enum KeepaliveAction {
     None,
     /// Ping the client.
     Ping,
-    /// Close the connection, because the client has not answered the PING.
+    /// Close the connection, because the client has not acknowledged the PING.
     Close,
 }
 

@@ -215,7 +215,7 @@ mod tests {
     use super::*;
     use crate::server::compress;
 
-    /// The messages of a body, or the text of the first error.
+    /// The messages of a body, or the message of the first error.
     type Outcome = Result<Vec<Vec<u8>>, String>;
 
     fn read_arriving(

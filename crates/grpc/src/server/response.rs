@@ -47,7 +47,7 @@ impl Refusal {
     }
 }
 
-/// The header fields of a status. This owns the encoded text.
+/// The header fields of a status. This owns the encoded message.
 #[derive(Debug)]
 pub struct StatusFields {
     code: Code,
@@ -55,14 +55,14 @@ pub struct StatusFields {
 }
 
 impl StatusFields {
-    /// Encodes the text of `status`.
+    /// Encodes the message of `status`.
     #[inline]
     #[must_use]
     pub fn new(status: &Status) -> Self {
         Self { code: status.code, message: percent_encode(&status.message) }
     }
 
-    /// `grpc-status` and `grpc-message`. An empty text is left out, as in grpc-go.
+    /// `grpc-status` and `grpc-message`. An empty message is left out, as in grpc-go.
     #[inline]
     pub fn fields(&self) -> impl Iterator<Item = Field<'_>> {
         let code = Field::indexed("grpc-status", self.code.digits().as_bytes());
@@ -71,8 +71,8 @@ impl StatusFields {
     }
 }
 
-/// Encodes a text for `grpc-message`: printable ASCII except `%` is kept, and any other byte becomes `%` and two hex
-/// digits.
+/// Encodes a string for `grpc-message`: printable ASCII except `%` is kept, and any other byte
+/// becomes `%` and two hex digits.
 fn percent_encode(text: &str) -> String {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     let mut out = String::with_capacity(text.len());

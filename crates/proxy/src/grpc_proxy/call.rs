@@ -75,9 +75,9 @@ impl Call {
     /// See [`Exchange::read`].
     pub(super) async fn read(
         &self,
-        ask: impl AsyncFn() -> Result<Bytes, Status>,
+        send_request: impl AsyncFn() -> Result<Bytes, Status>,
     ) -> Result<Bytes, Status> {
-        self.exchange.read(ask).await
+        self.exchange.read(send_request).await
     }
 
     /// See [`Exchange::charge`].

@@ -27,7 +27,7 @@ const READ_BYTES: usize = 32 << 10;
 const WRITE_SLICES: usize = 32;
 /// After writing this many bytes, a connection yields, so that the runtime can read the members'
 /// sockets, which may have events for it.
-const TURN_BYTES_MAX: usize = 256 << 10;
+const ITERATION_BYTES_MAX: usize = 256 << 10;
 
 /// Serves a connection until it ends. `first` is what was read from it already.
 pub(super) async fn serve(
@@ -97,8 +97,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
 
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut exchanges = self.exchanges.borrow_mut();
-        let mut turn_bytes = 0;
-        while turn_bytes < TURN_BYTES_MAX {
+        let mut iteration_bytes = 0;
+        while iteration_bytes < ITERATION_BYTES_MAX {
             let output = exchanges.http2.output();
             let socket = Pin::new(&mut self.socket);
             if !output.has_remaining() {
@@ -110,7 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => {
                     output.advance(written);
-                    turn_bytes += written;
+                    iteration_bytes += written;
                 }
             }
         }
@@ -127,7 +127,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         while let Ok(Some(event)) = exchanges.http2.receive(now_ms, &mut input) {
             match event {
                 Event::Headers { stream, head, end } => {
-                    let is_call = self.serves_grpc && !is_for_page(head);
+                    let is_call = self.serves_grpc && !is_plain_http(head);
                     let task = self.spawn(stream, head, is_call);
                     let ending = if is_call { Ending::Head } else { Ending::Reset };
                     exchanges.open(stream, task, ending, end);
@@ -161,7 +161,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             let task = spawn_local(async move {
                 exchange.writable().await;
                 let page = pages::get(&proxy, &method, uri.path()).await;
-                exchange.send_page(page, method == http::Method::HEAD);
+                exchange.send_http_response(page, method == http::Method::HEAD);
             });
             return task.abort_handle();
         }
@@ -187,7 +187,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
 
 /// Whether a request is plain HTTP. A request for a gRPC method's path is not, so that a wrong
 /// content type is reported.
-fn is_for_page(headers: &HeaderList) -> bool {
+fn is_plain_http(headers: &HeaderList) -> bool {
     !is_grpc(headers) && lookup(headers.path()).is_err()
 }
 

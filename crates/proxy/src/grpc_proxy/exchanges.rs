@@ -404,10 +404,10 @@ impl Exchange {
 
     /// Gets the response to a read-only request. Only the response shows its size, so the request
     /// needs only [`READ_BYTES`]. If the connection has no capacity for the response, it is
-    /// dropped, and `ask` is called again when there is capacity.
+    /// dropped, and `send_request` is called again when there is capacity.
     pub(super) async fn read(
         &self,
-        ask: impl AsyncFn() -> Result<Bytes, Status>,
+        send_request: impl AsyncFn() -> Result<Bytes, Status>,
     ) -> Result<Bytes, Status> {
         // A large read that comes to a congested connection must not pass those that wait.
         let is_congested = self.unwritten(Account::Bulk) >= UNSENT_PAUSE;
@@ -416,7 +416,7 @@ impl Exchange {
         loop {
             let reads = Arc::clone(&self.all.borrow().reads);
             let memory = reads.acquire_owned().await;
-            let response = ask().await?;
+            let response = send_request().await?;
             drop((memory, permits));
             let is_large = response.len() > Account::SMALL_BYTES_MAX;
             let (account, max) =
@@ -477,7 +477,7 @@ impl Exchange {
         self.send(|http2| refusal.send(http2, self.stream));
     }
 
-    pub(super) fn send_page(&self, page: http::Response<Bytes>, omits_body: bool) {
+    pub(super) fn send_http_response(&self, page: http::Response<Bytes>, omits_body: bool) {
         if self.is_overfull() {
             return self.send(|http2| http2.reset(self.stream, ErrorCode::ENHANCE_YOUR_CALM));
         }

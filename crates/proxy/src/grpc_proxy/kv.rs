@@ -106,8 +106,8 @@ impl Kv {
         if !self.passes_bytes && (outline.ops > TXN_OPS_MAX || outline.depths > TXN_DEPTHS_MAX) {
             return Err(Error::TooManyOps.into());
         }
-        let ask = async || self.send_change(call, &request, &outline).await;
-        if outline.writes { ask().await } else { call.read(ask).await }
+        let send_request = async || self.send_change(call, &request, &outline).await;
+        if outline.writes { send_request().await } else { call.read(send_request).await }
     }
 
     async fn send_change(
@@ -129,8 +129,8 @@ impl Kv {
         result
     }
 
-    /// An upper estimate of the memory that a request with so many operations needs until it is answered, besides its
-    /// own bytes.
+    /// An upper estimate of the memory that a request with so many operations needs until it
+    /// completes, besides its own bytes.
     fn copy_bytes(&self, request: &[u8], ops: usize) -> usize {
         if self.passes_bytes {
             // One copy is for the connection to the member, and one for the cache.

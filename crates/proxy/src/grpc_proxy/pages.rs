@@ -29,7 +29,7 @@ const PROBE_KEY: &str = "a";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time after which the next member is asked for its metrics. The last one has no limit.
+/// The time after which the next member is queried for its metrics. The last one has no limit.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn get(proxy: &Proxy, method: &Method, path: &str) -> Response<Bytes> {

@@ -34,7 +34,7 @@ pub(super) struct Port {
 
 impl Port {
     /// Opens and serves the port of `--metrics-addr`.
-    pub(super) fn open_for_pages(
+    pub(super) fn open_for_http(
         url: &str,
         proxy: Rc<Proxy>,
         acceptor: Option<Acceptor>,

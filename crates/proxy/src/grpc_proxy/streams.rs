@@ -20,10 +20,10 @@ use super::call::{Call, NOT_READING, decode, encode};
 use super::exchanges::Charge;
 use super::members::{Members, RETRY_PAUSE};
 
-/// The memory of a keep-alive until it is answered. It counts as part of its stream's request.
-const RENEWAL_BYTES: usize = 128;
+/// The memory of a keep-alive until it completes. It counts as part of its stream's request.
+const KEEP_ALIVE_BYTES: usize = 128;
 /// While the unanswered keep-alives of a stream have this much memory, its further ones wait.
-const RENEWALS_BYTES_MAX: usize = 8 << 20;
+const KEEP_ALIVES_BYTES_MAX: usize = 8 << 20;
 /// The most snapshots that are sent at a time. Each has its own connection to a member, with megabytes of buffers.
 const SNAPSHOTS_MAX: usize = 16;
 /// How long the client of a snapshot may read nothing.
@@ -76,7 +76,8 @@ pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Sta
             }
             continue;
         }
-        let takes_requests = has_requests && unanswered.len() * RENEWAL_BYTES < RENEWALS_BYTES_MAX;
+        let takes_requests =
+            has_requests && unanswered.len() * KEEP_ALIVE_BYTES < KEEP_ALIVES_BYTES_MAX;
         tokio::select! {
             biased;
             Some(response) = next_if_open(stream.as_mut()), if !unanswered.is_empty() => match response {
@@ -98,7 +99,7 @@ pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Sta
                 has_requests = !requests.is_empty();
                 for request in requests {
                     let id = decode_lease_keep_alive(&request)?;
-                    unanswered.push_back((id, call.charge(RENEWAL_BYTES)?));
+                    unanswered.push_back((id, call.charge(KEEP_ALIVE_BYTES)?));
                     if let Some(stream) = &stream {
                         stream.send(renewal(id));
                     }
@@ -140,8 +141,8 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
     let mut was_ended = false;
     loop {
         let mut begun = Instant::now();
-        let mut has_answered = false;
-        let mut has_news = false;
+        let mut has_responded = false;
+        let mut has_updates = false;
         let end = match relay.stream(Rpc::ElectionObserve, [request.clone()]).await {
             Ok(mut stream) => loop {
                 let response = match stream.next().await {
@@ -149,7 +150,7 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
                     end => break end.map(drop),
                 };
                 failover.refusals = 0;
-                if !std::mem::replace(&mut has_answered, true) {
+                if !std::mem::replace(&mut has_responded, true) {
                     // The round trip to the member is not part of the time for which the stream has worked.
                     begun = Instant::now();
                 }
@@ -158,12 +159,12 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
                 if kv != last {
                     call.send(&response)?;
                     last = kv;
-                    has_news = true;
+                    has_updates = true;
                 }
             },
             Err(status) => Err(status),
         };
-        let has_worked = has_news || has_lasted(begun.elapsed(), has_answered, was_ended);
+        let has_worked = has_updates || has_lasted(begun.elapsed(), has_responded, was_ended);
         was_ended = end.is_ok();
         match end {
             Ok(()) if has_worked => sleep(RETRY_PAUSE).await,
@@ -176,8 +177,8 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
 /// Whether an observer's stream without updates has worked. An election without a leader has no
 /// responses, but neither has a slow refusal. So a silence that a rejection can explain does not
 /// count if the stream before `was_ended`, too.
-fn has_lasted(time: Duration, has_answered: bool, was_ended: bool) -> bool {
-    time >= if has_answered || !was_ended { OBSERVED_MIN } else { REFUSAL_MAX }
+fn has_lasted(time: Duration, has_responded: bool, was_ended: bool) -> bool {
+    time >= if has_responded || !was_ended { OBSERVED_MIN } else { REFUSAL_MAX }
 }
 
 /// Limits the snapshots in progress.

@@ -85,7 +85,7 @@ struct Stream<'a> {
     /// The memory of the watchers that have long keys.
     charges: RefCell<HashMap<i64, Charge<'a>>>,
     next_id: Cell<i64>,
-    /// Later events are held back while a progress request is answered.
+    /// Later events are held back while a progress request is served.
     revision_max: Cell<i64>,
     /// Notified when all watchers have sent what they can, or one is cancelled.
     idle: Notify,

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 /// A test that takes longer than this hangs.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Setup {
     /// The member's address.
@@ -56,7 +56,7 @@ pub(crate) fn run_with(
     let member = running.client_addresses()[0].clone();
     tokio::runtime::LocalRuntime::new().expect("a runtime").block_on(async {
         let setup = Setup { direct: connect(&member).await, member, folder };
-        let result = tokio::time::timeout(PATIENCE, Box::pin(test(&setup))).await;
+        let result = tokio::time::timeout(TEST_TIMEOUT, Box::pin(test(&setup))).await;
         result.expect("the test ends").expect("no call fails");
     });
     running.stop();

@@ -77,7 +77,7 @@ impl Connection {
     }
 
     /// Reads until each of these streams has got more data, and returns how many bytes that took.
-    async fn read_until_news(&mut self, streams: &[StreamId]) -> Result<usize> {
+    async fn read_until_update(&mut self, streams: &[StreamId]) -> Result<usize> {
         let before = self.received.clone();
         self.read_until(streams, |it, stream| it.received.get(stream) != before.get(stream)).await
     }
@@ -145,7 +145,7 @@ async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) ->
     let mut connection = Connection::open(metrics.0).await?;
     let create = RequestUnion::CreateRequest(watch_of("k", 0));
     let watch = connection.call(Rpc::Watch, &WatchRequest { request_union: Some(create) }).await?;
-    connection.read_until_news(&[watch]).await?;
+    connection.read_until_update(&[watch]).await?;
 
     for _ in 0..RANGES {
         connection.call(Rpc::KvRange, &list("large")).await?;
@@ -160,7 +160,7 @@ async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) ->
     for (method, count) in [("Put", 1), ("Watch", 2), ("LeaseKeepAlive", 1), ("Range", 8)] {
         wait_for_responses(metrics, method, count).await?;
     }
-    let ahead = connection.read_until_news(&[watch, get, put, renewal]).await?;
+    let ahead = connection.read_until_update(&[watch, get, put, renewal]).await?;
     assert!(ahead < AHEAD_MAX, "{ahead} bytes came first");
     Ok(())
 }

@@ -58,7 +58,7 @@ pub(crate) struct Request<B> {
 }
 
 impl Gateway {
-    /// Answers a request under [`PREFIX`].
+    /// Handles a request under [`PREFIX`].
     pub(crate) async fn serve(&self, request: Request<impl Source>) -> Response<Body> {
         let method = head::method(&request.method, &request.headers);
         let Some(route) = schema::route(&request.path) else {
@@ -152,7 +152,7 @@ impl Gateway {
             call.resume(next.is_trial);
         }
         if let Some(permit) = permit.or_else(|| permits.try_ordinary()) {
-            body.hand_over(permit);
+            body.hold_permit(permit);
         }
         call.pieces().await
     }
@@ -179,7 +179,7 @@ impl Gateway {
         if route.rpc != Rpc::Watch {
             return stream(route.output, responses, Some(sender)).await;
         }
-        // DIFF(etcd): etcd does not answer at all if the first request of a watch is malformed.
+        // DIFF(etcd): etcd does not respond at all if the first request of a watch is malformed.
         tokio::select! {
             biased;
             first = responses.next() => respond(route.output, first, responses, Some(sender)),
@@ -217,7 +217,8 @@ async fn send_requests(mut body: Reader<impl Source>, requests: &Requests) -> Re
     Ok(())
 }
 
-/// Answers with a stream of responses. The first one decides whether the HTTP status is that of an error.
+/// Returns a stream of responses. The first one decides whether the HTTP status is that of an
+/// error.
 async fn stream(
     output: &'static Message,
     mut responses: Responses,

@@ -23,16 +23,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use crate::Port;
 use crate::call::ConnectionKey;
 use crate::http::gateway::{AbortOnDrop, Body, Permits};
-use crate::http::pages::{Pages, RequestBody, ResponseBody};
+use crate::http::pages::{HttpEndpoints, RequestBody, ResponseBody};
 use crate::task::TaskMessage;
 use crate::task::claim::{Claim, Purpose};
-use crate::task::page_part::{PagePart, PartContent};
+use crate::task::page_part::{HttpResponsePart, PartContent};
 use crate::transport::Remote;
 
 /// With more unsent bytes of a response than this, its task produces no more of it.
 const UNSENT_MAX: usize = 64 << 10;
 /// The largest chunk of a response that goes to the connection at once.
-const PIECE_BYTES_MAX: usize = 256 << 10;
+const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// The most response chunks in flight to the reactor.
 const PARTS_MAX: usize = 2;
 /// The part of the headers that does not count as an incomplete request. The limit on calls bounds
@@ -43,22 +43,22 @@ const FIELD_BYTES: usize = 128;
 
 /// The requests of a connection that are not gRPC calls.
 #[derive(Debug)]
-pub(crate) struct PageStreams {
-    pages: Pages,
+pub(crate) struct HttpStreams {
+    pages: HttpEndpoints,
     port: Port,
     key: ConnectionKey,
     remote: Remote,
-    open: FxHashMap<StreamId, PageStream>,
+    open: FxHashMap<StreamId, HttpStream>,
     permits: Permits,
     /// The sum of `held_bytes` of the open streams.
     held_bytes: usize,
-    /// The permits of requests that are answered. They are returned when there is capacity for more
-    /// responses.
+    /// The permits of requests that have completed. They are returned when there is capacity for
+    /// more responses.
     used_permits: Vec<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug)]
-struct PageStream {
+struct HttpStream {
     /// Passes the request's body to the task; `None` once the body is complete.
     body: Option<mpsc::UnboundedSender<Bytes>>,
     /// Counts the request's body.
@@ -77,7 +77,7 @@ struct PageStream {
 
 /// The body of a request, as it arrives.
 #[derive(Debug)]
-pub(crate) struct Pieces {
+pub(crate) struct BodyChunks {
     pieces: mpsc::UnboundedReceiver<Bytes>,
     sender: PartSender,
     pub(crate) permits: Permits,
@@ -93,13 +93,14 @@ struct PartSender {
 impl PartSender {
     fn send(&self, content: PartContent) {
         // If the reactor is gone, so is the connection.
-        let _ = self
-            .to_reactor
-            .send(TaskMessage::PagePart(self.key, PagePart { stream: self.stream, content }));
+        let _ = self.to_reactor.send(TaskMessage::HttpResponsePart(
+            self.key,
+            HttpResponsePart { stream: self.stream, content },
+        ));
     }
 }
 
-impl Pieces {
+impl BodyChunks {
     /// The next chunk; `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<Bytes> {
         let piece = self.pieces.recv().await?;
@@ -108,13 +109,18 @@ impl Pieces {
     }
 
     /// Leaves a permit with the connection, which returns it when it has capacity for the response.
-    pub(crate) fn hand_over(&self, permit: OwnedSemaphorePermit) {
+    pub(crate) fn hold_permit(&self, permit: OwnedSemaphorePermit) {
         self.sender.send(PartContent::Permit(permit));
     }
 }
 
-impl PageStreams {
-    pub(crate) fn new(pages: Pages, port: Port, key: ConnectionKey, remote: Remote) -> Self {
+impl HttpStreams {
+    pub(crate) fn new(
+        pages: HttpEndpoints,
+        port: Port,
+        key: ConnectionKey,
+        remote: Remote,
+    ) -> Self {
         let open = FxHashMap::default();
         let permits = Permits::default();
         Self { pages, port, key, remote, open, permits, held_bytes: 0, used_permits: Vec::new() }
@@ -131,7 +137,7 @@ impl PageStreams {
         self.open.contains_key(&stream)
     }
 
-    /// Starts a task that answers a request. Returns `false` if the headers do not make a valid
+    /// Starts a task that handles a request. Returns `false` if the headers do not make a valid
     /// HTTP request.
     pub(crate) fn open(
         &mut self,
@@ -144,7 +150,7 @@ impl PageStreams {
         request.extensions_mut().insert(self.remote.clone());
         let sender = PartSender { to_reactor: to_reactor.clone(), key: self.key, stream };
         let (body, pieces) = mpsc::unbounded_channel();
-        let pieces = Pieces { pieces, sender: sender.clone(), permits: self.permits.clone() };
+        let pieces = BodyChunks { pieces, sender: sender.clone(), permits: self.permits.clone() };
         let claim = Claim::new(Purpose::Request, 0, to_reactor);
         claim.add(head_bytes(head).saturating_sub(HEAD_FREE_BYTES));
         let request = request.map(|()| RequestBody::http2(pieces, claim.clone()));
@@ -154,7 +160,7 @@ impl PageStreams {
         let granted = Arc::clone(&part_permits);
         let task = AbortOnDrop(tokio::spawn(async move {
             let is_head = request.method() == Method::HEAD;
-            let answer = pages.answer(request, port).await;
+            let answer = pages.handle_request(request, port).await;
             let claim = Claim::new(Purpose::Response, UNSENT_MAX, &sender.to_reactor);
             let responding = respond(answer, is_head, &sender, &granted, &claim);
             if claim.unless_ended(responding).await.is_none() {
@@ -162,7 +168,7 @@ impl PageStreams {
             }
         }));
         engine.hold_window(stream);
-        let opened = PageStream {
+        let opened = HttpStream {
             body: Some(body),
             claim,
             permit: None,
@@ -180,7 +186,7 @@ impl PageStreams {
         let Some(page) = self.open.get_mut(&stream) else { return };
         if let Some(body) = &page.body
             && !data.is_empty()
-            // This fails if the task has answered without reading the whole body.
+            // This fails if the task has responded without reading the whole body.
             && body.send(Bytes::copy_from_slice(data)).is_ok()
         {
             page.claim.add(data.len());
@@ -198,10 +204,10 @@ impl PageStreams {
     pub(crate) fn on_part(
         &mut self,
         engine: &mut Server,
-        part: PagePart,
+        part: HttpResponsePart,
         unread_max: usize,
     ) -> bool {
-        let PagePart { stream, content } = part;
+        let HttpResponsePart { stream, content } = part;
         let Some(page) = self.open.get_mut(&stream) else { return false };
         let is_over = match content {
             PartContent::Taken(bytes) => {
@@ -258,7 +264,7 @@ impl PageStreams {
         !self.used_permits.is_empty()
     }
 
-    /// Gives the permits of answered requests to those that wait.
+    /// Gives the permits of completed requests to those that wait.
     pub(crate) fn return_permits(&mut self) {
         self.used_permits.clear();
     }
@@ -307,7 +313,7 @@ async fn respond(
     claim: &Claim,
 ) {
     let unconverted_bytes = answer.body().unconverted_bytes();
-    let answer = answer.map(|body| ResponseBody::in_pieces(body, PIECE_BYTES_MAX, claim));
+    let answer = answer.map(|body| ResponseBody::in_chunks(body, CHUNK_BYTES_MAX, claim));
     let (mut head, mut body) = answer.into_parts();
     let len = body.size_hint().exact();
     if let Some(len) = len {

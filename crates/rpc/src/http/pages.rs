@@ -41,7 +41,7 @@ pub(crate) use body::{RequestBody, ResponseBody};
 use checks::{Check, Group};
 use route::{Route, Target};
 
-type Page = Response<Body>;
+type HttpResponse = Response<Body>;
 
 /// The maximum size of request headers in bytes, as in Go.
 const HEAD_BYTES_MAX: usize = (1 << 20) + 4096;
@@ -59,7 +59,7 @@ struct IsSecure(bool);
 
 /// Serves endpoints and the gateway.
 #[derive(Clone, Debug)]
-pub(crate) struct Pages {
+pub(crate) struct HttpEndpoints {
     shared: Arc<Shared>,
 }
 
@@ -81,7 +81,7 @@ struct Shared {
     busy_lock: tokio::sync::Mutex<()>,
 }
 
-impl Pages {
+impl HttpEndpoints {
     pub(crate) fn new(link: &Link, tasks: &Tasks) -> Self {
         let limits = Arc::clone(&link.limits);
         let shared = Shared {
@@ -119,7 +119,7 @@ impl Pages {
                 request.extensions_mut().insert(remote.clone());
                 request.extensions_mut().insert(is_secure);
                 async move {
-                    let page = shared.answer(request, port).await;
+                    let page = shared.handle_request(request, port).await;
                     Ok::<_, Infallible>(page.map(|body| ResponseBody::whole(body, &buffers.output)))
                 }
             });
@@ -140,17 +140,21 @@ impl Pages {
     }
 }
 
-impl Pages {
-    /// Answers an HTTP/2 request. These always come over TLS.
-    pub(crate) async fn answer(&self, mut request: Request<RequestBody>, port: Port) -> Page {
+impl HttpEndpoints {
+    /// Handles an HTTP/2 request. These always come over TLS.
+    pub(crate) async fn handle_request(
+        &self,
+        mut request: Request<RequestBody>,
+        port: Port,
+    ) -> HttpResponse {
         request.extensions_mut().insert(IsSecure(true));
-        self.shared.answer(request, port).await
+        self.shared.handle_request(request, port).await
     }
 }
 
 impl Shared {
-    /// Makes the checks that come before any endpoint, in etcd's order, and answers the request.
-    async fn answer(&self, mut request: Request<RequestBody>, port: Port) -> Page {
+    /// Makes the checks that come before any endpoint, in etcd's order, and handles the request.
+    async fn handle_request(&self, mut request: Request<RequestBody>, port: Port) -> HttpResponse {
         request.extensions_mut().insert(port);
         let uri = request.uri().clone();
         let Some(target) = Target::new(&uri, port, self.limits.enable_gateway) else {
@@ -161,12 +165,12 @@ impl Shared {
         }
         let is_of_server = request.uri().path() == "*";
         if is_of_server && request.method() == Method::OPTIONS {
-            // Go's HTTP server answers this request by itself.
+            // Go's HTTP server handles this request by itself.
             return Response::new(Body::default());
         }
         if port == Port::Metrics {
             return if is_of_server {
-                no_page(request.version())
+                no_endpoint(request.version())
             } else {
                 self.find(request, target).await
             };
@@ -185,7 +189,7 @@ impl Shared {
         let mut page = if request.method() == Method::OPTIONS {
             Response::new(Body::default())
         } else if is_of_server {
-            no_page(request.version())
+            no_endpoint(request.version())
         } else {
             self.find(request, target).await
         };
@@ -197,7 +201,11 @@ impl Shared {
 
     /// Rejects a gateway request whose client may expect the name in its certificate to be its user
     /// name. The gateway ignores that name.
-    fn refuse_name(&self, request: &Request<RequestBody>, target: &Target<'_>) -> Option<Page> {
+    fn refuse_name(
+        &self,
+        request: &Request<RequestBody>,
+        target: &Target<'_>,
+    ) -> Option<HttpResponse> {
         let name = request.extensions().get().and_then(Remote::common_name);
         let is_ignored = name.is_some_and(|name| !name.is_empty())
             && target.is_under_gateway()
@@ -210,12 +218,12 @@ impl Shared {
     }
 
     /// Routes to an endpoint, the gateway or a redirect.
-    async fn find(&self, request: Request<RequestBody>, target: Target<'_>) -> Page {
+    async fn find(&self, request: Request<RequestBody>, target: Target<'_>) -> HttpResponse {
         let remote = request.extensions().get().cloned().unwrap_or_default();
         match target.route(request.method()) {
             Route::NotFound => error(StatusCode::NOT_FOUND, "404 page not found"),
             Route::Redirect(location) => redirect(&request, &location),
-            Route::Page(page) => self.page(page, request, remote).await,
+            Route::HttpResponse(page) => self.page(page, request, remote).await,
             Route::Gateway(path) if websocket::is_wanted(request.headers()) => {
                 websocket::accept(&self.gateway, path, request)
             }
@@ -228,7 +236,12 @@ impl Shared {
         }
     }
 
-    async fn page(&self, page: ClientPage, request: Request<RequestBody>, remote: Remote) -> Page {
+    async fn page(
+        &self,
+        page: ClientPage,
+        request: Request<RequestBody>,
+        remote: Remote,
+    ) -> HttpResponse {
         if let Err(why) = self.pass_gate(need_of(page, request.method())).await {
             return error(StatusCode::SERVICE_UNAVAILABLE, &why);
         }
@@ -253,7 +266,7 @@ impl Shared {
         checks::page(self, group, query).await
     }
 
-    fn version(&self) -> Page {
+    fn version(&self) -> HttpResponse {
         let cluster = self.state.cluster_version.read().clone();
         let storage = self.state.storage_version.read().clone();
         // Before the first cluster version is decided, the backend has the format of etcd 3.5.
@@ -280,7 +293,7 @@ impl Shared {
     /// Waits until a linearizable read can be served.
     async fn linearizable_read(&self) -> Result<(), api::Error> {
         let (sender, receiver) = oneshot::channel();
-        if self.to_reactor.send(TaskMessage::PageRead(sender)).is_err() {
+        if self.to_reactor.send(TaskMessage::HttpRead(sender)).is_err() {
             return Err(api::Error::Stopped);
         }
         receiver.await.unwrap_or(Err(api::Error::Stopped))
@@ -310,26 +323,26 @@ fn need_of(page: ClientPage, method: &Method) -> Need {
     }
 }
 
-fn page(status: StatusCode, kind: HeaderValue, body: impl Into<Bytes>) -> Page {
+fn page(status: StatusCode, kind: HeaderValue, body: impl Into<Bytes>) -> HttpResponse {
     let mut page = Response::new(Body::from(body.into()));
     *page.status_mut() = status;
     page.headers_mut().insert(CONTENT_TYPE, kind);
     page
 }
 
-fn json_page(value: &impl serde::Serialize) -> Page {
+fn json_response(value: &impl serde::Serialize) -> HttpResponse {
     let text = serde_json::to_string(value).expect("the keys of all maps are texts");
     nosniff(page(StatusCode::OK, JSON, text + "\n"))
 }
 
 /// An error response in the format of Go's `http.Error`.
-fn error(status: StatusCode, text: &str) -> Page {
+fn error(status: StatusCode, text: &str) -> HttpResponse {
     nosniff(page(status, TEXT, format!("{text}\n")))
 }
 
-fn redirect(request: &Request<RequestBody>, location: &str) -> Page {
+fn redirect(request: &Request<RequestBody>, location: &str) -> HttpResponse {
     let mut page = match *request.method() {
-        Method::GET => page(StatusCode::OK, HTML, api::path::redirect_page(location)),
+        Method::GET => page(StatusCode::OK, HTML, api::path::redirect_response(location)),
         Method::HEAD => page(StatusCode::OK, HTML, ""),
         _ => Response::new(Body::default()),
     };
@@ -340,15 +353,15 @@ fn redirect(request: &Request<RequestBody>, location: &str) -> Page {
     page
 }
 
-/// What Go's HTTP server answers to a request that it cannot parse.
-fn bad_request() -> Page {
+/// What Go's HTTP server returns for a request that it cannot parse.
+fn bad_request() -> HttpResponse {
     let mut page = page(StatusCode::BAD_REQUEST, TEXT, "400 Bad Request");
     page.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     page
 }
 
-/// What Go's HTTP server answers to a request that it can parse but does not accept.
-fn bad_request_for(why: &str) -> Page {
+/// What Go's HTTP server returns for a request that it can parse but does not accept.
+fn bad_request_for(why: &str) -> HttpResponse {
     let mut page = bad_request();
     let phrase = format!("Bad Request: {why}");
     *page.body_mut() = Body::from(Bytes::from(format!("400 {phrase}")));
@@ -358,8 +371,8 @@ fn bad_request_for(why: &str) -> Page {
     page
 }
 
-/// The answer to a request for `*`, which is not a path.
-fn no_page(version: Version) -> Page {
+/// The response to a request for `*`, which is not a path.
+fn no_endpoint(version: Version) -> HttpResponse {
     let mut page = Response::new(Body::default());
     *page.status_mut() = StatusCode::BAD_REQUEST;
     if version >= Version::HTTP_11 {
@@ -368,13 +381,13 @@ fn no_page(version: Version) -> Page {
     page
 }
 
-fn nosniff(mut page: Page) -> Page {
+fn nosniff(mut page: HttpResponse) -> HttpResponse {
     let name = HeaderName::from_static("x-content-type-options");
     page.headers_mut().insert(name, HeaderValue::from_static("nosniff"));
     page
 }
 
-fn method_not_allowed() -> Page {
+fn method_not_allowed() -> HttpResponse {
     let mut page = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
     page

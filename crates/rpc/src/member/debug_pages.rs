@@ -6,7 +6,7 @@ use crate::SettingsCall;
 
 /// Whether a member serves `/debug/busy` and `/debug/settings`, and what clients may change there.
 /// The options are fixed when the member starts. By default the endpoints are served, and
-/// `/debug/settings` answers that nothing can be changed.
+/// `/debug/settings` responds that nothing can be changed.
 #[derive(Clone, Debug, Default)]
 pub struct DebugPages {
     pub(crate) is_disabled: bool,
@@ -15,7 +15,7 @@ pub struct DebugPages {
 }
 
 impl DebugPages {
-    /// `--enable-debug-endpoints`: with `false`, both endpoints and `/debug/self-heal` answer 404,
+    /// `--enable-debug-endpoints`: with `false`, both endpoints and `/debug/self-heal` return 404,
     /// as in etcd.
     #[must_use]
     pub fn enabled(self, is_enabled: bool) -> Self {
@@ -28,7 +28,7 @@ impl DebugPages {
         Self { allows_tls_path_changes: is_allowed, ..self }
     }
 
-    /// Passes the requests that arrive at `/debug/settings` to this queue. The application answers
+    /// Passes the requests that arrive at `/debug/settings` to this queue. The application handles
     /// them, since it knows where its settings come from.
     #[must_use]
     pub fn with_settings(self, queue: SyncSender<SettingsCall>) -> Self {

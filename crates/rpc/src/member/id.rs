@@ -59,7 +59,7 @@ pub fn reactor_of(id: u64) -> u8 {
     u8::try_from((id >> REACTOR_SHIFT) & 0x3f).unwrap_or(SERVER_REACTOR)
 }
 
-/// Identifies what a reactor waits for: a read index, the answer to a command or to a request for
+/// Identifies what a reactor waits for: a read index, the response to a command or to a request for
 /// the leader, or the responses of a watch stream. The high 16 bits name the reactor, and the
 /// others count up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

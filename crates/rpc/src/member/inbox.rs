@@ -17,7 +17,7 @@ pub enum ReactorMessage {
     Lost(Vec<u64>),
     /// Proposals that will most likely get no reply, but may have an effect.
     InDoubt(Vec<u64>),
-    /// The result of a linearizable read index that this reactor has asked for.
+    /// The result of a linearizable read index that this reactor has requested.
     ReadReady {
         /// The ID in [`replica::Event::Read`].
         id: u64,
@@ -26,22 +26,23 @@ pub enum ReactorMessage {
     },
     /// Responses of the watch hub for streams of this reactor.
     Watch(Vec<mvcc::watch::Response>),
-    /// The answer to an [`apply::Command`] of this reactor.
+    /// The response to an [`apply::Command`] of this reactor.
     Answer {
         /// The token in [`apply::Input::Command`].
         token: u64,
-        /// The answer.
+        /// The response.
         answer: apply::Answer,
     },
     /// The state was replaced by a snapshot: reads go to this reader from now on.
     Restored(mvcc::Reader),
     /// The member's settings have changed: calls get these limits from now on.
     Limits(Arc<crate::Limits>),
-    /// The leader's answer to an [`crate::AskLeader`] of this reactor, or why the leader gave no answer.
+    /// The leader's response to an [`crate::AskLeader`] of this reactor, or why the leader gave no
+    /// response.
     Leader {
         /// The token in the request.
         token: u64,
-        /// The answer.
+        /// The response.
         result: Result<crate::LeaderAnswer, api::Error>,
     },
     /// A client's connection, the permit that counts it, and the kind of port that accepted it.
@@ -85,8 +86,9 @@ pub enum Socket {
 
 /// A reactor's queue. The lock is held only while a message is added or the vector is swapped.
 ///
-/// The queue itself has no limit. Everything in it answers something that the reactor has asked for, and the reactor limits
-/// that; the number of sockets is limited by the file descriptors of the process.
+/// The queue itself has no limit. Everything in it is a response to something that the reactor has
+/// requested, and the reactor limits that; the number of sockets is limited by the file descriptors
+/// of the process.
 #[derive(Debug, Default)]
 pub struct Inbox {
     queue: Mutex<Queue>,

@@ -44,7 +44,7 @@ pub struct Link {
 
 impl Link {
     /// Sends an event to consensus, without waiting for capacity in its queue.
-    pub(crate) fn tell_consensus(&self, event: replica::Event) -> Result<(), Error> {
+    pub(crate) fn send_to_consensus(&self, event: replica::Event) -> Result<(), Error> {
         self.consensus.try_send(event).map_err(|err| match err {
             TrySendError::Full(_) => Error::TooManyRequests,
             TrySendError::Closed(_) => Error::Stopped,
@@ -73,22 +73,22 @@ pub enum WatchInput {
     },
 }
 
-/// A request for the leader. The answer always comes back as [`crate::ReactorMessage::Leader`].
+/// A request for the leader. The response always comes back as [`crate::ReactorMessage::Leader`].
 #[derive(Debug)]
 pub struct AskLeader {
     /// Identifies the request; a [`crate::Token`], which names the reactor.
     pub token: u64,
     /// Identifies the client's connection, for fair queueing.
     pub client: u64,
-    /// When the call that needs the answer times out.
+    /// When the RPC that needs the response times out.
     pub deadline: Instant,
     /// The request.
     pub request: LeaderRequest,
-    /// The token of the user on whose behalf the leader is asked, if the leader checks that.
+    /// The token of the user on whose behalf the leader is queried, if the leader checks that.
     pub auth_token: Option<auth::Token>,
 }
 
-/// A request that only a leader can answer.
+/// A request that only a leader can serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderRequest {
     /// Renew a lease.
@@ -104,7 +104,7 @@ pub enum LeaderRequest {
     Promote(u64),
 }
 
-/// The answer to a [`LeaderRequest`].
+/// The response to a [`LeaderRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderAnswer {
     /// The new TTL in seconds; `None` if the lease does not exist.

@@ -62,7 +62,7 @@ pub(crate) struct LoadBoard {
     /// Counts the changes of `entries`, so that a reactor needs the lock only after one.
     version: AtomicU64,
     /// Each open request to the leader holds a clone, so the count of references is their number.
-    pub(crate) leader_questions: Arc<()>,
+    pub(crate) leader_requests: Arc<()>,
 }
 
 #[derive(Debug)]
@@ -98,7 +98,7 @@ impl Reporter {
 
     /// Whether the board has changed since [`Reporter::read`].
     #[inline]
-    pub(crate) fn has_news(&self) -> bool {
+    pub(crate) fn has_updates(&self) -> bool {
         self.board.version.load(Ordering::Relaxed) != self.version
     }
 

@@ -98,13 +98,13 @@ fn no_message_is_lost_beside_a_visit_without_news() {
 fn a_task_that_wakes_itself_gets_another_turn() {
     model(4, || {
         let inbox = Arc::new(Inbox::new());
-        let mut has_news = false;
+        let mut has_updates = false;
         start(&inbox, move |new, cx| {
-            if has_news {
+            if has_updates {
                 return Poll::Ready(());
             }
-            has_news = new > 0;
-            if has_news {
+            has_updates = new > 0;
+            if has_updates {
                 cx.waker().wake_by_ref();
             }
             Poll::Pending

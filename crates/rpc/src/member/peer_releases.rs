@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub struct PeerReleases {
     known: RwLock<BTreeMap<u64, PeerRelease>>,
-    /// How many requests have wanted all members to be asked, and for how many of these that is done.
+    /// How many requests have wanted all members to be queried, and for how many of these that is
+    /// done.
     wanted: AtomicU64,
     given: AtomicU64,
     has_nested_transactions: AtomicBool,
@@ -23,7 +24,7 @@ pub struct PeerReleases {
 }
 
 impl PeerReleases {
-    /// What each member has last answered.
+    /// What each member has last reported.
     #[must_use]
     pub fn known(&self) -> BTreeMap<u64, PeerRelease> {
         self.known.read().clone()
@@ -51,12 +52,12 @@ impl PeerReleases {
     #[doc(hidden)]
     pub fn note_nested_transaction(&self) {
         if !self.has_nested_transactions.swap(true, Ordering::SeqCst) {
-            self.judge_again();
+            self.reevaluate();
         }
     }
 
     /// Triggers a new check of the releases, because the cluster's conditions have changed.
-    pub(crate) fn judge_again(&self) {
+    pub(crate) fn reevaluate(&self) {
         self.changed.notify_one();
     }
 
@@ -73,19 +74,20 @@ impl PeerReleases {
             .filter(|wanted| *wanted > self.given.load(Ordering::SeqCst))
     }
 
-    /// Publishes the answers. `renewal` was pending when the members were asked.
+    /// Publishes the responses. `renewal` was pending when the members were queried.
     pub fn publish(&self, releases: BTreeMap<u64, PeerRelease>, renewal: Option<u64>) {
         *self.known.write() = releases;
         self.given.fetch_max(renewal.unwrap_or(0), Ordering::SeqCst);
     }
 
-    /// Wakes the tasks that ask other members, because the members or the connections to them have changed.
+    /// Wakes the tasks that query other members, because the members or the connections to them
+    /// have changed.
     pub fn notify(&self) {
         self.changed.notify_one();
         self.changed_for_lookout.notify_one();
     }
 
-    /// Waits until there may be a member to ask.
+    /// Waits until there may be a member to query.
     pub async fn notified(&self) {
         self.changed.notified().await;
     }

@@ -1,6 +1,6 @@
 //! The kinds of ports and what they serve.
 
-/// The kind of port that accepted a connection. It decides what the client may ask for.
+/// The kind of port that accepted a connection. It decides what the client may request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Port {
     /// gRPC, and over HTTP/1 the JSON gateway and all endpoints: `--listen-client-urls`.

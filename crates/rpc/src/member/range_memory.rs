@@ -46,19 +46,19 @@ pub struct RangeMemory {
 
 /// The part of the [`RangeMemory`] that one range holds.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct RangeReservation {
     memory: RangeMemory,
     permit: OwnedSemaphorePermit,
 }
 
 /// A chunk of a response that frees its part of a share when it is dropped.
-struct CountedPiece {
+struct CountedChunk {
     bytes: Bytes,
     #[expect(dead_code, reason = "held only for its `Drop`")]
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl AsRef<[u8]> for CountedPiece {
+impl AsRef<[u8]> for CountedChunk {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -87,13 +87,13 @@ impl RangeMemory {
     }
 
     /// A share without memory.
-    pub(crate) fn empty_share(&self) -> Share {
+    pub(crate) fn empty_reservation(&self) -> RangeReservation {
         let permit = self.try_take(0).expect("the semaphore is never closed");
-        Share { memory: self.clone(), permit }
+        RangeReservation { memory: self.clone(), permit }
     }
 
     /// Waits for the memory of a response that had this size.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Result<Share, Status> {
+    pub(crate) async fn reserve(&self, bytes: usize) -> Result<RangeReservation, Status> {
         // The range may have grown meanwhile, and gets no more memory while others wait.
         let bytes = bytes.saturating_add(bytes / 16).min(self.bytes);
         let fits_spare = bytes <= self.bytes / SPARE_DIVISOR / SPARE_DIVISOR;
@@ -108,7 +108,7 @@ impl RangeMemory {
             Ok(permit) = take(&self.spare), if fits_spare => permit,
             () = giving_up => return Err(NO_MEMORY),
         };
-        Ok(Share { memory: self.clone(), permit })
+        Ok(RangeReservation { memory: self.clone(), permit })
     }
 
     fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
@@ -132,7 +132,7 @@ fn permits(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("no share exceeds the whole memory")
 }
 
-impl Share {
+impl RangeReservation {
     /// Takes the memory for a response of this size, and returns whether it was free. Small responses need none.
     /// A share of the spare memory does not grow.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
@@ -154,7 +154,7 @@ impl Share {
         move |piece| {
             bytes = bytes.saturating_sub(piece.len());
             let permit = self.permit.split(self.permit.num_permits().saturating_sub(bytes));
-            Bytes::from_owner(CountedPiece { bytes: piece, permit })
+            Bytes::from_owner(CountedChunk { bytes: piece, permit })
         }
     }
 }
@@ -171,10 +171,10 @@ mod tests {
     #[test]
     fn shares_grow_until_the_memory_is_used_up() {
         let memory = RangeMemory::new(4 * MIB);
-        let [mut first, mut second] = [(); 2].map(|()| memory.empty_share());
+        let [mut first, mut second] = [(); 2].map(|()| memory.empty_reservation());
         assert!(first.grow_to(3 * MIB) && second.grow_to(MIB));
         assert!(!first.grow_to(3 * MIB + 1));
-        assert!(memory.empty_share().grow_to(Account::SMALL_BYTES_MAX));
+        assert!(memory.empty_reservation().grow_to(Account::SMALL_BYTES_MAX));
         drop(second);
         assert!(first.grow_to(8 * MIB), "it has all of the memory");
         assert!(memory.check(8 * MIB).is_ok() && memory.check(8 * MIB + 1).is_err());
@@ -185,7 +185,7 @@ mod tests {
         // The second response is larger than the memory.
         for (pieces, expected) in [(3, vec![2, 3, 4]), (6, vec![0, 0, 1, 2, 3, 4])] {
             let memory = RangeMemory::new(4 * MIB);
-            let mut share = memory.empty_share();
+            let mut share = memory.empty_reservation();
             assert!(share.grow_to(pieces * MIB));
             let response = vec![Bytes::from(vec![7; MIB]); pieces];
             let counted = Vec::from_iter(response.into_iter().map(share.spread_over(pieces * MIB)));
@@ -204,7 +204,7 @@ mod tests {
         let first = memory.reserve(2 * MIB).await;
         let mut waiting = pin!(memory.reserve(3 * MIB));
         assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        assert!(!memory.empty_share().grow_to(MIB));
+        assert!(!memory.empty_reservation().grow_to(MIB));
         drop(first);
         assert!(waiting.await.expect("memory").grow_to(3 * MIB));
     }

@@ -13,10 +13,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 /// The most requests to `/standby` that wait for the server.
 const CALLS_MAX: usize = 16;
 
-/// A request to `/standby`, with the channel for its answer.
+/// A request to `/standby`, with the channel for its response.
 #[derive(Debug)]
 pub enum StandbyCall {
-    /// Asks for the member's state.
+    /// Requests the member's state.
     Report(oneshot::Sender<Report>),
     /// Asks the member to store the announcement of a planned switchover. An error says why it has
     /// not.

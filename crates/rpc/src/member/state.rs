@@ -20,9 +20,9 @@ use crate::{DebugPages, Login, PeerReleases, RangeMemory, Standby};
 /// Whether the cluster has been able to lose another member since this one started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redundancy {
-    /// No probe has asked.
+    /// No probe has requested the check.
     Unasked,
-    /// A probe has asked, and the member tries to find out.
+    /// A probe has requested the check, and the member tries to find out.
     Awaited,
     /// It has.
     Reached,
@@ -218,7 +218,7 @@ impl State {
     pub fn set_auth(&self, reader: auth::Reader) {
         *self.auth.write() = reader;
         self.auth_version.fetch_add(1, Ordering::Release);
-        self.peer_releases.judge_again();
+        self.peer_releases.reevaluate();
     }
 
     /// Publishes that tokens were issued or revoked. This must happen before any client can learn
@@ -268,7 +268,7 @@ impl State {
         &self.peer_releases
     }
 
-    /// What `/readyz?include=redundancy` asks for, and what the member has found.
+    /// What `/readyz?include=redundancy` requests, and what the member has found.
     #[must_use]
     pub fn redundancy(&self) -> &watch::Sender<Redundancy> {
         &self.redundancy

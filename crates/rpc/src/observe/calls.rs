@@ -130,7 +130,7 @@ impl Observer {
     /// Records the client of a call whose task has just been started.
     pub(crate) fn on_task_started(&mut self, call: &CallInfo, remote: &Remote) {
         if let Some(logger) = &mut self.activity.logger {
-            logger.note_task(call, remote);
+            logger.record_task(call, remote);
         }
     }
 
@@ -154,11 +154,11 @@ impl Observer {
         let EndedCall { info, remote, source, stage, kept } = call;
         match kept {
             Some(Kept::Request(request)) => {
-                self.record_answer(info, remote, request, response, users);
+                self.record_response(info, remote, request, response, users);
             }
             Some(Kept::Place(_, bytes)) => {
                 let request = KeptRequest::counted(request, bytes);
-                self.record_answer(info, remote, request, response, users);
+                self.record_response(info, remote, request, response, users);
             }
             None => {}
         }
@@ -212,9 +212,9 @@ impl Observer {
         }
     }
 
-    /// Gives an answered call to the hot spots and the access log.
+    /// Records a completed RPC in the hot spots and the access log.
     #[inline]
-    pub(super) fn record_answer(
+    pub(super) fn record_response(
         &mut self,
         call: &CallInfo,
         remote: &Remote,

@@ -71,7 +71,7 @@ impl Durations {
         }
     }
 
-    /// Records how long a request took that was answered or has failed.
+    /// Records how long a request took that was served or has failed.
     pub(super) fn record_request(&mut self, kind: RequestType, success: bool, took: Duration) {
         let vec = &self.requests;
         self.children[kind as usize][usize::from(success)]

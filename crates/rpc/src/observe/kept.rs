@@ -107,7 +107,7 @@ impl Observer {
         Some(Kept::Request(kept))
     }
 
-    /// Records a request that its handler has answered at once, so that nothing needs to be kept.
+    /// Records a request that its handler has served at once, so that nothing needs to be kept.
     #[inline]
     pub(crate) fn record_without_keeping(
         &mut self,
@@ -118,13 +118,13 @@ impl Observer {
         users: &mut Users,
     ) {
         if let Some(request) = self.activity.classify(call.rpc, request, &self.limits) {
-            self.record_answer(call, remote, request, response, users);
+            self.record_response(call, remote, request, response, users);
         }
     }
 
     /// Records where a call's request waits, until its owner asks what to keep.
     #[inline]
-    pub(super) fn note_place(&mut self, call: &CallInfo, place: RequestPlace) {
+    pub(super) fn record_location(&mut self, call: &CallInfo, place: RequestPlace) {
         if self.activity.is_on(&self.limits) {
             self.last_place = Some((call.key, place));
         }

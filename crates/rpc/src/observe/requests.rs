@@ -75,7 +75,7 @@ impl Observer {
     #[inline]
     pub(crate) fn on_read_batched(&mut self, call: &CallInfo, batch_id: u64, part: Range<usize>) {
         if call.rpc == Rpc::KvRange {
-            self.note_place(call, RequestPlace::Reads(batch_id, part));
+            self.record_location(call, RequestPlace::Reads(batch_id, part));
         }
     }
 
@@ -84,7 +84,7 @@ impl Observer {
     pub(crate) fn on_proposed(&mut self, call: &CallInfo, id: u64, users: &mut Users) {
         // Other entries differ from their requests.
         if matches!(call.rpc, Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn) {
-            self.note_place(call, RequestPlace::Proposal(id));
+            self.record_location(call, RequestPlace::Proposal(id));
         }
         self.on_change_requested(call, users);
         self.traces.add_event(call.key, "Send raft proposal");
@@ -95,7 +95,7 @@ impl Observer {
     #[inline]
     pub(crate) fn on_change_requested(&mut self, call: &CallInfo, users: &mut Users) {
         if let Some(logger) = &mut self.activity.logger {
-            logger.note_write(call.key, user_name(users, call));
+            logger.record_write(call.key, user_name(users, call));
         }
     }
 
@@ -162,7 +162,7 @@ impl Observer {
             && let Ok((_, outcome)) = result
         {
             let outcome = Some(Outcome::Txn(outcome));
-            self.note_reply(call.key, Reply { outcome, side_effect: None, is_answered: true });
+            self.record_reply(call.key, Reply { outcome, side_effect: None, is_answered: true });
         }
     }
 
@@ -187,7 +187,7 @@ impl Observer {
                 self.slow_steps.on_write(entry, took, in_apply, outcome);
             }
         }
-        self.note_reply(call.key, reply);
+        self.record_reply(call.key, reply);
     }
 
     /// Ends a proposal that has got no reply from apply.
@@ -203,7 +203,7 @@ impl Observer {
             ProposalFailure::Withdrawn | ProposalFailure::ExpiredUnsent => {
                 logger.on_withdrawn(call.key, self.now);
             }
-            ProposalFailure::Expired(id) => logger.note_expired(id, call.key),
+            ProposalFailure::Expired(id) => logger.record_expired(id, call.key),
         }
     }
 
@@ -223,7 +223,7 @@ impl Observer {
 
     /// Ends the oldest keep-alive of a LeaseKeepAlive stream.
     #[inline]
-    pub(crate) fn end_renewal(&mut self, call: CallKey) {
+    pub(crate) fn end_keep_alive(&mut self, call: CallKey) {
         self.traces.end_operation(call);
     }
 
@@ -239,13 +239,13 @@ impl Observer {
 
     /// Tells the access log what a request has done, unless its response shows that.
     #[inline]
-    fn note_reply(&mut self, call: CallKey, reply: Reply) {
+    fn record_reply(&mut self, call: CallKey, reply: Reply) {
         let Reply { outcome, side_effect, is_answered } = reply;
         if let Some(logger) = &mut self.activity.logger
             && (!is_answered || side_effect.is_some() || matches!(outcome, Some(Outcome::Txn(_))))
             && let Some(applied) = Applied::new(outcome, side_effect.map(|it| *it))
         {
-            logger.note_outcome(call, applied);
+            logger.record_outcome(call, applied);
         }
     }
 }

@@ -199,7 +199,7 @@ impl SlowRequests {
         }
     }
 
-    /// Drops the statistics that no call has asked for.
+    /// Drops the statistics that no call has requested.
     #[inline]
     pub(super) fn clear(&mut self) {
         if !self.stats.is_empty() {
@@ -233,7 +233,7 @@ impl SlowRequests {
             content: String::new(),
         });
         let started = Timestamp::now().checked_sub(took).unwrap_or_default();
-        macro_rules! tell {
+        macro_rules! log_at {
             ($level:expr) => {
                 tracing::event!(
                     $level,
@@ -251,7 +251,7 @@ impl SlowRequests {
             };
         }
         // With the debug level enabled, etcd logs slow calls at that level, too.
-        if tracing::enabled!(Level::DEBUG) { tell!(Level::DEBUG) } else { tell!(Level::WARN) }
+        if tracing::enabled!(Level::DEBUG) { log_at!(Level::DEBUG) } else { log_at!(Level::WARN) }
     }
 }
 

@@ -170,7 +170,7 @@ fn txn_detail(is_read_only: bool, outcome: Option<&TxnOutcome>) -> String {
 }
 
 /// The long steps in etcd's form. Between its two spaces, etcd has the fields of a step.
-fn shown(steps: &[Step]) -> Vec<String> {
+fn format_steps(steps: &[Step]) -> Vec<String> {
     let long = steps.iter().filter(|(_, took)| *took > LONG_STEP);
     long.map(|(name, took)| format!("'{name}'  (duration: {})", std_duration(*took))).collect()
 }
@@ -182,7 +182,7 @@ fn log(operation: &str, detail: &str, took: Duration, steps: &[Step]) {
     let end = Timestamp::now();
     let start = end.checked_sub(took).unwrap_or_default();
     let zone = TimeZone::system();
-    let steps = shown(steps);
+    let steps = format_steps(steps);
     let detail = format!("{{{detail}}}");
     tracing::info!(
         trace_id = u32::from_le_bytes(id) >> 1,
@@ -217,7 +217,7 @@ mod tests {
         slow.on_agreement(CALL, ms(30));
         let end = ReadEnd::OnWorker { took: ms(70), is_success: true };
         assert_eq!(
-            shown(&slow.steps_of_read(CALL, ms(500), end)),
+            format_steps(&slow.steps_of_read(CALL, ms(500), end)),
             [
                 "'agreement among raft nodes before linearized reading'  (duration: 30ms)",
                 "'wait to be served'  (duration: 400ms)",
@@ -231,11 +231,11 @@ mod tests {
     fn a_read_shows_only_the_steps_in_which_it_has_spent_time() {
         let mut slow = SlowSteps::default();
         assert_eq!(
-            shown(&slow.steps_of_read(CALL, ms(201), ReadEnd::InTurn(ms(200)))),
+            format_steps(&slow.steps_of_read(CALL, ms(201), ReadEnd::InTurn(ms(200)))),
             ["'read keys from the index and the database'  (duration: 200ms)"]
         );
         assert_eq!(
-            shown(&slow.steps_of_read(CALL, ms(7000), ReadEnd::Refused)),
+            format_steps(&slow.steps_of_read(CALL, ms(7000), ReadEnd::Refused)),
             ["'agreement among raft nodes before linearized reading'  (duration: 7s)"]
         );
     }

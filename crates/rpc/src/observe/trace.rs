@@ -45,7 +45,7 @@ struct CallSpans {
     context: Context,
     /// `None` for an internal call, whose operations belong to the client's call.
     call: Option<Span>,
-    /// Operations that wait for their answer, the oldest first.
+    /// Operations that wait for their response, the oldest first.
     operations: VecDeque<Span>,
     /// Watchers by their IDs, which clients choose.
     watchers: HashMap<i64, Span>,
@@ -107,7 +107,7 @@ impl Traces {
         self.export(ended);
     }
 
-    /// Follows the life of watchers. The hub answers requests to create them in order.
+    /// Follows the life of watchers. The hub handles requests to create them in order.
     pub(super) fn on_watch_responses(&mut self, call: CallKey, responses: &[Response]) {
         for Response { watch_id, kind, .. } in responses {
             let Some(CallSpans { operations, watchers, .. }) = self.calls.get_mut(&call) else {

@@ -16,8 +16,8 @@ use crate::transport::Remote;
 /// What a call has waited for.
 #[derive(Debug)]
 pub(crate) enum CallEvent<'a> {
-    /// The answer of another part of the member, as a handler has processed it. The request comes with it if the reactor has
-    /// held that until now.
+    /// The response of another part of the member, as a handler has processed it. The request comes
+    /// with it if the reactor has held that until now.
     Result(Result<Next, Status>, Option<KeptMessage>),
     /// This member's state is now fresh enough for a linearizable read. Its request is in the batch's arena.
     ReadReady(PendingRead, &'a [u8]),
@@ -41,7 +41,7 @@ pub(crate) trait CallOwner {
     fn remote(&self, id: Self::Id) -> Option<&Remote>;
 
     /// Sends the reactor's frame as the response of a unary call, which ends with it.
-    fn answer(&mut self, id: Self::Id, reactor: &mut ReactorState);
+    fn send_unary_response(&mut self, id: Self::Id, reactor: &mut ReactorState);
 
     /// Sends the reactor's frame as a response of a stream.
     fn send(&mut self, id: Self::Id, reactor: &mut ReactorState);
@@ -132,12 +132,12 @@ pub(crate) trait CallOwner {
                 *state = CallState::Work(flag);
                 self.start_job(id, job, reactor);
             }
-            Ok(Next::Answer) if info.is_unary() => self.answer(id, reactor),
-            Ok(Next::Answer) => self.send(id, reactor),
+            Ok(Next::Respond) if info.is_unary() => self.send_unary_response(id, reactor),
+            Ok(Next::Respond) => self.send(id, reactor),
             Ok(Next::Renewed(position, result)) => {
-                self.continue_renewals(id, Some((position, result)), reactor);
+                self.continue_keep_alives(id, Some((position, result)), reactor);
             }
-            Ok(Next::Resumed) => self.continue_renewals(id, None, reactor),
+            Ok(Next::Resumed) => self.continue_keep_alives(id, None, reactor),
             Ok(Next::Stream(stream)) => {
                 *state = CallState::Stream(stream);
                 self.send_stream(id, reactor);
@@ -147,7 +147,7 @@ pub(crate) trait CallOwner {
 
     /// Takes the position and the result of a keep-alive, or else the end of a pause, and sends the
     /// responses that are next in order.
-    fn continue_renewals(
+    fn continue_keep_alives(
         &mut self,
         id: Self::Id,
         result: Option<(u64, Renewed)>,

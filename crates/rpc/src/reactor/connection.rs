@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::Port;
 use crate::call::ConnectionKey;
-use crate::http::page_streams::PageStreams;
-use crate::http::pages::Pages;
+use crate::http::page_streams::HttpStreams;
+use crate::http::pages::HttpEndpoints;
 use crate::reactor_state::ReactorState;
 use crate::transport::Transport;
 pub(crate) use http2::Http2;
@@ -30,10 +30,10 @@ const READS_MAX: usize = 16;
 const WRITES_MAX: usize = 64;
 /// After this many bytes a connection continues in the next iteration, so that a long response does
 /// not hold up other ones.
-const TURN_BYTES_MAX: usize = 256 << 10;
+const ITERATION_BYTES_MAX: usize = 256 << 10;
 
-/// Whether the first line is that of an HTTP/1 request; `None` while it is incomplete. A connection that begins
-/// otherwise is closed without an answer, as in etcd.
+/// Whether the first line is that of an HTTP/1 request; `None` while it is incomplete. A connection
+/// that begins otherwise is closed without a response, as in etcd.
 fn speaks_http1(prefix: &[u8]) -> Option<bool> {
     let Some(end) = prefix.iter().position(|byte| *byte == b'\n') else {
         return if prefix.len() < FIRST_LINE_MAX { None } else { Some(false) };
@@ -53,7 +53,7 @@ pub(crate) struct Connection {
     transport: Transport,
     pub(crate) port: Port,
     /// Answers HTTP/2 requests that are not gRPC calls. `None` without TLS, as in etcd, and on ports for gRPC only.
-    pages: Option<Pages>,
+    pages: Option<HttpEndpoints>,
     pub(crate) phase: Phase,
     /// Whether this connection is on the reactor's list of connections to write.
     pub(crate) is_dirty: bool,
@@ -96,13 +96,13 @@ impl Connection {
         waker: Waker,
         transport: Transport,
         port: Port,
-        pages: &Pages,
+        pages: &HttpEndpoints,
         reactor: &ReactorState,
     ) -> Self {
         let deadline = reactor.now + reactor.link.limits.handshake_timeout;
         let phase = Phase::Sniff { prefix: Vec::new(), deadline };
-        let has_pages = transport.is_secure() && port != Port::Grpc;
-        let pages = has_pages.then(|| pages.clone());
+        let has_http_endpoints = transport.is_secure() && port != Port::Grpc;
+        let pages = has_http_endpoints.then(|| pages.clone());
         Self { key, waker, transport, port, pages, phase, is_dirty: false }
     }
 
@@ -182,7 +182,7 @@ impl Connection {
                 let remote = self.transport.remote();
                 let pages = self.pages.take();
                 let pages =
-                    pages.map(|pages| PageStreams::new(pages, self.port, self.key, remote.clone()));
+                    pages.map(|pages| HttpStreams::new(pages, self.port, self.key, remote.clone()));
                 let local = reactor.link.tracer.as_ref().and_then(|_| self.transport.local());
                 let mut http2 =
                     Box::new(Http2::new(self.key, remote, local, pages, deadline, reactor));
@@ -216,9 +216,9 @@ impl Connection {
         let Phase::Http2(http2) = &mut self.phase else { return NextAction::Wait };
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
-        let mut turn_bytes = 0;
+        let mut iteration_bytes = 0;
         for _ in 0..WRITES_MAX {
-            if turn_bytes >= TURN_BYTES_MAX && !http2.has_borrowed_responses() {
+            if iteration_bytes >= ITERATION_BYTES_MAX && !http2.has_borrowed_responses() {
                 break;
             }
             if !http2.output().has_remaining() {
@@ -242,7 +242,7 @@ impl Connection {
                 Poll::Ready(Ok(0) | Err(_)) => return NextAction::Close,
                 Poll::Ready(Ok(written)) => {
                     output.advance(written);
-                    turn_bytes += written;
+                    iteration_bytes += written;
                     http2.on_written(reactor);
                 }
             }

@@ -72,7 +72,7 @@ impl InternalCall {
         self.untaken += frame.message_len();
         if self.source == Source::Gateway && self.info.rpc == Rpc::KvRange {
             // See `InternalClient::range`.
-            for piece in frame.take_message_pieces() {
+            for piece in frame.take_message_chunks() {
                 let _ = self.responses.send(Ok(piece));
             }
         } else {
@@ -108,7 +108,7 @@ impl InternalCall {
 }
 
 impl InternalCalls {
-    /// Carries out what a task asks for.
+    /// Executes a command from a task.
     pub(crate) fn on_command(&mut self, command: InternalCallCommand, reactor: &mut ReactorState) {
         match command {
             InternalCallCommand::Open {
@@ -352,7 +352,7 @@ impl CallOwner for InternalCalls {
         self.calls.get(&key).map(|call| &call.remote)
     }
 
-    fn answer(&mut self, key: CallKey, reactor: &mut ReactorState) {
+    fn send_unary_response(&mut self, key: CallKey, reactor: &mut ReactorState) {
         let Some(mut call) = self.calls.remove(&key) else { return };
         reactor.observer.end_with_response(call.end(), &[][..], &reactor.frame, &mut reactor.users);
         call.pass_response(&mut reactor.frame);

@@ -37,12 +37,12 @@ impl EventLoop {
                 }
             }
             ReactorMessage::Limits(limits) => self.reactor.set_limits(limits),
-            ReactorMessage::Answer { token, answer } => self.on_answer(token, answer),
+            ReactorMessage::Answer { token, answer } => self.on_apply_response(token, answer),
             ReactorMessage::Restored(reader) => {
                 self.pages.handle_restore(reader.clone());
                 self.reactor.link.reader = reader;
             }
-            ReactorMessage::Leader { token, result } => self.on_leader_answer(token, result),
+            ReactorMessage::Leader { token, result } => self.on_leader_response(token, result),
             ReactorMessage::Socket(socket, permit, port) => self.accept(socket, permit, port, None),
             ReactorMessage::SecureSocket(socket, permit, port, handshake) => {
                 self.accept(socket, permit, port, Some(handshake));
@@ -51,7 +51,7 @@ impl EventLoop {
         }
     }
 
-    /// Answers the calls whose proposals were applied.
+    /// Responds to the RPCs whose proposals were applied.
     fn on_replies(&mut self, replies: Vec<apply::Reply>) {
         let mut counted = 0;
         let may_have_orphans = self.reactor.pending.proposals.may_have_orphans();
@@ -237,8 +237,8 @@ impl EventLoop {
         }
     }
 
-    /// The call that waits for this answer. If users or roles have changed since the
-    /// user's permissions were checked, the call ends.
+    /// The RPC that waits for this response. If users or roles have changed since the user's
+    /// permissions were checked, the RPC ends.
     fn take_pending_command(&mut self, token: u64) -> Option<PendingCommand> {
         let waiter = self.reactor.pending.commands.take(token)?;
         if waiter.checked_at.is_some_and(|revision| self.reactor.users.has_changed_since(revision))
@@ -249,8 +249,8 @@ impl EventLoop {
         Some(waiter)
     }
 
-    /// Passes the apply thread's answer to a command on to the handler.
-    fn on_answer(&mut self, token: u64, answer: apply::Answer) {
+    /// Passes the apply thread's response to a command on to the handler.
+    fn on_apply_response(&mut self, token: u64, answer: apply::Answer) {
         let Some(waiter) = self.take_pending_command(token) else { return };
         let PendingCommand { call, attachment, .. } = waiter;
         let is_open = self.is_open(call.key);
@@ -274,8 +274,8 @@ impl EventLoop {
         self.complete(call.key, result, None);
     }
 
-    /// The same for the answer of the leader.
-    fn on_leader_answer(&mut self, token: u64, result: Result<LeaderAnswer, Error>) {
+    /// The same for the response of the leader.
+    fn on_leader_response(&mut self, token: u64, result: Result<LeaderAnswer, Error>) {
         let Some(waiter) = self.take_pending_command(token) else { return };
         let PendingCommand { call, lease: id, renewal, .. } = waiter;
         let reactor = &mut self.reactor;
@@ -300,10 +300,10 @@ impl EventLoop {
     /// Handles a message of a task or a worker thread of this reactor.
     pub(super) fn on_task_message(&mut self, message: TaskMessage) {
         match message {
-            TaskMessage::PageRead(page) => self.reactor.pending.reads.add_page(page),
+            TaskMessage::HttpRead(page) => self.reactor.pending.reads.add_http_read(page),
             TaskMessage::WorkerResult(result) => self.on_worker_result(result),
             TaskMessage::LargeRange { call, request, bytes } => {
-                let next = service::kv::put_off(&self.reactor, &call, request, bytes);
+                let next = service::kv::defer_range(&self.reactor, &call, request, bytes);
                 self.complete(call.key, Ok(next), None);
             }
             TaskMessage::Password(password) => {
@@ -315,7 +315,7 @@ impl EventLoop {
                 self.continue_call(call, CallEvent::Snapshot(result));
             }
             TaskMessage::TaskResult(call, result) => {
-                let result = result.map(|frame| self.answer_with(frame));
+                let result = result.map(|frame| self.respond_with(frame));
                 self.complete(call, result, None);
             }
             TaskMessage::StreamReady(call) => self.continue_call(call, CallEvent::StreamReady),
@@ -324,10 +324,10 @@ impl EventLoop {
             }
             TaskMessage::Secured(transport, port) => self.add(transport, port),
             TaskMessage::Claim(report) => self.reactor.load.count_claim(report, self.reactor.now),
-            TaskMessage::PagePart(key, part) => {
+            TaskMessage::HttpResponsePart(key, part) => {
                 let http2 = self.connections.get(key).and_then(Connection::http2);
                 if let Some(http2) = http2 {
-                    http2.on_page_part(part, &mut self.reactor);
+                    http2.on_http_part(part, &mut self.reactor);
                     self.mark_dirty(key);
                 }
             }
@@ -340,19 +340,20 @@ impl EventLoop {
         let result = match call.rpc {
             Rpc::KvRange => service::kv::on_worker_result(&mut self.reactor, worked),
             Rpc::KvTxn => service::txn::on_worker_result(&mut self.reactor, worked),
-            _ => worked.result.map(|frame| self.answer_with(frame)),
+            _ => worked.result.map(|frame| self.respond_with(frame)),
         };
         self.complete(call.key, result, None);
     }
 
     /// Makes a response that was written elsewhere the reactor's frame.
-    fn answer_with(&mut self, frame: Frame) -> Next {
+    fn respond_with(&mut self, frame: Frame) -> Next {
         self.reactor.frame = frame;
-        Next::Answer
+        Next::Respond
     }
 
-    /// Continues a call with a handler's decision, or with the answer that it has waited for. `request` is the call's
-    /// request if that has just left its [place](crate::observe::RequestPlace).
+    /// Continues an RPC with a handler's decision, or with the response that it has waited for.
+    /// `request` is the RPC's request if that has just left its
+    /// [place](crate::observe::RequestPlace).
     pub(super) fn complete(
         &mut self,
         call: CallKey,
@@ -360,7 +361,7 @@ impl EventLoop {
         request: Option<KeptMessage>,
     ) {
         match &result {
-            Ok(Next::Answer) => self.reactor.observer.on_result(call, Ok(&self.reactor.frame)),
+            Ok(Next::Respond) => self.reactor.observer.on_result(call, Ok(&self.reactor.frame)),
             Err(status) => self.reactor.observer.on_result(call, Err(status)),
             Ok(_) => {}
         }

@@ -8,7 +8,7 @@ use crate::message::Frame;
 #[cfg(feature = "interop")]
 use crate::service::interop::Echo;
 
-/// Writes an RPC's response in the encoding that its request headers ask for.
+/// Writes an RPC's response in the encoding that its request headers specify.
 #[derive(Clone, Debug)]
 pub(crate) struct ResponseWriter {
     proto_subtype: bool,

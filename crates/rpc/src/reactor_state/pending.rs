@@ -1,4 +1,4 @@
-//! The requests of a reactor to the other threads, and the calls that wait for the answers.
+//! The requests of a reactor to the other threads, and the RPCs that wait for the responses.
 //!
 //! Each component batches the requests of an event loop iteration, submits them at its end, and
 //! matches results to waiting RPCs by ID.
@@ -32,7 +32,7 @@ use watches::Watches;
 /// `peers` thread.
 const VISIT_REQUESTS_MAX: usize = 4;
 
-/// The cause of a refusal by [`Link::tell_consensus`].
+/// The cause of a refusal by [`Link::send_to_consensus`].
 pub(crate) const CONSENSUS_IS_FULL: &str = "the queue of consensus is full";
 
 /// A call that has stopped waiting with an error, and does not know it yet.
@@ -84,7 +84,7 @@ impl Pending {
     /// Sends the iteration's requests to the other threads. Proposals, reads and watch requests
     /// each go as one batch.
     #[inline]
-    pub(super) fn hand_over(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
+    pub(super) fn submit(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
         if self.proposals.has_waiting() {
             self.proposals.admit_waiting(link, now, observer, &mut self.failures);
         }
@@ -94,17 +94,17 @@ impl Pending {
             let is_short = proposals + reads <= VISIT_REQUESTS_MAX;
             let _visit = is_short.then(|| link.consensus_task.visit());
             if proposals > 0 {
-                self.proposals.hand_over(link, now, observer, &mut self.failures);
+                self.proposals.submit(link, now, observer, &mut self.failures);
             }
             if reads > 0 {
-                self.reads.hand_over(link, now, observer, &mut self.failures);
+                self.reads.submit(link, now, observer, &mut self.failures);
             }
         }
         if self.commands.has_unsent() {
-            self.commands.hand_over(link, &mut self.failures);
+            self.commands.submit(link, &mut self.failures);
         }
         if self.watches.is_due() {
-            self.watches.hand_over(link);
+            self.watches.submit(link);
         }
     }
 

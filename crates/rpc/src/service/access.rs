@@ -84,8 +84,8 @@ pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
     }
 }
 
-/// Rejects a call that the user may not make. Returns `Some` if the user is not known yet, and the
-/// call must wait. `is_fresh` says that this member has applied everything that was committed when
+/// Rejects an RPC that the user may not make. Returns `Some` if the user is not known yet, and the
+/// RPC must wait. `is_fresh` says that this member has applied everything that was committed when
 /// the request came.
 ///
 /// Another member may have issued a token a moment ago that this member does not know yet. Then the

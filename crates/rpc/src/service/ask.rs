@@ -157,7 +157,7 @@ fn command_for(
     Ok(Next::Wait)
 }
 
-/// Whether a call that can wait should send a request to the leader now.
+/// Whether an RPC that can wait should send a request to the leader now.
 pub(super) fn can_forward_to_leader(reactor: &ReactorState, call: &CallInfo) -> bool {
     reactor.pending.commands.has_capacity(call, &reactor.link, reactor.load.others.reactors + 1)
 }
@@ -175,8 +175,13 @@ pub(super) fn leader(
     }
     let is_promotion = matches!(request, LeaderRequest::Promote(_));
     let token = if is_promotion { reactor.users.token(call.credentials) } else { None };
-    let asked =
-        reactor.pending.commands.ask_leader(waiter, request, token, &reactor.link, reactor.now);
+    let asked = reactor.pending.commands.forward_to_leader(
+        waiter,
+        request,
+        token,
+        &reactor.link,
+        reactor.now,
+    );
     asked.map_err(|error| reactor.observer.explain(error, CAUSE))?;
     if is_promotion {
         reactor.observer.on_change_requested(&call, &mut reactor.users);

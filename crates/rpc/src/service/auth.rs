@@ -22,7 +22,7 @@ use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 pub(crate) use self::password_check::PasswordCheck;
-use super::{Next, Result, answer, ask, decode, decode_for_voter, refuse_learner};
+use super::{Next, Result, ask, decode, decode_for_voter, refuse_learner, write_response};
 use crate::call::CallInfo;
 use crate::member::login::{PasswordClient, random};
 use crate::reactor_state::{Attachment, PendingProposal, ReactorState, ReadOp};
@@ -173,7 +173,7 @@ fn hash(
         encode_base64(hash.format_for_version(bcrypt::Version::TwoA).as_bytes(), &mut text);
         Ok(CheckedPassword::Hashed(Zeroizing::new(finish(text))))
     })?;
-    // A hash that is in progress is proposed even if the call ends.
+    // A hash that is in progress is proposed even if the RPC ends.
     reactor.observer.on_change_requested(call, &mut reactor.users);
     Ok(next)
 }
@@ -256,7 +256,7 @@ pub(crate) fn is_of_service(rpc: Rpc) -> bool {
     rpc.method().service == "etcdserverpb.Auth"
 }
 
-/// Continues a call whose password was hashed or compared.
+/// Continues an RPC whose password was hashed or compared.
 pub(crate) fn on_password(reactor: &mut ReactorState, password: PasswordResult) -> Result<Next> {
     let PasswordResult { call, result } = password;
     match result? {
@@ -303,7 +303,7 @@ pub(crate) fn on_authenticated(
     let fingerprint = auth::Token::fingerprint(&token);
     tracing::debug!("user-name" = user, "token-fingerprint" = fingerprint, "authenticated a user");
     let header = Some(reactor.header(revision));
-    answer(reactor, &pb::AuthenticateResponse { header, token })
+    write_response(reactor, &pb::AuthenticateResponse { header, token })
 }
 
 #[cfg(test)]

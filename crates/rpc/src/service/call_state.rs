@@ -1,4 +1,4 @@
-//! What a call waits for after its handler, and the streams that it can become.
+//! What an RPC waits for after its handler, and the streams that it can become.
 
 use api::Status;
 use api::service::Rpc;
@@ -13,33 +13,33 @@ use crate::observe::Stage;
 use crate::reactor_state::ReactorState;
 use crate::task::{CancelFlag, CancelOnDrop, Job};
 
-/// What happens next with a call whose request a handler has taken.
+/// What happens next with an RPC whose request a handler has taken.
 #[derive(Debug)]
 pub(crate) enum Next {
     /// The response is in [`ReactorState::frame`].
-    Answer,
+    Respond,
     /// The response comes later, through the reactor.
     Wait,
     /// The keep-alive at this position of a LeaseKeepAlive stream has its result.
     Renewed(u64, Renewed),
     /// A LeaseKeepAlive stream that has paused may begin further keep-alives.
     Resumed,
-    /// The call goes on as a stream of responses.
+    /// The RPC goes on as a stream of responses.
     Stream(CallStream),
     /// A task computes the response.
     Task(CancelOnDrop),
     /// Another thread computes the response.
     Work(CancelFlag),
-    /// A worker thread computes the response, when the owner of the call starts the job.
+    /// A worker thread computes the response, when the owner of the RPC starts the job.
     Job(CancelFlag, Job),
 }
 
-/// The progress of a call.
+/// The progress of an RPC.
 #[derive(Debug)]
 pub(crate) enum CallState {
     /// The one request has not arrived in full.
     Request,
-    /// Another part of the member works on the request, and its answer comes through the reactor.
+    /// Another part of the member works on the request, and its response comes through the reactor.
     Waiting,
     /// A task computes the response.
     Task(#[expect(dead_code, reason = "dropping it cancels the task")] CancelOnDrop),
@@ -66,7 +66,7 @@ impl CallState {
         })
     }
 
-    /// How far the call has come, for the observer.
+    /// How far the RPC has come, for the observer.
     #[inline]
     pub(crate) fn stage(&self) -> Stage {
         match self {
@@ -114,7 +114,7 @@ impl CallStream {
         }
     }
 
-    /// Handles the end of the client's requests. Returns whether the call is over.
+    /// Handles the end of the client's requests. Returns whether the RPC is over.
     pub(crate) fn on_half_close(&mut self) -> bool {
         match self {
             Self::LeaseKeepAlive(keep_alive) => keep_alive.on_half_close(),

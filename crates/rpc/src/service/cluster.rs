@@ -14,7 +14,7 @@ use cluster::{Cluster, Connected, Member, ProposalError, ReconfigurationError};
 use raft::{ConfChange, ConfChangeType};
 use tracing::{info, warn};
 
-use super::{Next, Result, answer, ask, decode_for_voter};
+use super::{Next, Result, ask, decode_for_voter, write_response};
 use crate::call::CallInfo;
 use crate::reactor_state::{Attachment, PendingCommand, PendingProposal, ReactorState, ReadOp};
 use crate::{LeaderRequest, State};
@@ -41,7 +41,7 @@ pub(crate) fn member_list(
 pub(crate) fn serve_member_list(reactor: &mut ReactorState) -> Result<Next> {
     let header = Some(reactor.header(0));
     let members = members(reactor);
-    answer(reactor, &pb::MemberListResponse { header, members })
+    write_response(reactor, &pb::MemberListResponse { header, members })
 }
 
 /// `MemberAdd`: the new member's ID is made from its URLs and the time.
@@ -146,7 +146,8 @@ pub(crate) fn propose_if_safe(
     let state = &reactor.link.state;
     let cluster = state.cluster();
     if state.peer_releases().pending_renewal().is_some() && cluster.needs_releases(&change) {
-        // The answers take about as long as a read, and the members must be current when they have come.
+        // The responses take about as long as a read, and the members must be current when they
+        // have come.
         return await_members(reactor, call, change, attachment);
     }
     let checked = cluster.check_proposal(&change, &state.peer_releases().known());
@@ -235,7 +236,7 @@ pub(crate) fn on_failed(reactor: &ReactorState, call: &CallInfo, error: Error) {
 pub(crate) fn on_promoted(reactor: &mut ReactorState, members: &[Member]) -> Result<Next> {
     let header = Some(reactor.header(0));
     let members = members.iter().map(to_proto).collect();
-    answer(reactor, &pb::MemberPromoteResponse { header, members })
+    write_response(reactor, &pb::MemberPromoteResponse { header, members })
 }
 
 /// Responds to a change that was applied, with the members as they are now.
@@ -254,14 +255,16 @@ pub(crate) fn on_changed(reactor: &mut ReactorState, proposed: &PendingProposal)
     match proposed.call.rpc {
         Rpc::ClusterMemberAdd => {
             let member = added.map(to_proto);
-            answer(reactor, &pb::MemberAddResponse { header, member, members })
+            write_response(reactor, &pb::MemberAddResponse { header, member, members })
         }
         Rpc::ClusterMemberPromote => {
             reactor.link.metrics.server_learner_promote_successes.inc();
-            answer(reactor, &pb::MemberPromoteResponse { header, members })
+            write_response(reactor, &pb::MemberPromoteResponse { header, members })
         }
-        Rpc::ClusterMemberUpdate => answer(reactor, &pb::MemberUpdateResponse { header, members }),
-        _ => answer(reactor, &pb::MemberRemoveResponse { header, members }),
+        Rpc::ClusterMemberUpdate => {
+            write_response(reactor, &pb::MemberUpdateResponse { header, members })
+        }
+        _ => write_response(reactor, &pb::MemberRemoveResponse { header, members }),
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) struct Client {
 
 /// The first key-value pair of a range, and the header of the response.
 #[derive(Debug)]
-pub(super) struct FirstRow {
+pub(super) struct FirstKeyValue {
     pub(super) header: pb::ResponseHeader,
     pub(super) kv: Option<KeyValue>,
 }
@@ -65,10 +65,10 @@ impl Client {
         self.call(Rpc::KvTxn, request).await
     }
 
-    pub(super) async fn range(&self, request: &pb::RangeRequest) -> Result<FirstRow> {
+    pub(super) async fn range(&self, request: &pb::RangeRequest) -> Result<FirstKeyValue> {
         let response: pb::RangeResponse = self.call(Rpc::KvRange, request).await?;
         let header = response.header.unwrap_or_default();
-        Ok(FirstRow { header, kv: response.kvs.into_iter().next() })
+        Ok(FirstKeyValue { header, kv: response.kvs.into_iter().next() })
     }
 
     pub(super) async fn delete(&self, key: &Bytes) -> Result<pb::ResponseHeader> {
@@ -215,7 +215,7 @@ pub(super) fn delete_op(key: &Bytes) -> pb::RequestOp {
 }
 
 /// The first key-value pair that one operation of a transaction has read.
-pub(super) fn first_row(response: &pb::TxnResponse, op: usize) -> Option<&KeyValue> {
+pub(super) fn first_key_value(response: &pb::TxnResponse, op: usize) -> Option<&KeyValue> {
     match &response.responses.get(op)?.response {
         Some(Response::ResponseRange(range)) => range.kvs.first(),
         _ => None,

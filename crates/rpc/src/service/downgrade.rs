@@ -12,7 +12,7 @@ use cluster::{Cluster, Version};
 use prost::Message as _;
 use tracing::warn;
 
-use super::{Next, Result, answer, ask, decode_for_voter};
+use super::{Next, Result, ask, decode_for_voter, write_response};
 use crate::call::CallInfo;
 use crate::reactor_state::{Downgrade, ReactorState, ReadOp};
 
@@ -60,11 +60,11 @@ pub(crate) fn serve(
     ask::propose(reactor, call, OpRef::DowngradeInfoSet(&change.encode_to_vec()))
 }
 
-/// Answers with the current cluster version.
+/// Responds with the current cluster version.
 pub(crate) fn respond(reactor: &mut ReactorState) -> Result<Next> {
     let version = reactor.link.state.cluster().version().ok_or(Error::ClusterVersionUnavailable)?;
     let header = Some(reactor.header(reactor.link.reader.current_revision()));
-    answer(reactor, &pb::DowngradeResponse { header, version: version.major_minor() })
+    write_response(reactor, &pb::DowngradeResponse { header, version: version.major_minor() })
 }
 
 fn check_target(cluster: &Cluster, target: Version) -> std::result::Result<(), Error> {

@@ -12,14 +12,14 @@ use api::v3electionpb::{
 use api::{Code, Error, Status};
 use bytes::Bytes;
 
-use super::concurrency::{self, Client, FirstRow};
+use super::concurrency::{self, Client, FirstKeyValue};
 use super::spawn::{self, ResponseSender};
 use super::{Next, Result, decode_for_voter};
 use crate::call::CallInfo;
 use crate::reactor_state::ReactorState;
 use crate::task::Cancelled;
 
-/// `Campaign`: answered when the client has become the leader.
+/// `Campaign`: returns when the client has become the leader.
 pub(crate) fn campaign(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -39,7 +39,7 @@ pub(crate) fn proclaim(
     Ok(spawn::unary(reactor, call, |calls, _| async move {
         let client = Client::new(calls);
         let leader = leader_key(&client, request.leader).await?;
-        let header = tell(&client, &leader, request.value).await?;
+        let header = proclaim_value(&client, &leader, request.value).await?;
         Ok(ProclaimResponse { header: Some(header) })
     }))
 }
@@ -109,10 +109,10 @@ async fn win(
     let mut leader = LeaderKey { name: request.name, key, rev: header.revision, lease };
     if !response.succeeded {
         // This lease has campaigned before, and may already be the leader.
-        let kv = concurrency::first_row(&response, 0).cloned().unwrap_or_default();
+        let kv = concurrency::first_key_value(&response, 0).cloned().unwrap_or_default();
         leader.rev = kv.create_revision;
         if kv.value != request.value
-            && let Err(status) = tell(&client, &leader, request.value).await
+            && let Err(status) = proclaim_value(&client, &leader, request.value).await
         {
             let _ = give_up(&client, &leader.key, leader.rev).await;
             return Err(status);
@@ -134,7 +134,11 @@ async fn win(
 }
 
 /// Changes the value of a leader's key, unless the key was deleted or created again.
-async fn tell(client: &Client, leader: &LeaderKey, value: Bytes) -> Result<pb::ResponseHeader> {
+async fn proclaim_value(
+    client: &Client,
+    leader: &LeaderKey,
+    value: Bytes,
+) -> Result<pb::ResponseHeader> {
     let response = client
         .txn(&pb::TxnRequest {
             compare: vec![concurrency::created_at(&leader.key, leader.rev)],
@@ -164,13 +168,15 @@ async fn give_up(client: &Client, key: &Bytes, revision: i64) -> Result<pb::Resp
 async fn follow(
     client: &Client,
     prefix: &Bytes,
-    mut found: FirstRow,
+    mut found: FirstKeyValue,
     messages: &ResponseSender,
 ) -> Result<()> {
     loop {
         let (header, kv) = match found {
-            FirstRow { header, kv: Some(kv) } => (header, kv),
-            FirstRow { header, kv: None } => first_put(client, prefix, header.revision).await?,
+            FirstKeyValue { header, kv: Some(kv) } => (header, kv),
+            FirstKeyValue { header, kv: None } => {
+                first_put(client, prefix, header.revision).await?
+            }
         };
         let key = kv.key.clone();
         let next = header.revision + 1;

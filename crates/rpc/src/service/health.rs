@@ -7,7 +7,7 @@ use api::health as pb;
 use api::{Code, Status};
 use pb::health_check_response::ServingStatus;
 
-use super::{CallStream, Next, Result, answer, decode_for_voter};
+use super::{CallStream, Next, Result, decode_for_voter, write_response};
 use crate::reactor_state::ReactorState;
 
 /// `Check`: the only known service is the server as a whole, whose name is empty.
@@ -17,7 +17,7 @@ pub(crate) fn check(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> 
         return Err(Status::fixed(Code::NotFound, "unknown service"));
     }
     let status = serving_status(reactor);
-    answer(reactor, &pb::HealthCheckResponse { status: status.into() })
+    write_response(reactor, &pb::HealthCheckResponse { status: status.into() })
 }
 
 /// `List`: the only entry is the server as a whole.
@@ -25,20 +25,20 @@ pub(crate) fn list(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let _: pb::HealthListRequest = decode_for_voter(reactor, request)?;
     let status = pb::HealthCheckResponse { status: serving_status(reactor).into() };
     let statuses = HashMap::from([(String::new(), status)]);
-    answer(reactor, &pb::HealthListResponse { statuses })
+    write_response(reactor, &pb::HealthListResponse { statuses })
 }
 
 /// A stream that reports every change of the status.
 #[derive(Debug)]
 pub(crate) struct HealthWatch {
     is_known: bool,
-    told: Option<ServingStatus>,
+    reported: Option<ServingStatus>,
 }
 
 /// `Watch`: sends the status, and sends it again whenever it changes.
 pub(crate) fn watch(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let request: pb::HealthCheckRequest = decode_for_voter(reactor, request)?;
-    let watch = HealthWatch { is_known: request.service.is_empty(), told: None };
+    let watch = HealthWatch { is_known: request.service.is_empty(), reported: None };
     Ok(Next::Stream(CallStream::HealthWatch(watch)))
 }
 
@@ -47,11 +47,11 @@ impl HealthWatch {
     pub(crate) fn advance(&mut self, reactor: &mut ReactorState) -> Result<bool> {
         let status =
             if self.is_known { serving_status(reactor) } else { ServingStatus::ServiceUnknown };
-        if self.told == Some(status) {
+        if self.reported == Some(status) {
             return Ok(false);
         }
-        self.told = Some(status);
-        answer(reactor, &pb::HealthCheckResponse { status: status.into() })?;
+        self.reported = Some(status);
+        write_response(reactor, &pb::HealthCheckResponse { status: status.into() })?;
         Ok(true)
     }
 }

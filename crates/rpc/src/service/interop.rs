@@ -14,7 +14,7 @@ use http2::{Field, HeaderList};
 use tokio::sync::mpsc;
 
 use super::spawn::{self, ResponseSender, TaskStream};
-use super::{CallStream, Next, Result, StreamProgress, answer, decode};
+use super::{CallStream, Next, Result, StreamProgress, decode, write_response};
 use crate::call::{CallInfo, CallKey};
 use crate::reactor_state::ReactorState;
 
@@ -58,7 +58,7 @@ impl Echo {
 
 pub(crate) fn empty_call(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let request: pb::Empty = decode(request)?;
-    answer(reactor, &request)
+    write_response(reactor, &request)
 }
 
 pub(crate) fn unary_call(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
@@ -66,7 +66,7 @@ pub(crate) fn unary_call(reactor: &mut ReactorState, request: &[u8]) -> Result<N
     wanted_status(request.response_status)?;
     let payload = Some(payload(request.response_size)?);
     let id = request.fill_server_id.then(|| format!("{:x}", reactor.link.state.member_id));
-    answer(reactor, &pb::SimpleResponse { payload, server_id: id.unwrap_or_default() })
+    write_response(reactor, &pb::SimpleResponse { payload, server_id: id.unwrap_or_default() })
 }
 
 pub(crate) fn streaming_output_call(
@@ -83,7 +83,7 @@ pub(crate) fn streaming_output_call(
     Ok(Next::Stream(CallStream::Task(responses)))
 }
 
-/// A call with many requests.
+/// An RPC with many requests.
 #[derive(Debug)]
 pub(crate) struct Duplex {
     /// Passes the requests to the task; `None` once there are no more.
@@ -111,7 +111,7 @@ impl Duplex {
             let result = if rpc == Rpc::TestServiceStreamingInputCall {
                 requests.count().await
             } else {
-                requests.answer().await
+                requests.serve_requests().await
             };
             if let Err(status) = result {
                 requests.messages.fail(status).await;
@@ -124,12 +124,12 @@ impl Duplex {
     pub(crate) fn request(&self, message: &[u8]) {
         if let Some(requests) = &self.requests {
             self.waiting.fetch_add(1, Ordering::Relaxed);
-            // An error means that the task has ended, which its responses tell.
+            // An error means that the task has ended, which its responses report.
             let _ = requests.send(message.to_vec());
         }
     }
 
-    /// Tells the task that there are no more requests.
+    /// Notifies the task that there are no more requests.
     pub(crate) fn on_half_close(&mut self) {
         self.requests = None;
     }
@@ -164,7 +164,7 @@ impl Requests {
         Ok(())
     }
 
-    async fn answer(&mut self) -> Result<()> {
+    async fn serve_requests(&mut self) -> Result<()> {
         while let Some(request) = self.next::<pb::StreamingOutputCallRequest>().await {
             let mut request = request?;
             wanted_status(request.response_status.take())?;

@@ -30,7 +30,7 @@ pub(crate) type Renewed = std::result::Result<Option<i64>, Error>;
 
 /// A keep-alive that has begun, and has no response yet.
 #[derive(Debug)]
-struct Renewal {
+struct PendingKeepAlive {
     id: i64,
     /// The revision for the response. It is from before the keep-alive, as in etcd, so the lease
     /// did exist at that revision.
@@ -45,7 +45,7 @@ struct Renewal {
 pub(crate) struct KeepAlive {
     /// In the order of the requests. Results wait here behind a slow keep-alive, at most until that
     /// times out. They hold up no further keep-alives, whose leases must not expire meanwhile.
-    begun: VecDeque<Renewal>,
+    begun: VecDeque<PendingKeepAlive>,
     /// The number of responses that were sent, which is the position of the first of `begun`.
     responses: u64,
     /// The number of keep-alives in `begun` without a result.
@@ -102,7 +102,7 @@ impl KeepAlive {
         let is_rechecked = must_catch_up
             || (lease::is_check_due(reactor, call)
                 && lease::check(reactor, call, id, Access::Write).is_err());
-        self.begun.push_back(Renewal { id, revision, is_rechecked, result: None });
+        self.begun.push_back(PendingKeepAlive { id, revision, is_rechecked, result: None });
         self.in_flight += 1;
         self.since_pause += 1;
         if self.since_pause == REQUESTS_PER_ITERATION_MAX {
@@ -112,7 +112,7 @@ impl KeepAlive {
             self.rechecks += 1;
             return Ok(ask::read(reactor, call, ReadOp::LeaseRenew(id, position)));
         }
-        ask_leader(reactor, call, id, position)
+        forward_to_leader(reactor, call, id, position)
     }
 
     /// Records the result of a keep-alive.
@@ -147,7 +147,8 @@ impl KeepAlive {
 
     /// Writes the next response into the reactor's frame. Returns whether there is one yet.
     pub(crate) fn respond(&mut self, reactor: &mut ReactorState, call: &CallInfo) -> Result<bool> {
-        let Some(&Renewal { id, revision, result: Some(result), .. }) = self.begun.front() else {
+        let Some(&PendingKeepAlive { id, revision, result: Some(result), .. }) = self.begun.front()
+        else {
             let needed = self.begun.len().max(RETAINED_CAPACITY_MAX);
             if self.begun.capacity() > 4 * needed {
                 self.begun.shrink_to(2 * needed);
@@ -162,11 +163,11 @@ impl KeepAlive {
             .frame
             .set(&LeaseKeepAliveResponseRef { header, id, ttl })
             .map_err(unary_too_large)?;
-        reactor.observer.end_renewal(call.key);
+        reactor.observer.end_keep_alive(call.key);
         Ok(true)
     }
 
-    /// Records that no more keep-alives will come. Returns whether the call is over.
+    /// Records that no more keep-alives will come. Returns whether the RPC is over.
     pub(crate) fn on_half_close(&mut self) -> bool {
         self.is_half_closed = true;
         self.is_over()
@@ -190,12 +191,17 @@ pub(super) fn check_again(
     position: u64,
 ) -> Result<Next> {
     match lease::check(reactor, call, id, Access::Write) {
-        Ok(()) => ask_leader(reactor, call, id, position),
+        Ok(()) => forward_to_leader(reactor, call, id, position),
         Err(error) => Ok(Next::Renewed(position, Err(error))),
     }
 }
 
-fn ask_leader(reactor: &mut ReactorState, call: &CallInfo, id: i64, position: u64) -> Result<Next> {
+fn forward_to_leader(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    id: i64,
+    position: u64,
+) -> Result<Next> {
     let waiter = PendingCommand { renewal: Some(position), ..PendingCommand::of(call) };
     ask::leader(reactor, waiter, LeaderRequest::LeaseRenew(id))
 }

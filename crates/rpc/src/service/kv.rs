@@ -67,9 +67,9 @@ fn serve(
     if bytes > Account::SMALL_BYTES_MAX
         && (call.is_congested || reactor.link.state.range_memory.is_some())
     {
-        // The frame may refer to pages of the file.
+        // The frame may refer to database pages.
         reactor.frame.clear();
-        return Ok(put_off(reactor, call, Bytes::copy_from_slice(request), bytes));
+        return Ok(defer_range(reactor, call, Bytes::copy_from_slice(request), bytes));
     }
     let result = match reactor.users.check_unchanged(call.credentials) {
         Ok(()) => result,
@@ -79,10 +79,10 @@ fn serve(
     reactor.frame.took = took;
     let response = result.as_ref().map(|()| &reactor.frame);
     reactor.observer.end_range(call, request, ReadEnd::InTurn(took), response);
-    result.map(|_| Next::Answer)
+    result.map(|_| Next::Respond)
 }
 
-/// Reads the whole of a long range on another thread. This stops if the call ends.
+/// Reads the whole of a long range on another thread. This stops if the RPC ends.
 fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: Bytes) -> Next {
     let reader = reactor.link.reader.clone();
     let header = reactor.header(0);
@@ -95,7 +95,7 @@ fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: Bytes) -> N
 /// Reads a range of at least `bytes` again when its connection and the memory have capacity. Only
 /// that reading is recorded.
 #[cold]
-pub(crate) fn put_off(
+pub(crate) fn defer_range(
     reactor: &ReactorState,
     call: &CallInfo,
     request: Bytes,
@@ -118,7 +118,7 @@ pub(crate) fn on_worker_result(reactor: &mut ReactorState, worked: WorkerResult)
     });
     let response = result.as_ref().map(|()| &reactor.frame);
     reactor.observer.end_range(&call, &request, end, response);
-    result.map(|()| Next::Answer)
+    result.map(|()| Next::Respond)
 }
 
 /// Checks that the user may still read a range that another thread has read.
@@ -176,11 +176,11 @@ pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     refuse_learner(reactor)?;
     let attachment = if reactor.link.reader.has_quotas() {
         check_put(&put)?;
-        let pinned::Judged { verdict, wrapper } = if put.ignore_value {
-            pinned::judge(reactor, call, request, put)?
+        let pinned::QuotaCheck { verdict, wrapper } = if put.ignore_value {
+            pinned::check_puts(reactor, call, request, put)?
         } else {
-            let verdict = quota::judge(reactor, call, std::slice::from_ref(&put))?;
-            pinned::Judged { verdict, wrapper: None }
+            let verdict = quota::check_puts(reactor, call, std::slice::from_ref(&put))?;
+            pinned::QuotaCheck { verdict, wrapper: None }
         };
         match (verdict, wrapper) {
             (Verdict::Go(claim), Some(wrapper)) => Attachment::pinned(wrapper, claim),
@@ -219,7 +219,7 @@ pub(crate) fn delete_range(
     ask::propose_with(reactor, call, OpRef::DeleteRange(request), attachment)
 }
 
-/// `Compact`: a physical compaction is answered when it is finished, any other one when it has begun.
+/// `Compact`: a physical compaction returns when it is finished, any other one when it has begun.
 pub(crate) fn compact(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let compaction: pb::CompactionRequest = decode_for_voter(reactor, request)?;
     let attachment =

@@ -6,7 +6,7 @@ use api::internal::OpRef;
 use auth::Access;
 use prost::Message as _;
 
-use super::{Next, Result, answer, ask, decode_for_voter, quota};
+use super::{Next, Result, ask, decode_for_voter, quota, write_response};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
@@ -40,7 +40,7 @@ pub(crate) fn revoke(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     ask::propose_with(reactor, call, OpRef::LeaseRevoke(request), attachment)
 }
 
-/// `LeaseTimeToLive`: only the leader knows the answer.
+/// `LeaseTimeToLive`: only the leader knows the remaining TTL.
 pub(crate) fn time_to_live(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -107,7 +107,7 @@ pub(crate) fn on_time_to_live(
             keys: lease.keys,
         },
     };
-    answer(reactor, &response)
+    write_response(reactor, &response)
 }
 
 /// Continues `LeaseLeases` with apply's list. A leader puts the next lease to expire first, as in etcd.
@@ -129,5 +129,5 @@ pub(crate) fn on_listed(
 pub(crate) fn on_sorted(reactor: &mut ReactorState, ids: Vec<i64>) -> Result<Next> {
     let header = Some(reactor.header(reactor.link.reader.current_revision()));
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
-    answer(reactor, &pb::LeaseLeasesResponse { header, leases })
+    write_response(reactor, &pb::LeaseLeasesResponse { header, leases })
 }

@@ -11,7 +11,7 @@ use crate::call::CallInfo;
 use crate::reactor_state::ReactorState;
 use crate::task::Cancelled;
 
-/// `Lock`: answered when the client holds the lock.
+/// `Lock`: returns when the client holds the lock.
 pub(crate) fn lock(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: LockRequest = decode_for_voter(reactor, request)?;
     Ok(spawn::unary(reactor, call, |calls, cancelled| {
@@ -48,10 +48,10 @@ async fn acquire(
     let revision = if response.succeeded {
         header.revision
     } else {
-        // This lease has asked for the lock before, and may already hold it.
-        concurrency::first_row(&response, 0).map_or(0, |kv| kv.create_revision)
+        // This lease has requested the lock before, and may already hold it.
+        concurrency::first_key_value(&response, 0).map_or(0, |kv| kv.create_revision)
     };
-    let owner = concurrency::first_row(&response, 1);
+    let owner = concurrency::first_key_value(&response, 1);
     if owner.is_none_or(|owner| owner.create_revision == revision) {
         return Ok(LockResponse { header: Some(header), key });
     }

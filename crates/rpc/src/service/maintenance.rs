@@ -12,8 +12,8 @@ use pb::alarm_request::AlarmAction;
 use tokio::time::Instant;
 
 use super::{
-    CallStream, Next, Result, answer, ask, decode, decode_for_voter, spawn, store_error,
-    unary_too_large,
+    CallStream, Next, Result, ask, decode, decode_for_voter, spawn, store_error, unary_too_large,
+    write_response,
 };
 use crate::call::{CallInfo, CallKey};
 use crate::reactor_state::ReactorState;
@@ -93,10 +93,10 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
         db_size_quota: reactor.link.limits.quota_bytes,
         downgrade_info: Some(downgrade_info),
     };
-    answer(reactor, &response)
+    write_response(reactor, &response)
 }
 
-/// `Defragment`: answered when the backend's file was rewritten.
+/// `Defragment`: returns when the backend's file was rewritten.
 // DIFF(etcd): etcd's learners refuse it, so their files never shrink.
 pub(crate) fn defragment(
     reactor: &mut ReactorState,
@@ -109,7 +109,7 @@ pub(crate) fn defragment(
     Ok(next)
 }
 
-/// `MoveLeader`: answered when the target has become the leader.
+/// `MoveLeader`: returns when the target has become the leader.
 pub(crate) fn move_leader(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -132,9 +132,9 @@ pub(crate) fn move_leader(
     Ok(Next::Wait)
 }
 
-/// The answer to `MoveLeader` has no header, as in etcd.
+/// The response to `MoveLeader` has no header, as in etcd.
 pub(crate) fn on_leader_moved(reactor: &mut ReactorState) -> Result<Next> {
-    answer(reactor, &pb::MoveLeaderResponse { header: None })
+    write_response(reactor, &pb::MoveLeaderResponse { header: None })
 }
 
 /// `Hash`: the hash of the whole backend.
@@ -213,13 +213,13 @@ pub(crate) fn compaction_unwritten() -> Status {
     Status::fixed(Code::ResourceExhausted, text)
 }
 
-/// The answer to `Defragment` has no header, as in etcd.
+/// The response to `Defragment` has no header, as in etcd.
 pub(crate) fn on_defragmented(
     reactor: &mut ReactorState,
     result: std::result::Result<(), String>,
 ) -> Result<Next> {
     result.map_err(|why| Status::new(Code::Unknown, why))?;
-    answer(reactor, &pb::DefragmentResponse { header: None })
+    write_response(reactor, &pb::DefragmentResponse { header: None })
 }
 
 /// The state of a `Snapshot` call.

@@ -5,7 +5,7 @@ use api::service::Rpc;
 use apply::{Outcome, delete_response, put_response, txn_response};
 use auth::Answer;
 
-use super::{Next, Result, answer, unary_too_large};
+use super::{Next, Result, unary_too_large, write_response};
 use crate::reactor_state::{PendingProposal, ReactorState};
 
 /// Writes the response to a proposal that was applied.
@@ -31,13 +31,13 @@ pub(crate) fn respond(
         Outcome::Compact { revision } | Outcome::LeaseRevoke { revision } => {
             // The responses of both methods contain only a header, and so they have the same bytes.
             let header = Some(reactor.header(*revision));
-            return answer(reactor, &pb::CompactionResponse { header });
+            return write_response(reactor, &pb::CompactionResponse { header });
         }
         Outcome::LeaseGrant { revision, id, ttl } => {
             let header = Some(reactor.header(*revision));
             let response =
                 pb::LeaseGrantResponse { header, id: *id, ttl: *ttl, error: String::new() };
-            return answer(reactor, &response);
+            return write_response(reactor, &response);
         }
         Outcome::Alarm { revision, alarms } => {
             let header = Some(reactor.header(*revision));
@@ -45,7 +45,7 @@ pub(crate) fn respond(
                 .iter()
                 .map(|alarm| pb::AlarmMember { member_id: alarm.member_id, alarm: alarm.alarm })
                 .collect();
-            return answer(reactor, &pb::AlarmResponse { header, alarms });
+            return write_response(reactor, &pb::AlarmResponse { header, alarms });
         }
         Outcome::Auth { revision, auth_revision, answer: result } => {
             return respond_to_auth(reactor, proposed, *revision, *auth_revision, result.clone());
@@ -55,7 +55,7 @@ pub(crate) fn respond(
         }
         Outcome::Done { .. } => return super::cluster::on_changed(reactor, proposed),
     }
-    Ok(Next::Answer)
+    Ok(Next::Respond)
 }
 
 fn respond_to_auth(
@@ -68,16 +68,22 @@ fn respond_to_auth(
     let header = Some(reactor.header(revision));
     match result {
         // All responses that contain only a header have the same bytes.
-        Answer::Done => answer(reactor, &pb::AuthEnableResponse { header }),
+        Answer::Done => write_response(reactor, &pb::AuthEnableResponse { header }),
         Answer::Authenticated { user, token } => {
             super::auth::on_authenticated(reactor, proposed, revision, &user, auth_revision, &token)
         }
         Answer::Status { enabled } => {
-            answer(reactor, &pb::AuthStatusResponse { header, enabled, auth_revision })
+            write_response(reactor, &pb::AuthStatusResponse { header, enabled, auth_revision })
         }
-        Answer::UserGet(roles) => answer(reactor, &pb::AuthUserGetResponse { header, roles }),
-        Answer::UserList(users) => answer(reactor, &pb::AuthUserListResponse { header, users }),
-        Answer::RoleGet(perm) => answer(reactor, &pb::AuthRoleGetResponse { header, perm }),
-        Answer::RoleList(roles) => answer(reactor, &pb::AuthRoleListResponse { header, roles }),
+        Answer::UserGet(roles) => {
+            write_response(reactor, &pb::AuthUserGetResponse { header, roles })
+        }
+        Answer::UserList(users) => {
+            write_response(reactor, &pb::AuthUserListResponse { header, users })
+        }
+        Answer::RoleGet(perm) => write_response(reactor, &pb::AuthRoleGetResponse { header, perm }),
+        Answer::RoleList(roles) => {
+            write_response(reactor, &pb::AuthRoleListResponse { header, roles })
+        }
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn refuse(reactor: &mut ReactorState, call: &CallInfo) -> Result<Next
 
 /// Checks these puts against their prefix quotas. A rejection raises no alarm.
 #[inline]
-pub(super) fn judge(
+pub(super) fn check_puts(
     reactor: &mut ReactorState,
     call: &CallInfo,
     puts: &[PutRequestRef<'_>],

@@ -3,10 +3,10 @@
 use api::reflection::{self, FILES};
 use api::reflectionpb as pb;
 use api::{Code, Status};
-use pb::server_reflection_request::MessageRequest as Question;
-use pb::server_reflection_response::MessageResponse as Answer;
+use pb::server_reflection_request::MessageRequest;
+use pb::server_reflection_response::MessageResponse;
 
-use super::{Next, Result, answer, decode};
+use super::{Next, Result, decode, write_response};
 use crate::reactor_state::ReactorState;
 
 /// The state of a stream of requests.
@@ -21,18 +21,18 @@ impl Reflection {
     pub(crate) fn request(&mut self, reactor: &mut ReactorState, message: &[u8]) -> Result<Next> {
         let request: pb::ServerReflectionRequest = decode(message)?;
         let response = match &request.message_request {
-            Some(Question::FileByFilename(name)) => self.file(reflection::file(name)),
-            Some(Question::FileContainingSymbol(name)) => {
+            Some(MessageRequest::FileByFilename(name)) => self.file(reflection::file(name)),
+            Some(MessageRequest::FileContainingSymbol(name)) => {
                 self.file(reflection::file_of_symbol(name))
             }
-            Some(Question::FileContainingExtension(extension)) => {
+            Some(MessageRequest::FileContainingExtension(extension)) => {
                 let number = u32::try_from(extension.extension_number).ok();
                 self.file(number.and_then(|number| {
                     reflection::file_of_extension(&extension.containing_type, number)
                 }))
             }
-            Some(Question::AllExtensionNumbersOfType(name)) => extensions(name),
-            Some(Question::ListServices(_)) => services(),
+            Some(MessageRequest::AllExtensionNumbersOfType(name)) => extensions(name),
+            Some(MessageRequest::ListServices(_)) => services(),
             None => {
                 return Err(Status::fixed(Code::InvalidArgument, "invalid MessageRequest: <nil>"));
             }
@@ -42,11 +42,11 @@ impl Reflection {
             original_request: Some(request),
             message_response: Some(response),
         };
-        answer(reactor, &response)
+        write_response(reactor, &response)
     }
 
     /// Returns a file, and those of its imports that the client does not have yet.
-    fn file(&mut self, place: Option<usize>) -> Answer {
+    fn file(&mut self, place: Option<usize>) -> MessageResponse {
         let Some(place) = place else { return not_found() };
         let mut wanted = vec![place];
         let mut descriptors = Vec::new();
@@ -60,33 +60,33 @@ impl Reflection {
             descriptors.push(file.descriptor.into());
             wanted.extend(file.imports);
         }
-        Answer::FileDescriptorResponse(pb::FileDescriptorResponse {
+        MessageResponse::FileDescriptorResponse(pb::FileDescriptorResponse {
             file_descriptor_proto: descriptors,
         })
     }
 }
 
-fn not_found() -> Answer {
-    Answer::ErrorResponse(pb::ErrorResponse {
+fn not_found() -> MessageResponse {
+    MessageResponse::ErrorResponse(pb::ErrorResponse {
         error_code: Code::NotFound as i32,
         error_message: "not found".to_owned(),
     })
 }
 
-fn extensions(name: &str) -> Answer {
+fn extensions(name: &str) -> MessageResponse {
     if reflection::file_of_symbol(name).is_none() {
         return not_found();
     }
-    Answer::AllExtensionNumbersResponse(pb::ExtensionNumberResponse {
+    MessageResponse::AllExtensionNumbersResponse(pb::ExtensionNumberResponse {
         base_type_name: name.to_owned(),
         extension_number: reflection::extensions(name).map(u32::cast_signed).collect(),
     })
 }
 
-fn services() -> Answer {
+fn services() -> MessageResponse {
     let names = api::service::SERVICES.iter().map(|service| service.name.to_owned());
     let mut names: Vec<String> = names.collect();
     names.sort_unstable();
     let service = names.into_iter().map(|name| pb::ServiceResponse { name }).collect();
-    Answer::ListServicesResponse(pb::ListServiceResponse { service })
+    MessageResponse::ListServicesResponse(pb::ListServiceResponse { service })
 }

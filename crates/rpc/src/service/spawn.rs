@@ -29,12 +29,12 @@ impl ResponseSender {
         let _ = self.to_reactor.send(TaskMessage::StreamReady(self.call));
     }
 
-    /// Ends the call with an error.
+    /// Ends the RPC with an error.
     pub(crate) async fn fail(&self, status: Status) {
         let _ = self.frames.send(Err(status)).await;
     }
 
-    /// Sends a response as soon as there is capacity for it. Returns whether the call still exists.
+    /// Sends a response as soon as there is capacity for it. Returns whether the RPC still exists.
     pub(crate) async fn send(&self, message: &impl prost::Message) -> bool {
         let sent = self.frames.send(frame(message)).await.is_ok();
         let _ = self.to_reactor.send(TaskMessage::StreamReady(self.call));

@@ -35,7 +35,7 @@ fn pass_gate(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
     }
 }
 
-/// Whether the handler of a range or a transaction would answer without a quorum.
+/// Whether the handler of a range or a transaction would respond without a quorum.
 fn is_serializable(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> bool {
     if rpc != Rpc::KvTxn {
         return RangeRequestRef::decode(request).is_ok_and(|range| range.serializable);

@@ -38,7 +38,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     let mut claim = None;
     if reactor.link.reader.has_quotas() && !apply::is_read_only(&txn) {
         checked.clone()?;
-        match quota::judge(reactor, call, &mvcc::quota::puts(&txn))? {
+        match quota::check_puts(reactor, call, &mvcc::quota::puts(&txn))? {
             Verdict::Go(claimed) => claim = claimed,
             Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
         }
@@ -58,7 +58,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
             Attachment::None
         };
         let attachment = attachment.with(claim);
-        if needs_precautions(reactor, call, &txn) {
+        if needs_compatibility_checks(reactor, call, &txn) {
             return ask::prepare(reactor, call, OpRef::Txn(request), attachment);
         }
         return ask::propose_with(reactor, call, OpRef::Txn(request), attachment);
@@ -72,7 +72,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
 }
 
 #[inline]
-pub(super) fn needs_precautions(
+pub(super) fn needs_compatibility_checks(
     reactor: &mut ReactorState,
     call: &CallInfo,
     txn: &pb::TxnRequest,
@@ -159,7 +159,7 @@ fn end(
     match result {
         Ok(outcome) => {
             reactor.observer.end_read_only_txn(call, request, end, Ok((&reactor.frame, outcome)));
-            Ok(Next::Answer)
+            Ok(Next::Respond)
         }
         Err(status) => {
             reactor.observer.end_read_only_txn(call, request, end, Err(&status));

@@ -141,7 +141,7 @@ fn refuse(reactor: &mut ReactorState, error: Error) -> Result<Next> {
     };
     reactor.frame.clear();
     reactor.frame.add(&message).map_err(|error| too_large(reactor, error))?;
-    Ok(Next::Answer)
+    Ok(Next::Respond)
 }
 
 /// Encodes the messages of a response one after another into the reactor's frame, and calls `send` after each of them.
@@ -185,7 +185,7 @@ pub(crate) fn respond(
                 send(reactor);
                 return Ok(());
             }
-            for piece in pieces(&message, events, *prev_kv, max) {
+            for piece in fragments(&message, events, *prev_kv, max) {
                 let message = Message {
                     fragment: piece.end < events.len(),
                     events: event_refs(&events[piece], *prev_kv),
@@ -248,13 +248,14 @@ impl<'a> Iterator for EventRefs<'a> {
 
 /// Cuts a response into messages of less than `max` bytes, as etcd does: a single one if it is small enough, else as
 /// many events as fit into each message, but at least one.
-fn pieces(
+fn fragments(
     message: &Message<'_>,
     events: &[Event],
     prev_kv: bool,
     max: usize,
 ) -> Vec<std::ops::Range<usize>> {
-    // The field `fragment` takes two bytes. All pieces but the last have it, but it is counted for all of them.
+    // The field `fragment` takes two bytes. All fragments but the last have it, but it is counted
+    // for all of them.
     let empty = message.encoded_len();
     let with_flag = empty + 2;
     let sizes: Vec<usize> = event_refs(events, prev_kv)
@@ -266,19 +267,19 @@ fn pieces(
     if empty + sizes.iter().sum::<usize>() < max {
         return std::iter::once(0..events.len()).collect();
     }
-    let mut pieces = Vec::new();
+    let mut fragments = Vec::new();
     let mut start = 0;
     let mut size = with_flag;
     for (index, event_size) in sizes.iter().enumerate() {
         if index > start && size + event_size >= max {
-            pieces.push(start..index);
+            fragments.push(start..index);
             start = index;
             size = with_flag;
         }
         size += event_size;
     }
-    pieces.push(start..events.len());
-    pieces
+    fragments.push(start..events.len());
+    fragments
 }
 
 fn varint_len(value: usize) -> usize {
@@ -310,8 +311,8 @@ mod tests {
     }
 
     fn cut(sizes: &[usize], max: usize) -> String {
-        let pieces = pieces(&Message::default(), &events(sizes), false, max);
-        pieces.iter().map(|piece| format!("{}..{} ", piece.start, piece.end)).collect()
+        let fragments = fragments(&Message::default(), &events(sizes), false, max);
+        fragments.iter().map(|piece| format!("{}..{} ", piece.start, piece.end)).collect()
     }
 
     #[test]

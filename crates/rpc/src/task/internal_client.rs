@@ -22,12 +22,12 @@ use crate::transport::Remote;
 const GATEWAY_INDEX: u32 = u32::MAX - 1;
 const STEP_INDEX: u32 = u32::MAX;
 
-/// Whether a call is an internal one.
+/// Whether an RPC is an internal one.
 pub(crate) fn is_internal(call: CallKey) -> bool {
     call.connection.index >= GATEWAY_INDEX
 }
 
-/// Whether a call has the origin [`Origin::Internal`].
+/// Whether an RPC has the origin [`Origin::Internal`].
 pub(crate) fn is_step(call: CallKey) -> bool {
     call.connection.index == STEP_INDEX
 }
@@ -39,7 +39,7 @@ fn key_of(index: u32, number: u64) -> CallKey {
     CallKey { connection: ConnectionKey { index, generation }, stream }
 }
 
-/// On whose behalf a call is made.
+/// On whose behalf an RPC is made.
 #[derive(Clone, Debug)]
 pub(crate) enum Origin {
     /// A client's call that came through the gateway. It is checked and counted like any other.
@@ -57,13 +57,13 @@ pub(crate) enum Origin {
     Internal(Rpc),
 }
 
-/// What a task asks of its reactor.
+/// A command from a task to its reactor.
 #[derive(Debug)]
 pub(crate) enum InternalCallCommand {
     Open {
         call: CallKey,
         origin: Box<Origin>,
-        /// The credentials with which the call is made.
+        /// The credentials with which the RPC is made.
         credentials: Option<Arc<Credentials>>,
         /// The client's call of which this one is a step.
         step_of: Option<CallKey>,
@@ -71,16 +71,16 @@ pub(crate) enum InternalCallCommand {
         request: Option<Bytes>,
         responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
     },
-    /// Send the request of a call that reports each [`Pause`]. A trial has capacity only for a
+    /// Send the request of an RPC that reports each [`Pause`]. A trial has capacity only for a
     /// small response.
     Begin { call: CallKey, request: Bytes, is_trial: bool, pauses: mpsc::UnboundedSender<Pause> },
-    /// There is capacity for the response of a call that has paused.
+    /// There is capacity for the response of an RPC that has paused.
     Resume { call: CallKey, is_trial: bool },
     /// Send another request. `ready_for_more` is signalled when the next may follow.
     Request { call: CallKey, request: Bytes, ready_for_more: oneshot::Sender<()> },
     /// There will be no more requests.
     HalfClose { call: CallKey },
-    /// End the call with this error, because a request cannot be received.
+    /// End the RPC with this error, because a request cannot be received.
     Fail { call: CallKey, status: Status },
     /// The task has taken a response of this many bytes.
     Taken { call: CallKey, bytes: usize },
@@ -91,7 +91,7 @@ pub(crate) enum InternalCallCommand {
 /// Why a [`PausingCall`] needs no capacity for its response for now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// It waits for consensus. A change is answered without a further pause.
+    /// It waits for consensus. A change completes without a further pause.
     Consensus,
     /// It has its read index, and waits to be resumed.
     ReadReady,
@@ -126,7 +126,7 @@ impl InternalClient {
         Self { credentials: self.credentials.clone().map(Credentials::for_undoing), ..self.clone() }
     }
 
-    /// Makes a call with one request and one response, both without gRPC framing.
+    /// Makes an RPC with one request and one response, both without gRPC framing.
     pub(crate) async fn unary(&self, origin: Origin, request: Bytes) -> Result<Bytes, Status> {
         let mut responses = self.open(origin, Some(request));
         responses.next().await.unwrap_or(Err(Error::Stopped.into()))
@@ -196,12 +196,12 @@ pub(crate) struct PausingCall {
 }
 
 impl PausingCall {
-    /// Waits until the call pauses; `None` when it has ended.
+    /// Waits until the RPC pauses; `None` when it has ended.
     pub(crate) async fn next_pause(&mut self) -> Option<Pause> {
         self.pauses.recv().await
     }
 
-    /// Lets the call read the store.
+    /// Lets the RPC read the store.
     pub(crate) fn resume(&self, is_trial: bool) {
         let Responses { call, client, .. } = &self.responses;
         client.send(InternalCallCommand::Resume { call: *call, is_trial });
@@ -213,7 +213,7 @@ impl PausingCall {
     }
 }
 
-/// The sending side of a call with many requests.
+/// The sending side of an RPC with many requests.
 #[derive(Debug)]
 pub(crate) struct Requests {
     call: CallKey,
@@ -225,11 +225,11 @@ impl Requests {
     pub(crate) async fn send(&self, request: Bytes) {
         let (ready_for_more, is_ready) = oneshot::channel();
         self.client.send(InternalCallCommand::Request { call: self.call, request, ready_for_more });
-        // An error means that the call is over, which its responses tell.
+        // An error means that the RPC is over, which its responses report.
         let _ = is_ready.await;
     }
 
-    /// Ends the call with an error, which is its last response.
+    /// Ends the RPC with an error, which is its last response.
     pub(crate) fn fail(&self, status: Status) {
         self.client.send(InternalCallCommand::Fail { call: self.call, status });
     }
@@ -241,7 +241,7 @@ impl Drop for Requests {
     }
 }
 
-/// The responses of a call. Dropping this cancels the call.
+/// The responses of an RPC. Dropping this cancels the RPC.
 #[derive(Debug)]
 pub(crate) struct Responses {
     call: CallKey,
@@ -250,7 +250,7 @@ pub(crate) struct Responses {
 }
 
 impl Responses {
-    /// The next response. An error is the last one; `None` means that the call has succeeded.
+    /// The next response. An error is the last one; `None` means that the RPC has succeeded.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }

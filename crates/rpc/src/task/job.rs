@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{CancelFlag, Cancellation, TaskMessage, WorkerResult, cancelled};
 use crate::RangeMemory;
 use crate::call::CallInfo;
-use crate::member::range_memory::Share;
+use crate::member::range_memory::RangeReservation;
 use crate::message::Frame;
 
 /// Work for a worker thread that has not started.
@@ -62,7 +62,7 @@ impl Job {
     /// Starts the job. If its response has proved large, it first waits for the memory.
     pub(crate) fn start(self) {
         let Some((memory, bytes)) = self.memory.clone().zip(self.proven_bytes) else {
-            let share = self.memory.as_ref().map(RangeMemory::empty_share);
+            let share = self.memory.as_ref().map(RangeMemory::empty_reservation);
             return self.run(usize::MAX, Ok(share));
         };
         tokio::spawn(async move {
@@ -80,7 +80,7 @@ impl Job {
         self.run(Account::SMALL_BYTES_MAX, Ok(None));
     }
 
-    fn run(self, bytes_max: usize, share: Result<Option<Share>, Status>) {
+    fn run(self, bytes_max: usize, share: Result<Option<RangeReservation>, Status>) {
         let Self { work, cancellation, memory, .. } = self;
         let demand = share.map(|share| Demand {
             cancellation,
@@ -115,7 +115,7 @@ pub(crate) struct Demand {
     /// The memory in which the response counts, if any.
     memory: Option<RangeMemory>,
     /// The response's part of `memory`. Once that has run out, this is `None`, and the job only measures the rest.
-    share: RefCell<Option<Share>>,
+    share: RefCell<Option<RangeReservation>>,
 }
 
 impl Demand {
@@ -132,7 +132,8 @@ impl Demand {
         share.is_some()
     }
 
-    /// Whether the call has ended, or the response has proved too large for a trial or for all of the memory.
+    /// Whether the RPC has ended, or the response has proved too large for a trial or for all of
+    /// the memory.
     pub(crate) fn is_over(&self) -> bool {
         self.cancellation.is_set()
             || self.bytes.get() > self.bytes_max

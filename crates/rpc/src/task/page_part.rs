@@ -7,7 +7,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 /// A message from a task to the connection.
 #[derive(Debug)]
-pub(crate) struct PagePart {
+pub(crate) struct HttpResponsePart {
     pub(crate) stream: StreamId,
     pub(crate) content: PartContent,
 }

@@ -20,7 +20,7 @@ impl std::fmt::Debug for LoginAttempt {
     }
 }
 
-/// What a thread for passwords has computed for a call.
+/// What a thread for passwords has computed for an RPC.
 #[derive(Debug)]
 pub(crate) struct PasswordResult {
     pub(crate) call: CallInfo,

@@ -9,7 +9,7 @@ use crate::client::{Client, PUT, RANGE, TXN, WATCH, frame};
 use crate::logins::{Users, put};
 use crate::member::Member;
 
-/// The answers of each method to four callers: one without a token, alice without a role, bob who
+/// The responses of each method to four callers: one without a token, alice without a role, bob who
 /// may read and write all keys from `k` to `l`, and root. `.` means that the call is permitted, `E`
 /// "user name is empty", `D` "permission denied".
 const ANSWERS: &[(&str, &str)] = &[
@@ -130,7 +130,7 @@ fn request(path: &str) -> Vec<u8> {
     }
 }
 
-/// Makes a call and returns `.`, `E` or `D`, or the text of another error about tokens.
+/// Makes a call and returns `.`, `E` or `D`, or the message of another error about tokens.
 async fn ask(client: &Client, method: &Method, token: Option<&str>) -> String {
     let timeout = if method.name == "Observe" { "10m" } else { "10S" };
     let mut headers = vec![("grpc-timeout", timeout)];

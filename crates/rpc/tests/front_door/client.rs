@@ -33,7 +33,7 @@ pub(crate) struct Answer {
     pub(crate) http_status: u16,
     pub(crate) content_type: String,
     pub(crate) encoding: String,
-    /// The body of an answer that is not gRPC.
+    /// The body of a response that is not gRPC.
     pub(crate) words: String,
     pub(crate) messages: Vec<Bytes>,
     pub(crate) code: i32,
@@ -48,7 +48,7 @@ impl Answer {
         M::decode(self.messages[0].clone()).expect("a message")
     }
 
-    /// The code and the text of a call that has failed.
+    /// The code and the message of a call that has failed.
     pub(crate) fn error(&self) -> String {
         format!("{} {}", self.code, self.message)
     }
@@ -141,7 +141,7 @@ impl Call {
         self.0.reset();
     }
 
-    /// The code of the reset that ended the call; `None` if there was an answer.
+    /// The code of the reset that ended the call; `None` if there was a response.
     pub(crate) async fn ended(mut self) -> Option<h2::Reason> {
         self.0.response().await.err().and_then(|err| err.reason())
     }

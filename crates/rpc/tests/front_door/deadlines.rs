@@ -1,5 +1,5 @@
 //! Tests of calls that end while the server works on them, by their deadline or because the client
-//! gives them up. Later results are not sent as answers, and nothing of the calls is left over.
+//! gives them up. Later results are not sent as responses, and nothing of the calls is left over.
 
 use api::etcdserverpb as pb;
 use api::service::Rpc;

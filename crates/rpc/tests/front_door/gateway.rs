@@ -9,7 +9,7 @@ fn post(path: &str, headers: &str, body: &str) -> String {
     format!("POST {path} HTTP/1.1\r\nHost: etcd\r\n{headers}Content-Length: {len}\r\n\r\n{body}")
 }
 
-/// Posts a request, and returns status and body of the answer.
+/// Posts a request, and returns status and body of the response.
 fn ask(member: &Member, path: &str, body: &str) -> String {
     let mut socket = member.connect();
     let request = post(path, "Connection: close\r\n", body);
@@ -91,7 +91,7 @@ fn a_value_without_end_is_refused() {
     assert!(ask(&member, "/v3/kv/range", r#"{"key":"YQ=="}"#).starts_with("200 "));
 }
 
-/// The lines of a streamed answer, without the lengths of chunks.
+/// The lines of a streamed response, without the lengths of chunks.
 fn lines(socket: impl std::io::Read) -> impl Iterator<Item = String> {
     let lines = BufReader::new(socket).lines().map(|line| line.expect("open"));
     lines.filter(|line| line.starts_with('{'))

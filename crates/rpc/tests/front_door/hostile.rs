@@ -147,7 +147,8 @@ async fn a_client_that_does_not_read_gets_what_it_asked_for_later() {
         calls.push(call);
     }
     assert_serves(&member).await;
-    // All answers are read at the same time, because unread data on one stream uses up the connection's window.
+    // All responses are read at the same time, because unread data on one stream uses up the
+    // connection's window.
     let answers: Vec<_> = calls.into_iter().map(|call| tokio::spawn(call.answer())).collect();
     for answer in answers {
         let response: pb::RangeResponse = answer.await.expect("no panic").ok();

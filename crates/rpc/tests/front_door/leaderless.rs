@@ -1,5 +1,5 @@
-//! Tests of calls without a leader, or with one that does not answer. Codes and texts are those of
-//! etcd 3.7.4 after the loss of its quorum.
+//! Tests of calls without a leader, or with one that does not respond. Codes and messages are those
+//! of etcd 3.7.4 after the loss of its quorum.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -48,7 +48,8 @@ fn txn(request: pb::request_op::Request) -> pb::TxnRequest {
     pb::TxnRequest { success, ..Default::default() }
 }
 
-/// One call of each kind, with its error without a leader and its error with a leader that does not answer.
+/// One call of each kind, with its error without a leader and its error with a leader that does not
+/// respond.
 fn calls() -> Vec<(&'static str, Bytes, &'static str, &'static str)> {
     use pb::request_op::Request::{RequestPut, RequestRange};
     let alarm = pb::AlarmRequest::default();

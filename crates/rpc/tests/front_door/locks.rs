@@ -122,7 +122,7 @@ impl Line {
         (line, waiter)
     }
 
-    /// Asks for the lock or campaigns. Both requests begin with the same fields.
+    /// Requests the lock or campaigns. Both requests begin with the same fields.
     async fn join(&self, token: &str, lease: i64) -> Call {
         let mut call = self.users.client.open(self.path, &[("token", token)]).await;
         call.send_bytes(frame(&LockRequest { name: "k".into(), lease }), true);

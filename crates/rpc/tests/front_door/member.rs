@@ -46,7 +46,7 @@ pub(crate) struct Machine {
 
 struct Inner {
     state: Arc<State>,
-    /// The requests to the leader if that is another member, and its answer.
+    /// The requests to the leader if that is another member, and its response.
     leader_asked: Vec<LeaderRequest>,
     reversed_answers: usize,
     leader_answer: Result<LeaderAnswer, Error>,
@@ -199,7 +199,7 @@ impl Member {
     }
 
     /// Opens a connection on which each read returns what one write has written, if there is room
-    /// for it. Write again only after there was an answer: the member treats the socket as a
+    /// for it. Write again only after there was a response: the member treats the socket as a
     /// stream, and does not read again after a short read.
     pub(crate) fn connect_by_records(&self) -> UnixStream {
         let pair = rustix::net::socketpair(
@@ -354,7 +354,7 @@ impl Machine {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stops all answers of consensus until [`Machine::resume`].
+    /// Stops all responses of consensus until [`Machine::resume`].
     pub(crate) fn pause(&self) {
         self.lock().is_paused = true;
     }
@@ -477,7 +477,7 @@ impl Machine {
         self.lock().learner = learner;
     }
 
-    /// Sets the answer of the leader if that is another member.
+    /// Sets the response of the leader if that is another member.
     pub(crate) fn set_leader_answer(&self, answer: Result<LeaderAnswer, Error>) {
         self.lock().leader_answer = answer;
     }

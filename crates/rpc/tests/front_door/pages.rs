@@ -54,7 +54,7 @@ fn version_and_unknown_paths() {
     assert!(body(&member, "/debug/vars").contains("\"raft.status\""));
 }
 
-/// Sends a request as it is, and returns status line, headers and body of the answer.
+/// Sends a request as it is, and returns status line, headers and body of the response.
 pub(crate) fn answer_to(member: &Member, request: &str) -> String {
     let mut socket = member.connect();
     socket.write_all(request.as_bytes()).expect("open");
@@ -71,7 +71,7 @@ pub(crate) fn answer_to(member: &Member, request: &str) -> String {
     head + std::str::from_utf8(&body).expect("UTF-8")
 }
 
-/// The answers are those of etcd.
+/// The responses are those of etcd.
 #[test]
 fn asterisk_requests_are_answered_as_in_etcd() {
     let member = Member::start();
@@ -94,7 +94,7 @@ fn asterisk_requests_are_answered_as_in_etcd() {
     assert!(connect.starts_with("HTTP/1.1 404 Not Found"), "{connect}");
 }
 
-/// The answers are those of etcd.
+/// The responses are those of etcd.
 #[test]
 fn requests_without_a_valid_host_header() {
     let member = Member::start();

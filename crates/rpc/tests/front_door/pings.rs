@@ -1,4 +1,4 @@
-//! Tests when a ping is answered that arrives together with a request.
+//! Tests when a ping is acknowledged that arrives together with a request.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -66,7 +66,7 @@ fn a_ping_is_answered_with_the_request_beside_it() {
         if first.len() > 1 {
             return;
         }
-        // Reads the rest of the answer, which ends with trailers.
+        // Reads the rest of the response, which ends with trailers.
         while kinds(&bytes).iter().filter(|kind| kind.0 == HEADERS).count() < 2 {
             read(&mut socket, &mut bytes);
         }

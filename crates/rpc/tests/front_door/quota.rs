@@ -111,7 +111,8 @@ fn put_of(key: String) -> pb::PutRequest {
     pb::PutRequest { key: key.into(), ..Default::default() }
 }
 
-/// The number of keys below `t/`. The member has handled this client's earlier requests when it answers.
+/// The number of keys below `t/`. The member has handled this client's earlier requests when it
+/// responds.
 async fn count_keys(client: &Client) -> i64 {
     let all = pb::RangeRequest {
         key: "t/".into(),

@@ -29,7 +29,7 @@ fn list() -> pb::RangeRequest {
     pb::RangeRequest { key: "l".into(), range_end: "m".into(), serializable: true, ..get() }
 }
 
-/// Asks for the list on a new connection, and reads nothing.
+/// Requests the list on a new connection, and reads nothing.
 async fn ask(member: &Member) -> Call {
     let mut call = Client::connect(member.address).await.open(RANGE, &[]).await;
     call.send_bytes(frame(&list()), true);

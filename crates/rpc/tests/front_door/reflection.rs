@@ -14,7 +14,7 @@ fn member() -> Member {
     Member::with_limits(Limits { enable_reflection: true, drain_timeout, ..Limits::default() })
 }
 
-/// Sends a request, and returns the answer as text, with names instead of file descriptors.
+/// Sends a request, and returns the response as text, with names instead of file descriptors.
 async fn ask(call: &mut Call, question: Question) -> String {
     let request =
         pb::ServerReflectionRequest { host: "here".to_owned(), message_request: Some(question) };
@@ -59,7 +59,8 @@ async fn the_server_tells_of_itself() {
         let symbol = |name: &str| Question::FileContainingSymbol(name.to_owned());
         let of_put = ask(&mut call, symbol("etcdserverpb.KV.Put")).await;
         assert!(of_put.starts_with("rpc.proto ") && of_put.contains("kv.proto"), "{of_put}");
-        // Files that the client already has are not sent again, except for the one that it asks for.
+        // Files that the client already has are not sent again, except for the one that it
+        // requests.
         assert_eq!(ask(&mut call, symbol("etcdserverpb.PutRequest")).await, "rpc.proto");
         assert_eq!(ask(&mut call, symbol("mvccpb.Event.PUT")).await, "kv.proto");
         assert_eq!(ask(&mut call, symbol("etcdserverpb.KV.Nope")).await, "5 not found");

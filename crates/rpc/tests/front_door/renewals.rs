@@ -30,7 +30,7 @@ async fn responses_come_in_the_order_of_the_requests() {
     }
 }
 
-/// The leader answers only when it has all that it waits for, as if it were far away.
+/// The leader responds only when it has all that it waits for, as if it were far away.
 #[tokio::test]
 async fn only_memory_limits_the_renewals_under_way_and_a_flood_leaves_others_their_share() {
     const FLOOD: usize = 2 * LEADER_QUESTIONS_MAX;

@@ -230,7 +230,8 @@ async fn answers_that_nobody_takes_give_way_to_others() {
         let response: pb::RangeResponse = honest.call(RANGE, &get()).await.ok();
         assert_eq!(response.kvs[0].value.len(), 1 << 20);
     }
-    // The unread answers exceed the limit, so its connection is closed and the memory is free again.
+    // The unread responses exceed the limit, so its connection is closed and the memory is free
+    // again.
     let mut said = Vec::new();
     let _ = deaf.read_to_end(&mut said);
     assert!(said.len() < 1 << 20);
@@ -253,7 +254,7 @@ async fn a_client_that_does_not_read_keeps_no_pages_of_the_file() {
     let mut deaf = member.connect();
     deaf.write_all(PREFACE).expect("open");
     deaf.write_all(&raw_call(1, RANGE, &all)).expect("open");
-    // The client has received as much of its answer as its window permits. When another call is
+    // The client has received as much of its response as its window permits. When another call is
     // answered, that iteration is over.
     deaf.read_exact(&mut [0; 40_000]).expect("the beginning");
     assert_eq!(client.call(RANGE, &get()).await.code, 0);

@@ -496,7 +496,8 @@ async fn a_shutdown_ends_streams_and_lets_calls_finish() {
         let client = client.clone();
         tokio::spawn(async move { put(&client, "a", "1").await })
     };
-    // The put was sent before the cancellation, so the answer to the latter proves that the put has arrived.
+    // The put was sent before the cancellation, so the response to the latter proves that the put
+    // has arrived.
     tokio::task::yield_now().await;
     watch.send(&cancel(0));
     assert_eq!(next(&mut watch).await, "0@1 canceled");

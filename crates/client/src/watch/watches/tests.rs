@@ -13,11 +13,11 @@ use crate::error::Error;
 
 /// A simulated stream. Records as text what the client sends and delivers.
 #[derive(Default)]
-struct Played {
+struct SimulatedStream {
     watches: Watches,
     queues: Vec<Arc<Queue>>,
     log: String,
-    /// The requests to create a watcher that [`Played::serve`] has not answered.
+    /// The requests to create a watcher that [`SimulatedStream::serve`] has not answered.
     unanswered: Vec<WatchCreateRequest>,
 }
 
@@ -31,9 +31,10 @@ enum ChosenId {
     Unexpected,
 }
 
-impl Played {
-    /// Answers all requests, those of each round trip in reverse order. The key `denied` is refused. Other watchers get
-    /// an event at their start revision. Returns the number of round trips.
+impl SimulatedStream {
+    /// Responds to all requests, those of each round trip in reverse order. The key `denied` is
+    /// refused. Other watchers get an event at their start revision. Returns the number of round
+    /// trips.
     fn serve(&mut self, first_id: i64, chosen: ChosenId) -> usize {
         let mut own_ids = first_id..;
         let mut round_trips = 0;
@@ -153,71 +154,72 @@ fn response(watch_id: i64, revision: i64) -> WatchResponse {
 
 #[test]
 fn watchers_are_created_in_order_and_resume_after_their_last_event() {
-    let mut played = Played::default();
-    played.watch("a", 0);
-    played.watch("b", 0);
-    played.watch("c", 100);
-    played.expect("create a from 0");
-    played.created(7, 10);
-    played.created(8, 11);
-    played.created(9, 11);
-    played.expect("create b from 0\ncreate c from 100");
-    played.events(7, false, &[12, 12, 14]);
-    played.response(response(8, 20));
-    played.response(response(9, 20));
-    played.expect("  0: [12, 12, 14]\n  1: progress 20\n  2: progress 20");
+    let mut simulated = SimulatedStream::default();
+    simulated.watch("a", 0);
+    simulated.watch("b", 0);
+    simulated.watch("c", 100);
+    simulated.expect("create a from 0");
+    simulated.created(7, 10);
+    simulated.created(8, 11);
+    simulated.created(9, 11);
+    simulated.expect("create b from 0\ncreate c from 100");
+    simulated.events(7, false, &[12, 12, 14]);
+    simulated.response(response(8, 20));
+    simulated.response(response(9, 20));
+    simulated.expect("  0: [12, 12, 14]\n  1: progress 20\n  2: progress 20");
     // The first watcher has received events up to 14. The second has missed nothing up to 20.
-    played.broken();
-    played.created(1, 30);
-    played.created(2, 30);
-    played.created(3, 30);
-    played.expect("--\ncreate a from 15\ncreate b from 21\ncreate c from 100");
+    simulated.broken();
+    simulated.created(1, 30);
+    simulated.created(2, 30);
+    simulated.created(3, 30);
+    simulated.expect("--\ncreate a from 15\ncreate b from 21\ncreate c from 100");
     // Events that were already delivered are not delivered again.
-    played.events(1, false, &[14, 15]);
-    played.events(3, false, &[99]);
-    played.expect("  0: [15]");
+    simulated.events(1, false, &[14, 15]);
+    simulated.events(3, false, &[99]);
+    simulated.expect("  0: [15]");
     // The first watcher continues after its last event.
-    played.broken();
-    played.expect("--\ncreate a from 16");
+    simulated.broken();
+    simulated.expect("--\ncreate a from 16");
 }
 
 #[test]
 fn a_watcher_without_events_resumes_from_its_creation() {
-    let mut played = Played::default();
-    played.watch("a", 0);
-    played.created(0, 10);
-    played.broken();
-    played.expect("create a from 0\n--\ncreate a from 11");
+    let mut simulated = SimulatedStream::default();
+    simulated.watch("a", 0);
+    simulated.created(0, 10);
+    simulated.broken();
+    simulated.expect("create a from 0\n--\ncreate a from 11");
 }
 
 #[test]
 fn fragments_are_delivered_only_when_complete() {
-    let mut played = Played::default();
-    played.watch("a", 1);
-    played.created(0, 10);
-    played.events(0, true, &[3, 4]);
-    played.events(0, true, &[4]);
-    played.broken();
-    played.created(0, 10);
-    played.events(0, true, &[3, 4]);
-    played.events(0, false, &[4, 5]);
-    played.broken();
-    played.expect("create a from 1\n--\ncreate a from 1\n  0: [3, 4, 4, 5]\n--\ncreate a from 6");
+    let mut simulated = SimulatedStream::default();
+    simulated.watch("a", 1);
+    simulated.created(0, 10);
+    simulated.events(0, true, &[3, 4]);
+    simulated.events(0, true, &[4]);
+    simulated.broken();
+    simulated.created(0, 10);
+    simulated.events(0, true, &[3, 4]);
+    simulated.events(0, false, &[4, 5]);
+    simulated.broken();
+    simulated
+        .expect("create a from 1\n--\ncreate a from 1\n  0: [3, 4, 4, 5]\n--\ncreate a from 6");
 }
 
 #[test]
 fn stream_progress_reaches_established_watchers() {
-    let mut played = Played::default();
-    played.command(Command::Progress);
-    played.watch("a", 0);
-    played.watch("b", 0);
-    played.created(0, 10);
-    played.command(Command::Progress);
-    played.response(response(-1, 15));
-    played.created(1, 16);
-    played.broken();
-    played.created(0, 20);
-    played.expect(
+    let mut simulated = SimulatedStream::default();
+    simulated.command(Command::Progress);
+    simulated.watch("a", 0);
+    simulated.watch("b", 0);
+    simulated.created(0, 10);
+    simulated.command(Command::Progress);
+    simulated.response(response(-1, 15));
+    simulated.created(1, 16);
+    simulated.broken();
+    simulated.created(0, 20);
+    simulated.expect(
         "create a from 0\ncreate b from 0\nprogress\n  0: progress 15\n--\ncreate a from 16\n\
          create b from 17",
     );
@@ -225,30 +227,30 @@ fn stream_progress_reaches_established_watchers() {
 
 #[test]
 fn dropped_watchers_are_cancelled() {
-    let mut played = Played::default();
-    played.watch("a", 0);
-    played.watch("b", 0);
-    played.watch("c", 0);
+    let mut simulated = SimulatedStream::default();
+    simulated.watch("a", 0);
+    simulated.watch("b", 0);
+    simulated.watch("c", 0);
     // The first watcher is being created, the second exists by the time it is cancelled, and the third was not
     // requested yet.
-    played.command(Command::Cancel(2));
-    played.command(Command::Cancel(0));
-    played.created(5, 10);
-    played.created(6, 10);
-    played.command(Command::Cancel(1));
-    played.expect("create a from 0\ncancel 5\ncreate b from 0\ncancel 6");
-    assert!(played.watches.is_empty());
-    played.events(6, false, &[11]);
-    played.expect("cancel 6");
+    simulated.command(Command::Cancel(2));
+    simulated.command(Command::Cancel(0));
+    simulated.created(5, 10);
+    simulated.created(6, 10);
+    simulated.command(Command::Cancel(1));
+    simulated.expect("create a from 0\ncancel 5\ncreate b from 0\ncancel 6");
+    assert!(simulated.watches.is_empty());
+    simulated.events(6, false, &[11]);
+    simulated.expect("cancel 6");
     let canceled = WatchResponse { canceled: true, ..response(6, 11) };
-    played.response(canceled);
-    played.broken();
-    played.expect("--");
+    simulated.response(canceled);
+    simulated.broken();
+    simulated.expect("--");
 }
 
 #[test]
 fn the_server_says_why_it_ends_a_watcher() {
-    let mut played = Played::default();
+    let mut simulated = SimulatedStream::default();
     let reasons = [
         ("", 5),
         ("rpc error: code = PermissionDenied desc = etcdserver: permission denied", 0),
@@ -256,11 +258,11 @@ fn the_server_says_why_it_ends_a_watcher() {
         ("mvcc: watcher range is empty", 0),
     ];
     for (number, (cancel_reason, compact_revision)) in reasons.into_iter().enumerate() {
-        played.watch("a", 1);
+        simulated.watch("a", 1);
         let watch_id = number as i64;
         let cancel_reason = cancel_reason.to_owned();
         if number == 0 {
-            played.created(watch_id, 10);
+            simulated.created(watch_id, 10);
         }
         let end = WatchResponse {
             // Watchers that were never created have no ID.
@@ -271,28 +273,28 @@ fn the_server_says_why_it_ends_a_watcher() {
             cancel_reason,
             ..response(watch_id, 10)
         };
-        played.response(end);
+        simulated.response(end);
     }
-    played.expect(
+    simulated.expect(
         "create a from 1\n  0: etcdserver: mvcc: required revision has been compacted\n\
          create a from 1\n  1: etcdserver: permission denied\n\
          create a from 1\n  2: etcdserver: permission denied\n\
          create a from 1\n  3: etcdserver: watch canceled: mvcc: watcher range is empty",
     );
-    assert!(played.watches.is_empty());
-    played.watch("a", 1);
+    assert!(simulated.watches.is_empty());
+    simulated.watch("a", 1);
     let old = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token".to_owned();
     let end = WatchResponse { created: true, canceled: true, ..response(-1, 10) };
-    played.response(WatchResponse { cancel_reason: old, ..end });
-    played.broken();
-    played.expect("create a from 1\nagain: etcdserver: invalid auth token\n--\ncreate a from 1");
+    simulated.response(WatchResponse { cancel_reason: old, ..end });
+    simulated.broken();
+    simulated.expect("create a from 1\nagain: etcdserver: invalid auth token\n--\ncreate a from 1");
 }
 
 #[test]
 fn a_slow_watcher_is_suspended_and_resumed() {
-    let mut played = Played::default();
-    played.watch("a", 1);
-    played.created(0, 10);
+    let mut simulated = SimulatedStream::default();
+    simulated.watch("a", 1);
+    simulated.created(0, 10);
     // Each response has 130 MiB.
     let value = bytes::Bytes::from(vec![0; 65 << 20]);
     let large = |mod_revision| WatchResponse {
@@ -304,30 +306,30 @@ fn a_slow_watcher_is_suspended_and_resumed() {
         ..response(0, mod_revision)
     };
     let no_login = |_: &Error| false;
-    played.watches.handle_response(large(2), no_login).expect("taken");
-    played.requests();
-    played.expect("create a from 1");
-    played.watches.handle_response(large(3), no_login).expect("taken");
-    played.requests();
-    played.expect("cancel 0");
+    simulated.watches.handle_response(large(2), no_login).expect("taken");
+    simulated.requests();
+    simulated.expect("create a from 1");
+    simulated.watches.handle_response(large(3), no_login).expect("taken");
+    simulated.requests();
+    simulated.expect("cancel 0");
     // A new stream does not bring a paused watcher back.
-    played.broken();
-    played.expect("--");
-    played.deliveries();
-    played.expect("  0: [2]\n  0: [3]");
-    played.command(Command::Resume(0));
-    played.expect("create a from 4");
+    simulated.broken();
+    simulated.expect("--");
+    simulated.deliveries();
+    simulated.expect("  0: [2]\n  0: [3]");
+    simulated.command(Command::Resume(0));
+    simulated.expect("create a from 4");
     // If `Resume` comes twice, because a stream broke at the same time, the watcher is created only once.
-    played.command(Command::Resume(0));
-    played.created(1, 10);
-    played.expect("");
+    simulated.command(Command::Resume(0));
+    simulated.created(1, 10);
+    simulated.expect("");
 }
 
 #[test]
 fn each_watcher_gets_its_own_events_from_every_kind_of_server() {
-    let mut played = Played::default();
+    let mut simulated = SimulatedStream::default();
     for number in 0..100 {
-        played.watch("a", number + 1);
+        simulated.watch("a", number + 1);
     }
     // Each stream may lead to another kind of server.
     let servers = [
@@ -338,62 +340,62 @@ fn each_watcher_gets_its_own_events_from_every_kind_of_server() {
         ("etcd again", 0, ChosenId::Taken, 3),
     ];
     for (stream, (name, first_id, chosen, round_trips)) in servers.into_iter().enumerate() {
-        assert_eq!(played.serve(first_id, chosen), round_trips, "{name}");
-        let log = std::mem::take(&mut played.log);
+        assert_eq!(simulated.serve(first_id, chosen), round_trips, "{name}");
+        let log = std::mem::take(&mut simulated.log);
         for number in 0..100 {
             let event = format!("  {number}: [{}]", number + 1 + stream);
             assert!(log.contains(&event), "{name}: {log}");
         }
-        played.broken();
+        simulated.broken();
     }
 }
 
 #[test]
 fn the_server_chooses_all_ids_unless_watchers_queue_up() {
-    let mut played = Played::default();
+    let mut simulated = SimulatedStream::default();
     for id in 0..5 {
-        played.watch("a", 1);
-        assert_eq!(played.serve(id, ChosenId::Unexpected), 1);
+        simulated.watch("a", 1);
+        assert_eq!(simulated.serve(id, ChosenId::Unexpected), 1);
     }
 }
 
 #[test]
 fn a_denied_watcher_does_not_cost_the_others_a_round_trip_each() {
-    let mut played = Played::default();
+    let mut simulated = SimulatedStream::default();
     for number in 0..100 {
-        played.watch(if number == 1 { "denied" } else { "a" }, 1);
+        simulated.watch(if number == 1 { "denied" } else { "a" }, 1);
     }
-    assert_eq!(played.serve(0, ChosenId::Taken), 5);
-    assert_eq!(played.log.matches(": [1]").count(), 99);
-    assert!(played.log.contains("  1: etcdserver: watch canceled"), "{}", played.log);
+    assert_eq!(simulated.serve(0, ChosenId::Taken), 5);
+    assert_eq!(simulated.log.matches(": [1]").count(), 99);
+    assert!(simulated.log.contains("  1: etcdserver: watch canceled"), "{}", simulated.log);
 }
 
 #[test]
 fn a_watcher_that_was_created_without_a_revision_does_not_replay_the_history() {
-    let mut played = Played::default();
-    played.watch("a", 0);
-    played.created(1, 0);
-    played.broken();
-    played.expect("create a from 0\n--\ncreate a from 0");
+    let mut simulated = SimulatedStream::default();
+    simulated.watch("a", 0);
+    simulated.created(1, 0);
+    simulated.broken();
+    simulated.expect("create a from 0\n--\ncreate a from 0");
 }
 
 #[test]
 fn a_refusal_ends_the_right_watcher_even_if_it_overtakes_other_responses() {
-    let mut played = Played::default();
+    let mut simulated = SimulatedStream::default();
     for key in ["a", "a", "b", "c", "d"] {
-        played.watch(key, 1);
+        simulated.watch(key, 1);
     }
-    played.created(0, 10);
-    played.expect("create a from 1\ncreate a from 1");
-    played.created(2, 10);
-    played.expect("create b from 1\ncreate c from 1\ncreate d from 1");
+    simulated.created(0, 10);
+    simulated.expect("create a from 1\ncreate a from 1");
+    simulated.created(2, 10);
+    simulated.expect("create b from 1\ncreate c from 1\ncreate d from 1");
     let cancel_reason = "etcdserver: permission denied".to_owned();
     let refusal = WatchResponse { created: true, canceled: true, ..response(-1, 10) };
-    played.response(WatchResponse { cancel_reason, ..refusal });
-    played.watch("e", 1);
-    played.created(3, 10);
-    played.expect("");
-    played.created(5, 10);
-    played.events(5, false, &[11]);
-    played.expect("create e from 1\n  3: etcdserver: permission denied\n  4: [11]");
+    simulated.response(WatchResponse { cancel_reason, ..refusal });
+    simulated.watch("e", 1);
+    simulated.created(3, 10);
+    simulated.expect("");
+    simulated.created(5, 10);
+    simulated.events(5, false, &[11]);
+    simulated.expect("create e from 1\n  3: etcdserver: permission denied\n  4: [11]");
 }

@@ -3,7 +3,7 @@
 //! The reads are serializable. Go's client creates its watchers one after the other, so a wait for
 //! a read index would add up however many could share it. A member that lags behind would make a
 //! watcher start early, and one that is partitioned does not know that for an election timeout. So
-//! all endpoints are asked, and the highest revision of the first majority counts. The rest is
+//! all endpoints are queried, and the highest revision of the first majority counts. The rest is
 //! awaited if that is behind a revision that has passed this proxy, because a watcher must not get
 //! changes that its client knew of before.
 
@@ -41,7 +41,7 @@ pub(super) async fn check(
     let known = members.revision.get();
     let mut newest = ResponseHeader::default();
     for _ in 0..members.attempts_for_all().div_ceil(endpoints(members)).max(1) {
-        let header = ask_all(members, caller, range, known).await?;
+        let header = query_all(members, caller, range, known).await?;
         if header.revision >= known {
             members.on_header(&header);
             return Ok(header);
@@ -56,7 +56,7 @@ pub(super) async fn check(
 
 /// Returns the newest header once a majority of the endpoints has responded, and one of them has
 /// the `known` revision. So a hung member delays no watcher.
-async fn ask_all(
+async fn query_all(
     members: &Members,
     caller: &Caller,
     range: &KeyRange,

@@ -31,11 +31,13 @@ use crate::grpc_proxy::streams::next_response;
 /// How long a feed with a full event buffer keeps its stream. Unread responses block the other
 /// streams to that member.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// How often a feed asks for progress while a client waits for it.
+/// How often a feed requests progress while a client waits for it.
 const PROGRESS_WANTED: Duration = Duration::from_millis(10);
-/// How often it asks until it is current, so that its watchers can move to the shared feed.
+/// How often it requests progress until it is current, so that its watchers can move to the shared
+/// feed.
 const PROGRESS_CATCHING_UP: Duration = Duration::from_millis(100);
-/// How often it asks otherwise, so that the revision from which it would resume is not compacted.
+/// How often it requests progress otherwise, so that the revision from which it would resume is not
+/// compacted.
 const PROGRESS_IDLE: Duration = Duration::from_secs(5);
 /// Each request without a response doubles these intervals up to this one, because the member may only be far away.
 const PROGRESS_REPEATED: Duration = Duration::from_secs(1);

@@ -25,7 +25,7 @@ pub(crate) trait Source: Send + Sync + 'static {
     }
 
     /// Leaves a permit with the connection, which returns it when it has capacity for the response.
-    fn hand_over(&self, _permit: OwnedSemaphorePermit) {}
+    fn hold_permit(&self, _permit: OwnedSemaphorePermit) {}
 }
 
 /// Cuts a body into JSON values, and converts each to a message.

@@ -1,13 +1,14 @@
-//! Checks whether a request may be answered: its host name, against DNS rebinding, and the origin of a browser's script.
+//! Checks whether a request may be served: its host name, against DNS rebinding, and the origin of
+//! a browser's script.
 
 use http::header::{HOST, HeaderName, HeaderValue, ORIGIN};
 use http::{HeaderMap, Method, Request, StatusCode, Uri, Version};
 
-use super::{Page, bad_request, bad_request_for, error};
+use super::{HttpResponse, bad_request, bad_request_for, error};
 use crate::Limits;
 
 /// Rejects a request without a valid `Host` header, as Go's HTTP server does.
-pub(super) fn refuse_missing_host<B>(request: &Request<B>) -> Option<Page> {
+pub(super) fn refuse_missing_host<B>(request: &Request<B>) -> Option<HttpResponse> {
     let mut hosts = request.headers().get_all(HOST).iter();
     match (hosts.next(), hosts.next()) {
         (Some(_), Some(_)) => Some(bad_request()),
@@ -29,7 +30,7 @@ fn is_of_host(byte: u8) -> bool {
 }
 
 /// Rejects a request for a host name that is not on the whitelist.
-pub(super) fn refuse_host(limits: &Limits, uri: &Uri, headers: &HeaderMap) -> Option<Page> {
+pub(super) fn refuse_host(limits: &Limits, uri: &Uri, headers: &HeaderMap) -> Option<HttpResponse> {
     let host = uri.authority().map(|authority| authority.as_str());
     let host = host.or_else(|| headers.get(HOST).and_then(|host| host.to_str().ok()));
     let host = name_of(host.unwrap_or_default());
@@ -52,7 +53,7 @@ pub(super) fn refuse_host(limits: &Limits, uri: &Uri, headers: &HeaderMap) -> Op
 }
 
 /// Adds the CORS headers that tell a browser which scripts may use the server.
-pub(super) fn allow_origin(limits: &Limits, headers: &HeaderMap, page: &mut Page) {
+pub(super) fn allow_origin(limits: &Limits, headers: &HeaderMap, page: &mut HttpResponse) {
     let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let allowed = if is_listed(&limits.cors, "*") {
         HeaderValue::from_static("*")

@@ -11,21 +11,25 @@ use http::header::{AUTHORIZATION, CACHE_CONTROL, HeaderValue, X_FRAME_OPTIONS};
 use http::request::Parts;
 use http::{Method, StatusCode, Uri};
 
-use super::{IsSecure, Page, Shared, error, method_not_allowed};
+use super::{HttpResponse, IsSecure, Shared, error, method_not_allowed};
 use crate::Port;
 use crate::call::users::without_scheme;
 use crate::transport::Remote;
 
 /// The user of a request if there is one, and whether the request is allowed. An allowed request has a user only if
 /// authentication is on, and that user has the role root.
-pub(super) struct Verdict {
+pub(super) struct AccessDecision {
     pub(super) user: Option<Arc<str>>,
     pub(super) result: Result<(), Error>,
 }
 
 /// Rejects a request whatever its user is: if its port does not have the endpoints, or if a web
 /// page has caused it.
-pub(super) fn refuse_request(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
+pub(super) fn refuse_request(
+    shared: &Shared,
+    head: &Parts,
+    remote: &Remote,
+) -> Option<HttpResponse> {
     if shared.state.debug_pages.is_disabled {
         return Some(error(StatusCode::NOT_FOUND, "404 page not found"));
     }
@@ -33,7 +37,11 @@ pub(super) fn refuse_request(shared: &Shared, head: &Parts, remote: &Remote) -> 
 }
 
 /// Like [`refuse_request`], for an endpoint that does not depend on `--enable-debug-pages`.
-pub(super) fn refuse_caller(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
+pub(super) fn refuse_caller(
+    shared: &Shared,
+    head: &Parts,
+    remote: &Remote,
+) -> Option<HttpResponse> {
     let port = head.extensions.get::<Port>().copied();
     let has_keys = port.is_some_and(|port| port.has_kv_api(shared.limits.enable_gateway));
     if !has_keys {
@@ -56,7 +64,11 @@ pub(super) fn refuse_caller(shared: &Shared, head: &Parts, remote: &Remote) -> O
 
 /// Rejects a request for an endpoint that can only be read, unless it is a GET that passes
 /// [`refuse_request`] and [`check`].
-pub(super) async fn refuse_read(shared: &Shared, head: &Parts, remote: &Remote) -> Option<Page> {
+pub(super) async fn refuse_read(
+    shared: &Shared,
+    head: &Parts,
+    remote: &Remote,
+) -> Option<HttpResponse> {
     if let Some(refusal) = refuse_request(shared, head, remote) {
         return Some(refusal);
     }
@@ -83,7 +95,11 @@ fn user_name<'a>(shared: &Shared, remote: &'a Remote) -> Option<&'a str> {
 }
 
 /// Checks the token of a request, or else the name in the client's certificate.
-pub(super) async fn check(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> Verdict {
+pub(super) async fn check(
+    shared: &Shared,
+    headers: &http::HeaderMap,
+    remote: &Remote,
+) -> AccessDecision {
     let verdict = check_now(shared, headers, remote);
     // Another member may have issued the token a moment ago.
     let may_be_new =
@@ -94,10 +110,10 @@ pub(super) async fn check(shared: &Shared, headers: &http::HeaderMap, remote: &R
     verdict
 }
 
-fn check_now(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> Verdict {
+fn check_now(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> AccessDecision {
     let users = shared.state.auth.read().clone();
     if !users.is_enabled() {
-        return Verdict { user: None, result: Ok(()) };
+        return AccessDecision { user: None, result: Ok(()) };
     }
     let token = headers.get(AUTHORIZATION).map(|value| without_scheme(value.as_bytes()));
     let identity = match (token, user_name(shared, remote)) {
@@ -110,11 +126,11 @@ fn check_now(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> Ver
         // The check of the role accepts a signed token from before the last change of users or roles. The KV API does not.
         if identity.revision == users.revision() { Ok(()) } else { Err(Error::AuthOldRevision) }
     });
-    Verdict { user: identity.ok().map(|identity| identity.name), result }
+    AccessDecision { user: identity.ok().map(|identity| identity.name), result }
 }
 
-/// The answer to a request that [`check`] has refused.
-pub(super) fn refusal(why: Error) -> Page {
+/// The response to a request that [`check`] has refused.
+pub(super) fn refusal(why: Error) -> HttpResponse {
     let status = match why {
         Error::PermissionDenied => StatusCode::FORBIDDEN,
         _ => StatusCode::UNAUTHORIZED,
@@ -123,10 +139,10 @@ pub(super) fn refusal(why: Error) -> Page {
     error(status, &format!("{why}; {advice}"))
 }
 
-/// The answer to a request that was allowed. It tells browsers not to cache or embed it, so that a web page cannot get at
-/// an answer to the user's own request.
-pub(super) fn json_page(value: &impl serde::Serialize) -> Page {
-    let mut page = super::json_page(value);
+/// The response to a request that was allowed. It tells browsers not to cache or embed it, so that
+/// a web page cannot get at a response to the user's own request.
+pub(super) fn json_response(value: &impl serde::Serialize) -> HttpResponse {
+    let mut page = super::json_response(value);
     let headers = page.headers_mut();
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));

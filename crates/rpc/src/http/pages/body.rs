@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::io::Buffers;
 use crate::http::gateway::{Body, Permits, Source};
-use crate::http::page_streams::Pieces;
+use crate::http::page_streams::BodyChunks;
 use crate::task::claim::Claim;
 
 /// What a client sends after the headers. It counts as an incomplete request until it is released
@@ -25,7 +25,7 @@ pub(crate) struct RequestBody {
 #[derive(Debug)]
 enum Input {
     Http1(Incoming, Buffers),
-    Http2(Pieces),
+    Http2(BodyChunks),
 }
 
 impl RequestBody {
@@ -36,7 +36,7 @@ impl RequestBody {
     }
 
     /// The connection adds each chunk to `claim` when it arrives.
-    pub(crate) fn http2(pieces: Pieces, claim: Claim) -> Self {
+    pub(crate) fn http2(pieces: BodyChunks, claim: Claim) -> Self {
         Self { input: Input::Http2(pieces), claim }
     }
 
@@ -76,9 +76,9 @@ impl Source for RequestBody {
         }
     }
 
-    fn hand_over(&self, permit: OwnedSemaphorePermit) {
+    fn hold_permit(&self, permit: OwnedSemaphorePermit) {
         if let Input::Http2(pieces) = &self.input {
-            pieces.hand_over(permit);
+            pieces.hold_permit(permit);
         }
     }
 }
@@ -97,7 +97,7 @@ pub(crate) struct ResponseBody {
     /// What `body` has produced, and was not passed on yet.
     rest: Bytes,
     /// The largest chunk that is passed on at once.
-    piece_bytes_max: usize,
+    chunk_bytes_max: usize,
     /// The memory that `body` holds for what it will produce.
     held_bytes: usize,
     claim: Claim,
@@ -107,13 +107,13 @@ impl ResponseBody {
     /// A body that is passed on as it is produced. Over HTTP/1.1, each message of a stream is then one chunk, which clients of
     /// etcd rely on.
     pub(super) fn whole(body: Body, claim: &Claim) -> Self {
-        Self::in_pieces(body, usize::MAX, claim)
+        Self::in_chunks(body, usize::MAX, claim)
     }
 
-    pub(crate) fn in_pieces(body: Body, piece_bytes_max: usize, claim: &Claim) -> Self {
+    pub(crate) fn in_chunks(body: Body, chunk_bytes_max: usize, claim: &Claim) -> Self {
         let held_bytes = body.unconverted_bytes();
         claim.add(held_bytes);
-        Self { body, rest: Bytes::new(), piece_bytes_max, held_bytes, claim: claim.clone() }
+        Self { body, rest: Bytes::new(), chunk_bytes_max, held_bytes, claim: claim.clone() }
     }
 }
 
@@ -132,7 +132,7 @@ impl HttpBody for ResponseBody {
             self.rest = frame.into_data().unwrap_or_default();
             self.claim.add(self.rest.len());
         }
-        let len = self.rest.len().min(self.piece_bytes_max);
+        let len = self.rest.len().min(self.chunk_bytes_max);
         Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(len)))))
     }
 

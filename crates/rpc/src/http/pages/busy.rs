@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::{Page, RequestBody, Shared, admin, error};
+use super::{HttpResponse, RequestBody, Shared, admin, error};
 use crate::observe::activity::name_text;
 use crate::transport::Remote;
 use crate::{Activity, WatchInput};
@@ -21,13 +21,17 @@ const SHOWN_PREFIXES_MAX: usize = 100;
 /// The row of all other prefixes. No prefix looks like this, because each is empty or ends with a slash.
 const OTHERS: &str = "(others)";
 
-pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
+pub(super) async fn page(
+    shared: &Shared,
+    request: Request<RequestBody>,
+    remote: Remote,
+) -> HttpResponse {
     let (head, _) = request.into_parts();
     if let Some(refusal) = admin::refuse_read(shared, &head, &remote).await {
         return refusal;
     }
     match timeout(shared.limits.request_timeout(), report(shared)).await {
-        Ok(Ok(report)) => admin::json_page(&report),
+        Ok(Ok(report)) => admin::json_response(&report),
         Ok(Err(why)) => error(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()),
         Err(_) => error(StatusCode::SERVICE_UNAVAILABLE, &Error::Timeout.to_string()),
     }
@@ -86,7 +90,7 @@ fn rankings(sketch: &Sketch) -> Value {
     })
 }
 
-/// Asks the watch thread for the keys of all watchers, in steps that hold up no events.
+/// Queries the watch thread for the keys of all watchers, in steps that hold up no events.
 async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
     let mut counts = PrefixCounts::default();
     let mut next = Some(0);

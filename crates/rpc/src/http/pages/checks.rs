@@ -9,7 +9,7 @@ use cluster::standby::Need;
 use http::StatusCode;
 use mvcc::RangeArgs;
 
-use super::{Page, Shared, TEXT, error, nosniff, parameters};
+use super::{HttpResponse, Shared, TEXT, error, nosniff, parameters};
 use crate::Redundancy;
 
 /// How long the check `redundancy` waits for the other members.
@@ -94,8 +94,8 @@ async fn await_redundancy(shared: &Shared) -> Result<(), String> {
     })
 }
 
-/// Runs the checks. Answers `ok`, or status 503 with the checks that have failed.
-pub(super) async fn page(shared: &Shared, group: Group, query: &str) -> Page {
+/// Runs the checks. Returns `ok`, or status 503 with the checks that have failed.
+pub(super) async fn page(shared: &Shared, group: Group, query: &str) -> HttpResponse {
     let excluded: Vec<String> = parameters(query, "exclude").collect();
     let mut report = String::new();
     let mut is_ok = true;
@@ -137,8 +137,8 @@ fn count(shared: &Shared, kind: &str, name: &str, is_ok: bool) {
     shared.metrics.server_healthchecks_total.with_label_values(&[kind, name, status]).inc();
 }
 
-/// Answers `/health`: checks the alarms, then that there is a leader, then makes a read.
-pub(super) async fn health(shared: &Shared, query: &str) -> Page {
+/// Handles `/health`: checks the alarms, then that there is a leader, then makes a read.
+pub(super) async fn health(shared: &Shared, query: &str) -> HttpResponse {
     let excluded: Vec<String> = parameters(query, "exclude").collect();
     let is_serializable = parameters(query, "serializable").next().as_deref() == Some("true");
     // The serializable form also serves as a liveness probe, which must pass during a long startup.

@@ -13,10 +13,10 @@ use crate::http::gateway;
 /// The gateway's prefix before it was stable.
 const OLD_PREFIX: &str = "/v3beta/";
 
-/// What answers a request.
+/// What handles a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    Page(ClientPage),
+    HttpResponse(ClientPage),
     /// The gateway, with the decoded path under its current prefix.
     Gateway(String),
     /// A redirect to this location.
@@ -73,7 +73,9 @@ impl<'a> Target<'a> {
         let has_escaped_slash =
             self.decoded.matches('/').count() != self.escaped.matches('/').count();
         match ClientPage::find(&self.decoded) {
-            Some(page) if !has_escaped_slash && is_served(page, self.port) => Route::Page(page),
+            Some(page) if !has_escaped_slash && is_served(page, self.port) => {
+                Route::HttpResponse(page)
+            }
             _ => Route::NotFound,
         }
     }
@@ -171,8 +173,8 @@ mod tests {
     fn paths_are_routed_as_in_etcd() {
         let redirect = |location: &str| Route::Redirect(location.to_owned());
         for (path, route) in [
-            ("/%68ealth", Route::Page(ClientPage::Health)),
-            ("/debug/%62usy", Route::Page(ClientPage::Busy)),
+            ("/%68ealth", Route::HttpResponse(ClientPage::Health)),
+            ("/debug/%62usy", Route::HttpResponse(ClientPage::Busy)),
             ("/debug%2Fbusy", Route::NotFound),
             ("/v3%2Fkv/put", Route::NotFound),
             ("/v3alpha/kv/put", Route::NotFound),

@@ -8,7 +8,7 @@ use flate2::write::GzEncoder;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, HeaderValue};
 use http::{HeaderMap, StatusCode};
 
-use super::{Page, Shared};
+use super::{HttpResponse, Shared};
 
 /// The response is compressed in slices of this size, so that other clients of the reactor do not
 /// wait long.
@@ -16,8 +16,8 @@ const SLICE_BYTES: usize = 8 << 10;
 /// The ways to escape metric names that older versions of Prometheus cannot read. etcd has no such names.
 const ESCAPINGS: [&str; 4] = ["allow-utf-8", "underscores", "dots", "values"];
 
-/// Answers with all metrics.
-pub(super) async fn page(shared: &Shared, headers: &HeaderMap) -> Page {
+/// Returns all metrics.
+pub(super) async fn page(shared: &Shared, headers: &HeaderMap) -> HttpResponse {
     let metrics = &shared.metrics;
     metrics.promhttp_metric_handler_requests_in_flight.inc();
     let text = metrics.render();

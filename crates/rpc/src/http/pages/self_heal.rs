@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use replica::heal::{Repairs, Verdict};
 use serde::Serialize;
 
-use super::{Page, RequestBody, Shared, admin};
+use super::{HttpResponse, RequestBody, Shared, admin};
 use crate::State;
 use crate::transport::Remote;
 
@@ -44,12 +44,16 @@ struct Replacement {
 }
 
 // DIFF(etcd): etcd has no such endpoint.
-pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
+pub(super) async fn page(
+    shared: &Shared,
+    request: Request<RequestBody>,
+    remote: Remote,
+) -> HttpResponse {
     let (head, _) = request.into_parts();
     if let Some(refusal) = admin::refuse_read(shared, &head, &remote).await {
         return refusal;
     }
-    admin::json_page(&report(&shared.state))
+    admin::json_response(&report(&shared.state))
 }
 
 fn report(state: &State) -> Report {

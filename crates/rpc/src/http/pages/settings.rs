@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::{Page, RequestBody, Shared, admin, error, method_not_allowed};
+use super::{HttpResponse, RequestBody, Shared, admin, error, method_not_allowed};
 use crate::http::gateway::Source as _;
 use crate::transport::Remote;
 use crate::{
@@ -33,7 +33,11 @@ struct Change {
     force: bool,
 }
 
-pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
+pub(super) async fn page(
+    shared: &Shared,
+    request: Request<RequestBody>,
+    remote: Remote,
+) -> HttpResponse {
     let (head, body) = request.into_parts();
     if let Some(refusal) = admin::refuse_request(shared, &head, &remote) {
         return refusal;
@@ -70,13 +74,13 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
         may_change_tls_paths: is_root || shared.state.debug_pages.allows_tls_path_changes,
         may_lower_quota: is_root || !shared.state.is_learner.load(Ordering::Relaxed),
     };
-    ask(shared, SettingsCall { action, requester, force, rights, answer: None }).await
+    query_owner(shared, SettingsCall { action, requester, force, rights, answer: None }).await
 }
 
-/// The owner's answer; `None` if it has dropped the request, or if its queue is full.
-type Answer = Option<Result<SettingsReply, SettingsRefusal>>;
+/// The owner's response; `None` if it has dropped the request, or if its queue is full.
+type SettingsResult = Option<Result<SettingsReply, SettingsRefusal>>;
 
-async fn ask(shared: &Shared, call: SettingsCall) -> Page {
+async fn query_owner(shared: &Shared, call: SettingsCall) -> HttpResponse {
     let answer = match (&shared.state.debug_pages.settings, &shared.settings) {
         (Some(queue), _) => send_call(queue, call).await,
         (None, Some(queue)) => send_request(queue, call).await,
@@ -87,22 +91,22 @@ async fn ask(shared: &Shared, call: SettingsCall) -> Page {
         }
     };
     match answer {
-        Some(Ok(reply)) => admin::json_page(&reply),
+        Some(Ok(reply)) => admin::json_response(&reply),
         Some(Err(SettingsRefusal::Invalid(why))) => error(StatusCode::BAD_REQUEST, &why),
         Some(Err(SettingsRefusal::Forbidden(why))) => error(StatusCode::FORBIDDEN, &why),
         None => error(StatusCode::SERVICE_UNAVAILABLE, "the member is busy or stops; try again"),
     }
 }
 
-async fn send_call(queue: &SyncSender<SettingsCall>, call: SettingsCall) -> Answer {
+async fn send_call(queue: &SyncSender<SettingsCall>, call: SettingsCall) -> SettingsResult {
     let (answer, answered) = oneshot::channel();
-    // A request that the queue refuses is dropped, and that ends the wait for its answer.
+    // A request that the queue refuses is dropped, and that ends the wait for its response.
     drop(queue.try_send(SettingsCall { answer: Some(answer), ..call }));
     answered.await.ok()
 }
 
 /// Asks an owner that is not told the client's rights, so the paths of TLS files are guarded here.
-async fn send_request(queue: &SyncSender<SettingsRequest>, call: SettingsCall) -> Answer {
+async fn send_request(queue: &SyncSender<SettingsRequest>, call: SettingsCall) -> SettingsResult {
     let SettingsCall { action, requester, rights, .. } = call;
     if let SettingsAction::Set(values) = &action
         && let Err(refusal) = values.keys().try_for_each(|name| rights.check_change(name))

@@ -16,17 +16,17 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::admin::{self, Verdict};
+use super::admin::{self, AccessDecision};
 use super::settings::read_body;
-use super::{Page, RequestBody, Shared, error, method_not_allowed};
+use super::{HttpResponse, RequestBody, Shared, error, method_not_allowed};
 use crate::service::auth::PasswordCheck;
 use crate::transport::Remote;
 use crate::{Requester, Standby, StandbyCall};
 
-/// The body of a POST. With only credentials it asks for the report, as a GET does.
+/// The body of a POST. With only credentials it requests the report, as a GET does.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Question {
+struct StandbyRequest {
     login: Option<Login>,
     announcement: Option<Announcement>,
     takeover: Option<Plan>,
@@ -38,7 +38,11 @@ struct Login {
     password: String,
 }
 
-pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote: Remote) -> Page {
+pub(super) async fn page(
+    shared: &Shared,
+    request: Request<RequestBody>,
+    remote: Remote,
+) -> HttpResponse {
     let Some(standby) = shared.state.standby() else {
         return error(StatusCode::NOT_FOUND, "404 page not found");
     };
@@ -47,8 +51,8 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
         return refusal;
     }
     let mut question = match head.method {
-        Method::GET => Some(Question::default()),
-        Method::POST => read_question(shared, body).await,
+        Method::GET => Some(StandbyRequest::default()),
+        Method::POST => read_request(shared, body).await,
         _ => {
             let mut page = method_not_allowed();
             page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
@@ -64,20 +68,20 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
     };
     let requester = Requester::client(remote, verdict.user);
     match (question, verdict.result) {
-        (Some(Question { takeover: Some(plan), .. }), Ok(())) => {
+        (Some(StandbyRequest { takeover: Some(plan), .. }), Ok(())) => {
             take_over(shared, standby, plan, &requester).await
         }
-        (Some(Question { takeover: Some(plan), .. }), Err(why)) => {
+        (Some(StandbyRequest { takeover: Some(plan), .. }), Err(why)) => {
             record(shared, &requester, plan.cluster_id, &why.into());
             admin::refusal(why)
         }
         (_, Err(why)) => admin::refusal(why),
-        (Some(Question { announcement: Some(announcement), .. }), Ok(())) => {
-            answer(ask(standby, |reply| StandbyCall::Announce(announcement, reply)).await)
-        }
+        (Some(StandbyRequest { announcement: Some(announcement), .. }), Ok(())) => to_response(
+            query_owner(standby, |reply| StandbyCall::Announce(announcement, reply)).await,
+        ),
         (Some(_), Ok(())) => {
-            let report = ask(standby, StandbyCall::Report).await;
-            answer(report.map(|report| ReportPage { report, shortage: *standby.shortage() }))
+            let report = query_owner(standby, StandbyCall::Report).await;
+            to_response(report.map(|report| ReportPage { report, shortage: *standby.shortage() }))
         }
         (None, Ok(())) => error(
             StatusCode::BAD_REQUEST,
@@ -86,13 +90,13 @@ pub(super) async fn page(shared: &Shared, request: Request<RequestBody>, remote:
     }
 }
 
-async fn read_question(shared: &Shared, body: RequestBody) -> Option<Question> {
+async fn read_request(shared: &Shared, body: RequestBody) -> Option<StandbyRequest> {
     let body = timeout(shared.limits.request_timeout(), read_body(body)).await.ok()?.ok()?;
     serde_json::from_slice(&Zeroizing::new(body)).ok()
 }
 
 /// Checks a password against the users as this member last knew them.
-async fn check_login(shared: &Shared, standby: &Standby, login: Login) -> Verdict {
+async fn check_login(shared: &Shared, standby: &Standby, login: Login) -> AccessDecision {
     let password = Zeroizing::new(login.password);
     let permit = Arc::clone(&standby.password_permit).acquire_owned().await;
     let users = shared.state.auth.read().clone();
@@ -104,22 +108,27 @@ async fn check_login(shared: &Shared, standby: &Standby, login: Login) -> Verdic
     });
     if !comparing.await.unwrap_or(false) || !shared.state.login.takes_passwords() {
         tracing::warn!(user = login.name, "invalid authentication was requested");
-        return Verdict { user: None, result: Err(Error::AuthFailed) };
+        return AccessDecision { user: None, result: Err(Error::AuthFailed) };
     }
     let identity = Identity::new(login.name.as_str(), users.revision());
-    Verdict { result: users.check_admin(Some(&identity)), user: Some(identity.name) }
+    AccessDecision { result: users.check_admin(Some(&identity)), user: Some(identity.name) }
 }
 
-async fn take_over(shared: &Shared, standby: &Standby, plan: Plan, requester: &Requester) -> Page {
+async fn take_over(
+    shared: &Shared,
+    standby: &Standby,
+    plan: Plan,
+    requester: &Requester,
+) -> HttpResponse {
     let cluster_id = plan.cluster_id;
-    let result = ask(standby, |reply| StandbyCall::Takeover(plan, reply)).await;
+    let result = query_owner(standby, |reply| StandbyCall::Takeover(plan, reply)).await;
     let status = match &result {
         Some(Ok(())) => Status::OK,
         Some(Err(refusal)) => Status::new(Code::FailedPrecondition, refusal.to_string()),
         None => Error::Stopped.into(),
     };
     record(shared, requester, cluster_id, &status);
-    answer(result)
+    to_response(result)
 }
 
 fn record(shared: &Shared, requester: &Requester, cluster_id: u64, status: &Status) {
@@ -128,7 +137,7 @@ fn record(shared: &Shared, requester: &Requester, cluster_id: u64, status: &Stat
     }
 }
 
-async fn ask<T>(
+async fn query_owner<T>(
     standby: &Standby,
     call: impl FnOnce(oneshot::Sender<T>) -> StandbyCall,
 ) -> Option<T> {
@@ -137,9 +146,9 @@ async fn ask<T>(
     answer.await.ok()
 }
 
-fn answer(value: Option<impl serde::Serialize>) -> Page {
+fn to_response(value: Option<impl serde::Serialize>) -> HttpResponse {
     match value {
-        Some(value) => admin::json_page(&value),
+        Some(value) => admin::json_response(&value),
         None => error(StatusCode::SERVICE_UNAVAILABLE, "the member is busy or restarts; try again"),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use http::{HeaderValue, StatusCode};
 use serde_json::json;
 
-use super::Page;
+use super::HttpResponse;
 use crate::State;
 
 /// The command line, the limit of file descriptors and Raft's status. `memstats` is empty, because
@@ -36,7 +36,7 @@ pub(super) fn page_of(state: &State) -> serde_json::Value {
     })
 }
 
-pub(super) fn page(state: &State) -> Page {
+pub(super) fn page(state: &State) -> HttpResponse {
     let kind = HeaderValue::from_static("application/json; charset=utf-8");
     super::page(StatusCode::OK, kind, page_of(state).to_string())
 }

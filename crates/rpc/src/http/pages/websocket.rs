@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-use super::{Page, RequestBody, error};
+use super::{HttpResponse, RequestBody, error};
 use crate::http::gateway::{self, AbortOnDrop, Body, Gateway, Source};
 use crate::task::claim::Claim;
 
@@ -34,8 +34,12 @@ fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     })
 }
 
-/// Answers the handshake, and serves the WebSocket on a task of its own.
-pub(super) fn accept(gateway: &Gateway, path: String, mut request: Request<RequestBody>) -> Page {
+/// Handles the handshake, and serves the WebSocket on a task of its own.
+pub(super) fn accept(
+    gateway: &Gateway,
+    path: String,
+    mut request: Request<RequestBody>,
+) -> HttpResponse {
     let headers = request.headers();
     if request.method() != Method::GET {
         return refuse(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
@@ -85,7 +89,7 @@ pub(super) fn accept(gateway: &Gateway, path: String, mut request: Request<Reque
     answer
 }
 
-fn refuse(status: StatusCode, text: &str) -> Page {
+fn refuse(status: StatusCode, text: &str) -> HttpResponse {
     let mut page = error(status, text);
     page.headers_mut().insert(SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
     page

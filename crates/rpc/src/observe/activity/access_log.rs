@@ -55,7 +55,8 @@ pub struct Lines {
     pub dropped: u64,
 }
 
-/// The client or the signal that has asked for a change that is not a call: of the settings, or on the peer port.
+/// The client or the signal that has requested a change that is not a call: of the settings, or on
+/// the peer port.
 #[derive(Clone, Debug)]
 pub struct Requester {
     /// `None` for a signal to the process.

@@ -12,7 +12,7 @@ pub(super) type Recorded = (&'static str, &'static [u32], Format);
 pub(super) enum Format {
     /// Bytes, as escaped text.
     Text,
-    /// Repeated texts.
+    /// Repeated strings.
     Texts,
     Number,
     /// A number in hexadecimal, as etcdctl shows members and leases.

@@ -1,5 +1,5 @@
-//! Writes a line of the access log: one JSON object. A put must stay cheap, so common texts and numbers are written
-//! without `fmt`.
+//! Writes a line of the access log: one JSON object. A put must stay cheap, so common strings and
+//! numbers are written without `fmt`.
 
 mod operations;
 
@@ -27,7 +27,7 @@ const BRIEF_TEXT_BYTES_MAX: usize = 128;
 /// A list in a brief line ends when the line has reached this length.
 const BRIEF_LINE_BYTES: usize = 512;
 
-/// [`escaped`] for each single byte, and for as many zeros as a text can have.
+/// [`escaped`] for each single byte, and for as many zeros as a string can have.
 static ESCAPES: LazyLock<[String; 256]> =
     LazyLock::new(|| std::array::from_fn(|byte| escaped(&[byte as u8])));
 static ESCAPED_ZEROS: LazyLock<String> = LazyLock::new(|| escaped(&[0; TEXT_BYTES_MAX]));
@@ -209,7 +209,7 @@ impl<'a> Line<'a> {
         self.out.push_str(if is_set { "true" } else { "false" });
     }
 
-    /// Adds a text that needs no escapes.
+    /// Adds a string that needs no escapes.
     #[inline(always)]
     pub(super) fn plain(&mut self, name: &str, text: &str) {
         self.name(name);
@@ -229,7 +229,8 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Adds the length and the hash of a text that was cut, so that it can be told from others with the same beginning.
+    /// Adds the length and the hash of a string that was cut, so that it can be told from others
+    /// with the same beginning.
     #[cold]
     fn add_length_and_hash(&mut self, name: &str, bytes: &[u8]) {
         let _ = write!(self.out, ",\"{name}_bytes\":{}", bytes.len());

@@ -1,7 +1,7 @@
 //! Makes the lines of the access log for the calls of one reactor.
 //!
 //! A write that has run always gets a full line, which is made from what apply reports. Whether it has run is not taken
-//! from the status of its call: see [`OpenWrites`], and [`Logger::note_outcome`].
+//! from the status of its call: see [`OpenWrites`], and [`Logger::record_outcome`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ const TIMEOUTS: [Error; 5] = [
 
 /// A request that gets a line.
 #[derive(Clone, Copy)]
-pub(super) struct Subject<'a> {
+pub(super) struct LoggedCall<'a> {
     pub(super) call: &'a CallInfo,
     pub(super) remote: &'a Remote,
     pub(super) request: &'a KeptRequest<&'a [u8]>,
@@ -63,7 +63,7 @@ enum Detail {
 
 /// Why a write is logged although its outcome is unknown.
 #[derive(Clone, Copy)]
-enum Occasion {
+enum LogTrigger {
     /// It has waited for long, and waits on.
     Overdue,
     /// It is about to be forgotten. If it may have run, it gets a line whatever its account has left.
@@ -110,23 +110,23 @@ impl Logger {
     /// Records that a call's write was submitted. From now on it may run, whatever becomes of the
     /// call.
     #[inline]
-    pub(crate) fn note_write(&mut self, call: CallKey, user: Option<Arc<str>>) {
+    pub(crate) fn record_write(&mut self, call: CallKey, user: Option<Arc<str>>) {
         self.writes.open(call, user);
     }
 
     /// Records that the request of the call that ends next has run. The call may fail all the same,
     /// as it does when the write has exceeded the quota.
-    pub(crate) fn note_outcome(&mut self, call: CallKey, outcome: Applied) {
+    pub(crate) fn record_outcome(&mut self, call: CallKey, outcome: Applied) {
         self.outcome = Some((call, outcome));
     }
 
     /// Records that a call's proposal has timed out after it was submitted.
-    pub(crate) fn note_expired(&mut self, proposal_id: u64, call: CallKey) {
+    pub(crate) fn record_expired(&mut self, proposal_id: u64, call: CallKey) {
         self.writes.expire(proposal_id, call);
     }
 
     /// Records the client of a task, whose steps are logged in that client's name.
-    pub(crate) fn note_task(&mut self, call: &CallInfo, remote: &Remote) {
+    pub(crate) fn record_task(&mut self, call: &CallInfo, remote: &Remote) {
         self.tasks.insert(call.key, (call.rpc, remote.clone()));
     }
 
@@ -221,7 +221,7 @@ impl Logger {
         let result = Some(CallResult { took, status });
         let certainty =
             if *report == Report::Line { Certainty::KnownLate } else { Certainty::Known };
-        self.log(Subject { call, remote, request, result, certainty }, response);
+        self.log(LoggedCall { call, remote, request, result, certainty }, response);
     }
 
     /// Logs the abandoned writes that have had no outcome for `timeout`. Must be called about once a second.
@@ -229,13 +229,13 @@ impl Logger {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
             if write.report == Report::Nothing && write.call.begun + timeout <= now {
-                let has_line = self.log_unknown(write, now, Occasion::Overdue);
+                let has_line = self.log_unknown(write, now, LogTrigger::Overdue);
                 write.report = if has_line { Report::Line } else { Report::Counted };
             }
         }
         let pruned = writes.prune(now);
         for write in pruned.iter().filter(|write| write.report != Report::Line) {
-            self.log_unknown(write, now, Occasion::LastChance);
+            self.log_unknown(write, now, LogTrigger::LastChance);
         }
         self.writes = writes;
     }
@@ -245,23 +245,23 @@ impl Logger {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
             if write.report != Report::Line {
-                self.log_unknown(write, now, Occasion::LastChance);
+                self.log_unknown(write, now, LogTrigger::LastChance);
             }
         }
-        self.hand_over();
+        self.submit();
     }
 
     /// Says that the outcome of a write is unknown, and returns whether it has got a line.
-    fn log_unknown(&mut self, write: &Abandoned, now: Instant, occasion: Occasion) -> bool {
+    fn log_unknown(&mut self, write: &Abandoned, now: Instant, occasion: LogTrigger) -> bool {
         let Abandoned { call, remote, request, status, .. } = write;
         let took = now.saturating_duration_since(call.begun);
         let request = &request.borrowed();
         let result = Some(CallResult { took, status });
-        let subject = Subject { call, remote, request, result, certainty: Certainty::Unknown };
+        let subject = LoggedCall { call, remote, request, result, certainty: Certainty::Unknown };
         let account = if !self.is_anonymous(subject) {
             match occasion {
-                Occasion::Overdue => Some(Account::UnknownOutcome),
-                Occasion::LastChance => None,
+                LogTrigger::Overdue => Some(Account::UnknownOutcome),
+                LogTrigger::LastChance => None,
             }
         } else if write.report == Report::Nothing {
             // Apply refuses a write without a user.
@@ -279,8 +279,8 @@ impl Logger {
     }
 
     /// Logs a request that has ended. `response` is its response, if it has one.
-    pub(super) fn log(&mut self, subject: Subject<'_>, response: Option<&Frame>) {
-        let Subject { call, request, result, .. } = subject;
+    pub(super) fn log(&mut self, subject: LoggedCall<'_>, response: Option<&Frame>) {
+        let LoggedCall { call, request, result, .. } = subject;
         let outcome = self.outcome.take_if(|(key, _)| *key == call.key).map(|(_, it)| it);
         let is_ok = result.is_none_or(|result| result.status.code == Code::Ok);
         let details = |line: &mut Line<'_>| match (&outcome, response) {
@@ -310,15 +310,15 @@ impl Logger {
     }
 
     /// Whether authentication is on and the request has no user. A login is not anonymous, because it carries a password.
-    fn is_anonymous(&self, Subject { call, request, .. }: Subject<'_>) -> bool {
+    fn is_anonymous(&self, LoggedCall { call, request, .. }: LoggedCall<'_>) -> bool {
         request.user.is_none()
             && call.rpc != Rpc::Authenticate
             && self.state.auth.read().is_enabled()
     }
 
     #[cold]
-    fn log_failure(&mut self, subject: Subject<'_>) {
-        let Subject { call, request, certainty, .. } = subject;
+    fn log_failure(&mut self, subject: LoggedCall<'_>) {
+        let LoggedCall { call, request, certainty, .. } = subject;
         // The line of the lock or election has the error of its step.
         if request.step_of.is_some() && certainty != Certainty::KnownLate {
             return;
@@ -336,7 +336,7 @@ impl Logger {
     /// request. Without an account there is no limit. Returns whether it wrote the line.
     fn log_limited(
         &mut self,
-        subject: Subject<'_>,
+        subject: LoggedCall<'_>,
         account: Option<Account>,
         details: impl FnOnce(&mut Line<'_>),
     ) -> bool {
@@ -355,7 +355,7 @@ impl Logger {
     #[inline]
     fn write_line(
         &mut self,
-        Subject { call, remote, request, result, certainty }: Subject<'_>,
+        LoggedCall { call, remote, request, result, certainty }: LoggedCall<'_>,
         detail: Detail,
         details: impl FnOnce(&mut Line<'_>),
     ) {
@@ -384,7 +384,7 @@ impl Logger {
     }
 
     /// Passes the lines of this iteration to the access log.
-    pub(crate) fn hand_over(&mut self) {
+    pub(crate) fn submit(&mut self) {
         self.outcome = None;
         if !self.lines.is_empty() {
             self.log.append(&self.lines);
@@ -399,7 +399,7 @@ fn is_timeout(status: &Status) -> bool {
     TIMEOUTS.iter().any(|timeout| status.message == timeout.message())
 }
 
-fn kind_of(subject: Subject<'_>) -> RequestKind {
+fn kind_of(subject: LoggedCall<'_>) -> RequestKind {
     RequestKind {
         method: text::method(subject.call.rpc),
         host: subject.remote.host().to_owned(),

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::line::{Certainty, time_now};
-use super::logger::{CallResult, Logger, Subject};
+use super::logger::{CallResult, LoggedCall, Logger};
 use super::quick_calls::QuickCalls;
 use super::{Activity, HotSpots, SlowRequest, fields, name_text, text};
 use crate::call::CallInfo;
@@ -295,7 +295,7 @@ impl Recorder {
                 let request = &request;
                 let result = has_result.then_some(CallResult { took, status });
                 let certainty = Certainty::Known;
-                logger.log(Subject { call, remote, request, result, certainty }, response);
+                logger.log(LoggedCall { call, remote, request, result, certainty }, response);
             }
         }
     }

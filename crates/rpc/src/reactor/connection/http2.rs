@@ -1,9 +1,10 @@
 //! An HTTP/2 connection with its calls.
 //!
-//! The engine of crate `http2` turns bytes into events (`events`). These open calls and bring requests, which go to the
-//! handlers (`requests`). What the handlers have written is sent at once or when the call's answer comes (`responses`),
-//! and on watch streams as the hub produces it (`watch_streams`). A client that does not read its responses gets no new
-//! ones (`back_pressure`). `closing` ends calls and connections.
+//! The engine of crate `http2` turns bytes into events (`events`). These open calls and bring
+//! requests, which go to the handlers (`requests`). What the handlers have written is sent at once
+//! or when the call's response comes (`responses`), and on watch streams as the hub produces it
+//! (`watch_streams`). A client that does not read its responses gets no new ones (`back_pressure`).
+//! `closing` ends calls and connections.
 
 mod back_pressure;
 mod call;
@@ -25,7 +26,7 @@ use tokio::time::Instant;
 use crate::Limits;
 use crate::call::ConnectionKey;
 use crate::call::users::ConnectionCredentials;
-use crate::http::page_streams::PageStreams;
+use crate::http::page_streams::HttpStreams;
 use crate::reactor_state::ReactorState;
 use crate::transport::Remote;
 use call::Call;
@@ -55,7 +56,7 @@ pub(crate) struct Http2 {
     /// The server's address, if it is needed for traces.
     local: Option<SocketAddr>,
     /// Requests that are not gRPC calls; `None` if this connection serves gRPC only.
-    pages: Option<PageStreams>,
+    pages: Option<HttpStreams>,
     engine: Server,
     calls: FxHashMap<StreamId, Call>,
     credentials: ConnectionCredentials,
@@ -98,7 +99,7 @@ pub(crate) struct Http2 {
     unwritten_bytes: usize,
 
     /// PINGs received in this iteration.
-    pings_this_turn: usize,
+    pings_this_iteration: usize,
     /// Whether a request of this iteration waits for another part of the member.
     has_pending_request: bool,
     /// When the socket last accepted output.
@@ -116,7 +117,7 @@ impl Http2 {
         key: ConnectionKey,
         remote: Remote,
         local: Option<SocketAddr>,
-        pages: Option<PageStreams>,
+        pages: Option<HttpStreams>,
         deadline: Instant,
         reactor: &mut ReactorState,
     ) -> Self {
@@ -154,7 +155,7 @@ impl Http2 {
             incomplete_bytes: 0,
             header_block_bytes: 0,
             unwritten_bytes: 0,
-            pings_this_turn: 0,
+            pings_this_iteration: 0,
             has_pending_request: false,
             last_written: reactor.now,
             settings_deadline: Some(deadline),
@@ -189,7 +190,7 @@ impl Http2 {
         if !self.queued_jobs.is_empty() {
             self.start_queued_jobs(reactor);
         }
-        if self.pages.as_ref().is_some_and(PageStreams::has_used_permits) {
+        if self.pages.as_ref().is_some_and(HttpStreams::has_used_permits) {
             self.resume_gateway_reads(reactor);
         }
         if !self.ready_watch_streams.is_empty() {
@@ -202,7 +203,8 @@ impl Http2 {
         }
     }
 
-    /// Whether reading must pause because too much output waits. The answer is kept for [`Self::resumes_reading`].
+    /// Whether reading must pause because too much output waits. The result is kept for
+    /// [`Self::resumes_reading`].
     pub(crate) fn pauses_reading(&mut self) -> bool {
         self.is_read_paused = self.engine.is_congested();
         self.is_read_paused
@@ -232,13 +234,13 @@ impl Http2 {
         self.last_written = reactor.now;
     }
 
-    /// Whether writing may wait for the next iteration: the only output is answers to this
-    /// iteration's PINGs, and a request that came with them is about to be answered, so that one
-    /// write does for both. Must be called once in each iteration.
+    /// Whether writing may wait for the next iteration: the only output is ACKs of this iteration's
+    /// PINGs, and a request that came with them is about to be answered, so that one write does for
+    /// both. Must be called once in each iteration.
     pub(crate) fn may_write_later(&mut self, reactor: &ReactorState) -> bool {
-        let pings = std::mem::take(&mut self.pings_this_turn);
-        let has_asked = std::mem::take(&mut self.has_pending_request);
-        has_asked
+        let pings = std::mem::take(&mut self.pings_this_iteration);
+        let had_request = std::mem::take(&mut self.has_pending_request);
+        had_request
             && reactor.pending.is_waiting()
             && pings > 0
             && self.output().remaining() == pings * PING_BYTES

@@ -1,5 +1,5 @@
-//! Commands to the apply thread, which owns the state, requests to the leader, and the calls that
-//! wait for an answer.
+//! Commands to the apply thread, which owns the state, requests to the leader, and the RPCs that
+//! wait for a response.
 //!
 //! Forwarded requests only wait, so only their memory is limited, by the capacity of
 //! [`Link::leader`]. From a quarter of the limit, the keep-alives of a connection above its fair
@@ -27,7 +27,7 @@ const KEPT_WAITING_MAX: usize = 1024;
 /// The shares of all connections of a reactor are at most this part of the memory from which they count.
 const REACTORS_MIN: usize = 4;
 
-/// A call that waits for an [`apply::Answer`] or a [`crate::LeaderAnswer`].
+/// An RPC that waits for an [`apply::Answer`] or a [`crate::LeaderAnswer`].
 #[derive(Debug)]
 pub(crate) struct PendingCommand {
     pub(crate) call: CallInfo,
@@ -42,14 +42,14 @@ pub(crate) struct PendingCommand {
 }
 
 impl PendingCommand {
-    /// A call that needs nothing but the answer.
+    /// An RPC that needs nothing but the response.
     pub(crate) fn of(call: &CallInfo) -> Self {
         let attachment = Attachment::None;
         Self { call: *call, lease: 0, renewal: None, checked_at: None, attachment }
     }
 }
 
-/// The commands and requests of a reactor, from their handlers until their answers.
+/// The commands and requests of a reactor, from their handlers until their responses.
 #[derive(Debug)]
 pub(crate) struct Commands {
     last_token: Token,
@@ -87,15 +87,16 @@ impl Commands {
         Ok(())
     }
 
-    /// Whether a call that can wait should ask the leader now. `reactors` is the number of the member's reactors.
+    /// Whether an RPC that can wait should query the leader now. `reactors` is the number of the
+    /// member's reactors.
     pub(crate) fn has_capacity(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
-        open_questions(link) < link.leader.max_capacity() / 4
+        leader_requests_in_flight(link) < link.leader.max_capacity() / 4
             || self.is_within_share(call, link, reactors)
     }
 
     /// Whether a request of this call to the leader must be refused.
     pub(crate) fn is_full(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
-        let open = open_questions(link);
+        let open = leader_requests_in_flight(link);
         let max = link.leader.max_capacity();
         open >= max || (open >= max / 2 && !self.is_within_share(call, link, reactors))
     }
@@ -107,7 +108,7 @@ impl Commands {
 
     /// Sends a request to the leader at once. `auth_token` is that of the user, if the leader
     /// checks that.
-    pub(crate) fn ask_leader(
+    pub(crate) fn forward_to_leader(
         &mut self,
         waiter: PendingCommand,
         request: LeaderRequest,
@@ -125,7 +126,7 @@ impl Commands {
             mpsc::error::TrySendError::Closed(_) => Error::Stopped,
         })?;
         *self.questions.entry(connection).or_default() += 1;
-        let counted = Arc::clone(&link.state.load_board.leader_questions);
+        let counted = Arc::clone(&link.state.load_board.leader_requests);
         self.waiting.insert(token, (waiter, Some(counted)));
         Ok(())
     }
@@ -139,12 +140,12 @@ impl Commands {
     ) -> Result<(), Error> {
         let token = self.last_token.advance();
         let question = replica::LeaseQuestion::Sort(ids);
-        link.tell_consensus(replica::Event::Lease { token, question })?;
+        link.send_to_consensus(replica::Event::Lease { token, question })?;
         self.waiting.insert(token, (PendingCommand::of(call), None));
         Ok(())
     }
 
-    /// Removes and returns the call that waits for this answer.
+    /// Removes and returns the RPC that waits for this response.
     pub(crate) fn take(&mut self, token: u64) -> Option<PendingCommand> {
         let (waiter, counted) = self.waiting.remove(&token)?;
         if counted.is_some()
@@ -171,7 +172,7 @@ impl Commands {
 
     /// Sends commands to the apply thread. If its queue is full, the rest waits for the next
     /// iteration.
-    pub(super) fn hand_over(&mut self, link: &Link, failures: &mut Vec<Failure>) {
+    pub(super) fn submit(&mut self, link: &Link, failures: &mut Vec<Failure>) {
         while let Some((token, command)) = self.unsent.pop_front() {
             match link.apply.try_send(apply::Input::Command { token, command }) {
                 Ok(()) => {}
@@ -190,6 +191,6 @@ impl Commands {
 }
 
 /// The open requests of all reactors to the leader.
-fn open_questions(link: &Link) -> usize {
-    Arc::strong_count(&link.state.load_board.leader_questions) - 1
+fn leader_requests_in_flight(link: &Link) -> usize {
+    Arc::strong_count(&link.state.load_board.leader_requests) - 1
 }

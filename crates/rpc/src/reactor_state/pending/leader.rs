@@ -86,7 +86,7 @@ impl Leader {
         link: &Link,
         now: Instant,
     ) -> Result<(), Error> {
-        link.tell_consensus(replica::Event::TransferLeader(target))?;
+        link.send_to_consensus(replica::Event::TransferLeader(target))?;
         let deadline = call.wait_deadline(&link.limits, now);
         self.transfers.push(Transfer { call: call.key, target, deadline });
         Ok(())

@@ -225,8 +225,9 @@ impl Proposals {
         (self.ids.next_id() & (u64::MAX >> 1)).cast_signed()
     }
 
-    /// The attachment of a change that visits a range. The store is not asked if the connection has
-    /// shown long ones, because a flood would take much CPU time that way before it is refused.
+    /// The attachment of a change that visits a range. The store is not queried if the connection
+    /// has already sent long ones, because a flood would take much CPU time that way before it is
+    /// refused.
     pub(crate) fn range_attachment(
         &self,
         call: &CallInfo,
@@ -335,7 +336,7 @@ impl Proposals {
         }
     }
 
-    /// Removes and returns the call that waits for the reply to this proposal.
+    /// Removes and returns the RPC that waits for the reply to this proposal.
     #[inline]
     pub(crate) fn take(&mut self, id: u64) -> Option<PendingProposal> {
         self.admission.take(id)
@@ -353,7 +354,7 @@ impl Proposals {
         self.admission.take_applied(id, took, &MemberView(link), now)
     }
 
-    /// The call that waits for the reply to this proposal.
+    /// The RPC that waits for the reply to this proposal.
     pub(crate) fn call_of(&self, id: u64) -> Option<CallKey> {
         self.admission.get(id).map(Call::key)
     }
@@ -393,7 +394,7 @@ impl Proposals {
         }
     }
 
-    /// Drops the proposal of a call that has ended, unless it is in flight.
+    /// Drops the proposal of an RPC that has ended, unless it is in flight.
     pub(crate) fn withdraw(&mut self, call: CallKey, link: &Link, observer: &mut Observer) {
         if self.admission.has_waiting()
             && let Some(mut ended) = self.admission.withdraw(call)
@@ -404,7 +405,7 @@ impl Proposals {
         self.may_have_orphans = self.is_waiting();
     }
 
-    /// Whether a call may have ended before the reply to its proposal.
+    /// Whether an RPC may have ended before the reply to its proposal.
     pub(crate) fn may_have_orphans(&self) -> bool {
         self.may_have_orphans
     }
@@ -439,7 +440,8 @@ impl Proposals {
     ) {
         for proposal in self.admission.admit_waiting(&MemberView(link), now) {
             let id = proposal.change.id;
-            if let Err(error) = link.tell_consensus(replica::Event::ProposeConfChange(proposal)) {
+            if let Err(error) = link.send_to_consensus(replica::Event::ProposeConfChange(proposal))
+            {
                 failures.extend(self.take(id).map(|it| fail_unsent(it, error, link, observer)));
             }
         }
@@ -451,7 +453,7 @@ impl Proposals {
 
     /// Sends the iteration's proposals to consensus as one event. If its queue is full, their calls
     /// fail.
-    pub(super) fn hand_over(
+    pub(super) fn submit(
         &mut self,
         link: &Link,
         now: Instant,

@@ -43,7 +43,7 @@ pub(crate) enum ReadOp {
     /// Check again whether the user may renew this lease, for the keep-alive at this position of
     /// its stream.
     LeaseRenew(i64, u64),
-    /// Check whether the user may see the keys of this lease, and ask for its TTL.
+    /// Check whether the user may see the keys of this lease, and request its TTL.
     LeaseKeys(i64),
     /// Check a user's password.
     Authenticate(Box<LoginAttempt>),
@@ -68,7 +68,7 @@ pub(crate) enum Downgrade {
     Cancel,
 }
 
-/// A call that waits for a read index.
+/// An RPC that waits for a read index.
 #[derive(Debug)]
 pub(crate) struct PendingRead {
     pub(crate) call: CallInfo,
@@ -82,7 +82,7 @@ impl PendingRead {
         matches!(self.op, ReadOp::Prepare(..))
     }
 
-    /// The request in the batch's arena, if the call is a `Range`.
+    /// The request in the batch's arena, if the RPC is a `Range`.
     #[inline]
     pub(crate) fn range_request<'a>(&self, arena: &'a [u8]) -> Option<&'a [u8]> {
         match &self.op {
@@ -195,7 +195,7 @@ impl Reads {
     }
 
     /// Adds an HTTP request to the iteration's batch.
-    pub(crate) fn add_page(&mut self, page: oneshot::Sender<Result<(), Error>>) {
+    pub(crate) fn add_http_read(&mut self, page: oneshot::Sender<Result<(), Error>>) {
         self.batch.pages.push(page);
     }
 
@@ -226,8 +226,8 @@ impl Reads {
         !self.waiting.is_empty()
     }
 
-    /// Asks consensus for the read index of the iteration's reads.
-    pub(super) fn hand_over(
+    /// Requests a read index from consensus for the iteration's reads.
+    pub(super) fn submit(
         &mut self,
         link: &Link,
         now: Instant,
@@ -249,7 +249,7 @@ impl Reads {
             };
             batch.memory.push(memory);
         }
-        match link.tell_consensus(replica::Event::Read { id }) {
+        match link.send_to_consensus(replica::Event::Read { id }) {
             Ok(()) => drop(self.waiting.insert(id, batch)),
             Err(error) => {
                 let error = observer.explain(error, CONSENSUS_IS_FULL);

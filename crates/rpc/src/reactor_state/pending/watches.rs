@@ -13,7 +13,7 @@ use crate::{Link, Token, WatchInput};
 #[derive(Debug)]
 pub(crate) struct Watches {
     last_stream: Token,
-    /// The call of each stream, by the stream's ID at the hub.
+    /// The RPC of each stream, by the stream's ID at the hub.
     calls: FxHashMap<u64, CallKey>,
     pub(crate) commands: Commands,
 }
@@ -54,7 +54,7 @@ impl Watches {
         self.commands.has_room()
     }
 
-    /// The call to which a watch stream belongs.
+    /// The RPC to which a watch stream belongs.
     pub(crate) fn call_of(&self, stream: u64) -> Option<CallKey> {
         self.calls.get(&stream).copied()
     }
@@ -65,7 +65,7 @@ impl Watches {
 
     /// Sends the iteration's requests to the hub. If its queue is full, they wait for the next
     /// iteration.
-    pub(super) fn hand_over(&mut self, link: &Link) {
+    pub(super) fn submit(&mut self, link: &Link) {
         self.commands.hand_over(|batch| match link.watch.try_send(WatchInput::Commands(batch)) {
             Err(TrySendError::Full(WatchInput::Commands(batch))) => Some(batch),
             _ => None,

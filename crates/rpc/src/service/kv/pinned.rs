@@ -12,28 +12,28 @@ use crate::reactor_state::{PendingProposal, ReactorState};
 use crate::service::{self, Next, Result, quota, txn};
 
 /// The result of the prefix quota check for a request that is not rejected.
-pub(super) struct Judged {
+pub(super) struct QuotaCheck {
     pub(super) verdict: Verdict,
     /// The encoded transaction around the put, if it is pinned.
     pub(super) wrapper: Option<Vec<u8>>,
 }
 
-/// Like [`quota::judge`], but pins a put with `ignore_value` if that is useful and possible.
+/// Like [`quota::check_puts`], but pins a put with `ignore_value` if that is useful and possible.
 #[cold]
-pub(super) fn judge(
+pub(super) fn check_puts(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
     put: PutRequestRef<'_>,
-) -> Result<Judged> {
+) -> Result<QuotaCheck> {
     if call.may_be_pinned
         && let Some(value) = reactor.link.reader.pin_value(put.key)
         && let Some(wrapper) = wrap(reactor, call, request, &value)
     {
-        let verdict = quota::judge(reactor, call, &[value.resolve(put)])?;
-        return Ok(Judged { verdict, wrapper: Some(wrapper) });
+        let verdict = quota::check_puts(reactor, call, &[value.resolve(put)])?;
+        return Ok(QuotaCheck { verdict, wrapper: Some(wrapper) });
     }
-    Ok(Judged { verdict: quota::judge(reactor, call, &[put])?, wrapper: None })
+    Ok(QuotaCheck { verdict: quota::check_puts(reactor, call, &[put])?, wrapper: None })
 }
 
 /// The encoded transaction around a put; `None` if any member might treat it differently from the put itself.
@@ -47,7 +47,7 @@ fn wrap(
     let wrapper = value.wrap(pb::PutRequest::decode(request).ok()?);
     let is_equivalent = !reactor.has_alarm
         && wrapper.encoded_len() <= reactor.link.limits.max_request_bytes
-        && !txn::needs_precautions(reactor, call, &wrapper)
+        && !txn::needs_compatibility_checks(reactor, call, &wrapper)
         && reactor.users.check_txn(call.credentials, &wrapper).is_ok();
     is_equivalent.then(|| wrapper.encode_to_vec())
 }

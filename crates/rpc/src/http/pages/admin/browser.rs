@@ -34,7 +34,8 @@ pub(super) fn check(head: &Parts, is_own_name: impl Fn(&str) -> bool) -> Result<
     if has_language && has_browsers_agent(headers) && !is_navigation {
         return Err(FROM_WEB_PAGE);
     }
-    // After DNS rebinding, a site's own name leads to this member, and the browser lets the site read the answer.
+    // After DNS rebinding, a site's own name leads to this member, and the browser lets the site
+    // read the response.
     let is_own = |host: Authority| is_address(host.host()) || is_own_name(host.host());
     if (has_language || has_browsers_agent(headers)) && !host(head).is_some_and(is_own) {
         return Err(UNKNOWN_HOST);
@@ -57,7 +58,7 @@ fn host(head: &Parts) -> Option<Authority> {
     head.uri.authority().cloned().or_else(of_header)
 }
 
-/// Whether a browser reaches this host without asking a name server.
+/// Whether a browser reaches this host without a DNS query.
 fn is_address(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost")
         || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()

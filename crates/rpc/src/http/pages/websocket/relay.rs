@@ -65,7 +65,8 @@ async fn pass_messages(
                     buffers.on_taken(MESSAGE_COPIES);
                     waiting = Some([&message.into_data()[..], b"\n"].concat().into());
                 }
-                // The library queues the answer to a ping or a close. The flush keeps answers from piling up.
+                // The library queues the response to a ping or a close. The flush keeps responses
+                // from piling up.
                 Some(control) => {
                     buffers.on_dropped(CONTROL_HEADER_BYTES + control.len());
                     socket.flush().await?;

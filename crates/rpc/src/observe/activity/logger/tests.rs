@@ -36,7 +36,7 @@ impl Fixture {
         let put = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
         let mut request = KeptRequest::counted(KeptMessage::copy_of(&put), put.len());
         request.is_write = true;
-        logger.note_write(key, Some("ann".into()));
+        logger.record_write(key, Some("ann".into()));
         Self { logger, call, request }
     }
 
@@ -50,7 +50,7 @@ impl Fixture {
             let request = &self.request.borrowed();
             let result = Some(CallResult { took: Duration::ZERO, status });
             let certainty = Certainty::Known;
-            self.logger.log(Subject { call, remote, request, result, certainty }, None);
+            self.logger.log(LoggedCall { call, remote, request, result, certainty }, None);
         }
         self.logger.on_call_ended(call.key);
     }
@@ -58,7 +58,7 @@ impl Fixture {
     /// The result, the outcome, the revision and the mark `late` of each new line.
     fn lines(&mut self) -> Value {
         let mut lines = Lines::default();
-        self.logger.hand_over();
+        self.logger.submit();
         self.logger.log.take(&mut lines);
         let essence = |line: &str| {
             let line: Value = serde_json::from_str(line).expect("JSON");
@@ -78,7 +78,7 @@ fn a_write_that_has_exceeded_the_quota_is_logged_as_applied() {
         let mut it = Fixture::new();
         let status = Error::NoSpace.into();
         if let Some(applied) = Applied::new(None, side_effect) {
-            it.logger.note_outcome(it.call.key, applied);
+            it.logger.record_outcome(it.call.key, applied);
         }
         it.logger.on_result(it.call.key, Err(&status), it.call.begun);
         it.end(&status);
@@ -92,7 +92,7 @@ fn a_write_that_has_timed_out_is_unknown_until_it_is_applied() {
         let mut it = Fixture::new();
         let status = Status::from(error);
         let begun = it.call.begun;
-        it.logger.note_expired(9, it.call.key);
+        it.logger.record_expired(9, it.call.key);
         it.logger.on_result(it.call.key, Err(&status), begun);
         it.end(&status);
         it.logger.tick(begun + TIMEOUT / 2, TIMEOUT);
@@ -140,7 +140,7 @@ fn a_flood_cannot_take_the_only_line_of_a_write_that_may_have_run() {
         it.end(&CANCELED);
         it.logger.tick(it.call.begun + TIMEOUT, TIMEOUT);
         let mut summary = Lines::default();
-        it.logger.hand_over();
+        it.logger.submit();
         it.logger.log.take(&mut summary);
         let summary: Value = serde_json::from_str(&summary.text).expect("one line");
         assert_eq!(summary["method"], "AccessLog/Omitted");

@@ -268,8 +268,8 @@ impl Http2 {
         self.finish(stream, TOO_MANY_INCOMPLETE, reactor);
     }
 
-    /// Copies unwritten response data out of memory that is borrowed from the database file. Otherwise a client that
-    /// does not read would keep pages of the file from being reused.
+    /// Copies unwritten response data out of memory that is borrowed from the database file.
+    /// Otherwise a client that does not read would keep database pages from being reused.
     pub(crate) fn copy_borrowed_responses(&mut self) {
         if !self.borrowed_responses.is_empty() {
             self.engine.own_unwritten(self.borrowed_responses.drain(..));

@@ -7,13 +7,13 @@ use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
 use super::back_pressure::RESPONSES_MAX;
 use super::{Http2, keepalive_policy};
 use crate::call::{CANCELED, CallKey};
-use crate::http::page_streams::PageStreams;
+use crate::http::page_streams::HttpStreams;
 use crate::observe::trace::Context;
 use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 #[cfg(feature = "interop")]
 use crate::service;
-use crate::task::page_part::PagePart;
+use crate::task::page_part::HttpResponsePart;
 
 impl Http2 {
     /// Handles `input`, and events that have waited for output to be written.
@@ -33,7 +33,7 @@ impl Http2 {
                     log_fields(head);
                     if self.pages.as_ref().is_some_and(|pages| pages.wants(head)) {
                         let head = head.clone();
-                        self.open_page(stream, &head, end, reactor);
+                        self.open_http_stream(stream, &head, end, reactor);
                         continue;
                     }
                     let reflects = reactor.link.limits.enable_reflection;
@@ -88,7 +88,7 @@ impl Http2 {
     }
 
     fn on_ping(&mut self, reactor: &ReactorState) {
-        self.pings_this_turn += 1;
+        self.pings_this_iteration += 1;
         let has_calls = self.engine.open_streams() > 0;
         if self.keepalive.on_ping(reactor.now, has_calls, &keepalive_policy(&reactor.link.limits)) {
             self.engine.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too_many_pings");
@@ -96,12 +96,12 @@ impl Http2 {
     }
 
     /// The HTTP requests of this connection, if `stream` is one of them.
-    fn page_of(&mut self, stream: StreamId) -> Option<&mut PageStreams> {
+    fn page_of(&mut self, stream: StreamId) -> Option<&mut HttpStreams> {
         self.pages.as_mut().filter(|pages| pages.has(stream))
     }
 
     /// Begins a request that is not a gRPC call.
-    fn open_page(
+    fn open_http_stream(
         &mut self,
         stream: StreamId,
         head: &HeaderList,
@@ -121,7 +121,7 @@ impl Http2 {
     }
 
     /// Handles progress of a task that serves an HTTP request.
-    pub(crate) fn on_page_part(&mut self, part: PagePart, reactor: &mut ReactorState) {
+    pub(crate) fn on_http_part(&mut self, part: HttpResponsePart, reactor: &mut ReactorState) {
         self.keepalive.on_send();
         let max = reactor.load.unwritten_max(&reactor.link.limits, RESPONSES_MAX);
         if self.pages.as_mut().is_some_and(|pages| pages.on_part(&mut self.engine, part, max)) {

@@ -54,7 +54,7 @@ impl Http2 {
         }
     }
 
-    /// Answers a request that is not a valid call.
+    /// Responds to a request that is not a valid call.
     pub(super) fn refuse(&mut self, stream: StreamId, refusal: &Refusal, reactor: &ReactorState) {
         if let Some(rpc) = refusal.rpc {
             reactor.observer.refuse_call(rpc, refusal.status.code);
@@ -163,8 +163,8 @@ impl Http2 {
     }
 }
 
-/// Records a request that its handler has answered at once. For any other request, it fills `kept`, which is recorded
-/// when the call ends.
+/// Records a request that its handler has served at once. For any other request, it fills `kept`,
+/// which is recorded when the call ends.
 #[inline(always)]
 fn observe_request(
     call: &CallInfo,
@@ -177,7 +177,7 @@ fn observe_request(
     let ReactorState { observer, users, pending, frame, .. } = reactor;
     match result {
         Ok(Next::Wait) => *kept = observer.keep_waiting(call, message, users, pending),
-        Ok(Next::Answer) if call.is_unary() => {
+        Ok(Next::Respond) if call.is_unary() => {
             observer.record_without_keeping(call, remote, message, frame, users);
         }
         _ => *kept = observer.keep(call, message, users, pending),

@@ -29,8 +29,8 @@ impl CallOwner for Http2 {
         Some(&self.remote)
     }
 
-    fn answer(&mut self, stream: StreamId, reactor: &mut ReactorState) {
-        self.answer_request(stream, &[][..], reactor);
+    fn send_unary_response(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        self.respond_to_request(stream, &[][..], reactor);
     }
 
     fn on_outcome(
@@ -40,8 +40,8 @@ impl CallOwner for Http2 {
         request: impl AsRef<[u8]>,
         reactor: &mut ReactorState,
     ) {
-        if matches!(result, Ok(Next::Answer)) {
-            return self.answer_request(stream, request, reactor);
+        if matches!(result, Ok(Next::Respond)) {
+            return self.respond_to_request(stream, request, reactor);
         }
         self.replace_place(stream, request.as_ref(), reactor);
         self.on_result(stream, result, reactor);
@@ -142,7 +142,7 @@ impl CallOwner for Http2 {
 
 impl Http2 {
     /// Sends the reactor's frame as the response of a unary call. `request` is only used if the call has kept just its place.
-    fn answer_request(
+    fn respond_to_request(
         &mut self,
         stream: StreamId,
         request: impl AsRef<[u8]>,
