@@ -137,7 +137,8 @@ async fn read_records(
             is_open[position] = false;
             unread.advance(RECORD_HEADER_BYTES);
             let answer = unread.split_to(length).freeze();
-            let lease = (length > 0).then(|| read_lease(answer, leases.get(position)));
+            let requested_id = leases.get(position).map(|(id, _)| *id);
+            let lease = (length > 0).then(|| read_lease(answer, requested_id));
             on_answer(position, lease.transpose()?);
         }
     }
