@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::group::Group;
-use super::pass::{Findings, Pass, Share, WATCHERS_MAX};
+use super::pass::{Pass, ScanResult, WATCHERS_MAX, WatcherEvents};
 use super::sweep::{LANES, NEAR_REVISIONS};
 use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
@@ -115,7 +115,8 @@ impl Hub {
         }
         let fragment = chosen.iter().all(|(_, watcher)| self.watchers[*watcher].fragment);
         let walked = Pass::new(self, compact, &group, fragment).walk(first);
-        let Some(Findings { end, events, shares, .. }) = self.accept(walked, furthest, out)? else {
+        let Some(ScanResult { end, events, shares, .. }) = self.accept(walked, furthest, out)?
+        else {
             return Ok(None);
         };
         let served = self.deliver(&events, shares, end, out);
@@ -138,10 +139,10 @@ impl Hub {
     /// `furthest` behind is cancelled.
     pub(super) fn accept(
         &mut self,
-        walked: Result<Findings, Error>,
+        walked: Result<ScanResult, Error>,
         furthest: WatcherKey,
         out: &mut Vec<Response>,
-    ) -> Result<Option<Findings>, Error> {
+    ) -> Result<Option<ScanResult>, Error> {
         let findings = walked.inspect_err(|damage| {
             self.reader.note(damage);
             self.end_watcher(furthest, Kind::Damaged, out);
@@ -159,14 +160,14 @@ impl Hub {
     pub(super) fn deliver(
         &mut self,
         events: &[Event],
-        mut shares: Vec<Share>,
+        mut shares: Vec<WatcherEvents>,
         end: i64,
         out: &mut Vec<Response>,
     ) -> Vec<(i64, WatcherKey)> {
         shares.sort_by_key(|share| (self.watchers[share.watcher].min_revision, share.watcher));
         let mut slices: BTreeMap<Vec<usize>, Arc<Vec<Event>>> = BTreeMap::new();
         let mut served = Vec::new();
-        for Share { watcher, first, numbers } in shares {
+        for WatcherEvents { watcher, first, numbers } in shares {
             if self.is_full(self.watchers[watcher].stream) {
                 self.leave(watcher);
                 self.watchers[watcher].min_revision = first;

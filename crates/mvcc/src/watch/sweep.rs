@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::group::Group;
-use super::pass::{Findings, Pass, WATCHERS_MAX};
+use super::pass::{Pass, ScanResult, WATCHERS_MAX};
 use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Response};
 use crate::Error;
@@ -202,7 +202,7 @@ impl Hub {
         let (first, furthest) = sweep.first().expect("a lane that is ready has watchers");
         let walked = Pass::new(self, compact, &sweep.group, sweep.unfragmented == 0).walk(first);
         let Some(findings) = self.accept(walked, furthest, out)? else { return Ok(()) };
-        let Findings { end, rows, events, shares, crowd } = findings;
+        let ScanResult { end, rows, events, shares, crowd } = findings;
         self.lanes.lanes[lane].advance(end, rows - events.len(), now);
         self.deliver(&events, shares, end, out);
         for watcher in crowd {
