@@ -171,32 +171,32 @@ impl Fields {
         }
     }
 
-    fn put(&mut self, output: &pb::PutResponse) {
-        self.header(output.header.as_ref());
-        output.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
+    fn put(&mut self, response: &pb::PutResponse) {
+        self.header(response.header.as_ref());
+        response.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
     }
 
-    fn get(&mut self, output: &pb::RangeResponse) {
-        self.header(output.header.as_ref());
-        output.kvs.iter().for_each(|kv| self.pair("", kv));
-        field!(self.out, "More", "{}", output.more);
-        field!(self.out, "Count", "{}", output.count);
+    fn get(&mut self, response: &pb::RangeResponse) {
+        self.header(response.header.as_ref());
+        response.kvs.iter().for_each(|kv| self.pair("", kv));
+        field!(self.out, "More", "{}", response.more);
+        field!(self.out, "Count", "{}", response.count);
     }
 
-    fn delete(&mut self, output: &pb::DeleteRangeResponse) {
-        self.header(output.header.as_ref());
-        field!(self.out, "Deleted", "{}", output.deleted);
-        output.prev_kvs.iter().for_each(|kv| self.pair("Prev", kv));
+    fn delete(&mut self, response: &pb::DeleteRangeResponse) {
+        self.header(response.header.as_ref());
+        field!(self.out, "Deleted", "{}", response.deleted);
+        response.prev_kvs.iter().for_each(|kv| self.pair("Prev", kv));
     }
 
-    fn txn(&mut self, output: &pb::TxnResponse) {
-        self.header(output.header.as_ref());
-        field!(self.out, "Succeeded", "{}", output.succeeded);
-        for op in &output.responses {
+    fn txn(&mut self, response: &pb::TxnResponse) {
+        self.header(response.header.as_ref());
+        field!(self.out, "Succeeded", "{}", response.succeeded);
+        for op in &response.responses {
             match &op.response {
-                Some(Response::ResponseRange(output)) => self.get(output),
-                Some(Response::ResponsePut(output)) => self.put(output),
-                Some(Response::ResponseDeleteRange(output)) => self.delete(output),
+                Some(Response::ResponseRange(response)) => self.get(response),
+                Some(Response::ResponsePut(response)) => self.put(response),
+                Some(Response::ResponseDeleteRange(response)) => self.delete(response),
                 // The command cannot request a nested transaction.
                 Some(Response::ResponseTxn(_)) | None => field!(self.out, "Unknown", "\"\""),
             }
@@ -216,20 +216,20 @@ impl Fields {
         self.out.push(b'\n');
     }
 
-    fn status(&mut self, endpoint: &str, output: &pb::StatusResponse) {
-        let downgrade = output.downgrade_info.clone().unwrap_or_default();
-        self.header(output.header.as_ref());
+    fn status(&mut self, endpoint: &str, response: &pb::StatusResponse) {
+        let downgrade = response.downgrade_info.clone().unwrap_or_default();
+        self.header(response.header.as_ref());
         let out = &mut self.out;
-        field!(out, "Version", "{}", quote(output.version.as_bytes()));
-        field!(out, "StorageVersion", "{}", quote(output.storage_version.as_bytes()));
-        field!(out, "DBSize", "{}", output.db_size);
-        field!(out, "DBSizeInUse", "{}", output.db_size_in_use);
-        field!(out, "DBSizeQuota", "{}", output.db_size_quota);
-        field!(out, "Leader", "{}", output.leader);
-        field!(out, "IsLearner", "{}", output.is_learner);
-        field!(out, "RaftIndex", "{}", output.raft_index);
-        field!(out, "RaftAppliedIndex", "{}", output.raft_applied_index);
-        field!(out, "Errors", "[{}]", output.errors.join(" "));
+        field!(out, "Version", "{}", quote(response.version.as_bytes()));
+        field!(out, "StorageVersion", "{}", quote(response.storage_version.as_bytes()));
+        field!(out, "DBSize", "{}", response.db_size);
+        field!(out, "DBSizeInUse", "{}", response.db_size_in_use);
+        field!(out, "DBSizeQuota", "{}", response.db_size_quota);
+        field!(out, "Leader", "{}", response.leader);
+        field!(out, "IsLearner", "{}", response.is_learner);
+        field!(out, "RaftIndex", "{}", response.raft_index);
+        field!(out, "RaftAppliedIndex", "{}", response.raft_applied_index);
+        field!(out, "Errors", "[{}]", response.errors.join(" "));
         field!(out, "Endpoint", "{}", quote(endpoint.as_bytes()));
         field!(out, "DowngradeTargetVersion", "{}", quote(downgrade.target_version.as_bytes()));
         field!(out, "DowngradeEnabled", "{}", downgrade.enabled);

@@ -123,9 +123,9 @@ fn embedded(header: Option<&pb::ResponseHeader>) -> Object {
     header_fields(Object::new(), &header.copied().unwrap_or_default())
 }
 
-fn with_header(output: Option<&pb::ResponseHeader>) -> Object {
-    match output {
-        Some(output) => Object::new().raw("header", &header(output)),
+fn with_header(response: Option<&pb::ResponseHeader>) -> Object {
+    match response {
+        Some(response) => Object::new().raw("header", &header(response)),
         None => Object::new(),
     }
 }
@@ -156,26 +156,26 @@ fn event(event: &Event) -> String {
     object.end()
 }
 
-fn put(output: &pb::PutResponse) -> String {
-    let object = with_header(output.header.as_ref());
-    match &output.prev_kv {
+fn put(response: &pb::PutResponse) -> String {
+    let object = with_header(response.header.as_ref());
+    match &response.prev_kv {
         Some(kv) => object.raw("prev_kv", &pair(kv)).end(),
         None => object.end(),
     }
 }
 
-fn get(output: &pb::RangeResponse) -> String {
-    with_header(output.header.as_ref())
-        .some_array("kvs", &output.kvs, pair)
-        .some_bool("more", output.more)
-        .some_number("count", output.count)
+fn get(response: &pb::RangeResponse) -> String {
+    with_header(response.header.as_ref())
+        .some_array("kvs", &response.kvs, pair)
+        .some_bool("more", response.more)
+        .some_number("count", response.count)
         .end()
 }
 
-fn delete(output: &pb::DeleteRangeResponse) -> String {
-    with_header(output.header.as_ref())
-        .some_number("deleted", output.deleted)
-        .some_array("prev_kvs", &output.prev_kvs, pair)
+fn delete(response: &pb::DeleteRangeResponse) -> String {
+    with_header(response.header.as_ref())
+        .some_number("deleted", response.deleted)
+        .some_array("prev_kvs", &response.prev_kvs, pair)
         .end()
 }
 
@@ -283,21 +283,21 @@ fn endpoints(output: &CommandOutput<'_>) -> String {
     }
 }
 
-fn status(output: &pb::StatusResponse) -> String {
+fn status(response: &pb::StatusResponse) -> String {
     let text = |text: &String| gojson::text(text);
-    let mut object = with_header(output.header.as_ref())
-        .some_text("version", &output.version)
-        .some_number("dbSize", output.db_size)
-        .some_number("leader", output.leader)
-        .some_number("raftIndex", output.raft_index)
-        .some_number("raftTerm", output.raft_term)
-        .some_number("raftAppliedIndex", output.raft_applied_index)
-        .some_array("errors", &output.errors, text)
-        .some_number("dbSizeInUse", output.db_size_in_use)
-        .some_bool("isLearner", output.is_learner)
-        .some_text("storageVersion", &output.storage_version)
-        .some_number("dbSizeQuota", output.db_size_quota);
-    if let Some(downgrade) = &output.downgrade_info {
+    let mut object = with_header(response.header.as_ref())
+        .some_text("version", &response.version)
+        .some_number("dbSize", response.db_size)
+        .some_number("leader", response.leader)
+        .some_number("raftIndex", response.raft_index)
+        .some_number("raftTerm", response.raft_term)
+        .some_number("raftAppliedIndex", response.raft_applied_index)
+        .some_array("errors", &response.errors, text)
+        .some_number("dbSizeInUse", response.db_size_in_use)
+        .some_bool("isLearner", response.is_learner)
+        .some_text("storageVersion", &response.storage_version)
+        .some_number("dbSizeQuota", response.db_size_quota);
+    if let Some(downgrade) = &response.downgrade_info {
         let info = Object::new()
             .some_bool("enabled", downgrade.enabled)
             .some_text("targetVersion", &downgrade.target_version)

@@ -73,8 +73,8 @@ fn header(header: Option<&pb::ResponseHeader>) -> Vec<u8> {
 /// The error for the response to a lease revocation. It is a message, but upstream etcdctl does not
 /// support it, and prints the response in Go's notation. The pointer in that text differs on each
 /// run.
-fn unsupported(output: &pb::LeaseRevokeResponse) -> String {
-    let header = output.header.unwrap_or_default();
+fn unsupported(response: &pb::LeaseRevokeResponse) -> String {
+    let header = response.header.unwrap_or_default();
     let fields = [
         ("cluster_id", header.cluster_id),
         ("member_id", header.member_id),

@@ -151,14 +151,14 @@ fn pairs(printer: Printer, out: &mut Vec<u8>, kvs: &[KeyValue]) {
     }
 }
 
-fn put(printer: Printer, out: &mut Vec<u8>, output: &pb::PutResponse) {
+fn put(printer: Printer, out: &mut Vec<u8>, response: &pb::PutResponse) {
     line!(out, "OK");
-    pairs(printer, out, output.prev_kv.as_slice());
+    pairs(printer, out, response.prev_kv.as_slice());
 }
 
-fn delete(printer: Printer, out: &mut Vec<u8>, output: &pb::DeleteRangeResponse) {
-    line!(out, "{}", output.deleted);
-    pairs(printer, out, &output.prev_kvs);
+fn delete(printer: Printer, out: &mut Vec<u8>, response: &pb::DeleteRangeResponse) {
+    line!(out, "{}", response.deleted);
+    pairs(printer, out, &response.prev_kvs);
 }
 
 fn txn(printer: Printer, out: &mut Vec<u8>, output: &pb::TxnResponse) {
@@ -175,16 +175,16 @@ fn txn(printer: Printer, out: &mut Vec<u8>, output: &pb::TxnResponse) {
     }
 }
 
-fn time_to_live(out: &mut Vec<u8>, output: &pb::LeaseTimeToLiveResponse, keys: bool) {
-    let id = id16(output.id);
-    let ttl = output.ttl;
-    let granted = output.granted_ttl;
+fn time_to_live(out: &mut Vec<u8>, response: &pb::LeaseTimeToLiveResponse, keys: bool) {
+    let id = id16(response.id);
+    let ttl = response.ttl;
+    let granted = response.granted_ttl;
     if granted == 0 && ttl == -1 {
         return line!(out, "lease {id} already expired");
     }
     out.extend(format!("lease {id} granted with TTL({granted}s), remaining({ttl}s)").as_bytes());
     if keys {
-        let keys: Vec<&[u8]> = output.keys.iter().map(AsRef::as_ref).collect();
+        let keys: Vec<&[u8]> = response.keys.iter().map(AsRef::as_ref).collect();
         join(out, &[b", attached keys([", &keys.join(&b' '), b"])"]);
     }
     out.push(b'\n');
@@ -211,9 +211,9 @@ pub(super) fn alarm_name(number: i32) -> String {
     }
 }
 
-fn permissions(out: &mut Vec<u8>, role: &str, output: &pb::AuthRoleGetResponse) {
+fn permissions(out: &mut Vec<u8>, role: &str, response: &pb::AuthRoleGetResponse) {
     line!(out, "Role {role}");
-    let everything = role == "root" && output.perm.is_empty();
+    let everything = role == "root" && response.perm.is_empty();
     for (title, wanted) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         line!(out, "{title}");
         if everything {
@@ -221,7 +221,7 @@ fn permissions(out: &mut Vec<u8>, role: &str, output: &pb::AuthRoleGetResponse) 
         }
         let fits =
             |perm: &&Permission| perm.perm_type() == wanted || perm.perm_type() == Type::Readwrite;
-        output.perm.iter().filter(fits).for_each(|perm| permission(out, perm));
+        response.perm.iter().filter(fits).for_each(|perm| permission(out, perm));
     }
 }
 

@@ -74,26 +74,26 @@ pub(super) fn statuses(list: &[(String, pb::StatusResponse)]) -> Rows {
     list.iter().map(|(endpoint, output)| status(endpoint, output)).collect()
 }
 
-fn status(endpoint: &str, output: &pb::StatusResponse) -> Vec<String> {
-    let member = output.header.as_ref().map_or(0, |header| header.member_id);
-    let downgrade = output.downgrade_info.clone().unwrap_or_default();
+fn status(endpoint: &str, response: &pb::StatusResponse) -> Vec<String> {
+    let member = response.header.as_ref().map_or(0, |header| header.member_id);
+    let downgrade = response.downgrade_info.clone().unwrap_or_default();
     // DIFF(etcd): upstream etcdctl divides by the size, and panics if a server reports 0.
-    let used = output.db_size_in_use.saturating_mul(100).checked_div(output.db_size);
+    let used = response.db_size_in_use.saturating_mul(100).checked_div(response.db_size);
     vec![
         endpoint.to_owned(),
         format!("{member:x}"),
-        output.version.clone(),
-        output.storage_version.clone(),
-        size(output.db_size.cast_unsigned()),
-        size(output.db_size_in_use.cast_unsigned()),
+        response.version.clone(),
+        response.storage_version.clone(),
+        size(response.db_size.cast_unsigned()),
+        size(response.db_size_in_use.cast_unsigned()),
         format!("{}%", 100 - used.unwrap_or(100)),
-        size(output.db_size_quota.cast_unsigned()),
-        (output.leader == member).to_string(),
-        output.is_learner.to_string(),
-        output.raft_term.to_string(),
-        output.raft_index.to_string(),
-        output.raft_applied_index.to_string(),
-        output.errors.join(", "),
+        size(response.db_size_quota.cast_unsigned()),
+        (response.leader == member).to_string(),
+        response.is_learner.to_string(),
+        response.raft_term.to_string(),
+        response.raft_index.to_string(),
+        response.raft_applied_index.to_string(),
+        response.errors.join(", "),
         downgrade.target_version,
         downgrade.enabled.to_string(),
     ]
