@@ -16,7 +16,7 @@ pub(crate) const EVENTS: [&str; 3] = [RESTORED, OF_STANDBY, UNDER_QUOTAS];
 const RESTORED: &str = "backup restored";
 const OF_STANDBY: &str = "backup of a standby restored";
 const UNDER_QUOTAS: &str = "backup restored under prefix quotas";
-/// The token of the command that asks for the database.
+/// The token of the command that requests the database.
 pub(crate) const TOKEN: u64 = 3;
 
 /// A backup that is being saved.
@@ -31,17 +31,17 @@ pub(crate) struct Backup {
 impl World {
     /// Completes the downloads, and begins another backup while there are faults.
     pub(crate) fn backup_turn(&mut self) {
-        for site in self.running() {
-            let complete = self.sites[site].backup.take_if(|backup| backup.view.is_some());
+        for node in self.running() {
+            let complete = self.nodes[node].backup.take_if(|backup| backup.view.is_some());
             if let Some(Backup { floor, view: Some(view) }) = complete {
-                self.focus_on(site);
-                if let Err(err) = self.check_backup(site, floor, &view) {
-                    self.observer.violation(format!("the backup of m{site} is unusable: {err}"));
+                self.focus_on(node);
+                if let Err(err) = self.check_backup(node, floor, &view) {
+                    self.observer.violation(format!("the backup of m{node} is unusable: {err}"));
                 }
             }
         }
-        let site = self.rng.below(self.sites.len() as u64) as usize;
-        let place = &mut self.sites[site];
+        let node = self.rng.below(self.nodes.len() as u64) as usize;
+        let place = &mut self.nodes[node];
         if self.is_hostile
             && place.serves()
             && place.backup.is_none()
@@ -49,35 +49,35 @@ impl World {
         {
             place.backup = Some(Backup { floor: process.reader.current_revision(), view: None });
             process.command(TOKEN, apply::Command::View);
-            self.schedule(site);
+            self.schedule(node);
         }
         let pause = self.rng.between(100 * MS, 3 * SECOND);
         self.after(pause, Action::Backup);
     }
 
-    pub(crate) fn begin_download(&mut self, site: usize, view: SnapshotView) {
-        if let Some(backup) = &mut self.sites[site].backup {
+    pub(crate) fn begin_download(&mut self, node: usize, view: SnapshotView) {
+        if let Some(backup) = &mut self.nodes[node].backup {
             backup.view = Some(view);
         }
     }
 
     fn check_backup(
         &mut self,
-        site: usize,
+        node: usize,
         floor: i64,
         view: &SnapshotView,
     ) -> Result<(), Box<dyn Error>> {
         let mut database = vec![0; view.tx.size() as usize];
-        let failures = self.sites[site].disk.failures();
+        let failures = self.nodes[node].disk.failures();
         let read = view.tx.image().read_at(0, &mut database);
-        if self.sites[site].disk.failures() != failures
-            || (read.is_err() && self.sites[site].healer.is_hit)
+        if self.nodes[node].disk.failures() != failures
+            || (read.is_err() && self.nodes[node].healer.is_hit)
         {
             // The operator sees that the download has failed.
             return Ok(());
         }
         read?;
-        let restored = self.restore_backup(site, &database)?;
+        let restored = self.restore_backup(node, &database)?;
         if has_stray_row(&restored.reader) {
             // No check of a single member can find this corruption.
             return Ok(());
@@ -90,7 +90,7 @@ impl World {
             return Err("it has left the held version".into());
         }
         self.count_fault(RESTORED);
-        if self.sites[site].host.bound.is_some() && !self.is_voter(site) {
+        if self.nodes[node].host.bound.is_some() && !self.is_voter(node) {
             self.count_fault(OF_STANDBY);
         }
         if restored.is_counting() {
@@ -99,7 +99,7 @@ impl World {
             );
         }
         if let Some(space) = &self.space
-            && space.tenants.compare_ledger(&restored)?
+            && space.tenants.compare_quota_usage(&restored)?
         {
             self.count_fault(UNDER_QUOTAS);
         }
@@ -107,17 +107,17 @@ impl World {
     }
 
     /// Starts a member on a restored database. It is not connected to the others.
-    fn restore_backup(&self, site: usize, database: &[u8]) -> Result<Process, Box<dyn Error>> {
+    fn restore_backup(&self, node: usize, database: &[u8]) -> Result<Process, Box<dyn Error>> {
         let mut cluster = self.initial_cluster();
         let name = "m0".to_owned();
         let node_id = cluster.member_by_name(&name).expect("a founder").id;
         cluster.set_ids(node_id, cluster.id());
         let disk = volume::restore(database, &cluster, self.plan.settings.segment_bytes)?;
         let metadata = wal::Metadata { node_id, cluster_id: cluster.id() };
-        let identity = Identity { name, metadata, founders: Vec::new() };
+        let identity = Identity { name, metadata, initial_members: Vec::new() };
         let process =
-            Process::boot(&disk, &identity, &self.settings_of(site), self.now, Duration::ZERO);
-        let process = process.map_err(|death| format!("{death:?}"))?;
+            Process::boot(&disk, &identity, &self.settings_of(node), self.now, Duration::ZERO);
+        let process = process.map_err(|exit| format!("{exit:?}"))?;
         match process.findings.first() {
             Some(finding) => Err(format!("etcd could not use it: {finding}").into()),
             None => Ok(process),

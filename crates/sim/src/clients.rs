@@ -19,7 +19,7 @@ use replica::admission::Reach;
 use replica::relay::Request;
 
 use self::bulk::{BULK_CLIENT, Unserved};
-use self::judge::note_unknown;
+use self::judge::record_unknown;
 pub use self::request::KINDS;
 use self::request::Op;
 use crate::check::linear::{Call, Did, Value};
@@ -33,10 +33,10 @@ use crate::{backups, users};
 
 /// A request that waits for its response.
 #[derive(Clone, Debug)]
-struct PendingCall {
+struct PendingRequest {
     client: usize,
-    site: usize,
-    life: u64,
+    node: usize,
+    incarnation: u64,
     cluster_id: u64,
     begin: u64,
     /// When the client gives up.
@@ -63,7 +63,7 @@ pub struct Lease {
 
 /// What the clients know of a cluster that is not in focus. [`Clients`] has the same fields for the one that is.
 #[derive(Debug, Default)]
-pub(crate) struct Knowledge {
+pub(crate) struct ClusterView {
     histories: BTreeMap<u64, Vec<Call>>,
     leases: BTreeMap<i64, Lease>,
     floor: i64,
@@ -72,7 +72,7 @@ pub(crate) struct Knowledge {
 /// All clients.
 #[derive(Debug)]
 pub struct Clients {
-    pending: BTreeMap<u64, PendingCall>,
+    pending: BTreeMap<u64, PendingRequest>,
     /// The requests that a standby has delayed until a linearizable read completes.
     catching_up: BTreeSet<u64>,
     busy: BTreeSet<usize>,
@@ -84,13 +84,13 @@ pub struct Clients {
     seen: BTreeMap<u64, (Value, Bytes)>,
     /// The highest revision that any client has seen.
     pub floor: i64,
-    /// Requests that were answered.
+    /// Requests that got a response.
     pub answered: u64,
     /// Changes without a response, which may have taken effect.
     pub unknown: u64,
     /// Requests that had no effect.
     pub failed: u64,
-    /// For each site, when the last successful put through it began.
+    /// For each node, when the last successful put through it began.
     pub served: BTreeMap<usize, u64>,
     /// When all faults ended. From then on, clients favour puts through members that have not
     /// served one since.
@@ -162,19 +162,23 @@ impl Clients {
     pub fn histories(&self, cluster_id: u64) -> BTreeMap<u64, Vec<Call>> {
         let mut histories = self.histories.clone();
         for pending in self.pending.values().filter(|it| it.cluster_id == cluster_id) {
-            note_unknown(&mut histories, pending);
+            record_unknown(&mut histories, pending);
         }
         histories
     }
 
-    pub(crate) fn swap_knowledge(&mut self, other: &mut Knowledge) {
+    pub(crate) fn swap_cluster_view(&mut self, other: &mut ClusterView) {
         std::mem::swap(&mut self.histories, &mut other.histories);
         std::mem::swap(&mut self.leases, &mut other.leases);
         std::mem::swap(&mut self.floor, &mut other.floor);
     }
 
     /// What the clients expect of a cluster that takes over from the one in focus: the keys of its observer, and the leases that it keeps.
-    pub(crate) fn expect_of(&self, successor: &Observer, keeps: impl Fn(i64) -> bool) -> Knowledge {
+    pub(crate) fn expect_of(
+        &self,
+        successor: &Observer,
+        keeps: impl Fn(i64) -> bool,
+    ) -> ClusterView {
         let floor = successor.revision();
         let history = |key| {
             let value = successor.value_at(&key_of(key), floor).and_then(|(bytes, _)| parse(bytes));
@@ -182,7 +186,7 @@ impl Clients {
         };
         let mut leases = self.leases.clone();
         leases.retain(|id, _| keeps(*id));
-        Knowledge { histories: (0..self.keys).map(history).collect(), leases, floor }
+        ClusterView { histories: (0..self.keys).map(history).collect(), leases, floor }
     }
 
     /// Whether the client of this request still waits for its response.
@@ -207,10 +211,10 @@ fn parse(value: &[u8]) -> Value {
 }
 
 impl World {
-    /// Ends most of the requests to a site whose process has died, as if their connections had
+    /// Ends most of the requests to a node whose process has died, as if their connections had
     /// broken.
-    pub fn hang_up(&mut self, site: usize) {
-        let pending = self.clients.pending.iter().filter(|(_, pending)| pending.site == site);
+    pub fn hang_up(&mut self, node: usize) {
+        let pending = self.clients.pending.iter().filter(|(_, pending)| pending.node == node);
         let waiting: Vec<u64> = pending.map(|(id, _)| *id).collect();
         for id in waiting {
             if self.rng.chance(700_000) {
@@ -220,9 +224,9 @@ impl World {
         }
     }
 
-    /// Fails the in-flight requests of a site, as a member does when it is fenced.
-    pub(crate) fn end_calls(&mut self, site: usize) {
-        let pending = self.clients.pending.iter().filter(|(_, pending)| pending.site == site);
+    /// Fails the in-flight requests of a node, as a member does when it is fenced.
+    pub(crate) fn fail_requests(&mut self, node: usize) {
+        let pending = self.clients.pending.iter().filter(|(_, pending)| pending.node == node);
         let waiting: Vec<u64> = pending.map(|(id, _)| *id).collect();
         waiting.into_iter().for_each(|id| self.handle_timeout(id));
     }
@@ -274,30 +278,30 @@ impl World {
             op = Op::Put(self.clients.rng.below(self.plan.keys), self.clients.number());
             caller = if self.plan.has_users { "root" } else { caller };
             let members = self.members();
-            running.retain(|site| members.contains(site));
-            let served = |site: &usize| self.clients.served.get(site) > Some(&healed);
+            running.retain(|node| members.contains(node));
+            let served = |node: &usize| self.clients.served.get(node) > Some(&healed);
             if !running.iter().all(served) {
-                running.retain(|site| !served(site));
+                running.retain(|node| !served(node));
             }
         }
         if running.is_empty() {
             return self.after(20 * MS, Action::Client(client));
         }
-        let site = *self.clients.rng.pick(&running);
-        let member = self.sites[site].identity.metadata.node_id & 0xffff;
+        let node = *self.clients.rng.pick(&running);
+        let member = self.nodes[node].identity.metadata.node_id & 0xffff;
         let id = (member << 48) | self.clients.number();
         let floor = self.clients.floor;
-        let life = self.sites[site].life;
+        let incarnation = self.nodes[node].incarnation;
         let think = self.clients.rng.below(2 * self.clients.think + 1);
         let begin = self.now;
         let timeout = *self.clients.rng.pick(&[SECOND, 3 * SECOND, 6 * SECOND]);
         let deadline = begin + timeout;
         let asked = op.clone();
         let cluster_id = self.cluster_id;
-        let pending = PendingCall {
+        let pending = PendingRequest {
             client,
-            site,
-            life,
+            node,
+            incarnation,
             cluster_id,
             begin,
             deadline,
@@ -307,32 +311,32 @@ impl World {
             op: asked,
         };
         self.clients.made.push(turn);
-        self.trace.say(self.now, || {
-            format!("c{client} {caller} asks m{site}: {op:?} ({id:x}, call {turn})")
+        self.trace.log(self.now, || {
+            format!("c{client} {caller} asks m{node}: {op:?} ({id:x}, call {turn})")
         });
         self.clients.pending.insert(id, pending);
         self.clients.busy.insert(client);
-        self.trace.add(self.now, &[5, client as u64, site as u64, id]);
+        self.trace.add(self.now, &[5, client as u64, node as u64, id]);
         self.after(timeout, Action::Timeout(id));
-        self.ask(site, id, caller, &op);
+        self.send_request(node, id, caller, &op);
     }
 
-    fn ask(&mut self, site: usize, id: u64, caller: &str, op: &Op) {
-        match self.pass_gate(site, op.need()) {
-            Passage::Now => self.handle_call(site, id, caller, op),
+    fn send_request(&mut self, node: usize, id: u64, caller: &str, op: &Op) {
+        match self.pass_gate(node, op.need()) {
+            Passage::Now => self.handle_request(node, id, caller, op),
             Passage::AfterRead => {
                 self.clients.catching_up.insert(id);
-                self.send_event(site, Event::Read { id });
+                self.send_event(node, Event::Read { id });
             }
-            Passage::Denied(_) => self.fail(site, id),
+            Passage::Denied(_) => self.fail(node, id),
         }
     }
 
-    fn handle_call(&mut self, site: usize, id: u64, caller: &str, op: &Op) {
-        let process = self.sites[site].process.as_ref();
+    fn handle_request(&mut self, node: usize, id: u64, caller: &str, op: &Op) {
+        let process = self.nodes[node].process.as_ref();
         let identity = process.map(|process| users::identity(process, caller)).unwrap_or_default();
         let data = self.proposal(id, &identity, op);
-        let Some(process) = &mut self.sites[site].process else { return };
+        let Some(process) = &mut self.nodes[node].process else { return };
         match (op, data) {
             (_, Some(data)) => {
                 let client = self.clients.pending[&id].client;
@@ -342,57 +346,57 @@ impl World {
                     _ => Reach::Keys,
                 };
                 let deadline = self.deadline_at_member(&self.clients.pending[&id]);
-                self.admit(site, Write { id, client, data, reach, deadline }, &identity.name);
+                self.admit(node, Write { id, client, data, reach, deadline }, &identity.name);
             }
             (Op::SerializableGet(_), None) => {
-                self.pass_to_front_door(site, 10_000, Output::ReadReady(id))
+                self.pass_to_front_door(node, 10_000, Output::ReadReady(id))
             }
-            (Op::KeepAlive(lease), None) => return self.renew(site, id, caller, *lease),
+            (Op::KeepAlive(lease), None) => return self.renew(node, id, caller, *lease),
             (Op::TimeToLive(lease), None) => {
                 let request = Request::TimeToLive { id: *lease, keys: false };
-                return self.relay_question(site, id, request);
+                return self.relay_request(node, id, request);
             }
             _ => process.send(Event::Read { id }),
         }
-        self.schedule(site);
+        self.schedule(node);
     }
 
     /// Handles what a member's RPC layer sends to clients and watchers.
-    pub fn handle_output(&mut self, site: usize, output: Output) {
+    pub fn handle_output(&mut self, node: usize, output: Output) {
         match output {
-            Output::Reply(reply) if self.has_mistakes() => self.note_reply(site, &reply),
+            Output::Reply(reply) if self.has_mistakes() => self.record_reply(node, &reply),
             Output::Reply(reply) => {
-                self.on_result(site, reply.id, Some(reply.took));
-                self.handle_reply(site, reply.id, reply.result);
+                self.on_result(node, reply.id, Some(reply.took));
+                self.handle_reply(node, reply.id, reply.result);
             }
             Output::Refused(id, _) => {
-                self.on_result(site, id, None);
-                self.fail(site, id);
+                self.on_result(node, id, None);
+                self.fail(node, id);
             }
-            Output::Lost(id) => self.on_lost(site, id),
-            Output::InDoubt(id) => self.on_doubt(site, id),
+            Output::Lost(id) => self.on_lost(node, id),
+            Output::InDoubt(id) => self.on_doubt(node, id),
             Output::ReadReady(id) => {
-                self.note_round_read(site, id);
-                self.note_own_read(site, id);
-                self.read(site, id);
+                self.record_round_read(node, id);
+                self.record_own_read(node, id);
+                self.read(node, id);
             }
-            Output::LeaseAnswer(token, answer) => self.relay_answer(site, token, answer),
-            Output::WatchResponse(response) => self.handle_watch_response(site, response),
+            Output::LeaseAnswer(token, answer) => self.relay_response(node, token, answer),
+            Output::WatchResponse(response) => self.handle_watch_response(node, response),
             Output::Answer(backups::TOKEN, apply::Answer::View(view)) => {
-                self.begin_download(site, view)
+                self.begin_download(node, view)
             }
-            Output::Answer(backups::TOKEN, _) => self.sites[site].backup = None,
+            Output::Answer(backups::TOKEN, _) => self.nodes[node].backup = None,
             Output::Answer(_, apply::Answer::DiskFull) => {}
-            Output::Answer(token, _) => self.note_written(site, token),
+            Output::Answer(token, _) => self.record_written(node, token),
             Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
         }
     }
 
     /// Ends a write that has had no effect, and never will.
-    pub(crate) fn fail(&mut self, site: usize, id: u64) {
+    pub(crate) fn fail(&mut self, node: usize, id: u64) {
         self.clients.without_effect.push(id);
-        if let Some(pending) = self.take(site, id) {
-            self.trace.say(self.now, || format!("c{} is refused {id:x}", pending.client));
+        if let Some(pending) = self.take(node, id) {
+            self.trace.log(self.now, || format!("c{} is refused {id:x}", pending.client));
             self.clients.failed += 1;
             self.next_turn(&pending);
         }
@@ -407,16 +411,16 @@ impl World {
         }
     }
 
-    /// Removes and returns a request, if it was made to the process that now runs at the site.
-    fn take(&mut self, site: usize, id: u64) -> Option<PendingCall> {
+    /// Removes and returns a request, if it was made to the process that now runs at the node.
+    fn take(&mut self, node: usize, id: u64) -> Option<PendingRequest> {
         let pending = self.clients.pending.get(&id)?;
-        if pending.site != site || pending.life != self.sites[site].life {
+        if pending.node != node || pending.incarnation != self.nodes[node].incarnation {
             return None;
         }
         self.clients.pending.remove(&id)
     }
 
-    fn next_turn(&mut self, pending: &PendingCall) {
+    fn next_turn(&mut self, pending: &PendingRequest) {
         if pending.client >= BULK_CLIENT {
             return;
         }
@@ -427,8 +431,10 @@ impl World {
     /// Abandons a request that has timed out.
     pub fn handle_timeout(&mut self, id: u64) {
         let Some(pending) = self.clients.pending.remove(&id) else { return };
-        self.withdraw(pending.site, id);
-        self.with_focus(pending.cluster_id, |it| note_unknown(&mut it.clients.histories, &pending));
+        self.withdraw(pending.node, id);
+        self.with_focus(pending.cluster_id, |it| {
+            record_unknown(&mut it.clients.histories, &pending)
+        });
         if let Op::KeepAlive(_)
         | Op::TimeToLive(_)
         | Op::Get(_)
@@ -439,35 +445,35 @@ impl World {
         } else {
             self.clients.unknown += 1;
         }
-        self.trace.say(self.now, || format!("c{} gives up {id:x}", pending.client));
+        self.trace.log(self.now, || format!("c{} gives up {id:x}", pending.client));
         self.next_turn(&pending);
     }
 
-    fn handle_reply(&mut self, site: usize, id: u64, result: Result<Outcome, api::Error>) {
+    fn handle_reply(&mut self, node: usize, id: u64, result: Result<Outcome, api::Error>) {
         if let Err(error) = result
-            && self.retry(site, id, error)
+            && self.retry(node, id, error)
         {
             return;
         }
-        let Some(pending) = self.take(site, id) else { return };
-        self.trace.say(self.now, || {
+        let Some(pending) = self.take(node, id) else { return };
+        self.trace.log(self.now, || {
             format!("c{} gets the response to {id:x}: {result:?}", pending.client)
         });
         match result {
             Ok(outcome) => {
                 self.clients.answered += 1;
-                self.judge(&pending, outcome);
-                self.check_write(site);
+                self.check_response(&pending, outcome);
+                self.check_write(node);
             }
             // A request that exceeds the quota is applied, although its response is an error. Later
             // ones are not.
             Err(api::Error::NoSpace) if self.was_done(&pending) => {
-                note_unknown(&mut self.clients.histories, &pending);
+                record_unknown(&mut self.clients.histories, &pending);
                 self.clients.unknown += 1;
             }
             // A snapshot has replaced the store before the transaction's long range was read.
             Err(api::Error::Timeout) => {
-                note_unknown(&mut self.clients.histories, &pending);
+                record_unknown(&mut self.clients.histories, &pending);
                 self.clients.unknown += 1;
             }
             // All other errors of apply mean that nothing has changed.
@@ -476,31 +482,31 @@ impl World {
         self.next_turn(&pending);
     }
 
-    fn read(&mut self, site: usize, id: u64) {
+    fn read(&mut self, node: usize, id: u64) {
         let Some(pending) = self.clients.pending.get(&id).cloned() else { return };
-        if pending.site != site || pending.life != self.sites[site].life {
+        if pending.node != node || pending.incarnation != self.nodes[node].incarnation {
             return;
         }
         if self.clients.catching_up.remove(&id) {
-            return self.handle_call(site, id, pending.caller, &pending.op);
+            return self.handle_request(node, id, pending.caller, &pending.op);
         }
         let (key, range_end) = match pending.op {
             Op::Get(key) | Op::SerializableGet(key) => (key_of(key), Vec::new()),
             _ => (b"k".to_vec(), b"l".to_vec()),
         };
-        if !self.may_read(site, pending.caller, &key, &range_end) {
-            self.take(site, id);
+        if !self.may_read(node, pending.caller, &key, &range_end) {
+            self.take(node, id);
             self.clients.failed += 1;
             return self.next_turn(&pending);
         }
-        let Some(process) = &mut self.sites[site].process else { return };
+        let Some(process) = &mut self.nodes[node].process else { return };
         let args = RangeArgs { key: &key, range_end: &range_end, ..RangeArgs::default() };
         let mut rows: Vec<Bytes> = Vec::new();
         let result = process.reader.range(&args, |row| rows.push(row.to_owned()));
         let revision = result.expect("the newest revision can be read").revision;
-        self.take(site, id);
+        self.take(node, id);
         self.clients.answered += 1;
-        self.trace.say(self.now, || {
+        self.trace.log(self.now, || {
             let found: Vec<Value> = rows
                 .iter()
                 .map(|row| KeyValueRef::decode(row).ok().and_then(|row| parse(row.value)))

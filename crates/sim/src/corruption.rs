@@ -36,13 +36,13 @@ impl World {
 
     /// Flips a bit on the disk of a member, which is killed before. Does so only if a majority of
     /// the voters keeps what it has fsynced, and returns whether it did.
-    pub fn corrupt_disk(&mut self, site: usize) -> bool {
-        self.can_bear_loss(site) && self.flip_bit(site)
+    pub fn corrupt_disk(&mut self, node: usize) -> bool {
+        self.can_tolerate_loss(node) && self.flip_bit(node)
     }
 
     /// Like [`World::corrupt_disk`], whatever the other members have.
-    pub(crate) fn flip_bit(&mut self, site: usize) -> bool {
-        let disk = &self.sites[site].disk;
+    pub(crate) fn flip_bit(&mut self, node: usize) -> bool {
+        let disk = &self.nodes[node].disk;
         let mut places: Vec<_> = disk.files(Path::new("/data/member")).into_iter().collect();
         places.retain_mut(|(path, len)| {
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -56,17 +56,17 @@ impl World {
         if places.is_empty() {
             return false;
         }
-        self.end_and_restart(site, false);
+        self.end_and_restart(node, false);
         for _ in 0..TRIES {
             let (path, len) = self.rng.pick(&places);
             let offset = self.rng.below(*len);
             let bit = self.rng.below(8);
-            let place = &mut self.sites[site];
+            let place = &mut self.nodes[node];
             if place.disk.flip(path, offset, 1 << bit) {
                 place.is_corrupted = true;
                 place.has_flipped_bit = true;
                 let path = path.display();
-                self.trace.say(self.now, || format!("bit {bit} at {offset} of {path} flips"));
+                self.trace.log(self.now, || format!("bit {bit} at {offset} of {path} flips"));
                 return true;
             }
         }
@@ -74,44 +74,44 @@ impl World {
     }
 
     /// Wipes the disk of a member, on the same condition as [`World::corrupt_disk`].
-    pub fn wipe(&mut self, site: usize) -> bool {
-        if !self.can_bear_loss(site) {
+    pub fn wipe(&mut self, node: usize) -> bool {
+        if !self.can_tolerate_loss(node) {
             return false;
         }
-        self.kill(site);
-        self.sites[site].is_corrupted = true;
+        self.kill(node);
+        self.nodes[node].is_corrupted = true;
         // If it started with an empty disk and its old ID, it would have forgotten its votes.
-        self.give_up(site);
+        self.give_up(node);
         true
     }
 
-    fn can_bear_loss(&self, site: usize) -> bool {
+    fn can_tolerate_loss(&self, node: usize) -> bool {
         let members = self.members();
-        let voters: Vec<usize> = members.into_iter().filter(|site| self.is_voter(*site)).collect();
-        let damaged = self.sites.iter().filter(|place| place.is_corrupted).count();
+        let voters: Vec<usize> = members.into_iter().filter(|node| self.is_voter(*node)).collect();
+        let damaged = self.nodes.iter().filter(|place| place.is_corrupted).count();
         // Removing one voter and corrupting another could lose the quorum.
         let removes = self.plan.has(Fault::Members(Change::Remove));
-        voters.contains(&site) && !removes && damaged < voters.len().saturating_sub(1) / 2
+        voters.contains(&node) && !removes && damaged < voters.len().saturating_sub(1) / 2
     }
 
     /// Abandons a member that can't start from its disk, and schedules its replacement.
-    pub fn give_up(&mut self, site: usize) {
-        self.sites[site].is_gone = true;
-        self.after(SECOND, Action::Replace(site));
+    pub fn give_up(&mut self, node: usize) {
+        self.nodes[node].is_gone = true;
+        self.after(SECOND, Action::Replace(node));
     }
 
     /// Removes the member whose disk is corrupted, and when that is done adds another.
-    pub fn replace(&mut self, site: usize) {
-        if self.after_damage(site).is_none() {
-            self.after(SECOND, Action::Replace(site));
+    pub fn replace(&mut self, node: usize) {
+        if self.after_corruption(node).is_none() {
+            self.after(SECOND, Action::Replace(node));
         }
     }
 
     /// Takes the next step of a replacement; `None` if there is more to do.
-    fn after_damage(&mut self, site: usize) -> Option<()> {
-        let id = self.sites[site].identity.metadata.node_id;
+    fn after_corruption(&mut self, node: usize) -> Option<()> {
+        let id = self.nodes[node].identity.metadata.node_id;
         let leader = self.leader()?;
-        let process = self.sites[leader].process.as_deref()?;
+        let process = self.nodes[leader].process.as_deref()?;
         let cluster = process.applier.cluster();
         if cluster.member(id).is_some() {
             self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
@@ -121,7 +121,7 @@ impl World {
         if !cluster.is_removed(id) || !self.add_member(Change::AddVoter, leader) {
             return None;
         }
-        self.sites[site].is_corrupted = false;
+        self.nodes[node].is_corrupted = false;
         self.count_fault(REPLACED);
         Some(())
     }

@@ -21,7 +21,7 @@ use platform::{MemDisk, Moment};
 use self::check::{LeaderLog, Reference};
 use self::history::{CrashHistory, HISTORIES, Target, settings};
 use self::image::Kept;
-use self::scene::{Life, Promise, Scene, TARGET};
+use self::scene::{Incarnation, Promise, Scene, TARGET};
 use crate::rng::Rng;
 
 /// One image in this many gets a second power failure after the member has recovered.
@@ -57,9 +57,9 @@ impl Default for Look {
 /// A simulated power failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PowerFailure {
-    /// The number of the member's life in which the power fails.
-    pub life: usize,
-    /// How many disk operations had been done in that life.
+    /// The number of the member's incarnation in which the power fails.
+    pub incarnation: usize,
+    /// How many disk operations had been done in that incarnation.
     pub moment: usize,
     /// The number of the way in which unsynced data was kept.
     pub way: usize,
@@ -105,8 +105,8 @@ impl CrashStats {
 impl fmt::Display for ImageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.history, self.seed)?;
-        for PowerFailure { life, moment, way } in &self.failures {
-            write!(f, ":{life}.{moment}.{way}")?;
+        for PowerFailure { incarnation, moment, way } in &self.failures {
+            write!(f, ":{incarnation}.{moment}.{way}")?;
         }
         Ok(())
     }
@@ -123,7 +123,7 @@ impl FromStr for ImageId {
         let failures = parts.map(|part| {
             let numbers: Result<Vec<usize>, _> = part.split('.').map(str::parse).collect();
             match &numbers.as_deref() {
-                &Ok(&[life, moment, way]) => Ok(PowerFailure { life, moment, way }),
+                &Ok(&[incarnation, moment, way]) => Ok(PowerFailure { incarnation, moment, way }),
                 _ => Err(bad()),
             }
         });
@@ -140,7 +140,7 @@ pub fn cases(first_seed: u64) -> impl Iterator<Item = Case> {
 #[derive(Debug)]
 struct Played {
     reference: Reference,
-    lives: Vec<Life>,
+    incarnations: Vec<Incarnation>,
 }
 
 impl Case {
@@ -148,8 +148,8 @@ impl Case {
         let mut rng = Rng::new(self.seed);
         let settings = settings(self.history, &mut rng);
         let mut scene = Scene::new(self.history, settings.clone(), rng);
-        if let Err(death) = scene.play(self.history) {
-            panic!("{} with seed {} ends: {death:?}", self.history.name, self.seed);
+        if let Err(exit) = scene.play(self.history) {
+            panic!("{} with seed {} ends: {exit:?}", self.history.name, self.seed);
         }
         let violations = &scene.observer.violations;
         assert!(
@@ -164,7 +164,7 @@ impl Case {
         let identity = scene.seats[TARGET].identity.clone();
         let observer = std::mem::take(&mut scene.observer);
         let reference = Reference { identity, target, settings, observer, recoveries: 0, log };
-        Played { reference, lives: scene.lives }
+        Played { reference, incarnations: scene.incarnations }
     }
 
     fn id(&self, failures: Vec<PowerFailure>) -> ImageId {
@@ -178,12 +178,12 @@ impl Case {
         let played = match catch_unwind(AssertUnwindSafe(|| self.play())) {
             Ok(played) => played,
             Err(panic) => {
-                run.stats.failed.push((self.id(Vec::new()), told(&*panic)));
+                run.stats.failed.push((self.id(Vec::new()), panic_message(&*panic)));
                 return run.stats;
             }
         };
-        for (number, life) in played.lives.iter().enumerate() {
-            run.life(&played.reference, life, &[], number);
+        for (number, incarnation) in played.incarnations.iter().enumerate() {
+            run.incarnation(&played.reference, incarnation, &[], number);
         }
         run.stats
     }
@@ -198,10 +198,16 @@ struct Run {
 }
 
 impl Run {
-    fn life(&mut self, reference: &Reference, life: &Life, before: &[PowerFailure], number: usize) {
+    fn incarnation(
+        &mut self,
+        reference: &Reference,
+        incarnation: &Incarnation,
+        before: &[PowerFailure],
+        number: usize,
+    ) {
         let mut seen = BTreeSet::new();
-        for (position, moment) in life.moments.iter().enumerate() {
-            let promise = life.promise_at(moment.operations() + self.look.foresight);
+        for (position, moment) in incarnation.moments.iter().enumerate() {
+            let promise = incarnation.promise_at(moment.operations() + self.look.foresight);
             self.stats.moments += 1;
             for (way, kept) in ways(moment).into_iter().enumerate() {
                 self.images += 1;
@@ -215,7 +221,7 @@ impl Run {
                     continue;
                 }
                 let mut failures = before.to_vec();
-                failures.push(PowerFailure { life: number, moment: position, way });
+                failures.push(PowerFailure { incarnation: number, moment: position, way });
                 self.image(reference, &disk, &promise, failures);
             }
         }
@@ -232,13 +238,13 @@ impl Run {
         let is_first = failures.len() == 1;
         let recorded = is_first && number.is_multiple_of(RECOVERY_EVERY);
         self.stats.recoveries += u64::from(!is_first);
-        match judge(reference, disk, promise, number, recorded) {
+        match check_image(reference, disk, promise, number, recorded) {
             Err(why) => self.stats.failed.push((self.case.id(failures), why)),
             Ok(scene) => {
                 self.stats.passed += 1;
                 if recorded {
-                    let (reference, life) = recovery(reference, scene, promise);
-                    self.life(&reference, &life, &failures, 0);
+                    let (reference, incarnation) = recovery(reference, scene, promise);
+                    self.incarnation(&reference, &incarnation, &failures, 0);
                 }
             }
         }
@@ -247,12 +253,12 @@ impl Run {
 
 /// A pseudo-random number derived from the last power failure, which decides what else is drawn.
 fn number_of(failures: &[PowerFailure]) -> u64 {
-    let PowerFailure { life, moment, way } = failures.last().copied().unwrap_or_default();
-    Rng::new((life as u64) << 48 | (moment as u64) << 16 | way as u64).draw() >> 24
+    let PowerFailure { incarnation, moment, way } = failures.last().copied().unwrap_or_default();
+    Rng::new((incarnation as u64) << 48 | (moment as u64) << 16 | way as u64).draw() >> 24
 }
 
 /// Checks an image; a panic counts as a failure.
-fn judge(
+fn check_image(
     reference: &Reference,
     disk: &MemDisk,
     promise: &Promise,
@@ -260,7 +266,7 @@ fn judge(
     record: bool,
 ) -> Result<Scene, String> {
     let judged = catch_unwind(AssertUnwindSafe(|| {
-        let scene = reference.judge(disk, promise, number, record)?;
+        let scene = reference.check_image(disk, promise, number, record)?;
         if !record && number.is_multiple_of(SECOND_FAILURE_EVERY) {
             again(reference, scene, promise, number)
                 .map_err(|why| format!("the second time: {why}"))
@@ -268,7 +274,7 @@ fn judge(
             Ok(scene)
         }
     }));
-    judged.unwrap_or_else(|panic| Err(format!("it panics: {}", told(&*panic))))
+    judged.unwrap_or_else(|panic| Err(format!("it panics: {}", panic_message(&*panic))))
 }
 
 /// Lets the power fail once more, keeping only what was fsynced, and checks the result.
@@ -280,16 +286,16 @@ fn again(
 ) -> Result<Scene, String> {
     let disk = scene.seats[TARGET].disk.crashed();
     let (reference, promise) = resumed(reference, scene, promise);
-    reference.judge(&disk, &promise, number, false)
+    reference.check_image(&disk, &promise, number, false)
 }
 
-/// Records a recovery as a `Life`, so that power failures can be injected into it as well.
-fn recovery(reference: &Reference, scene: Scene, promise: &Promise) -> (Reference, Life) {
+/// Records a recovery as an `Incarnation`, so that power failures can be injected into it as well.
+fn recovery(reference: &Reference, scene: Scene, promise: &Promise) -> (Reference, Incarnation) {
     let moments = scene.seats[TARGET].disk.recorded();
     let first = Promise { operations: 0, ..*promise };
     let promises = std::iter::once(first).chain(scene.promises.iter().copied()).collect();
     let (reference, _) = resumed(reference, scene, promise);
-    (reference, Life { moments, promises })
+    (reference, Incarnation { moments, promises })
 }
 
 /// The reference for a member that has recovered, and all that it has promised by then.
@@ -312,7 +318,7 @@ fn ways(moment: &Moment) -> Vec<Kept> {
     Kept::ways(&moment.unsynced(), moment.operations())
 }
 
-impl Life {
+impl Incarnation {
     /// What the member had promised by the time its disk had done `until` operations.
     fn promise_at(&self, until: u64) -> Promise {
         let made = self.promises.iter().filter(|promise| promise.operations <= until);
@@ -328,38 +334,39 @@ pub fn repeat(id: &ImageId) -> Result<(String, Result<(), String>), String> {
     let history = HISTORIES.iter().find(|history| history.name == id.history);
     let history = history.ok_or(format!("no history {}", id.history))?;
     let case = Case { history, seed: id.seed };
-    let Played { mut reference, mut lives } = case.play();
-    let mut told = format!("{id}: {:#?}", reference.settings);
+    let Played { mut reference, mut incarnations } = case.play();
+    let mut panic_message = format!("{id}: {:#?}", reference.settings);
     let mut outcome = Ok(());
-    for (depth, &PowerFailure { life, moment, way }) in id.failures.iter().enumerate() {
-        let missing = || format!("{id} has no failure {life}.{moment}.{way}");
-        let life = lives.get(life).ok_or_else(missing)?;
-        let moment = life.moments.get(moment).ok_or_else(missing)?;
+    for (depth, &PowerFailure { incarnation, moment, way }) in id.failures.iter().enumerate() {
+        let missing = || format!("{id} has no failure {incarnation}.{moment}.{way}");
+        let incarnation = incarnations.get(incarnation).ok_or_else(missing)?;
+        let moment = incarnation.moments.get(moment).ok_or_else(missing)?;
         let kept = *ways(moment).get(way).ok_or_else(missing)?;
-        let promise = life.promise_at(moment.operations());
+        let promise = incarnation.promise_at(moment.operations());
         let operation = moment.operations();
-        told.push_str(&format!("\nafter operation {operation}, kept {kept:?}, {promise:?}\n"));
+        panic_message
+            .push_str(&format!("\nafter operation {operation}, kept {kept:?}, {promise:?}\n"));
         for one in moment.unsynced() {
-            told.push_str(&format!("  not synced: {one:?}\n"));
+            panic_message.push_str(&format!("  not synced: {one:?}\n"));
         }
         let record = depth + 1 < id.failures.len();
         let disk = kept.image(moment);
-        told.push_str(&disk.describe());
+        panic_message.push_str(&disk.describe());
         let number = number_of(&id.failures[..=depth]);
-        match judge(&reference, &disk, &promise, number, record) {
+        match check_image(&reference, &disk, &promise, number, record) {
             Err(why) => outcome = Err(why),
             Ok(scene) if record => {
-                let (next, life) = recovery(&reference, scene, &promise);
+                let (next, incarnation) = recovery(&reference, scene, &promise);
                 reference = next;
-                lives = vec![life];
+                incarnations = vec![incarnation];
             }
             Ok(_) => {}
         }
     }
-    Ok((told, outcome))
+    Ok((panic_message, outcome))
 }
 
-fn told(panic: &(dyn std::any::Any + Send)) -> String {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
 }

@@ -29,7 +29,7 @@ const OTHER_CLIENT: usize = 300;
 /// A client's write.
 #[derive(Debug)]
 pub struct Write {
-    /// The ID of the call and of its proposal.
+    /// The ID of the request and of its proposal.
     pub id: u64,
     /// The number of the client, which has one connection.
     pub client: usize,
@@ -119,7 +119,7 @@ impl Member for View<'_> {
     }
 
     fn request_timeout(&self) -> Duration {
-        self.plan.settings.time_limits().request()
+        self.plan.settings.timeouts().request()
     }
 
     fn window(&self) -> u64 {
@@ -159,11 +159,11 @@ impl World {
     /// Runs `step` on the RPC layer of a running process.
     fn at_door<T>(
         &mut self,
-        site: usize,
+        node: usize,
         step: impl FnOnce(&mut Admission<Write>, &View<'_>, Duration) -> T,
     ) -> Option<T> {
-        let now = self.clock(site);
-        let place = &mut self.sites[site];
+        let now = self.clock(node);
+        let place = &mut self.nodes[node];
         let process = place.process.as_deref()?;
         let apply_time = Duration::from_nanos(place.applying.spent(self.now));
         let view = View { process, plan: &self.plan, memory: &place.door.memory, apply_time };
@@ -171,33 +171,33 @@ impl World {
     }
 
     /// Submits a write to a member.
-    pub(crate) fn admit(&mut self, site: usize, write: Write, user: &str) {
+    pub(crate) fn admit(&mut self, node: usize, write: Write, user: &str) {
         let id = write.id;
         let added =
-            self.at_door(site, |door, view, now| door.add(id, write, user, false, view, now));
+            self.at_door(node, |door, view, now| door.add(id, write, user, false, view, now));
         if let Some(Err(_)) = added {
             self.count_fault("write without memory");
-            self.fail(site, id);
+            self.fail(node, id);
         }
-        self.end_door_turn(site);
+        self.end_door_turn(node);
     }
 
     /// An ID for a request of which the ordinary clients know nothing.
-    pub(crate) fn next_request_id(&mut self, site: usize) -> u64 {
+    pub(crate) fn next_request_id(&mut self, node: usize) -> u64 {
         self.requests += 1;
-        (self.sites[site].identity.metadata.node_id << 48) | (1 << 40) | self.requests
+        (self.nodes[node].identity.metadata.node_id << 48) | (1 << 40) | self.requests
     }
 
     /// Submits such a request to a member, with its quota reservation. Returns whether it was
     /// admitted.
     pub(crate) fn admit_request(
         &mut self,
-        site: usize,
+        node: usize,
         id: u64,
         op: OpRef<'_>,
         claim: Option<Claim>,
     ) -> bool {
-        let Some(process) = &self.sites[site].process else { return false };
+        let Some(process) = &self.nodes[node].process else { return false };
         let identity = users::identity(process, "root");
         let write = Write {
             id,
@@ -206,8 +206,8 @@ impl World {
             reach: Reach::Keys,
             deadline: None,
         };
-        self.admit(site, write, &identity.name);
-        let door = &mut self.sites[site].door;
+        self.admit(node, write, &identity.name);
+        let door = &mut self.nodes[node].door;
         let is_taken = door.admission.get(id).is_some();
         if is_taken && let Some(claim) = claim {
             door.claims.insert(id, claim);
@@ -216,27 +216,27 @@ impl World {
     }
 
     /// Proposes a probe for the in-doubt quota reservations, if one is due.
-    pub(crate) fn probe_doubts(&mut self, site: usize) {
-        let place = &self.sites[site];
+    pub(crate) fn probe_doubts(&mut self, node: usize) {
+        let place = &self.nodes[node];
         let has_leader = place.process.as_ref().is_some_and(|it| it.leadership.leader != 0);
         if place.door.doubts.is_empty() || !has_leader || self.now < place.door.probe_at {
             return;
         }
-        let id = self.next_request_id(site);
-        let door = &mut self.sites[site].door;
+        let id = self.next_request_id(node);
+        let door = &mut self.nodes[node].door;
         door.probe_at = self.now + SECOND;
         door.doubts.on_probe(id);
         door.admission.add_unawaited(Proposal {
             id,
             data: entry(id, &auth::Identity::default(), OpRef::Alarm(&[])),
         });
-        self.end_door_turn(site);
+        self.end_door_turn(node);
     }
 
     /// Releases the quota reservation of a write that has ended without a result, unless it may
     /// still be applied.
-    fn end_claim(&mut self, site: usize, ended: &Ended<Write>) {
-        let door = &mut self.sites[site].door;
+    fn release_quota_reservation(&mut self, node: usize, ended: &Ended<Write>) {
+        let door = &mut self.nodes[node].door;
         if let Some(claim) = door.claims.remove(&ended.id)
             && ended.stage == Stage::Sent
         {
@@ -245,118 +245,118 @@ impl World {
         }
     }
 
-    /// Ends a write that apply has answered, or that consensus has refused.
-    pub(crate) fn on_result(&mut self, site: usize, id: u64, took: Option<Duration>) {
-        let door = &mut self.sites[site].door;
+    /// Completes a write that was applied, or that the consensus stage has rejected.
+    pub(crate) fn on_result(&mut self, node: usize, id: u64, took: Option<Duration>) {
+        let door = &mut self.nodes[node].door;
         door.claims.remove(&id);
         if took.is_some() {
             door.doubts.on_applied(id);
         }
-        self.at_door(site, |door, view, now| match took {
+        self.at_door(node, |door, view, now| match took {
             Some(took) => door.take_applied(id, took, view, now),
             None => door.take(id),
         });
-        self.end_door_turn(site);
+        self.end_door_turn(node);
     }
 
     /// Handles a write that a leader has lost.
-    pub(crate) fn on_lost(&mut self, site: usize, id: u64) {
+    pub(crate) fn on_lost(&mut self, node: usize, id: u64) {
         let is_open = self.clients.is_waiting_for(id);
-        match self.at_door(site, |door, _, now| door.on_lost(id, is_open, now)).flatten() {
+        match self.at_door(node, |door, _, now| door.on_lost(id, is_open, now)).flatten() {
             Some(_) => {
-                self.sites[site].door.claims.remove(&id);
-                if !self.retry(site, id, Stage::Unsent.timeout_error()) {
-                    self.fail(site, id);
+                self.nodes[node].door.claims.remove(&id);
+                if !self.retry(node, id, Stage::Unsent.timeout_error()) {
+                    self.fail(node, id);
                 }
             }
-            None if self.sites[site].door.admission.batch_len() > 0 => {
+            None if self.nodes[node].door.admission.batch_len() > 0 => {
                 self.count_fault("repeated proposal");
             }
             None => {}
         }
-        self.end_door_turn(site);
+        self.end_door_turn(node);
     }
 
     /// Handles a write that is in doubt.
-    pub(crate) fn on_doubt(&mut self, site: usize, id: u64) {
+    pub(crate) fn on_doubt(&mut self, node: usize, id: u64) {
         let is_open = self.clients.is_waiting_for(id);
         self.count_fault("proposal in doubt");
-        if let Some(ended) = self.sites[site].door.admission.on_doubt(id, is_open) {
-            self.end_claim(site, &ended);
+        if let Some(ended) = self.nodes[node].door.admission.on_doubt(id, is_open) {
+            self.release_quota_reservation(node, &ended);
         }
-        self.end_door_turn(site);
+        self.end_door_turn(node);
     }
 
     /// Notifies a member that a client has cancelled its request.
-    pub(crate) fn withdraw(&mut self, site: usize, id: u64) {
-        if self.sites[site].door.admission.withdraw(id).is_some() {
-            self.end_door_turn(site);
+    pub(crate) fn withdraw(&mut self, node: usize, id: u64) {
+        if self.nodes[node].door.admission.withdraw(id).is_some() {
+            self.end_door_turn(node);
         }
     }
 
     /// Ends the writes that have timed out.
-    pub(crate) fn door_tick(&mut self, site: usize, life: u64) {
-        let Some(wait) = self.wait_of(site, life) else { return };
+    pub(crate) fn door_tick(&mut self, node: usize, incarnation: u64) {
+        let Some(wait) = self.wait_of(node, incarnation) else { return };
         if wait > 0 {
-            return self.after(wait, Action::DoorTick(site, life));
+            return self.after(wait, Action::DoorTick(node, incarnation));
         }
-        self.sites[site].door.is_tick_scheduled = false;
-        let ended = self.at_door(site, |door, view, now| door.expire(view, now, |_| false));
-        ended.iter().flatten().for_each(|ended| self.end_claim(site, ended));
-        self.end_door_turn(site);
+        self.nodes[node].door.is_tick_scheduled = false;
+        let ended = self.at_door(node, |door, view, now| door.expire(view, now, |_| false));
+        ended.iter().flatten().for_each(|ended| self.release_quota_reservation(node, ended));
+        self.end_door_turn(node);
         for ended in ended.into_iter().flatten() {
             if ended.stage == Stage::QueueTimeout {
                 self.count_fault("write without a turn");
             }
-            if self.retry(site, ended.id, ended.stage.timeout_error()) {
+            if self.retry(node, ended.id, ended.stage.timeout_error()) {
                 continue;
             }
             match ended.stage {
                 Stage::Sent => self.handle_timeout(ended.id),
-                Stage::Unsent | Stage::QueueTimeout => self.fail(site, ended.id),
+                Stage::Unsent | Stage::QueueTimeout => self.fail(node, ended.id),
             }
         }
     }
 
     /// Submits the writes that may leave the queue.
-    fn end_door_turn(&mut self, site: usize) {
-        let batch = self.at_door(site, |door, view, now| {
+    fn end_door_turn(&mut self, node: usize) {
+        let batch = self.at_door(node, |door, view, now| {
             if door.has_waiting() {
                 door.admit_waiting(view, now);
             }
             door.take_batch(view, now)
         });
-        let place = &mut self.sites[site];
+        let place = &mut self.nodes[node];
         let (Some(batch), Some(process)) = (batch, &mut place.process) else { return };
         if !batch.is_empty() {
             process.send(Event::Propose(batch));
         }
-        let life = place.life;
+        let incarnation = place.incarnation;
         let door = &mut place.door;
         if door.is_empty() {
-            self.check_door(site);
+            self.check_door(node);
         } else if !std::mem::replace(&mut door.is_tick_scheduled, true) {
             let delay = if door.admission.waits_for_leader() { 10 * MS } else { DOOR_TICK };
-            self.after(delay, Action::DoorTick(site, life));
+            self.after(delay, Action::DoorTick(node, incarnation));
         }
-        self.schedule(site);
+        self.schedule(node);
     }
 
     /// Checks that an RPC layer without pending writes has leaked neither window capacity nor
     /// memory.
-    fn check_door(&mut self, site: usize) {
-        let door = &self.sites[site].door;
+    fn check_door(&mut self, node: usize) {
+        let door = &self.nodes[node].door;
         if !door.admission.is_unused() || door.memory.get() > 0 || !door.claims.is_empty() {
-            self.observer.violation(format!("m{site} has no writes, but holds budgets: {door:?}"));
+            self.observer.violation(format!("m{node} has no writes, but holds budgets: {door:?}"));
         }
     }
 
     /// Checks that the members of an idle cluster have released all budgets.
     pub(crate) fn check_budgets(&mut self) {
-        for site in self.members() {
-            self.check_door(site);
-            if self.sites[site].process.as_ref().is_some_and(|it| it.replica.holds_proposals()) {
-                self.observer.violation(format!("m{site} is quiet, but holds proposals"));
+        for node in self.members() {
+            self.check_door(node);
+            if self.nodes[node].process.as_ref().is_some_and(|it| it.replica.holds_proposals()) {
+                self.observer.violation(format!("m{node} is quiet, but holds proposals"));
             }
         }
     }

@@ -26,12 +26,12 @@ pub(crate) use self::damage::has_stray_row;
 use self::inquiry::Round;
 pub(crate) use self::limits::CEILINGS;
 use crate::plan::MS;
-use crate::process::{Death, Process};
-use crate::world::{Action, Site, World};
+use crate::process::{Exit, Process};
+use crate::world::{Action, Node, World};
 
-/// The interval between two self-healing steps of a site.
+/// The interval between two self-healing steps of a node.
 const TURN: u64 = 50 * MS;
-const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
+const HASH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a corrupted member waits for its replacement before it starts on its own data.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -61,14 +61,14 @@ pub(crate) const EVENTS: [&str; 22] = [
     "removed member refused",
 ];
 
-/// The self-healing of a site.
+/// The self-healing of a node.
 #[derive(Debug, Default)]
 pub struct Healer {
     /// The part that ends with the process.
     pub(crate) task: Option<Task>,
     /// The peer queries that the task is waiting for.
     round: Option<Round>,
-    /// Whether the site has lost data and is not healed yet.
+    /// Whether the node has lost data and is not healed yet.
     pub(crate) is_hit: bool,
     /// Whether that loss may have touched its WAL. Otherwise it must keep its ID.
     is_log_hit: bool,
@@ -89,18 +89,18 @@ pub struct Healer {
     pub(crate) busy_until: u64,
 }
 
-/// What a site's process is doing.
+/// What a node's process is doing.
 #[derive(Debug)]
 pub(crate) enum Task {
     Clearance { clearance: Box<Clearance<MemDisk>>, since: u64 },
     Running { monitor: Box<Monitor<MemDisk>>, promoter: Promoter, since: u64 },
 }
 
-pub(crate) fn url(site: usize) -> String {
-    format!("http://m{site}:2380")
+pub(crate) fn url(node: usize) -> String {
+    format!("http://m{node}:2380")
 }
 
-impl Site {
+impl Node {
     pub(crate) fn files(&self) -> Files<MemDisk> {
         Files {
             disk: self.disk.clone(),
@@ -145,234 +145,235 @@ impl Site {
 }
 
 impl World {
-    /// Whether a site has `--self-heal`.
-    pub(crate) fn heals(&self, site: usize) -> bool {
-        self.plan.heals() && !self.sites[site].runs_etcd
+    /// Whether a node has `--self-heal`.
+    pub(crate) fn heals(&self, node: usize) -> bool {
+        self.plan.heals() && !self.nodes[node].runs_etcd
     }
 
     fn has_etcd(&self) -> bool {
-        self.sites.iter().any(|place| place.runs_etcd)
+        self.nodes.iter().any(|place| place.runs_etcd)
     }
 
     /// Starts a member that has usable data, or else its startup recovery.
-    pub(crate) fn boot_healing(&mut self, site: usize, forces: bool) {
-        let result = self.resume_or_apply(site, forces);
-        self.end_on_error(site, result);
+    pub(crate) fn boot_healing(&mut self, node: usize, forces: bool) {
+        let result = self.resume_or_apply(node, forces);
+        self.end_on_error(node, result);
     }
 
-    fn resume_or_apply(&mut self, site: usize, forces: bool) -> io::Result<()> {
-        let files = self.sites[site].files();
+    fn resume_or_apply(&mut self, node: usize, forces: bool) -> io::Result<()> {
+        let files = self.nodes[node].files();
         match Clearance::resume(&files, forces)? {
-            Some(Start::Ordinary) if !self.precheck(site, &files)? => {}
-            Some(start) => return self.start_admitted(site, &start),
+            Some(Start::Ordinary) if !self.precheck(node, &files)? => {}
+            Some(start) => return self.start_admitted(node, &start),
             None => {}
         }
-        let home = self.sites[site].copy_of.unwrap_or(site);
-        let named = self.sites[home].machine.initial_sites.clone();
+        let home = self.nodes[node].copy_of.unwrap_or(node);
+        let named = self.nodes[home].machine.initial_nodes.clone();
         let named = named.unwrap_or_else(|| (0..self.plan.members).collect());
         let others = named.into_iter().filter(|other| *other != home);
         let is_founder = match self.has_operator() {
-            true => !self.sites[site].machine.says_existing,
+            true => !self.nodes[node].machine.says_existing,
             // After a loss, the flags may say either.
-            false => !self.sites[site].healer.is_hit || self.rng.chance(500_000),
+            false => !self.nodes[node].healer.is_hit || self.rng.chance(500_000),
         };
-        self.note_clearance(site);
+        self.record_startup_recovery(node);
         let applicant = Applicant {
-            name: self.sites[site].identity.name.clone(),
+            name: self.nodes[node].identity.name.clone(),
             peer_urls: vec![url(home)],
             is_founder: home < self.plan.members && is_founder,
-            is_standby: self.sites[site].host.bound.is_some(),
+            is_standby: self.nodes[node].host.bound.is_some(),
             others: others
                 .map(|it| Member { peer_urls: vec![url(it)], ..Member::default() })
                 .collect(),
-            max_learners: self.max_learners(site),
+            max_learners: self.max_learners(node),
             patience: REPLACEMENT_TIMEOUT,
         };
         let clearance = Clearance::new(files, applicant)?;
-        let clearance = Box::new(match self.join_options(site) {
+        let clearance = Box::new(match self.join_options(node) {
             Some(join) => clearance.with_join(join),
             None => clearance,
         });
-        self.begin_task(site, Task::Clearance { clearance, since: self.now });
+        self.begin_task(node, Task::Clearance { clearance, since: self.now });
         Ok(())
     }
 
     /// Returns whether a healthy member may join those that it reaches.
-    fn precheck(&self, site: usize, files: &Files<MemDisk>) -> io::Result<bool> {
-        let testimony = |other: usize| Some((url(other), self.sites[other].testimony()?));
-        let testimonies = self.reachable(site).into_iter().filter_map(testimony).collect();
+    fn precheck(&self, node: usize, files: &Files<MemDisk>) -> io::Result<bool> {
+        let testimony = |other: usize| Some((url(other), self.nodes[other].testimony()?));
+        let testimonies = self.reachable(node).into_iter().filter_map(testimony).collect();
         heal::Precheck::new(files)?.finish(&testimonies)
     }
 
-    fn begin_task(&mut self, site: usize, task: Task) {
-        let place = &mut self.sites[site];
+    fn begin_task(&mut self, node: usize, task: Task) {
+        let place = &mut self.nodes[node];
         place.healer.task = Some(task);
         place.healer.round = None;
-        let life = place.life;
-        self.after(MS, Action::Heal(site, life));
+        let incarnation = place.incarnation;
+        self.after(MS, Action::Heal(node, incarnation));
     }
 
-    fn start_admitted(&mut self, site: usize, start: &Start) -> io::Result<()> {
-        let place = &mut self.sites[site];
+    fn start_admitted(&mut self, node: usize, start: &Start) -> io::Result<()> {
+        let place = &mut self.nodes[node];
         place.healer.task = None;
         if let Start::Successor(cluster) = start {
             place.identity.metadata.node_id = cluster.local_id();
-            place.identity.founders.clear();
+            place.identity.initial_members.clear();
         }
         let files = place.files();
-        let interval = if self.has_mistakes() { AUDIT_INTERVAL / 2 } else { AUDIT_INTERVAL };
+        let interval =
+            if self.has_mistakes() { HASH_CHECK_INTERVAL / 2 } else { HASH_CHECK_INTERVAL };
         let options = MonitorOptions { interval, is_dry_run: false };
         let monitor = Box::new(Monitor::new(files.clone(), options, start)?);
         let mut history = files.history()?;
-        let is_damaged = self.start_process(site, start);
-        if let Some(process) = &mut self.sites[site].process {
+        let is_damaged = self.start_process(node, start);
+        if let Some(process) = &mut self.nodes[node].process {
             process.held_snapshots = Some(Vec::new());
             history.start_at(process.applier.applied(), process.reader.current_revision());
             history.set_opening(process.replica.opening());
             process.history = Some(history);
             let promoter = Promoter::default();
-            self.begin_task(site, Task::Running { monitor, promoter, since: self.now });
+            self.begin_task(node, Task::Running { monitor, promoter, since: self.now });
         } else if is_damaged && !matches!(start, Start::Forced) {
-            self.expect_damage(site, "damage found at the start");
-            // The power may have failed, which gives the site another disk.
-            self.sites[site].files().record_loss(Loss::Damage, "the start has failed")?;
+            self.expect_corruption(node, "damage found at the start");
+            // The power may have failed, which gives the node another disk.
+            self.nodes[node].files().record_loss(Loss::Damage, "the start has failed")?;
         }
         Ok(())
     }
 
     /// Does what the server does when its process can't go on. Returns whether the binary restarts
     /// itself.
-    pub(crate) fn heal_after_death(&mut self, site: usize, death: &Death) -> bool {
-        let files = self.sites[site].files();
-        match death {
-            Death::Disk(why) => files.record_loss(Loss::Damage, why).is_ok(),
-            Death::Fatal(why) => files.record_loss(Loss::Entries, why).is_ok(),
-            Death::Panic(_) => true,
-            Death::Refused(_) => false,
-            Death::Removed => self.sites[site].monitor().is_some_and(|(monitor, process)| {
-                if let Some(join) = self.join_options(site) {
+    pub(crate) fn heal_after_exit(&mut self, node: usize, exit: &Exit) -> bool {
+        let files = self.nodes[node].files();
+        match exit {
+            Exit::Disk(why) => files.record_loss(Loss::Damage, why).is_ok(),
+            Exit::Fatal(why) => files.record_loss(Loss::Entries, why).is_ok(),
+            Exit::Panic(_) => true,
+            Exit::Refused(_) => false,
+            Exit::Removed => self.nodes[node].monitor().is_some_and(|(monitor, process)| {
+                if let Some(join) = self.join_options(node) {
                     // The process exits in any case.
                     let _ = monitor.record_removal(&join.incarnation);
                 }
                 let own = process.applier.cluster();
-                let says_replaced = |other: &Site| {
+                let says_replaced = |other: &Node| {
                     let theirs = other.process.as_ref().map(|it| it.applier.cluster());
                     other.testimony().is_some_and(|it| it.keeps_place_of(own))
                         || theirs.is_some_and(|theirs| heal::is_replaced(own, theirs))
                 };
-                self.reachable(site).into_iter().any(|other| says_replaced(&self.sites[other]))
+                self.reachable(node).into_iter().any(|other| says_replaced(&self.nodes[other]))
                     && monitor.record_loss(Loss::Membership, "it was replaced").is_ok()
             }),
         }
     }
 
-    fn end_on_error(&mut self, site: usize, result: io::Result<()>) {
+    fn end_on_error(&mut self, node: usize, result: io::Result<()>) {
         if let Err(err) = result {
-            self.handle_death(site, &Death::Disk(err.to_string()));
+            self.handle_exit(node, &Exit::Disk(err.to_string()));
         }
     }
 
-    /// Lets startup recovery or the monitor of a site take a step.
-    pub(crate) fn heal_turn(&mut self, site: usize, life: u64) {
-        if self.sites[site].life != life {
+    /// Lets startup recovery or the monitor of a node take a step.
+    pub(crate) fn heal_turn(&mut self, node: usize, incarnation: u64) {
+        if self.nodes[node].incarnation != incarnation {
             return;
         }
-        if self.sites[site].paused_until <= self.now {
-            self.step_healer(site);
+        if self.nodes[node].paused_until <= self.now {
+            self.step_healer(node);
         }
         // Runs with an operator must be short, so a task that waits for no response takes fewer
         // turns there.
-        let is_idle = self.has_operator() && self.sites[site].healer.round.is_none();
-        self.after(if is_idle { 3 * TURN } else { TURN }, Action::Heal(site, life));
+        let is_idle = self.has_operator() && self.nodes[node].healer.round.is_none();
+        self.after(if is_idle { 3 * TURN } else { TURN }, Action::Heal(node, incarnation));
     }
 
-    fn step_healer(&mut self, site: usize) {
+    fn step_healer(&mut self, node: usize) {
         if !self.has_operator() {
-            self.promote_caught_up(site);
+            self.promote_caught_up(node);
         }
-        let healer = &mut self.sites[site].healer;
+        let healer = &mut self.nodes[node].healer;
         let finished_round = healer.round.take_if(|round| round.is_over(self.now));
         if healer.round.is_some() {
             return;
         }
         let result = match (&healer.task, finished_round) {
-            (Some(Task::Clearance { .. }), Some(round)) => self.step_clearance(site, &round),
-            (Some(Task::Clearance { .. }), None) => return self.begin_inquiry(site),
-            (Some(Task::Running { .. }), Some(round)) if !round.has_asked_others() => {
-                return self.continue_audit(site, round);
+            (Some(Task::Clearance { .. }), Some(round)) => self.step_startup_recovery(node, &round),
+            (Some(Task::Clearance { .. }), None) => return self.begin_inquiry(node),
+            (Some(Task::Running { .. }), Some(round)) if !round.has_queried_peers() => {
+                return self.continue_hash_check(node, round);
             }
-            (Some(Task::Running { .. }), round) => self.step_monitor(site, round),
+            (Some(Task::Running { .. }), round) => self.step_monitor(node, round),
             (None, _) => return,
         };
-        self.end_on_error(site, result);
+        self.end_on_error(node, result);
     }
 
-    pub(crate) fn send_event(&mut self, site: usize, event: Event) {
-        if let Some(process) = &mut self.sites[site].process {
+    pub(crate) fn send_event(&mut self, node: usize, event: Event) {
+        if let Some(process) = &mut self.nodes[node].process {
             process.send(event);
         }
-        self.schedule(site);
+        self.schedule(node);
     }
 
-    fn step_clearance(&mut self, site: usize, round: &Round) -> io::Result<()> {
-        self.mend_waiting(site)?;
-        let calls = self.calls_to(site);
-        let answers = self.answers(site, round, None);
+    fn step_startup_recovery(&mut self, node: usize, round: &Round) -> io::Result<()> {
+        self.repair_waiting(node)?;
+        let calls = self.dialers_of(node);
+        let answers = self.answers(node, round, None);
         let witnesses = self.still_current(round);
-        let operations = self.sites[site].disk.operations();
-        let Some(Task::Clearance { clearance, .. }) = &mut self.sites[site].healer.task else {
+        let operations = self.nodes[node].disk.operations();
+        let Some(Task::Clearance { clearance, .. }) = &mut self.nodes[node].healer.task else {
             return Ok(());
         };
         calls.into_iter().for_each(|(from, to, urls)| clearance.on_call(from, to, urls));
         let step = clearance.step(&answers).and_then(|step| match step {
-            Step::Copy(url) => self.copy_database(site, &url, round),
+            Step::Copy(url) => self.copy_database(node, &url, round),
             step => Ok(step),
         });
-        if self.sites[site].disk.operations() != operations {
-            self.judge_files(site, &witnesses);
+        if self.nodes[node].disk.operations() != operations {
+            self.check_quarantine(node, &witnesses);
         }
         let step = step?;
-        self.trace.say(self.now, || format!("m{site} is told by its clearance: {step:x?}"));
+        self.trace.log(self.now, || format!("m{node} is told by its clearance: {step:x?}"));
         match step {
             Step::Start(start) => {
-                self.sites[site].healer.busy_until = self.now;
+                self.nodes[node].healer.busy_until = self.now;
                 if matches!(start, Start::Successor(_)) {
                     self.count_fault("successor started");
-                    self.forget(site);
+                    self.forget(node);
                 }
-                return self.start_admitted(site, &start);
+                return self.start_admitted(node, &start);
             }
             Step::Propose { cluster_id, message, .. } => {
-                self.sites[site].identity.metadata.cluster_id = cluster_id;
-                self.sites[site].healer.busy_until = self.now;
-                self.expect_lost_log(site);
-                self.judge_proposal(site, &message, &witnesses);
-                self.send(site, *message);
+                self.nodes[node].identity.metadata.cluster_id = cluster_id;
+                self.nodes[node].healer.busy_until = self.now;
+                self.expect_lost_log(node);
+                self.check_proposal(node, &message, &witnesses);
+                self.send(node, *message);
             }
             Step::Copy(_) => unreachable!("a copy leads to another step"),
             Step::Wait(obstacle) => {
-                self.sites[site].healer.obstacle = Some(obstacle);
+                self.nodes[node].healer.obstacle = Some(obstacle);
                 if matches!(obstacle, heal::Obstacle::Pause | heal::Obstacle::Overtaken) {
-                    self.sites[site].healer.busy_until = self.now;
+                    self.nodes[node].healer.busy_until = self.now;
                 }
                 return Ok(());
             }
-            Step::Refuse(refusal) => self.handle_refusal(site, &refusal),
+            Step::Refuse(refusal) => self.handle_refusal(node, &refusal),
         }
-        self.maybe_interrupt_clearance(site);
+        self.maybe_interrupt_recovery(node);
         Ok(())
     }
 
-    fn step_monitor(&mut self, site: usize, round: Option<Round>) -> io::Result<()> {
-        let audit = round.map(|round| self.audit(site, round)).transpose()?;
-        let is_audit = audit.is_some();
-        let operations = self.sites[site].disk.operations();
-        let Site { process: Some(process), healer, .. } = &mut self.sites[site] else {
+    fn step_monitor(&mut self, node: usize, round: Option<Round>) -> io::Result<()> {
+        let audit = round.map(|round| self.audit(node, round)).transpose()?;
+        let is_hash_check = audit.is_some();
+        let operations = self.nodes[node].disk.operations();
+        let Node { process: Some(process), healer, .. } = &mut self.nodes[node] else {
             return Ok(());
         };
         let Some(Task::Running { monitor, since, .. }) = &mut healer.task else { return Ok(()) };
         let uptime = Duration::from_nanos(self.now - *since);
-        if !is_audit && std::mem::take(&mut healer.has_refused) {
+        if !is_hash_check && std::mem::take(&mut healer.has_refused) {
             monitor.note_refusal(uptime);
         }
         let facts = Facts {
@@ -392,71 +393,71 @@ impl World {
                 monitor.poll(facts)?.into_iter().collect()
             }
         };
-        if is_audit {
+        if is_hash_check {
             let verdict = monitor.verdict();
-            self.trace.say(self.now, || format!("m{site} has audited its data: {verdict:?}"));
+            self.trace.log(self.now, || format!("m{node} has audited its data: {verdict:?}"));
         }
-        actions.into_iter().try_for_each(|action| self.perform_healing(site, action))?;
-        self.check_healer(site);
-        if self.sites[site].disk.operations() != operations {
-            self.judge_files(site, &[]);
+        actions.into_iter().try_for_each(|action| self.perform_healing(node, action))?;
+        self.check_healer(node);
+        if self.nodes[node].disk.operations() != operations {
+            self.check_quarantine(node, &[]);
         }
         Ok(())
     }
 
-    fn perform_healing(&mut self, site: usize, action: heal::Action) -> io::Result<()> {
+    fn perform_healing(&mut self, node: usize, action: heal::Action) -> io::Result<()> {
         if !matches!(action, heal::Action::Audit(_) | heal::Action::Adopt(_)) {
-            self.trace.say(self.now, || format!("m{site} is told by its monitor: {action:x?}"));
+            self.trace.log(self.now, || format!("m{node} is told by its monitor: {action:x?}"));
         }
         match action {
-            heal::Action::Audit(revisions) => self.begin_audit(site, revisions),
+            heal::Action::Audit(revisions) => self.begin_hash_check(node, revisions),
             heal::Action::Adopt(other) => {
-                let process = self.sites[site].process.iter_mut();
+                let process = self.nodes[node].process.iter_mut();
                 process.flat_map(|it| &mut it.history).for_each(|history| history.adopt(&other));
             }
             heal::Action::Consensus(event) => {
                 if matches!(event, Event::SnapshotSent { .. }) {
                     self.count_fault("snapshot withheld");
                 }
-                self.send_event(site, event);
+                self.send_event(node, event);
             }
-            heal::Action::SendSnapshot(message) => self.release_snapshot(site, message),
+            heal::Action::SendSnapshot(message) => self.release_snapshot(node, message),
             heal::Action::ClearAlarm(id) => {
                 self.count_fault("CORRUPT alarm cleared");
-                self.propose_corrupt_alarm(site, AlarmAction::Deactivate, id);
+                self.propose_corrupt_alarm(node, AlarmAction::Deactivate, id);
             }
             heal::Action::Stop(loss, reason) => {
-                let name = match self.sites[site].serves() {
+                let name = match self.nodes[node].serves() {
                     _ if loss == Loss::Entries => "history given up",
                     true => "damage found by an audit",
                     false => "snapshot failed verification",
                 };
-                self.expect_damage(site, name);
-                self.judge_stop(site, loss);
-                if let Some((monitor, _)) = self.sites[site].monitor() {
+                self.expect_corruption(node, name);
+                self.check_stop(node, loss);
+                if let Some((monitor, _)) = self.nodes[node].monitor() {
                     monitor.record_loss(loss, &reason)?;
                 }
-                self.kill(site);
-                self.restart_to_heal(site);
+                self.kill(node);
+                self.restart_to_heal(node);
             }
         }
         Ok(())
     }
 
-    fn propose_corrupt_alarm(&mut self, site: usize, action: AlarmAction, member_id: u64) {
+    fn propose_corrupt_alarm(&mut self, node: usize, action: AlarmAction, member_id: u64) {
         let alarm = (member_id, AlarmType::Corrupt.into());
-        let event = crate::membership::alarm_event(self.change_id(site), action, alarm);
-        self.send_event(site, event);
+        let event = crate::membership::alarm_event(self.change_id(node), action, alarm);
+        self.send_event(node, event);
     }
 
-    fn promote_caught_up(&mut self, site: usize) {
-        let Site { process: Some(process), healer, .. } = &mut self.sites[site] else { return };
+    fn promote_caught_up(&mut self, node: usize) {
+        let Node { process: Some(process), healer, .. } = &mut self.nodes[node] else { return };
         if let Some(Task::Running { promoter, .. }) = &mut healer.task
             && let Some(learner) =
                 promoter.tick(&process.replica, process.applier.cluster(), |_| true)
         {
             self.count_fault("learner promoted automatically");
-            self.send_event(site, Event::ProposeConfChange(ConfProposal::promotion(learner, 0)));
+            self.send_event(node, Event::ProposeConfChange(ConfProposal::promotion(learner, 0)));
         }
     }
 }

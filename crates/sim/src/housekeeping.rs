@@ -31,7 +31,7 @@ const LEASES: &str = "lease checkpoints on time";
 pub const EVENTS: [&str; 3] = [BY_AGE, BY_NUMBER, LEASES];
 
 /// Each seed that is a multiple of this runs the scenario.
-const SEEDS_PER_STORY: u64 = 25;
+const SEEDS_PER_SCENARIO: u64 = 25;
 const RETENTION: u64 = 5 * SECOND;
 const KEPT_REVISIONS: i64 = 3;
 /// etcd's auto-compaction interval in revision mode.
@@ -63,8 +63,8 @@ struct Story {
 }
 
 /// Whether a seed runs the scenario.
-pub(crate) fn has_story(seed: u64) -> bool {
-    seed.is_multiple_of(SEEDS_PER_STORY)
+pub(crate) fn has_scenario(seed: u64) -> bool {
+    seed.is_multiple_of(SEEDS_PER_SCENARIO)
 }
 
 /// Runs the scenario of a seed.
@@ -75,22 +75,22 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
         options.features_of(seed).among(&[Feature::SelfHeal, Feature::HeldVersion]),
         &rng,
     );
-    let mut story = Story {
+    let mut scenario = Story {
         mode: AutoCompaction::Periodic(Duration::from_nanos(RETENTION)),
         tenure: rng.between(SECOND, RETENTION),
         put_interval: 50 * MS,
         progress: BTreeMap::new(),
     };
     // This mode takes minutes, so it is rare and has fewer writes.
-    if seed.is_multiple_of(8 * SEEDS_PER_STORY) {
-        story.mode = AutoCompaction::Revision(KEPT_REVISIONS);
-        story.tenure = rng.between(LEASE_TENURE, 30 * SECOND);
-        story.put_interval = SECOND;
+    if seed.is_multiple_of(8 * SEEDS_PER_SCENARIO) {
+        scenario.mode = AutoCompaction::Revision(KEPT_REVISIONS);
+        scenario.tenure = rng.between(LEASE_TENURE, 30 * SECOND);
+        scenario.put_interval = SECOND;
     }
-    let mut trace = if options.tell { Trace::telling() } else { Trace::default() };
-    trace.say(0, || format!("{story:?} {plan:#?}"));
+    let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
+    trace.log(0, || format!("{scenario:?} {plan:#?}"));
     let mut world = World::new(plan, rng, trace);
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| story.play(&mut world))) {
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| scenario.play(&mut world))) {
         world.observer.violation(format!("panic: {}", panic_text(&*panic)));
     }
     run::report(seed, world, 0)
@@ -123,14 +123,14 @@ fn draw_plan(rng: &mut Rng) -> Plan {
 
 impl Story {
     fn play(&mut self, world: &mut World) {
-        let sites = world.sites.len();
-        for site in 0..sites {
+        let nodes = world.nodes.len();
+        for node in 0..nodes {
             let settings =
                 apply::Settings { auto_compaction: Some(self.mode), ..apply::Settings::default() };
-            world.set_space(site, settings, false);
+            world.set_space(node, settings, false);
         }
         world.step_until(60 * SECOND, "start", |it| {
-            it.leader().is_some() && it.serving().len() == sites
+            it.leader().is_some() && it.serving().len() == nodes
         });
         world.distance = world.plan.distance;
         for lease in [LONG_LEASE, SHORT_LEASE] {
@@ -144,22 +144,22 @@ impl Story {
             if world.now >= transfer_at
                 && let Some(leader) = world.leader()
             {
-                let next = world.sites[(leader + 1) % sites].identity.metadata.node_id;
+                let next = world.nodes[(leader + 1) % nodes].identity.metadata.node_id;
                 world.send_event(leader, Event::TransferLeader(next));
                 transfer_at = world.now + self.tenure;
                 transfers += 1;
             }
             puts += 1;
             let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-            request(world, puts % sites, OpRef::Put(&put.encode_to_vec()));
+            request(world, puts % nodes, OpRef::Put(&put.encode_to_vec()));
             world.run_until(world.now + self.put_interval);
             let progress = Progress {
                 index: world.observer.applied_index(),
                 revision: world.observer.revision(),
             };
             self.progress.insert(world.now, progress);
-            if let Err(what) = self.check(world, puts % sites) {
-                world.observer.violation(format!("m{} {what}", puts % sites));
+            if let Err(what) = self.check(world, puts % nodes) {
+                world.observer.violation(format!("m{} {what}", puts % nodes));
             }
         }
         if !world.observer.violations.is_empty() {
@@ -195,8 +195,8 @@ impl Story {
     }
 
     /// Checks all deadlines of one member.
-    fn check(&self, world: &World, site: usize) -> Result<(), String> {
-        let process = world.sites[site].process.as_deref().ok_or("does not run")?;
+    fn check(&self, world: &World, node: usize) -> Result<(), String> {
+        let process = world.nodes[node].process.as_deref().ok_or("does not run")?;
         self.check_compaction(process, world.now)?;
         let settings = &world.plan.settings;
         let index = self.progress_before(world.now, WORK_TIME).index;
@@ -208,7 +208,7 @@ impl Story {
         if let Some(surplus_since) = process.surplus_files_since() {
             expect_reached("purge", surplus_since + settings.snapshot_count + 1, index)?;
         }
-        if let Some((monitor, _)) = world.sites[site].monitor() {
+        if let Some((monitor, _)) = world.nodes[node].monitor() {
             let audited_at = monitor.status().last_audit.map_or(0, |it| it.time.as_nanos() as u64);
             expect_reached("audit", audited_at + TIMER_INTERVAL + WORK_TIME, world.now)?;
         }
@@ -248,7 +248,7 @@ fn expect_reached(duty: &str, reached: u64, due: u64) -> Result<(), String> {
 
 /// Checks that the short lease has expired, and that most leaders have taken time off the long one.
 fn check_leases(world: &mut World, transfers: i64) {
-    let lease = world.sites[0]
+    let lease = world.nodes[0]
         .process
         .as_ref()
         .and_then(|it| it.applier.leases().table().get(LONG_LEASE.id));
@@ -263,7 +263,7 @@ fn check_leases(world: &mut World, transfers: i64) {
     world.count_fault(LEASES);
 }
 
-fn request(world: &mut World, site: usize, op: OpRef<'_>) {
-    let id = world.next_request_id(site);
-    world.admit_request(site, id, op, None);
+fn request(world: &mut World, node: usize, op: OpRef<'_>) {
+    let id = world.next_request_id(node);
+    world.admit_request(node, id, op, None);
 }

@@ -70,8 +70,8 @@ fn shrink(options: &Options) -> bool {
     };
     let report = &shrunk.report;
     report.violations.iter().for_each(|violation| println!("seed {seed}: {violation}"));
-    let faults = report.faults_struck.len();
-    let calls = report.calls_made.len();
+    let faults = report.faults_injected.len();
+    let calls = report.requests_sent.len();
     println!("{faults} faults and {calls} calls are left after {} runs", shrunk.runs);
     println!("{}", repeat(options, seed, &shrunk.options));
     true
@@ -133,7 +133,7 @@ fn run_all(options: &Options) -> bool {
         drop(send);
         let mut told = begin;
         for report in receive {
-            tell(options, &report);
+            print_report(options, &report);
             summary.add(&report);
             if told.elapsed() > PROGRESS_INTERVAL {
                 told = Instant::now();
@@ -149,9 +149,9 @@ fn run_all(options: &Options) -> bool {
     summary.failed == 0
 }
 
-fn tell(options: &Options, report: &Report) {
+fn print_report(options: &Options, report: &Report) {
     let seed = report.seed;
-    report.story.iter().for_each(|line| println!("{line}"));
+    report.log_lines.iter().for_each(|line| println!("{line}"));
     for violation in &report.violations {
         println!("seed {seed}: {violation}");
     }

@@ -25,7 +25,7 @@ impl Mask {
         self.faults.as_ref().is_none_or(|numbers| numbers.contains(number))
     }
 
-    /// Whether a client calls at this turn.
+    /// Whether a client sends a request at this turn.
     #[must_use]
     pub fn has_call(&self, number: u64) -> bool {
         self.calls.as_ref().is_none_or(|numbers| numbers.contains(number))

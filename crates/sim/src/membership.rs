@@ -14,12 +14,12 @@ use crate::features::Feature;
 use crate::nemesis::Fault;
 use crate::plan::{MS, SECOND};
 use crate::process::Identity;
-use crate::world::{Action, Site, World};
+use crate::world::{Action, Node, World};
 
-/// The maximum number of sites, including those of removed members.
-const SITES_MAX: usize = 16;
-/// The maximum number of sites without those of removed members.
-const SITES_ALIVE_MAX: usize = 7;
+/// The maximum number of nodes, including those of removed members.
+const NODES_MAX: usize = 16;
+/// The maximum number of nodes without those of removed members.
+const NODES_ALIVE_MAX: usize = 7;
 
 /// How often an operator tries to promote a learner.
 const PROMOTION_TRIES: u64 = 30;
@@ -48,10 +48,10 @@ pub(crate) fn alarm_event(id: u64, action: AlarmAction, (member_id, alarm): (u64
 }
 
 impl World {
-    /// Asks the member at a site for a change, if it makes sense at the moment. Returns whether it
+    /// Requests a membership change at a node, if it makes sense at the moment. Returns whether it
     /// was proposed.
-    pub fn change_members(&mut self, change: Change, site: usize) -> bool {
-        let Some(process) = &self.sites[site].process else { return false };
+    pub fn change_members(&mut self, change: Change, node: usize) -> bool {
+        let Some(process) = &self.nodes[node].process else { return false };
         let cluster = process.applier.cluster();
         let ids: Vec<u64> = cluster.members().map(|member| member.id).collect();
         let learners: Vec<u64> =
@@ -67,11 +67,11 @@ impl World {
                 return self.start_joiner();
             }
             Change::AddLearner | Change::AddVoter => {
-                let alive = self.sites.iter().filter(|site| !site.is_gone).count();
-                if self.sites.len() >= SITES_MAX || alive >= SITES_ALIVE_MAX {
+                let alive = self.nodes.iter().filter(|node| !node.is_gone).count();
+                if self.nodes.len() >= NODES_MAX || alive >= NODES_ALIVE_MAX {
                     return false;
                 }
-                return self.add_member(change, site);
+                return self.add_member(change, node);
             }
             Change::Promote if learners.is_empty() => return false,
             Change::Promote => {
@@ -81,11 +81,11 @@ impl World {
             Change::Remove => {
                 // The same can happen if an earlier removal takes effect that this member has not applied yet.
                 let id = *self.rng.pick(&ids);
-                let stays = |it: &&Member| it.id != id && !self.removals_asked.contains(&it.id);
+                let stays = |it: &&Member| it.id != id && !self.removals_requested.contains(&it.id);
                 if voters > 2 && cluster.voters().filter(stays).count() < 2 {
                     return false;
                 }
-                self.removals_asked.insert(id);
+                self.removals_requested.insert(id);
                 (ConfChangeType::RemoveNode, id, Bytes::new())
             }
             Change::Update => {
@@ -95,11 +95,11 @@ impl World {
                 (ConfChangeType::UpdateNode, id, Bytes::from(member.to_json()))
             }
         };
-        self.propose_change(site, change_type, node_id, context)
+        self.propose_change(node, change_type, node_id, context)
     }
 
     /// Asks the leader for a membership change that this run allows, while other faults last.
-    pub fn meddle(&mut self) {
+    pub fn request_membership_change(&mut self) {
         let mut changes =
             vec![Change::AddLearner, Change::AddVoter, Change::Promote, Change::Remove];
         changes.retain(|change| self.plan.has(Fault::Members(*change)));
@@ -111,10 +111,10 @@ impl World {
         }
     }
 
-    /// Asks the member at a site to add a new member, and starts that soon. Returns whether the
+    /// Asks the member at a node to add a new member, and starts that soon. Returns whether the
     /// change was proposed.
-    pub fn add_member(&mut self, change: Change, site: usize) -> bool {
-        let number = self.sites.len();
+    pub fn add_member(&mut self, change: Change, node: usize) -> bool {
+        let number = self.nodes.len();
         let name = format!("m{number}");
         let peer_urls = vec![format!("http://{name}:2380")];
         let id = member_id(&peer_urls, &self.now.to_string());
@@ -125,14 +125,14 @@ impl World {
             false => ConfChangeType::AddNode,
         };
         let context = Bytes::from(member.to_json());
-        if !self.propose_change(site, change_type, id, context) {
+        if !self.propose_change(node, change_type, id, context) {
             return false;
         }
-        let cluster_id = self.sites[0].identity.metadata.cluster_id;
-        self.sites.push(Site::new(Identity {
+        let cluster_id = self.nodes[0].identity.metadata.cluster_id;
+        self.nodes.push(Node::new(Identity {
             name,
             metadata: wal::Metadata { node_id: id, cluster_id },
-            founders: Vec::new(),
+            initial_members: Vec::new(),
         }));
         self.draw_clock(number);
         // An operator starts the new member without knowing whether it was added.
@@ -151,7 +151,7 @@ impl World {
             return;
         }
         if let Some(leader) = self.leader()
-            && let Some(process) = &self.sites[leader].process
+            && let Some(process) = &self.nodes[leader].process
             && let Some(member) = process.applier.cluster().member(learner)
         {
             if !member.is_learner {
@@ -170,33 +170,33 @@ impl World {
     /// Proposes a change if it passes the server's checks. Returns whether it did.
     pub fn propose_change(
         &mut self,
-        site: usize,
+        node: usize,
         change_type: ConfChangeType,
         node_id: u64,
         context: Bytes,
     ) -> bool {
-        let id = self.change_id(site);
+        let id = self.change_id(node);
         let is_promotion = context.windows(9).any(|part| part == b"isPromote");
         let change = ConfChange { change_type, node_id, context, id };
-        let active: Vec<u64> = (0..self.sites.len())
+        let active: Vec<u64> = (0..self.nodes.len())
             .filter(|other| {
-                self.sites[*other].process.is_some()
-                    && self.sites[*other].paused_until <= self.now
-                    && self.net.is_open(site, *other)
-                    && self.net.is_open(*other, site)
+                self.nodes[*other].process.is_some()
+                    && self.nodes[*other].paused_until <= self.now
+                    && self.net.is_open(node, *other)
+                    && self.net.is_open(*other, node)
             })
-            .map(|other| self.sites[other].identity.metadata.node_id)
+            .map(|other| self.nodes[other].identity.metadata.node_id)
             .collect();
-        let Some(process) = &mut self.sites[site].process else { return false };
+        let Some(process) = &mut self.nodes[node].process else { return false };
         let connected =
             |id: u64| if active.contains(&id) { Connected::Long } else { Connected::No };
         if process.applier.cluster().check_reconfiguration(&change, connected).is_err() {
             return false;
         }
-        self.trace.say(self.now, || format!("m{site} is asked for {change:?}"));
+        self.trace.log(self.now, || format!("m{node} is asked for {change:?}"));
         let needs_ready_learner = is_promotion;
         process.send(Event::ProposeConfChange(ConfProposal { change, needs_ready_learner }));
-        self.schedule(site);
+        self.schedule(node);
         true
     }
 
@@ -204,7 +204,7 @@ impl World {
     pub fn disarm(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let id = self.change_id(leader);
-        let Some(process) = &mut self.sites[leader].process else { return false };
+        let Some(process) = &mut self.nodes[leader].process else { return false };
         let alarms = process.applier.alarms().get(0);
         for alarm in &alarms {
             process.send(alarm_event(id, AlarmAction::Deactivate, *alarm));
@@ -221,34 +221,34 @@ impl World {
         }
     }
 
-    pub(crate) fn change_id(&mut self, site: usize) -> u64 {
-        let member = self.sites[site].identity.metadata.node_id & 0xffff;
-        // The reactor number differs from those in the IDs of clients' calls.
+    pub(crate) fn change_id(&mut self, node: usize) -> u64 {
+        let member = self.nodes[node].identity.metadata.node_id & 0xffff;
+        // The reactor number differs from those in the IDs of client requests.
         (member << 48) | (1 << 44) | self.rng.below(1 << 40)
     }
 
-    /// The sites of the members of the cluster in focus, as known to the one that has applied the most
+    /// The nodes of the members of the cluster in focus, as known to the one that has applied the most
     /// entries.
     #[must_use]
     pub fn members(&self) -> Vec<usize> {
         let applier = self
             .in_focus()
-            .filter_map(|site| self.sites[site].process.as_ref())
+            .filter_map(|node| self.nodes[node].process.as_ref())
             .map(|process| &process.applier)
             .max_by_key(|applier| applier.applied_index());
         let Some(applier) = applier else { return Vec::new() };
         self.in_focus()
-            .filter(|site| {
-                let id = self.sites[*site].identity.metadata.node_id;
+            .filter(|node| {
+                let id = self.nodes[*node].identity.metadata.node_id;
                 applier.cluster().member(id).is_some()
             })
             .collect()
     }
 
-    /// Whether the member at a site is a voter, as far as it knows.
+    /// Whether the member at a node is a voter, as far as it knows.
     #[must_use]
-    pub fn is_voter(&self, site: usize) -> bool {
-        let process = self.sites[site].process.as_ref();
+    pub fn is_voter(&self, node: usize) -> bool {
+        let process = self.nodes[node].process.as_ref();
         process.is_some_and(|process| {
             let member = process.applier.cluster().member(process.id);
             member.is_some_and(|member| !member.is_learner)
@@ -258,8 +258,8 @@ impl World {
     /// Whether the receiver of a message knows that its sender was removed from the cluster.
     #[must_use]
     pub fn knows_as_removed(&self, receiver: usize, sender: usize) -> bool {
-        let id = self.sites[sender].identity.metadata.node_id;
-        let process = self.sites[receiver].process.as_ref();
+        let id = self.nodes[sender].identity.metadata.node_id;
+        let process = self.nodes[receiver].process.as_ref();
         process.is_some_and(|process| process.applier.cluster().is_removed(id))
             && self.cluster_of(receiver) == self.cluster_of(sender)
     }

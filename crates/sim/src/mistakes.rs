@@ -37,7 +37,7 @@ use crate::world::World;
 /// How many reruns with different random timing try to reproduce a regression, both with
 /// self-healing and without.
 const RERUNS: u64 = 8;
-const TWIN_RERUNS: u64 = 200;
+const CONTROL_RERUNS: u64 = 200;
 
 /// What must happen at least once in many runs.
 pub(crate) const EVENTS: [&str; 33] = [
@@ -73,11 +73,11 @@ pub(crate) const EVENTS: [&str; 33] = [
     "message of another history",
     "history given up",
     "better than the twin",
-    TWIN_BREAKS_RULE,
+    CONTROL_BREAKS_RULE,
 ];
 
 /// Shows that the rule can be broken, and that its check notices.
-const TWIN_BREAKS_RULE: &str = "the twin breaks the rule";
+const CONTROL_BREAKS_RULE: &str = "the twin breaks the rule";
 
 /// How many of a thousand runs may hit each known limitation or need each exemption.
 pub(crate) fn ceilings() -> impl Iterator<Item = (&'static str, u64)> {
@@ -86,7 +86,7 @@ pub(crate) fn ceilings() -> impl Iterator<Item = (&'static str, u64)> {
 }
 
 impl Plan {
-    /// Draws a run whose only faults and calls are those of its schedule.
+    /// Draws a run whose only faults and requests are those of its schedule.
     #[must_use]
     pub fn mistakes(rng: &mut Rng) -> Self {
         let mut plan = Self::quiet(rng);
@@ -131,8 +131,8 @@ pub fn run(seed: u64, options: &Options) -> Report {
     plan.set_features(options.features_of(seed).among(&[Feature::HeldVersion]), &rng);
     let trial = Trial { seed, plan, rng, options, failed_reruns: RefCell::default() };
     let (mut report, healed) = trial.play(true, 0);
-    for story in trial.plan.schedule.iter().flat_map(|schedule| &schedule.stories) {
-        *report.counts.entry(story).or_default() += 1;
+    for scenario in trial.plan.schedule.iter().flat_map(|schedule| &schedule.scenarios) {
+        *report.counts.entry(scenario).or_default() += 1;
     }
     if !report.violations.is_empty() {
         return report;
@@ -143,18 +143,18 @@ pub fn run(seed: u64, options: &Options) -> Report {
         report.counts.insert("better than the twin", 1);
     }
     if !twin.evidence.violations().is_empty() {
-        report.counts.insert(TWIN_BREAKS_RULE, 1);
+        report.counts.insert(CONTROL_BREAKS_RULE, 1);
     }
     for (harm, detail) in healed.harms_beyond(&twin) {
         let limit = healed.known_limit(harm, &twin);
-        let luck = || trial.blame_luck(harm, &healed, &twin, limit.is_none());
+        let luck = || trial.attribute_to_chance(harm, &healed, &twin, limit.is_none());
         match healed.excuse(harm, &twin).or_else(luck).or(limit) {
             Some(excuse) => drop(report.counts.insert(excuse.name(), 1)),
             None => report.violations.push(format!("{harm}, but not in the twin: {detail}")),
         }
     }
     for rerun in trial.failed_reruns.take() {
-        report.story.extend(rerun.story);
+        report.log_lines.extend(rerun.log_lines);
         report
             .violations
             .extend(rerun.violations.iter().map(|it| format!("with other luck: {it}")));
@@ -166,9 +166,9 @@ impl Trial<'_> {
     /// Runs the schedule. `luck` chooses all that the schedule leaves open, such as delays and the
     /// winners of elections.
     fn play(&self, heals: bool, luck: u64) -> (Report, Outcome) {
-        let mut trace = if self.options.tell { Trace::telling() } else { Trace::default() };
+        let mut trace = if self.options.keeps_log { Trace::with_log() } else { Trace::default() };
         trace
-            .say(0, || format!("--- self-healing: {heals}; luck {luck}; {:?}", self.plan.settings));
+            .log(0, || format!("--- self-healing: {heals}; luck {luck}; {:?}", self.plan.settings));
         let rng = Rng::new(self.rng.clone().draw() ^ luck).fork();
         let mut plan = self.plan.clone();
         if heals {
@@ -187,7 +187,7 @@ impl Trial<'_> {
         if heals {
             world.observer.violations.extend(outcome.evidence.violations());
         }
-        world.trace.say(world.now, || format!("{outcome:?}"));
+        world.trace.log(world.now, || format!("{outcome:?}"));
         let mut report = run::report(self.seed, world, 0);
         report.counts.retain(|_, count| *count > 0);
         (report, outcome)
@@ -203,7 +203,7 @@ impl Trial<'_> {
 
     /// Reruns the schedule to find out whether a regression is due to chance. The long search among
     /// control runs happens only if the run would otherwise fail.
-    fn blame_luck(
+    fn attribute_to_chance(
         &self,
         harm: Harm,
         healed: &Outcome,
@@ -238,7 +238,7 @@ impl Trial<'_> {
         if again.count() < RERUNS as usize / 2 {
             return Some(Excuse::Rare);
         }
-        let mut further = (RERUNS + 1..=TWIN_RERUNS).map(|luck| self.rerun(false, luck));
+        let mut further = (RERUNS + 1..=CONTROL_RERUNS).map(|luck| self.rerun(false, luck));
         further.any(|twin| !is_worse(healed, &twin)).then_some(Excuse::Luck)
     }
 }

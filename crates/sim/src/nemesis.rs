@@ -152,7 +152,7 @@ pub enum FaultEnd {
     Crash(usize),
     /// A member that has just restarted ends again, and then this many more times.
     Fall(usize, u64),
-    /// A life of a stopping member ends, whether or not it has finished.
+    /// The process of a stopping member exits, whether or not it has finished.
     Stopped(usize, u64),
 }
 
@@ -179,7 +179,7 @@ impl World {
         if self.mask.has_fault(number) {
             let before = std::mem::replace(&mut self.rng, rng);
             if self.draw_fault() {
-                self.faults_struck.push(number);
+                self.faults_injected.push(number);
             }
             self.rng = before;
         }
@@ -199,55 +199,55 @@ impl World {
             hit
         });
         let (fault, name) = KINDS[hit.unwrap_or(0)];
-        let site = self.rng.below(self.sites.len() as u64) as usize;
-        self.focus_on(site);
-        let site = match self.rng.below(10) {
-            0..3 => self.leader().unwrap_or(site),
+        let node = self.rng.below(self.nodes.len() as u64) as usize;
+        self.focus_on(node);
+        let node = match self.rng.below(10) {
+            0..3 => self.leader().unwrap_or(node),
             3..6 => self.last_struck,
-            _ => site,
+            _ => node,
         };
-        self.last_struck = site;
-        self.focus_on(site);
-        let strikes = self.strike(fault, site);
+        self.last_struck = node;
+        self.focus_on(node);
+        let strikes = self.inject_fault(fault, node);
         if strikes {
             self.count_fault(name);
             let number = self.faults_drawn - 1;
-            self.trace.say(self.now, || format!("fault {number}: {name} (m{site})"));
-            self.trace.add(self.now, &[6, hit.unwrap_or(0) as u64, site as u64]);
+            self.trace.log(self.now, || format!("fault {number}: {name} (m{node})"));
+            self.trace.add(self.now, &[6, hit.unwrap_or(0) as u64, node as u64]);
         }
         strikes
     }
 
     /// Injects a fault. Returns whether there was anything to disturb.
-    fn strike(&mut self, fault: Fault, site: usize) -> bool {
-        let runs = self.sites[site].process.is_some();
+    fn inject_fault(&mut self, fault: Fault, node: usize) -> bool {
+        let runs = self.nodes[node].process.is_some();
         match fault {
-            Fault::Crash | Fault::Kill if runs => self.end_and_restart(site, fault == Fault::Crash),
+            Fault::Crash | Fault::Kill if runs => self.end_and_restart(node, fault == Fault::Crash),
             Fault::CrashWithin | Fault::KillWithin => {
                 let most = *self.rng.pick(&[2, 2, 8, 40]);
-                self.end_within(site, most, fault == Fault::CrashWithin);
+                self.end_within(node, most, fault == Fault::CrashWithin);
             }
             Fault::CrashAll => {
-                for site in self.running() {
-                    self.end_and_restart(site, true);
+                for node in self.running() {
+                    self.end_and_restart(node, true);
                 }
             }
             Fault::CrashLoop if runs => {
                 // A machine in trouble is often hard to reach, too.
                 if self.rng.chance(500_000) {
-                    self.slow_ways(site);
+                    self.slow_links(node);
                 }
                 let times = self.rng.between(1, 6);
-                self.fall(site, times);
+                self.crash_loop(node, times);
             }
             Fault::Pause if runs => {
                 let time =
                     *self.rng.pick(&[50 * MS, 500 * MS, 3 * SECOND, 6 * SECOND, 10 * SECOND]);
                 let is_any = self.rng.chance(500_000);
-                let site = if is_any { site } else { self.leader().unwrap_or(site) };
-                self.sites[site].paused_until = self.now + self.rng.between(time / 2, time);
+                let node = if is_any { node } else { self.leader().unwrap_or(node) };
+                self.nodes[node].paused_until = self.now + self.rng.between(time / 2, time);
                 if self.rng.chance(200_000) {
-                    self.sites[site].starved_until = self.now + self.rng.between(5, 25) * SECOND;
+                    self.nodes[node].starved_until = self.now + self.rng.between(5, 25) * SECOND;
                     self.count_fault("starved process");
                 }
             }
@@ -255,19 +255,19 @@ impl World {
                 let stage = *self.rng.pick(&STAGES);
                 let time = *self.rng.pick(&[20 * MS, 500 * MS, 3 * SECOND, 10 * SECOND]);
                 let until = self.now + self.rng.between(time / 2, time);
-                self.sites[site].stalled = Some((stage, until));
+                self.nodes[node].stalled = Some((stage, until));
             }
             Fault::Split | Fault::Isolate | Fault::OneWay | Fault::Bridge
-                if self.sites.len() > 1 =>
+                if self.nodes.len() > 1 =>
             {
-                self.cut(fault, site);
+                self.cut(fault, node);
             }
-            Fault::IsolateLeader if self.sites.len() > 1 => {
+            Fault::IsolateLeader if self.nodes.len() > 1 => {
                 let Some(leader) = self.leader() else { return false };
                 self.cut(Fault::Isolate, leader);
             }
-            Fault::Clog if self.sites.len() > 1 => self.clog(site),
-            Fault::SlowWay if self.sites.len() > 1 => self.slow_ways(site),
+            Fault::Clog if self.nodes.len() > 1 => self.clog(node),
+            Fault::SlowWay if self.nodes.len() > 1 => self.slow_links(node),
             Fault::Replay => {
                 let age = *self.rng.pick(&[100 * MS, SECOND, 10 * SECOND, 60 * SECOND]);
                 let old = self.net.recall(self.now.saturating_sub(age));
@@ -275,7 +275,7 @@ impl World {
                 old.into_iter().for_each(|(from, to, message)| self.post(from, to, message));
                 return is_any;
             }
-            Fault::Weather if self.sites.len() > 1 => {
+            Fault::Weather if self.nodes.len() > 1 => {
                 self.net.quality.loss = *self.rng.pick(&[0, 50_000, 300_000]);
                 self.net.quality.duplication = *self.rng.pick(&[0, 50_000, 300_000]);
                 self.net.quality.delay.1 = *self.rng.pick(&[MS, 50 * MS, 300 * MS, SECOND]);
@@ -290,7 +290,7 @@ impl World {
                 let operation = match fault {
                     Fault::FailWrite => Operation::Write,
                     Fault::ShortWrite => {
-                        self.sites[site].disk.set_short(self.rng.between(1, 99));
+                        self.nodes[node].disk.set_short(self.rng.between(1, 99));
                         Operation::Write
                     }
                     Fault::FailRead => Operation::Read,
@@ -298,56 +298,56 @@ impl World {
                     _ => Operation::Name,
                 };
                 let failing = Some((operation, ErrorKind::Other));
-                self.sites[site].disk.set_failing(failing);
+                self.nodes[node].disk.set_failing(failing);
                 if fault == Fault::FailRead && runs {
                     // Files are read only at a start.
-                    self.end_and_restart(site, false);
+                    self.end_and_restart(node, false);
                 }
-                self.schedule_end(FaultEnd::Disk(site));
+                self.schedule_end(FaultEnd::Disk(node));
             }
             Fault::Full => {
-                let disk = &self.sites[site].disk;
+                let disk = &self.nodes[node].disk;
                 disk.set_capacity(Some(disk.used() + self.rng.below(8 << 10)));
-                self.schedule_end(FaultEnd::Disk(site));
+                self.schedule_end(FaultEnd::Disk(node));
             }
             Fault::Slow => {
-                self.sites[site].slow = self.rng.between(10, 1000);
-                self.schedule_end(FaultEnd::Disk(site));
+                self.nodes[node].slow = self.rng.between(10, 1000);
+                self.schedule_end(FaultEnd::Disk(node));
             }
             Fault::Transfer => {
                 let Some(leader) = self.leader() else { return false };
-                let target = self.sites[site].identity.metadata.node_id;
-                if let Some(process) = &mut self.sites[leader].process {
+                let target = self.nodes[node].identity.metadata.node_id;
+                if let Some(process) = &mut self.nodes[leader].process {
                     process.send(Event::TransferLeader(target));
                 }
                 self.schedule(leader);
             }
             Fault::Stop if runs => {
-                let life = self.sites[site].life;
-                if let Some(process) = &mut self.sites[site].process {
+                let incarnation = self.nodes[node].incarnation;
+                if let Some(process) = &mut self.nodes[node].process {
                     process.send(Event::Stop);
                 }
-                self.schedule(site);
-                self.after(500 * MS, Action::EndFault(FaultEnd::Stopped(site, life)));
+                self.schedule(node);
+                self.after(500 * MS, Action::EndFault(FaultEnd::Stopped(node, incarnation)));
             }
             Fault::Defragment if runs => {
-                if let Some(process) = &mut self.sites[site].process {
+                if let Some(process) = &mut self.nodes[node].process {
                     process.command(0, apply::Command::Defragment);
                 }
-                self.schedule(site);
+                self.schedule(node);
             }
-            Fault::CorruptDisk => return self.corrupt_disk(site),
+            Fault::CorruptDisk => return self.corrupt_disk(node),
             Fault::Wipe if self.has_scripted_losses() => return false,
-            Fault::Wipe if self.plan.heals() => return self.lose_data(site),
-            Fault::Wipe => return self.wipe(site),
+            Fault::Wipe if self.plan.heals() => return self.lose_data(node),
+            Fault::Wipe => return self.wipe(node),
             Fault::Drift => {
                 let drift = *self.rng.pick(&[self.plan.drift, CLOCK_DRIFT]);
-                self.set_clock(site, drift, 0);
+                self.set_clock(node, drift, 0);
             }
             Fault::Leap => {
                 let longest = *self.rng.pick(&[200 * MS, 2 * SECOND, 60 * SECOND]);
                 let leap = self.rng.below(longest);
-                self.set_clock(site, self.plan.drift, leap);
+                self.set_clock(node, self.plan.drift, leap);
                 self.leaps.push((self.now, leap));
             }
             Fault::Disarm => return self.disarm(),
@@ -355,88 +355,88 @@ impl World {
                 let longest = *self.rng.pick(&[500 * MS, 3 * SECOND, 8 * SECOND]);
                 self.clients.idle_until = self.now + self.rng.below(longest);
             }
-            Fault::Break if self.sites.len() > 1 => self.break_connection(site),
-            Fault::Refuse if runs && self.sites.len() > 1 => {
+            Fault::Break if self.nodes.len() > 1 => self.break_connection(node),
+            Fault::Refuse if runs && self.nodes.len() > 1 => {
                 if self.rng.chance(700_000) {
-                    self.cut(Fault::Isolate, site);
+                    self.cut(Fault::Isolate, node);
                 }
-                self.report_gone(site);
+                self.report_gone(node);
             }
             Fault::LongApply if runs => {
                 // An entry that is long by its nature is so on all members.
-                let sites = if self.rng.chance(500_000) { self.running() } else { vec![site] };
+                let nodes = if self.rng.chance(500_000) { self.running() } else { vec![node] };
                 let time = self.rng.between(SECOND / 2, 6 * SECOND);
-                sites.into_iter().for_each(|site| self.sites[site].applying.extra = time);
+                nodes.into_iter().for_each(|node| self.nodes[node].applying.extra = time);
             }
-            Fault::Burst if self.sites[site].serves() => self.burst(site),
-            Fault::Members(change) => return self.change_members(change, site),
+            Fault::Burst if self.nodes[node].serves() => self.burst(node),
+            Fault::Members(change) => return self.change_members(change, node),
             _ => return false,
         }
         true
     }
 
     /// Ends a process at one of its next disk operations, with or without a power failure.
-    pub(crate) fn end_within(&mut self, site: usize, operations: u64, with_power: bool) {
+    pub(crate) fn end_within(&mut self, node: usize, operations: u64, with_power: bool) {
         let fault = platform::Fault { after: self.rng.below(operations), error: ErrorKind::Other };
-        let place = &mut self.sites[site];
+        let place = &mut self.nodes[node];
         place.disk.set_fault(Some(fault));
         place.loses_power_on_disk_error = with_power;
         place.is_killed_on_disk_error = !with_power;
-        self.schedule_end(FaultEnd::Disk(site));
+        self.schedule_end(FaultEnd::Disk(node));
     }
 
     /// Ends a process, starts it again at once as a supervisor does, and repeats this `more` times.
-    fn fall(&mut self, site: usize, more: u64) {
-        if self.sites[site].process.is_some() {
+    fn crash_loop(&mut self, node: usize, more: u64) {
+        if self.nodes[node].process.is_some() {
             match self.rng.chance(200_000) {
-                true => self.crash(site),
-                false => self.kill(site),
+                true => self.crash(node),
+                false => self.kill(node),
             }
-            self.draw_clock(site);
+            self.draw_clock(node);
         }
         let delay = self.rng.between(5 * MS, 100 * MS);
-        self.after(delay, Action::Boot(site));
+        self.after(delay, Action::Boot(node));
         if more > 0 {
             let longest = *self.rng.pick(&[300 * MS, 1500 * MS]);
-            let lives = self.rng.between(50 * MS, longest);
-            self.after(delay + lives, Action::EndFault(FaultEnd::Fall(site, more - 1)));
+            let incarnations = self.rng.between(50 * MS, longest);
+            self.after(delay + incarnations, Action::EndFault(FaultEnd::Fall(node, more - 1)));
         }
     }
 
     /// Breaks a member's connection to its leader or to another member, or the one back, or both. Often writes are on it.
-    fn break_connection(&mut self, site: usize) {
+    fn break_connection(&mut self, node: usize) {
         let any =
-            (site + self.rng.between(1, self.sites.len() as u64 - 1) as usize) % self.sites.len();
-        let other = self.leader().filter(|leader| *leader != site).unwrap_or(any);
-        let ways = [(site, other), (other, site)];
+            (node + self.rng.between(1, self.nodes.len() as u64 - 1) as usize) % self.nodes.len();
+        let other = self.leader().filter(|leader| *leader != node).unwrap_or(any);
+        let ways = [(node, other), (other, node)];
         let time = self.rng.between(5 * MS, 400 * MS);
         for &(from, to) in &ways[self.rng.pick(&[0..1, 0..1, 1..2, 0..2]).clone()] {
             self.net.set_broken(from, to, true);
             self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
         }
-        if self.plan.has(Fault::Burst) && self.sites[site].serves() && self.rng.chance(500_000) {
-            self.burst(site);
+        if self.plan.has(Fault::Burst) && self.nodes[node].serves() && self.rng.chance(500_000) {
+            self.burst(node);
         }
     }
 
     /// Slows down the links to a member, from it, or both.
-    fn slow_ways(&mut self, site: usize) {
+    fn slow_links(&mut self, node: usize) {
         let slowness = (*self.rng.pick(&[0, 1_000, 20_000, 200_000]), self.rng.below(500 * MS));
         let inward = self.rng.chance(600_000);
         let outward = self.rng.chance(600_000);
-        for other in (0..self.sites.len()).filter(|other| *other != site) {
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
             if inward {
-                self.net.slow_down(other, site, slowness);
+                self.net.slow_down(other, node, slowness);
             }
             if outward || !inward {
-                self.net.slow_down(site, other, slowness);
+                self.net.slow_down(node, other, slowness);
             }
         }
         self.schedule_end(FaultEnd::Network);
     }
 
     /// Sometimes disturbs the installation of a snapshot: it takes long, or is never finished.
-    pub fn trouble_installation(&mut self, site: usize) {
+    pub fn maybe_disrupt_install(&mut self, node: usize) {
         let kinds = [Fault::Stall, Fault::CrashWithin, Fault::KillWithin];
         let fault = *self.rng.pick(&kinds);
         if !self.plan.has(fault) || !self.rng.chance(500_000) {
@@ -446,42 +446,42 @@ impl World {
             Fault::Stall => {
                 // The other members go on meanwhile, so that another snapshot may be due.
                 let until = self.now + self.rng.below(30 * SECOND);
-                self.sites[site].stalled = Some((Stage::Commit, until));
+                self.nodes[node].stalled = Some((Stage::Commit, until));
                 if self.rng.chance(500_000) {
-                    self.meddle();
+                    self.request_membership_change();
                 }
                 if self.plan.has(Fault::Isolate) {
                     // The member still receives some entries after the snapshot, or none.
                     let longest = *self.rng.pick(&[1, 3 * SECOND]);
                     let delay = self.rng.below(longest);
-                    self.after(delay, Action::Cut(site));
+                    self.after(delay, Action::Cut(node));
                 }
             }
-            _ => self.end_within(site, 16, fault == Fault::CrashWithin),
+            _ => self.end_within(node, 16, fault == Fault::CrashWithin),
         }
-        self.trace.say(self.now, || format!("m{site} installs a snapshot during {fault:?}"));
+        self.trace.log(self.now, || format!("m{node} installs a snapshot during {fault:?}"));
     }
 
     /// Ends a process, with or without a power failure, and starts the member again later.
-    pub fn end_and_restart(&mut self, site: usize, with_power: bool) {
+    pub fn end_and_restart(&mut self, node: usize, with_power: bool) {
         if with_power {
-            self.crash(site)
+            self.crash(node)
         } else {
-            self.kill(site)
+            self.kill(node)
         }
-        self.draw_clock(site);
+        self.draw_clock(node);
         let longest = *self.rng.pick(&[100 * MS, SECOND, 5 * SECOND, 15 * SECOND]);
         let delay = self.rng.between(10 * MS, longest);
-        self.after(delay, Action::Boot(site));
+        self.after(delay, Action::Boot(node));
     }
 
     /// Clogs some of the links, each for a time of its own.
-    fn clog(&mut self, site: usize) {
+    fn clog(&mut self, node: usize) {
         let is_wide = self.rng.chance(500_000);
         let longest = *self.rng.pick(&[SECOND, 5 * SECOND, 30 * SECOND, 180 * SECOND]);
-        let count = self.sites.len();
+        let count = self.nodes.len();
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
-            let touches = from == site || to == site || is_wide;
+            let touches = from == node || to == node || is_wide;
             if from != to && touches && self.rng.chance(700_000) {
                 self.net.clog(from, to);
                 let time = self.rng.between(100 * MS, longest);
@@ -491,18 +491,18 @@ impl World {
     }
 
     /// Cuts a member off, unless the faults are over.
-    pub fn isolate(&mut self, site: usize) {
+    pub fn isolate(&mut self, node: usize) {
         if self.is_hostile {
-            self.cut(Fault::Isolate, site);
+            self.cut(Fault::Isolate, node);
         }
     }
 
-    fn cut(&mut self, fault: Fault, site: usize) {
-        let count = self.sites.len();
+    fn cut(&mut self, fault: Fault, node: usize) {
+        let count = self.nodes.len();
         let mut part: Vec<bool> = vec![false; count];
         match fault {
             Fault::Split | Fault::Bridge => part.fill_with(|| self.rng.chance(500_000)),
-            _ => part[site] = true,
+            _ => part[node] = true,
         }
         let other = self.rng.below(count as u64) as usize;
         let both = fault != Fault::OneWay;
@@ -511,12 +511,12 @@ impl World {
             if from == to || part[from] == part[to] {
                 continue;
             }
-            if fault == Fault::Bridge && (from == site || to == site) {
+            if fault == Fault::Bridge && (from == node || to == node) {
                 continue;
             }
             // A one-way partition affects the messages to or from all others, or just one of them.
             let hit =
-                both || (part[from] != inward && (other == site || other == from || other == to));
+                both || (part[from] != inward && (other == node || other == from || other == to));
             if hit {
                 self.net.block(from, to);
             }
@@ -541,29 +541,29 @@ impl World {
             }
             FaultEnd::Clog(from, to) => self.release(from, to),
             FaultEnd::Break(from, to) => self.net.set_broken(from, to, false),
-            FaultEnd::Disk(site) => self.mend_disk(site),
-            FaultEnd::Crash(site) => {
-                if self.is_hostile && self.sites[site].process.is_some() {
-                    self.end_and_restart(site, true);
+            FaultEnd::Disk(node) => self.repair_disk(node),
+            FaultEnd::Crash(node) => {
+                if self.is_hostile && self.nodes[node].process.is_some() {
+                    self.end_and_restart(node, true);
                 }
             }
-            FaultEnd::Fall(site, more) => {
+            FaultEnd::Fall(node, more) => {
                 if self.is_hostile {
-                    self.fall(site, more);
+                    self.crash_loop(node, more);
                 }
             }
-            FaultEnd::Stopped(site, life) => {
-                let place = &self.sites[site];
-                if place.life == life && place.process.is_some() {
-                    self.end_and_restart(site, false);
+            FaultEnd::Stopped(node, incarnation) => {
+                let place = &self.nodes[node];
+                if place.incarnation == incarnation && place.process.is_some() {
+                    self.end_and_restart(node, false);
                 }
             }
         }
     }
 
     /// Makes a disk work normally again.
-    pub fn mend_disk(&mut self, site: usize) {
-        let place = &mut self.sites[site];
+    pub fn repair_disk(&mut self, node: usize) {
+        let place = &mut self.nodes[node];
         place.disk.set_fault(None);
         place.disk.set_failing(None);
         place.disk.set_capacity(None);
@@ -591,19 +591,19 @@ impl World {
         if self.plan.settings.quota.take().is_some() {
             // Restarted without a quota, the members have free space again, and the alarms can be
             // cleared.
-            for site in self.running() {
-                self.kill(site);
+            for node in self.running() {
+                self.kill(node);
             }
             self.after(SECOND, Action::Disarm);
         }
-        for site in 0..self.sites.len() {
-            self.mend_disk(site);
-            self.sites[site].paused_until = self.now;
-            self.sites[site].starved_until = self.now;
-            self.sites[site].stalled = None;
-            self.sites[site].applying.extra = 0;
+        for node in 0..self.nodes.len() {
+            self.repair_disk(node);
+            self.nodes[node].paused_until = self.now;
+            self.nodes[node].starved_until = self.now;
+            self.nodes[node].stalled = None;
+            self.nodes[node].applying.extra = 0;
             let delay = self.rng.below(500 * MS);
-            self.after(delay, Action::Boot(site));
+            self.after(delay, Action::Boot(node));
         }
     }
 }

@@ -32,7 +32,7 @@ pub enum Sent {
 
 /// A message, with the ID of its sender's cluster.
 #[derive(Clone, Debug)]
-pub struct Parcel {
+pub struct Envelope {
     /// The ID of the cluster. Members of other clusters reject the message.
     pub cluster_id: u64,
     /// The message.
@@ -41,7 +41,7 @@ pub struct Parcel {
 
 /// The link from one member to another.
 #[derive(Debug, Default)]
-struct Way {
+struct Link {
     /// Whether all messages are lost.
     is_blocked: bool,
     /// Whether the same is so because its connection has broken.
@@ -50,7 +50,7 @@ struct Way {
     is_severed: bool,
     /// Whether all messages are held back, in `waiting`.
     is_clogged: bool,
-    waiting: Vec<Parcel>,
+    waiting: Vec<Envelope>,
     /// Nanoseconds to transmit a byte, and nanoseconds of delay for every message.
     slowness: (u64, u64),
     /// The latest time at which a message sent so far arrives.
@@ -61,7 +61,7 @@ struct Way {
     in_flight: usize,
 }
 
-impl Way {
+impl Link {
     fn loses_all(&self) -> bool {
         self.is_blocked || self.is_broken || self.is_severed
     }
@@ -77,14 +77,14 @@ impl Way {
 
 /// A message that is kept to be sent once more: when it was sent, its sender, its receiver, and
 /// itself.
-type Kept = (u64, usize, usize, Box<Parcel>);
+type Kept = (u64, usize, usize, Box<Envelope>);
 
 /// The links between all members. Members are known by number.
 #[derive(Debug)]
 pub struct Network {
     /// The current quality of the network.
     pub quality: Net,
-    ways: BTreeMap<(usize, usize), Way>,
+    ways: BTreeMap<(usize, usize), Link>,
     kept: VecDeque<Kept>,
     /// Messages lost.
     pub lost: u64,
@@ -116,7 +116,7 @@ impl Network {
         }
     }
 
-    fn way(&mut self, from: usize, to: usize) -> &mut Way {
+    fn way(&mut self, from: usize, to: usize) -> &mut Link {
         self.ways.entry((from, to)).or_default()
     }
 
@@ -151,7 +151,7 @@ impl Network {
     }
 
     /// Unclogs a link, and returns the messages that it held back.
-    pub fn release(&mut self, from: usize, to: usize) -> Vec<Parcel> {
+    pub fn release(&mut self, from: usize, to: usize) -> Vec<Envelope> {
         let way = self.way(from, to);
         way.is_clogged = false;
         std::mem::take(&mut way.waiting)
@@ -179,7 +179,7 @@ impl Network {
     /// Whether messages that arrive now are lost.
     #[must_use]
     pub fn is_blocked(&self, from: usize, to: usize) -> bool {
-        self.ways.get(&(from, to)).is_some_and(Way::loses_all)
+        self.ways.get(&(from, to)).is_some_and(Link::loses_all)
     }
 
     /// Sends a message at time `now`. With `is_once` it is never duplicated.
@@ -187,10 +187,10 @@ impl Network {
         &mut self,
         (from, to): (usize, usize),
         now: u64,
-        parcel: &Parcel,
+        envelope: &Envelope,
         is_once: bool,
     ) -> Sent {
-        let message = &parcel.message;
+        let message = &envelope.message;
         let limit = self.quality.queue;
         let way = self.ways.entry((from, to)).or_default();
         if way.loses_all() {
@@ -203,7 +203,7 @@ impl Network {
         }
         if way.is_clogged {
             way.in_flight += 1;
-            way.waiting.push(parcel.clone());
+            way.waiting.push(envelope.clone());
             return Sent::Waits;
         }
         if self.rng.chance(self.quality.loss) {
@@ -269,7 +269,7 @@ impl Network {
     }
 
     /// Keeps some of the messages, to send them once more.
-    pub fn keep(&mut self, from: usize, to: usize, now: u64, parcel: &Parcel) {
+    pub fn keep(&mut self, from: usize, to: usize, now: u64, envelope: &Envelope) {
         if self.quality.kept == 0 || !self.rng.chance(self.quality.kept) {
             return;
         }
@@ -278,12 +278,12 @@ impl Network {
             let gone = self.rng.below(KEPT_MAX as u64) as usize;
             self.kept.remove(gone);
         }
-        self.kept.push_back((now, from, to, Box::new(parcel.clone())));
+        self.kept.push_back((now, from, to, Box::new(envelope.clone())));
     }
 
     /// Draws some of the kept messages that were sent before a time, all of one type. Returns
     /// sender, receiver and message of each.
-    pub fn recall(&mut self, before: u64) -> Vec<(usize, usize, Box<Parcel>)> {
+    pub fn recall(&mut self, before: u64) -> Vec<(usize, usize, Box<Envelope>)> {
         let mut old: Vec<Kept> = self.kept.iter().filter(|kept| kept.0 < before).cloned().collect();
         let types: BTreeSet<u64> = old.iter().map(|kept| kept.3.message.msg_type as u64).collect();
         let types: Vec<u64> = types.into_iter().collect();
@@ -308,9 +308,9 @@ mod tests {
     use super::*;
     use crate::plan::Plan;
 
-    fn parcel(bytes: usize) -> Parcel {
+    fn envelope(bytes: usize) -> Envelope {
         let entry = Entry { data: vec![0; bytes].into(), ..Entry::default() };
-        Parcel { cluster_id: 1, message: Message { entries: vec![entry], ..Message::default() } }
+        Envelope { cluster_id: 1, message: Message { entries: vec![entry], ..Message::default() } }
     }
 
     /// Messages over a link that has been slow must not arrive minutes after it is fast again.
@@ -320,14 +320,14 @@ mod tests {
         let way = (0, 1);
         // Transmits 5 kB a second.
         net.slow_down(0, 1, (200_000, 0));
-        let mut sent = || net.send(way, 0, &parcel(10_000), true);
+        let mut sent = || net.send(way, 0, &envelope(10_000), true);
         assert!(matches!(sent(), Sent::Arrives(at, None) if at > 2 * SECOND));
         assert!(matches!(sent(), Sent::Arrives(at, None) if at > 4 * SECOND));
         assert_eq!([sent(), sent()], [Sent::Full, Sent::Full]);
         // Messages released from a clogged link are transmitted without the capacity check.
-        net.arrival(0, 1, 0, &parcel(1_000_000).message);
+        net.arrival(0, 1, 0, &envelope(1_000_000).message);
         net.unblock();
-        let after = net.send(way, SECOND, &parcel(10), true);
+        let after = net.send(way, SECOND, &envelope(10), true);
         assert!(matches!(after, Sent::Arrives(at, None) if at < 6 * SECOND), "{after:?}");
     }
 }

@@ -308,11 +308,11 @@ impl Observer {
 
     /// Records the requests in entries that a member is given to apply. Entries that still have to
     /// wait count, too, because all other members may skip them by installing snapshots.
-    /// `is_permitted` is false for a single entry whose user may not do what it asks.
+    /// `is_permitted` is false for a single entry whose user lacks permission.
     pub fn on_entries(&mut self, entries: &[Entry], is_permitted: bool) {
         let before = self.noted;
         for entry in entries.iter().filter(|entry| entry.index > before) {
-            self.note_request(entry, is_permitted);
+            self.record_request(entry, is_permitted);
             self.noted = entry.index;
         }
     }
@@ -338,7 +338,7 @@ impl Observer {
 
     /// Like [`Observer::expected`], for the keep-alive of a lease.
     #[must_use]
-    pub fn expected_renewal(
+    pub fn expected_keep_alive(
         &self,
         applier: &Applier,
         identity: &auth::Identity,
@@ -354,7 +354,7 @@ impl Observer {
 
     /// Compares the outcome of a request with what its user may do. Alarms are checked before
     /// permissions, and a permitted request may fail for another reason.
-    pub fn judge(
+    pub fn check_authorisation(
         &mut self,
         id: u64,
         entry: Option<&Entry>,
@@ -447,10 +447,10 @@ impl Observer {
         }
     }
 
-    fn note_request(&mut self, entry: &Entry, is_permitted: bool) {
+    fn record_request(&mut self, entry: &Entry, is_permitted: bool) {
         let Ok(request) = InternalRequestRef::decode(&entry.data) else { return };
-        // A client's ID has nothing in the bits of the reactor, and names one call. A membership
-        // change decodes, too, and its ID may be that of a successor.
+        // A client's ID has nothing in the bits of the reactor, and identifies one request. A
+        // membership change decodes, too, and its ID may be that of a successor.
         let is_of_client = entry.entry_type == EntryType::Normal
             && request.id >> 48 != 0
             && (request.id >> 44) & 0xf == 0;

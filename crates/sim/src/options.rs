@@ -79,7 +79,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
             "--threads" => options.threads = number(value()?)?.clamp(1, 64) as usize,
             "--traces" => options.traces = true,
             "--first-failure" => options.stops = true,
-            "--story" => options.run.tell = true,
+            "--story" => options.run.keeps_log = true,
             "--quiet-hour" => options.is_quiet = true,
             "--long" => options.run.is_long = true,
             "--features" => options.run.features = Some(features(value()?)?),

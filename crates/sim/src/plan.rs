@@ -28,7 +28,7 @@ pub struct Weights {
 }
 
 /// Faults that are often drawn together: membership changes, members that lag, data that is not yet
-/// on disk, changes of the leader, short lives. The empty themes prefer none.
+/// on disk, changes of the leader, short incarnations. The empty themes prefer none.
 const THEMES: [&[Fault]; 8] = [
     &[],
     &[],

@@ -82,7 +82,7 @@ pub enum Output {
 
 /// Why a process exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Death {
+pub enum Exit {
     /// Its disk failed, or what was on it could not be used.
     Disk(String),
     /// It was removed from the cluster.
@@ -102,9 +102,9 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Runs code of a member. A panic ends only the process of that member.
-pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Death>) -> Result<T, Death> {
+pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Exit>) -> Result<T, Exit> {
     let result = catch_unwind(AssertUnwindSafe(work));
-    result.unwrap_or_else(|panic| Err(Death::Panic(panic_text(&*panic))))
+    result.unwrap_or_else(|panic| Err(Exit::Panic(panic_text(&*panic))))
 }
 
 /// A term of Raft, and the member that leads in it; 0 for none.
@@ -176,7 +176,7 @@ pub struct Process {
     /// The watchers.
     pub hub: Hub,
     settings: Settings,
-    renewals: renewals::Renewals,
+    keep_alives: renewals::KeepAlives,
     events: VecDeque<Event>,
     writes: VecDeque<DiskInput>,
     inputs: VecDeque<Input>,
@@ -192,8 +192,8 @@ pub struct Process {
     scans: VecDeque<apply::UnfinishedReply>,
 }
 
-fn disk_error(err: impl std::fmt::Display) -> Death {
-    Death::Disk(err.to_string())
+fn disk_error(err: impl std::fmt::Display) -> Exit {
+    Exit::Disk(err.to_string())
 }
 
 impl Process {
@@ -258,7 +258,7 @@ impl Process {
         now: Duration,
         out: &mut Vec<Output>,
         observer: &mut Observer,
-    ) -> Result<(), Death> {
+    ) -> Result<(), Exit> {
         match stage {
             Stage::Consensus => self.run_consensus(batch, now, out, observer),
             Stage::Disk | Stage::Commit => self.run_writer(stage, batch, now, observer),

@@ -15,7 +15,7 @@ const BATCH_MAX: usize = 3;
 const DISTANT_BATCH_MAX: usize = 64;
 /// The attempts for which a member has descriptors beyond the reserved ones.
 const EXTRA_ATTEMPTS_MAX: usize = 1024;
-/// One site in this many renews only one lease for each request when it leads, as etcd does.
+/// One node in this many renews only one lease for each request when it leads, as etcd does.
 const SINGLE_EVERY: usize = 3;
 
 /// A member's part in the relaying of keep-alives.
@@ -24,7 +24,8 @@ pub struct Relaying {
     relay: Option<Relay>,
     /// When the relay is next woken.
     wakes_at: Option<u64>,
-    /// As a leader: the requests that consensus has not answered, by their token there. Each has its position, and its time of arrival.
+    /// As a leader: the requests that are pending in the consensus stage, by their token there.
+    /// Each has its position, and its time of arrival.
     asked: BTreeMap<u64, (Origin, usize, u64)>,
     last_token: u64,
 }
@@ -40,8 +41,8 @@ impl Relaying {
 /// An attempt, and the process that makes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    site: usize,
-    life: u64,
+    node: usize,
+    incarnation: u64,
     attempt: u64,
 }
 
@@ -61,89 +62,92 @@ pub enum Step {
 impl World {
     /// Whether the leader handles only the last item of a batched lease request.
     fn is_single(&self, leader: usize, origin: Origin) -> bool {
-        let by_site = (leader + 1).is_multiple_of(SINGLE_EVERY);
-        leader != origin.site && self.distance.map_or(by_site, |it| !it.takes_batches)
+        let by_node = (leader + 1).is_multiple_of(SINGLE_EVERY);
+        leader != origin.node && self.distance.map_or(by_node, |it| !it.takes_batches)
     }
 
     /// Submits a client's lease request to a member's relay.
-    pub(crate) fn relay_question(&mut self, site: usize, call: u64, request: Request) {
-        let deadline = self.clock(site) + self.plan.settings.time_limits().request();
+    pub(crate) fn relay_request(&mut self, node: usize, call: u64, request: Request) {
+        let deadline = self.clock(node) + self.plan.settings.timeouts().request();
         let question = Question { token: call, client: 0, deadline, request };
-        self.relay(site).add(question);
-        self.advance_relay(site);
+        self.relay(node).add(question);
+        self.advance_relay(node);
     }
 
-    fn relay(&mut self, site: usize) -> &mut Relay {
+    fn relay(&mut self, node: usize) -> &mut Relay {
         let batch_max = if self.distance.is_some() { DISTANT_BATCH_MAX } else { BATCH_MAX };
-        let place = &mut self.sites[site];
+        let place = &mut self.nodes[node];
         let id = place.identity.metadata.node_id;
         place.relaying.relay.get_or_insert_with(|| Relay::new(id, batch_max))
     }
 
-    pub(crate) fn relay_step(&mut self, site: usize, life: u64, step: Step) {
-        let Some(wait) = self.wait_of(site, life) else { return };
+    pub(crate) fn relay_step(&mut self, node: usize, incarnation: u64, step: Step) {
+        let Some(wait) = self.wait_of(node, incarnation) else { return };
         if wait > 0 {
-            return self.after(wait, Action::Relay(site, life, Box::new(step)));
+            return self.after(wait, Action::Relay(node, incarnation, Box::new(step)));
         }
-        let now = self.clock(site);
+        let now = self.clock(node);
         match step {
             Step::Wake => {
-                self.sites[site].relaying.wakes_at.take_if(|at| *at <= self.now);
+                self.nodes[node].relaying.wakes_at.take_if(|at| *at <= self.now);
             }
-            Step::Request(origin, requests) => return self.ask_consensus(site, origin, &requests),
+            Step::Request(origin, requests) => {
+                return self.query_consensus(node, origin, &requests);
+            }
             Step::Answer(attempt, position, answer) => {
-                if let Some(call) = self.relay(site).on_answer(attempt, position) {
-                    self.handle_lease_answer(site, call, &answer);
+                if let Some(call) = self.relay(node).on_answer(attempt, position) {
+                    self.handle_lease_response(node, call, &answer);
                 }
             }
-            Step::End(attempt, end) => self.relay(site).on_end(attempt, end, now),
+            Step::End(attempt, end) => self.relay(node).on_end(attempt, end, now),
         }
-        self.advance_relay(site);
+        self.advance_relay(node);
     }
 
-    fn advance_relay(&mut self, site: usize) {
-        let Some(process) = &self.sites[site].process else { return };
+    fn advance_relay(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
         let leader = process.leadership.leader;
-        let now = self.clock(site);
-        self.relay(site).follow(leader);
-        for call in self.relay(site).expire(now) {
+        let now = self.clock(node);
+        self.relay(node).follow(leader);
+        for call in self.relay(node).expire(now) {
             self.handle_timeout(call);
         }
-        while let Some(attempt) = self.relay(site).begin(EXTRA_ATTEMPTS_MAX, now) {
-            self.send_attempt(site, attempt);
+        while let Some(attempt) = self.relay(node).begin(EXTRA_ATTEMPTS_MAX, now) {
+            self.send_attempt(node, attempt);
         }
-        let Some(due) = self.relay(site).next_due(now) else { return };
+        let Some(due) = self.relay(node).next_due(now) else { return };
         // Somewhat later, so that a slow clock has reached the time, too.
         let delay = due.saturating_sub(now).as_nanos() as u64 * 9 / 8 + 1;
-        let place = &mut self.sites[site];
+        let place = &mut self.nodes[node];
         if place.relaying.wakes_at.is_none_or(|at| self.now + delay < at) {
             place.relaying.wakes_at = Some(self.now + delay);
-            let life = place.life;
-            self.after(delay, Action::Relay(site, life, Box::new(Step::Wake)));
+            let incarnation = place.incarnation;
+            self.after(delay, Action::Relay(node, incarnation, Box::new(Step::Wake)));
         }
     }
 
-    fn send_attempt(&mut self, site: usize, attempt: Attempt) {
-        let origin = Origin { site, life: self.sites[site].life, attempt: attempt.id };
+    fn send_attempt(&mut self, node: usize, attempt: Attempt) {
+        let origin =
+            Origin { node, incarnation: self.nodes[node].incarnation, attempt: attempt.id };
         let failure = Box::new(Step::End(attempt.id, End::Failed));
         let limits = TimeLimits::new(self.plan.settings.tick * self.plan.settings.election_ticks);
         self.after(
             attempt.timeout(limits).as_nanos() as u64,
-            Action::Relay(site, origin.life, failure),
+            Action::Relay(node, origin.incarnation, failure),
         );
-        let Some(leader) = self.site_of(site, attempt.leader) else { return };
-        if let Some(delay) = self.net.call(site, leader) {
+        let Some(leader) = self.node_of(node, attempt.leader) else { return };
+        if let Some(delay) = self.net.call(node, leader) {
             let request = Box::new(Step::Request(origin, attempt.requests));
-            self.after(delay, Action::Relay(leader, self.sites[leader].life, request));
+            self.after(delay, Action::Relay(leader, self.nodes[leader].incarnation, request));
         }
     }
 
-    fn ask_consensus(&mut self, site: usize, origin: Origin, requests: &[Request]) {
-        if site != origin.site {
+    fn query_consensus(&mut self, node: usize, origin: Origin, requests: &[Request]) {
+        if node != origin.node {
             self.count_fault("relayed renewal");
         }
-        let first = if self.is_single(site, origin) { requests.len() - 1 } else { 0 };
-        let place = &mut self.sites[site];
+        let first = if self.is_single(node, origin) { requests.len() - 1 } else { 0 };
+        let place = &mut self.nodes[node];
         let Some(process) = &mut place.process else { return };
         for (position, request) in requests.iter().enumerate().skip(first) {
             let question = match *request {
@@ -155,42 +159,42 @@ impl World {
             place.relaying.asked.insert(token, (origin, position, self.now));
             process.send(Event::Lease { token, question });
         }
-        self.schedule(site);
+        self.schedule(node);
     }
 
     /// Checks a member that reports a lease as alive. If there is a newer leader, it has extended
     /// the lease by one election timeout, so the request must have arrived within that time.
-    fn check_former_leader(&mut self, site: usize, asked_at: u64) {
-        let Some(process) = &self.sites[site].process else { return };
+    fn check_former_leader(&mut self, node: usize, asked_at: u64) {
+        let Some(process) = &self.nodes[node].process else { return };
         let succeeded_at = self.observer.succeeded_at(process.leadership.term);
         let Some(late) = succeeded_at.and_then(|at| asked_at.checked_sub(at)) else { return };
         self.count_fault("answer of a former leader");
         let late = Duration::from_nanos(late);
         if late > self.plan.settings.tick * self.plan.settings.election_ticks {
-            let what = format!("m{site} says that a lease lasts, {late:?} after it was succeeded");
+            let what = format!("m{node} says that a lease lasts, {late:?} after it was succeeded");
             self.observer.violation(what);
         }
     }
 
     /// Returns a response from the consensus stage to the requesting member. The last response
     /// completes the attempt.
-    pub(crate) fn relay_answer(&mut self, site: usize, token: u64, answer: LeaseAnswer) {
-        let asked = &mut self.sites[site].relaying.asked;
+    pub(crate) fn relay_response(&mut self, node: usize, token: u64, answer: LeaseAnswer) {
+        let asked = &mut self.nodes[node].relaying.asked;
         let Some((origin, position, asked_at)) = asked.remove(&token) else { return };
         let is_last = asked.values().all(|(other, ..)| *other != origin);
         if matches!(answer, LeaseAnswer::Alive { .. }) {
-            self.check_former_leader(site, asked_at);
+            self.check_former_leader(node, asked_at);
         }
-        let Some(delay) = self.net.call(site, origin.site) else { return };
+        let Some(delay) = self.net.call(node, origin.node) else { return };
         let is_refused = matches!(answer, LeaseAnswer::NotPrimary);
-        let end = match self.is_single(site, origin) {
+        let end = match self.is_single(node, origin) {
             true if is_refused => End::Failed,
             true => End::Single,
             false => End::Whole,
         };
         let answer = (!is_refused).then_some(Step::Answer(origin.attempt, position, answer));
         for step in answer.into_iter().chain(is_last.then_some(Step::End(origin.attempt, end))) {
-            self.after(delay, Action::Relay(origin.site, origin.life, Box::new(step)));
+            self.after(delay, Action::Relay(origin.node, origin.incarnation, Box::new(step)));
         }
     }
 }

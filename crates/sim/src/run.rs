@@ -42,7 +42,7 @@ pub struct Report {
     pub steps: u64,
     /// Simulated nanoseconds.
     pub time: u64,
-    /// Requests of clients that were answered and checked.
+    /// Client requests whose responses were checked.
     pub answered: u64,
     /// Changes without a response, which may have taken effect.
     pub unknown: u64,
@@ -57,18 +57,18 @@ pub struct Report {
     /// How often each fault and some other events have happened.
     pub counts: BTreeMap<&'static str, u64>,
     /// The numbers of the faults that struck.
-    pub faults_struck: Vec<u64>,
+    pub faults_injected: Vec<u64>,
     /// The numbers of the turns at which clients called.
-    pub calls_made: Vec<u64>,
+    pub requests_sent: Vec<u64>,
     /// What happened, in words, if that was requested.
-    pub story: Vec<String>,
+    pub log_lines: Vec<String>,
 }
 
 /// How to run a seed.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Whether to keep a readable trace.
-    pub tell: bool,
+    pub keeps_log: bool,
     /// Which faults and requests take place.
     pub mask: Mask,
     /// Whether the run ends with a long idle period.
@@ -79,14 +79,14 @@ pub struct Options {
     pub features: Option<Features>,
     /// Features that the run has in addition.
     pub forced: Features,
-    /// Whether the plans are those of [`Plan::mistakes`], each with a twin.
+    /// Whether the plans are those of [`Plan::mistakes`], each with a control run.
     pub has_mistakes: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
-            tell: false,
+            keeps_log: false,
             mask: Mask::default(),
             has_rest: true,
             is_long: false,
@@ -113,7 +113,7 @@ impl Report {
         self.steps += other.steps;
         self.time += other.time;
         self.answered += other.answered;
-        self.story.extend(other.story);
+        self.log_lines.extend(other.log_lines);
         self.violations.extend(other.violations);
     }
 
@@ -141,7 +141,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
     {
         report.append_with_counts(crate::space::twins::run(seed, options));
     }
-    if crate::housekeeping::has_story(seed) && report.violations.is_empty() {
+    if crate::housekeeping::has_scenario(seed) && report.violations.is_empty() {
         report.append_with_counts(crate::housekeeping::run(seed, options));
     }
     report
@@ -150,8 +150,8 @@ pub fn run(seed: u64, options: &Options) -> Report {
 /// Runs a plan.
 #[must_use]
 pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
-    let mut trace = if options.tell { Trace::telling() } else { Trace::default() };
-    trace.say(0, || format!("{plan:#?}"));
+    let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
+    trace.log(0, || format!("{plan:#?}"));
     let mut world = World::new(plan, rng, trace);
     world.mask = options.mask.clone();
     world.has_rest = options.has_rest;
@@ -160,7 +160,7 @@ pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
     let result = catch_unwind(AssertUnwindSafe(|| {
         world.live();
         if world.observer.violations.is_empty() {
-            world.in_each_cluster(|world| too_hard += world.judge_histories());
+            world.in_each_cluster(|world| too_hard += world.check_linearizability());
         }
     }));
     if let Err(panic) = result {
@@ -216,9 +216,9 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
         states: world.observer.states_compared,
         too_hard,
         counts,
-        faults_struck: world.faults_struck,
-        calls_made: world.clients.made,
-        story: world.trace.story(),
+        faults_injected: world.faults_injected,
+        requests_sent: world.clients.made,
+        log_lines: world.trace.log_lines(),
     }
 }
 
@@ -233,7 +233,7 @@ impl World {
             self.backup_turn();
         }
         match self.has_standbys() {
-            true => self.live_with_two_sites(),
+            true => self.run_with_two_sites(),
             false => self.run_until(self.plan.faults_for),
         }
         self.heal();
@@ -251,7 +251,7 @@ impl World {
         if let Some(leader) = self.leader()
             && self.plan.work_for > STARVED_FOR
         {
-            self.sites[leader].starved_until = self.now + STARVED_FOR;
+            self.nodes[leader].starved_until = self.now + STARVED_FOR;
         }
         self.run_until(self.now + self.plan.work_for);
         self.clients.is_working = false;
@@ -282,7 +282,7 @@ impl World {
         if self.observer.violations.is_empty() {
             self.check_members();
             if loses_data {
-                self.try_the_incurable();
+                self.inject_unrecoverable_loss();
             }
         }
         if let Some(distance) = self.plan.distance
@@ -296,9 +296,9 @@ impl World {
     pub(crate) fn has_served_since(&self, time: u64) -> bool {
         let members = self.members();
         !members.is_empty()
-            && members.iter().all(|site| {
-                self.sites[*site].process.is_some()
-                    && (!self.is_voter(*site) || self.clients.served.get(site) > Some(&time))
+            && members.iter().all(|node| {
+                self.nodes[*node].process.is_some()
+                    && (!self.is_voter(*node) || self.clients.served.get(node) > Some(&time))
             })
     }
 
@@ -313,8 +313,8 @@ impl World {
 
     /// Compares the states of all members, whatever index they are at.
     pub(crate) fn compare_states(&mut self) {
-        for site in self.members() {
-            if let Some(process) = &self.sites[site].process {
+        for node in self.members() {
+            if let Some(process) = &self.nodes[node].process {
                 self.observer.compare(&process.applier);
             }
         }
@@ -324,11 +324,11 @@ impl World {
     /// outlived its lease.
     fn check_members(&mut self) {
         let mut wrong = Vec::new();
-        for site in self.members() {
-            let Some(process) = &self.sites[site].process else { continue };
+        for node in self.members() {
+            let Some(process) = &self.nodes[node].process else { continue };
             wrong.extend(process.misconfigured());
             if !self.keeps_held_version(process) {
-                wrong.push(format!("m{site} has left the held version"));
+                wrong.push(format!("m{node} has left the held version"));
             }
             let rows = process.applier.backend().reader();
             let args = RangeArgs { key: b"a", range_end: b"\0", ..RangeArgs::default() };
@@ -337,7 +337,7 @@ impl World {
                 let lease = rows.get(Bucket::Lease, &row.lease.to_be_bytes());
                 if row.lease != 0 && lease.is_ok_and(|lease| lease.is_none()) {
                     let key = String::from_utf8_lossy(row.key);
-                    wrong.push(format!("m{site} has {key} of lease {}, which is gone", row.lease));
+                    wrong.push(format!("m{node} has {key} of lease {}, which is gone", row.lease));
                 }
             });
             read.expect("the newest revision can be read");
@@ -349,14 +349,14 @@ impl World {
     /// state.
     fn rest(&mut self) {
         let terms = |world: &Self| -> Vec<Leadership> {
-            let processes = world.sites.iter().filter_map(|site| site.process.as_ref());
+            let processes = world.nodes.iter().filter_map(|node| node.process.as_ref());
             processes.map(|process| process.leadership).collect()
         };
         // A lease can be granted although its client has given up.
         self.step_until(self.now + QUIET_WITHIN, "end all leases", |world| {
             let mut members = world.members().into_iter();
             let has_lease = |it: &Process| it.applier.leases().table().ids().next().is_some();
-            !members.any(|site| world.sites[site].process.as_deref().is_some_and(has_lease))
+            !members.any(|node| world.nodes[node].process.as_deref().is_some_and(has_lease))
                 && world.is_quiet()
         });
         self.is_resting = true;
@@ -380,10 +380,10 @@ impl World {
 
     /// Whether the leader has the highest priority of all voters.
     fn is_placed(&self) -> bool {
-        let priority = |site: usize| {
-            self.plan.settings.priority_of(self.sites[site].identity.metadata.node_id)
+        let priority = |node: usize| {
+            self.plan.settings.priority_of(self.nodes[node].identity.metadata.node_id)
         };
-        let voters = self.members().into_iter().filter(|site| self.is_voter(*site));
+        let voters = self.members().into_iter().filter(|node| self.is_voter(*node));
         self.leader().is_some_and(|leader| Some(priority(leader)) >= voters.map(priority).max())
     }
 
@@ -400,9 +400,9 @@ impl World {
 
     pub(crate) fn describe(&self) -> String {
         let mut text = String::new();
-        for (number, site) in self.sites.iter().enumerate() {
-            let mut state = match &site.process {
-                None if site.is_applying() => format!("waits for {:?}", site.obstacle()),
+        for (number, node) in self.nodes.iter().enumerate() {
+            let mut state = match &node.process {
+                None if node.is_applying() => format!("waits for {:?}", node.obstacle()),
                 None => "down".to_owned(),
                 Some(process) => format!(
                     "term {} leader {:x} applied {} revision {} {}",
@@ -413,8 +413,8 @@ impl World {
                     process.replica.describe()
                 ),
             };
-            if let Some(process) = &site.process
-                && site.space.is_some()
+            if let Some(process) = &node.process
+                && node.space.is_some()
             {
                 state.push_str(&format!(
                     " {:?} alarms {:x?}",
@@ -422,7 +422,7 @@ impl World {
                     process.space_alarms()
                 ));
             }
-            let wal::Metadata { node_id, cluster_id } = site.identity.metadata;
+            let wal::Metadata { node_id, cluster_id } = node.identity.metadata;
             text.push_str(&format!("m{number} ({node_id:x} of {cluster_id:x}): {state}; "));
         }
         text.push_str(&format!(
@@ -441,11 +441,11 @@ impl World {
         let committed = self.observer.committed_index();
         let revision = self.observer.revision();
         let members = self.members();
-        let agree = members.iter().all(|site| {
-            self.sites[*site].process.as_ref().is_some_and(|process| {
+        let agree = members.iter().all(|node| {
+            self.nodes[*node].process.as_ref().is_some_and(|process| {
                 process.applier.applied_index() == committed
-                    && self.sites[*site].door.is_empty()
-                    && self.sites[*site].relaying.is_empty()
+                    && self.nodes[*node].door.is_empty()
+                    && self.nodes[*node].relaying.is_empty()
                     && process.reader.current_revision() == revision
             })
         });
@@ -485,7 +485,7 @@ impl World {
         early.into_iter().for_each(|what| self.observer.violation(what));
     }
 
-    fn judge_histories(&mut self) -> u64 {
+    fn check_linearizability(&mut self) -> u64 {
         let mut too_hard = 0;
         for (key, calls) in self.clients.histories(self.cluster_id) {
             match linear::is_linearizable(&calls) {

@@ -33,8 +33,8 @@ pub fn shrink(seed: u64, options: &Options) -> Option<Shrunk> {
     search.try_options(Options { has_rest: false, ..search.shrunk.options.clone() });
     // With fewer requests, more faults can be left out, and the other way round.
     for _ in 0..2 {
-        search.minimize(|report| &report.faults_struck, |mask, kept| mask.faults = Some(kept));
-        search.minimize(|report| &report.calls_made, |mask, kept| mask.calls = Some(kept));
+        search.minimize(|report| &report.faults_injected, |mask, kept| mask.faults = Some(kept));
+        search.minimize(|report| &report.requests_sent, |mask, kept| mask.calls = Some(kept));
     }
     Some(search.shrunk)
 }

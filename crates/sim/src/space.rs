@@ -16,7 +16,7 @@ use std::time::Duration;
 use apply::{Applier, DiskLevel, Settings, SpaceEvent};
 
 use self::tenants::Tenants;
-pub(crate) use self::twins::Calls;
+pub(crate) use self::twins::PendingRequests;
 use crate::features::Feature;
 use crate::nemesis::Fault;
 use crate::observer::Observer;
@@ -101,7 +101,7 @@ pub(crate) struct Space {
     usual: Settings,
     /// The newest revision at each turn, by cluster and time.
     revisions: BTreeMap<u64, BTreeMap<u64, i64>>,
-    /// The sites whose settings or disks the operator has to repair.
+    /// The nodes whose settings or disks the operator has to repair.
     changed: BTreeSet<usize>,
 }
 
@@ -128,10 +128,10 @@ impl World {
 
     pub(crate) fn space_turn(&mut self) {
         let Some(mut space) = self.space.take() else { return };
-        for site in 0..self.sites.len() {
-            let is_mended = !self.is_hostile && space.changed.remove(&site);
-            if is_mended || self.sites[site].space.is_none() {
-                self.set_space(site, space.usual.clone(), false);
+        for node in 0..self.nodes.len() {
+            let is_repaired = !self.is_hostile && space.changed.remove(&node);
+            if is_repaired || self.nodes[node].space.is_none() {
+                self.set_space(node, space.usual.clone(), false);
             }
         }
         self.take_slots();
@@ -151,24 +151,24 @@ impl World {
         self.after(STEP, Action::Space);
     }
 
-    /// Gives a site its settings and the state of its disk. A member of etcd takes none, and has a large quota.
-    pub(crate) fn set_space(&mut self, site: usize, settings: Settings, looks_full: bool) {
-        let place = &mut self.sites[site];
+    /// Gives a node its settings and the state of its disk. A member of etcd takes none, and has a large quota.
+    pub(crate) fn set_space(&mut self, node: usize, settings: Settings, looks_full: bool) {
+        let place = &mut self.nodes[node];
         if place.runs_etcd {
             return;
         }
-        self.trace.say(self.now, || format!("m{site} gets {settings:?}, full disk: {looks_full}"));
+        self.trace.log(self.now, || format!("m{node} gets {settings:?}, full disk: {looks_full}"));
         if let Some(process) = &mut place.process {
-            process.tell_space(&settings, looks_full);
+            process.configure_space(&settings, looks_full);
         }
         place.space = Some(settings);
         place.looks_full = looks_full;
-        self.schedule(site);
+        self.schedule(node);
     }
 
     /// Whether the leader knows of a NOSPACE alarm.
     pub(crate) fn has_space_alarm(&self) -> bool {
-        let leader = self.leader().and_then(|site| self.sites[site].process.as_ref());
+        let leader = self.leader().and_then(|node| self.nodes[node].process.as_ref());
         leader.is_some_and(|leader| !leader.space_alarms().is_empty())
     }
 
@@ -180,7 +180,7 @@ impl World {
         self.step_until(self.now + FREED_WITHIN, "take a put at each voter", |world| {
             world.has_served_since(healed)
         });
-        self.check_ledgers();
+        self.check_all_quota_usage();
         Tenants::delete_all(self);
     }
 
@@ -191,24 +191,24 @@ impl World {
         }
         self.step_until(self.now + FREED_WITHIN, "agree without an alarm", |world| {
             let mut members =
-                world.members().into_iter().filter_map(|site| world.sites[site].process.as_ref());
+                world.members().into_iter().filter_map(|node| world.nodes[node].process.as_ref());
             members.all(|it| it.applier.alarms().is_empty() && !it.is_counting())
                 && world.is_quiet()
         });
-        self.check_ledgers();
+        self.check_all_quota_usage();
         let Some(space) = &mut self.space else { return };
         space.usual.quota = None;
-        space.changed.extend(0..self.sites.len());
+        space.changed.extend(0..self.nodes.len());
         // An alarm may have been proposed already.
         self.run_until(self.now + SECOND);
         self.step_until(self.now + FREED_WITHIN, "end the last alarm", |it| !it.has_space_alarm());
         self.space = None;
     }
 
-    fn check_ledgers(&mut self) {
+    fn check_all_quota_usage(&mut self) {
         let Some(space) = self.space.take() else { return };
-        for site in self.running() {
-            space.tenants.check_ledger(self, site);
+        for node in self.running() {
+            space.tenants.check_quota_usage(self, node);
         }
         self.space = Some(space);
     }
@@ -221,24 +221,24 @@ impl Space {
         if !rng.chance(50_000) {
             return;
         }
-        let only = rng.chance(600_000).then(|| rng.below(world.sites.len() as u64) as usize);
+        let only = rng.chance(600_000).then(|| rng.below(world.nodes.len() as u64) as usize);
         let first = if world.plan.features.has(Feature::AutoFree) { 0 } else { 3 };
         let last = if world.plan.features.has(Feature::PrefixQuotas) { 4 } else { 2 };
         let kind = rng.between(first, last);
         let quota = *rng.pick(&[Some(QUOTA / 4), Some(QUOTA), Some(2 * QUOTA), None]);
         let retention = *rng.pick(&[None, Some(RETENTION), Some(3600 * SECOND)]);
         let rules = self.tenants.draw_rules();
-        for site in (0..world.sites.len()).filter(|site| only.is_none_or(|only| only == *site)) {
-            let Some(mut settings) = world.sites[site].space.clone() else { continue };
-            let mut looks_full = world.sites[site].looks_full;
+        for node in (0..world.nodes.len()).filter(|node| only.is_none_or(|only| only == *node)) {
+            let Some(mut settings) = world.nodes[node].space.clone() else { continue };
+            let mut looks_full = world.nodes[node].looks_full;
             match kind {
                 0 => settings.quota = quota,
                 1 => settings.auto_free_retention = retention.map(Duration::from_nanos),
                 2 => looks_full = !looks_full,
                 _ => settings.prefix_quotas = rules.clone(),
             }
-            world.set_space(site, settings, looks_full);
-            self.changed.insert(site);
+            world.set_space(node, settings, looks_full);
+            self.changed.insert(node);
         }
         if only.is_some() {
             world.count_fault("settings differ");
@@ -254,7 +254,7 @@ impl Space {
         revisions.insert(world.now, world.observer.revision());
         let begin = world.now.saturating_sub(RETENTION);
         let oldest = revisions.range(begin..).next().map_or(0, |(_, revision)| *revision);
-        let compacted = world.in_focus().filter_map(|site| world.sites[site].compaction()).max();
+        let compacted = world.in_focus().filter_map(|node| world.nodes[node].compaction()).max();
         if let Some(compacted) = compacted.filter(|compacted| *compacted > oldest) {
             world.observer.violation(format!(
                 "history is compacted to {compacted}, but {oldest} is within the retention"

@@ -1,8 +1,10 @@
 //! Disaster recovery runs with `--standby`: among the other faults, an operator performs a
 //! switchover or a failover to the standby site, and makes mistakes.
 //!
-//! The decisions are those of [`cluster::standby`]. `start.rs`, `member.rs` and `page.rs` carry them out as the server does, and
-//! `commands.rs` as `etcdctl` does. `first_site.rs` and `stories.rs` say what happens, `operator.rs` how it is put right, and `checks.rs` what must hold.
+//! The decisions are those of [`cluster::standby`]. `start.rs`, `member.rs` and `page.rs` carry
+//! them out as the server does, and `commands.rs` as `etcdctl` does. `first_site.rs` and
+//! `stories.rs` have the scenarios, `operator.rs` the recovery procedures, and `checks.rs` the
+//! invariants.
 
 mod checks;
 mod commands;
@@ -100,7 +102,7 @@ impl Plan {
     }
 }
 
-/// The flags, the earlier data directory and the role of a site.
+/// The flags, the earlier data directory and the role of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Host {
     /// `--standby-max-staleness`, if it has `--standby`.
@@ -137,19 +139,19 @@ pub(crate) struct TwoSites {
     is_cut: bool,
     /// Whether members lose data at random, and have to heal without the operator.
     has_random_losses: bool,
-    told: Option<Told>,
+    told: Option<AnnouncedEndpoints>,
     /// The plans whose source has started in the new cluster.
-    founded: Vec<takeover::Plan>,
-    /// The sites that have followed a plan or were its source, each after the ID of the new
+    bootstrapped: Vec<takeover::Plan>,
+    /// The nodes that have followed a plan or were its source, each after the ID of the new
     /// cluster.
     moved: BTreeSet<(u64, usize)>,
-    /// By cluster and site, the IDs of the voters that a command has removed for good.
+    /// By cluster and node, the IDs of the voters that a command has removed for good.
     barred: BTreeMap<(u64, usize), u64>,
 }
 
-/// What the last complete command has told the clients.
+/// The endpoints that the last completed command gave to the clients.
 #[derive(Debug)]
-struct Told {
+struct AnnouncedEndpoints {
     cluster_id: u64,
     endpoints: Vec<usize>,
     /// When a command first named this cluster.
@@ -171,17 +173,17 @@ impl World {
 
     /// Counts an event, and adds it to the trace.
     fn record(&mut self, event: &'static str) {
-        self.trace.say(self.now, || format!("EVENT {event}"));
+        self.trace.log(self.now, || format!("EVENT {event}"));
         self.count_fault(event);
     }
 }
 
-/// The site that a peer URL or a client URL leads to.
-fn site_at(url: &str) -> usize {
+/// The node that a peer URL or a client URL leads to.
+fn node_at(url: &str) -> usize {
     let number = url.strip_prefix("http://m").and_then(|rest| rest.split_once(':')?.0.parse().ok());
     number.expect("the URL of a site")
 }
 
 fn home(seat: &Seat) -> usize {
-    site_at(&seat.peer_urls[0])
+    node_at(&seat.peer_urls[0])
 }

@@ -5,14 +5,14 @@
 pub struct Trace {
     hash: u64,
     steps: u64,
-    story: Option<Vec<String>>,
+    log_lines: Option<Vec<String>>,
 }
 
 impl Trace {
     /// A trace that also keeps readable lines.
     #[must_use]
-    pub fn telling() -> Self {
-        Self { story: Some(Vec::new()), ..Self::default() }
+    pub fn with_log() -> Self {
+        Self { log_lines: Some(Vec::new()), ..Self::default() }
     }
 
     /// Adds an event to the checksum.
@@ -28,11 +28,11 @@ impl Trace {
     }
 
     /// Adds a line to the readable trace, if one is kept.
-    pub fn say(&mut self, at: u64, what: impl FnOnce() -> String) {
-        if let Some(story) = &mut self.story {
+    pub fn log(&mut self, at: u64, what: impl FnOnce() -> String) {
+        if let Some(lines) = &mut self.log_lines {
             let seconds = at / 1_000_000_000;
             let micros = at / 1000 % 1_000_000;
-            story.push(format!("{seconds:4}.{micros:06} {}", what()));
+            lines.push(format!("{seconds:4}.{micros:06} {}", what()));
         }
     }
 
@@ -50,7 +50,7 @@ impl Trace {
 
     /// The readable trace.
     #[must_use]
-    pub fn story(self) -> Vec<String> {
-        self.story.unwrap_or_default()
+    pub fn log_lines(self) -> Vec<String> {
+        self.log_lines.unwrap_or_default()
     }
 }

@@ -145,36 +145,36 @@ pub fn request(change: &Change) -> OpRef<'_> {
 impl World {
     /// Whether a caller may read a range at a member. The member's response must agree with the log
     /// up to the entry that it has applied last.
-    pub fn may_read(&mut self, site: usize, caller: &str, key: &[u8], range_end: &[u8]) -> bool {
-        let Some(process) = &self.sites[site].process else { return false };
+    pub fn may_read(&mut self, node: usize, caller: &str, key: &[u8], range_end: &[u8]) -> bool {
+        let Some(process) = &self.nodes[node].process else { return false };
         let Some(users) = self.observer.users_at(process.applier.applied_index()) else {
             return true;
         };
         let users = Arc::clone(users);
         let identity = identity(process, caller);
         let found = process.auth.check_range(&identity, key, range_end);
-        self.agree(site, &users, &identity, (Access::Read, key, range_end), found);
-        self.try_out(site, &users);
+        self.agree(node, &users, &identity, (Access::Read, key, range_end), found);
+        self.check_random_permission(node, &users);
         found.is_ok()
     }
 
     /// Checks a random permission at a member, beyond those that clients' requests need.
-    fn try_out(&mut self, site: usize, users: &Users) {
+    fn check_random_permission(&mut self, node: usize, users: &Users) {
         let caller = caller(&mut self.clients.rng);
         let (key, end) = range(&mut self.clients.rng);
         let writes = self.clients.rng.chance(500_000);
-        let Some(process) = &self.sites[site].process else { return };
+        let Some(process) = &self.nodes[node].process else { return };
         let identity = identity(process, caller);
         let key = key.as_bytes();
         let end = end.as_bytes();
         let access = if writes { Access::Write } else { Access::Read };
         let found = process.auth.checks(&identity.name, identity.revision).keys(access, key, end);
-        self.agree(site, users, &identity, (access, key, end), found);
+        self.agree(node, users, &identity, (access, key, end), found);
     }
 
     fn agree(
         &mut self,
-        site: usize,
+        node: usize,
         users: &Users,
         identity: &Identity,
         (access, key, end): (Access, &[u8], &[u8]),
@@ -186,7 +186,7 @@ impl World {
             let key = String::from_utf8_lossy(key);
             let end = String::from_utf8_lossy(end);
             self.observer.violation(format!(
-                "m{site} answers {found:?} when {identity:?} asks to {access:?} {key:?}..{end:?}, where users and roles say {expected:?}: {users:?}"
+                "m{node} answers {found:?} when {identity:?} asks to {access:?} {key:?}..{end:?}, where users and roles say {expected:?}: {users:?}"
             ));
         }
     }

@@ -45,7 +45,7 @@ pub fn hub_options(settings: &Settings, seed: u64) -> Options {
 /// A watch stream, with its part of the RPC layer.
 #[derive(Debug)]
 struct Stream {
-    site: usize,
+    node: usize,
     outbox: Outbox,
     commands: Commands,
     /// The responses that were sent and not read.
@@ -129,10 +129,10 @@ impl Watchers {
         }
     }
 
-    /// Ends the streams of a site whose process has died.
-    pub fn handle_death(&mut self, site: usize) {
+    /// Ends the streams of a node whose process has died.
+    pub fn handle_exit(&mut self, node: usize) {
         for watcher in &mut self.list {
-            watcher.stream.take_if(|stream| stream.site == site);
+            watcher.stream.take_if(|stream| stream.node == node);
         }
     }
 
@@ -185,9 +185,9 @@ impl World {
         self.after(pause, Action::Watcher(number));
         match self.watchers.list[number].stream {
             None => self.open_stream(number),
-            Some(Stream { site, .. }) => {
-                self.focus_on(site);
-                self.tend_stream(number, site);
+            Some(Stream { node, .. }) => {
+                self.focus_on(node);
+                self.tend_stream(number, node);
             }
         }
     }
@@ -200,7 +200,7 @@ impl World {
         }
         let members: Vec<usize> = self.members();
         let running: Vec<usize> =
-            running.into_iter().filter(|site| self.is_hostile || members.contains(site)).collect();
+            running.into_iter().filter(|node| self.is_hostile || members.contains(node)).collect();
         if running.is_empty() {
             return;
         }
@@ -208,13 +208,13 @@ impl World {
             let floor = self.clients.floor;
             self.watchers.begin_anew(number, floor);
         }
-        let site = *self.watchers.rng.pick(&running);
-        if self.pass_gate(site, Need::of(Rpc::Watch, false)) != Passage::Now {
+        let node = *self.watchers.rng.pick(&running);
+        if self.pass_gate(node, Need::of(Rpc::Watch, false)) != Passage::Now {
             return;
         }
         // Other watchers count as those of root.
-        let is_open = self.sites[site].process.as_ref().is_some_and(|it| !it.auth.is_enabled());
-        let gate = self.gate(site).filter(|gate| is_open && gate.is_learner);
+        let is_open = self.nodes[node].process.as_ref().is_some_and(|it| !it.auth.is_enabled());
+        let gate = self.gate(node).filter(|gate| is_open && gate.is_learner);
         let watchers = &mut self.watchers;
         let stream = watchers.next_stream;
         watchers.next_stream += 1;
@@ -231,13 +231,13 @@ impl World {
             user: gate.is_some_and(|it| it.ends_anonymous_watchers()).then(|| Arc::from("")),
             ..Create::default()
         };
-        self.trace.say(self.now, || {
-            format!("w{number} watches on m{site} from {}", create.start_revision)
+        self.trace.log(self.now, || {
+            format!("w{number} watches on m{node} from {}", create.start_revision)
         });
         let mut commands = Commands::default();
         commands.push(Command::Create(create));
         self.watchers.list[number].stream = Some(Stream {
-            site,
+            node,
             outbox: Outbox::new(stream),
             commands,
             socket: VecDeque::new(),
@@ -245,12 +245,12 @@ impl World {
             is_anonymous: gate.is_some(),
             login_seen: None,
         });
-        self.hand_over(number);
+        self.submit_commands(number);
     }
 
-    fn tend_stream(&mut self, number: usize, site: usize) {
+    fn tend_stream(&mut self, number: usize, node: usize) {
         let hostile = self.is_hostile;
-        let is_lonely = !hostile && !self.members().contains(&site);
+        let is_lonely = !hostile && !self.members().contains(&node);
         let Watchers { list, rng, .. } = &mut self.watchers;
         if is_lonely || (hostile && rng.chance(10_000)) {
             return self.close_stream(number);
@@ -270,13 +270,13 @@ impl World {
         if let Some(stream) = &mut self.watchers.list[number].stream {
             stream.commands.tick();
         }
-        self.hand_over(number);
+        self.submit_commands(number);
     }
 
-    /// Closes the streams of a site, as a member does when it is fenced.
-    pub(crate) fn close_streams(&mut self, site: usize) {
+    /// Closes the streams of a node, as a member does when it is fenced.
+    pub(crate) fn close_streams(&mut self, node: usize) {
         for number in 0..self.watchers.list.len() {
-            if self.watchers.list[number].stream.as_ref().is_some_and(|it| it.site == site) {
+            if self.watchers.list[number].stream.as_ref().is_some_and(|it| it.node == node) {
                 self.close_stream(number);
             }
         }
@@ -284,29 +284,29 @@ impl World {
 
     fn close_stream(&mut self, number: usize) {
         let Some(stream) = self.watchers.list[number].stream.take() else { return };
-        if let Some(process) = &mut self.sites[stream.site].process {
+        if let Some(process) = &mut self.nodes[stream.node].process {
             process.watch(Command::Close { stream: stream.outbox.stream() });
         }
-        self.schedule(stream.site);
+        self.schedule(stream.node);
     }
 
     /// Passes the commands of a stream to the hub if they are due. Now and then the hub's queue is full.
-    fn hand_over(&mut self, number: usize) {
+    fn submit_commands(&mut self, number: usize) {
         let Watchers { list, rng, .. } = &mut self.watchers;
         let Some(stream) = list[number].stream.as_mut().filter(|it| it.commands.is_due()) else {
             return;
         };
-        let site = stream.site;
-        let Some(process) = &mut self.sites[site].process else { return };
+        let node = stream.node;
+        let Some(process) = &mut self.nodes[node].process else { return };
         let is_full = self.is_hostile && rng.chance(20_000);
-        stream.commands.hand_over(|batch| {
+        stream.commands.submit_commands(|batch| {
             if is_full {
                 return Some(batch);
             }
             batch.into_iter().for_each(|command| process.watch(command));
             None
         });
-        self.schedule(site);
+        self.schedule(node);
     }
 
     /// Lets a watcher read unless it pauses, sends what fits, and acknowledges it.
@@ -328,13 +328,13 @@ impl World {
     }
 
     /// Takes a response of a hub.
-    pub fn handle_watch_response(&mut self, site: usize, response: Response) {
+    pub fn handle_watch_response(&mut self, node: usize, response: Response) {
         let Some(number) = self.watchers.streams.get(&response.stream).copied() else { return };
         let Some(stream) = &mut self.watchers.list[number].stream else { return };
-        if stream.site != site || stream.outbox.stream() != response.stream {
+        if stream.node != node || stream.outbox.stream() != response.stream {
             return;
         }
-        if let Some(process) = &self.sites[site].process
+        if let Some(process) = &self.nodes[node].process
             && stream.is_anonymous
             && process.auth.is_enabled()
         {
@@ -343,22 +343,22 @@ impl World {
             let since = seen.map_or(process.reader.current_revision(), |(_, revision)| revision);
             stream.login_seen = Some((users, since));
             if response.revision > since && matches!(response.kind, Kind::Events { .. }) {
-                self.observer.violation(format!("m{site} serves w{number} without a login"));
+                self.observer.violation(format!("m{node} serves w{number} without a login"));
             }
         }
         if stream.outbox.offer(&response, stream.unsent) {
             stream.send(response);
         }
         self.serve_stream(number);
-        self.hand_over(number);
+        self.submit_commands(number);
     }
 
     /// Whether the hubs of all members hold nothing but the open streams.
     pub fn has_watch_budgets_back(&self) -> bool {
-        self.members().into_iter().all(|site| {
-            let Some(process) = &self.sites[site].process else { return true };
+        self.members().into_iter().all(|node| {
+            let Some(process) = &self.nodes[node].process else { return true };
             let streams = self.watchers.list.iter().filter_map(|watcher| watcher.stream.as_ref());
-            let streams = streams.filter(|stream| stream.site == site).count();
+            let streams = streams.filter(|stream| stream.node == node).count();
             let idle = Stats { streams, watchers: streams, ..Stats::default() };
             process.hub.stats() == idle && process.hub.borrowed_bytes() == 0
         })

@@ -14,20 +14,20 @@ use cluster::{Cluster, InitialCluster};
 
 use self::delivery::SnapshotTransfer;
 use self::focus::Records;
-pub use self::site::Site;
+pub use self::site::Node;
 use crate::clients::Clients;
 use crate::features::Feature;
 use crate::mask::Mask;
 use crate::mistakes::Operator;
 use crate::nemesis::FaultEnd;
-use crate::net::{Network, Parcel};
+use crate::net::{Envelope, Network};
 use crate::observer::Observer;
 use crate::plan::{Distance, MS, Plan, SECOND};
-use crate::process::{Death, Identity, Stage};
+use crate::process::{Exit, Identity, Stage};
 use crate::queue::Queue;
 use crate::relay;
 use crate::rng::Rng;
-use crate::space::{Calls, Space};
+use crate::space::{PendingRequests, Space};
 use crate::standby::TwoSites;
 use crate::trace::Trace;
 use crate::watchers::Watchers;
@@ -35,23 +35,23 @@ use crate::watchers::Watchers;
 /// An action that is due at some time.
 #[derive(Debug)]
 pub enum Action {
-    /// A stage of a member's process runs: site, life, stage.
+    /// A stage of a member's process runs: node, incarnation, stage.
     Run(usize, u64, Stage),
-    /// A timer of a member's process is due: site, life, timer.
+    /// A timer of a member's process is due: node, incarnation, timer.
     Timer(usize, u64, Timer),
-    /// The consensus stage of a leader checks its pace: site, life.
+    /// The consensus stage of a leader checks its pace: node, incarnation.
     CheckPace(usize, u64),
     /// A message arrives: sender, receiver, message.
-    Deliver(usize, usize, Box<Parcel>),
+    Deliver(usize, usize, Box<Envelope>),
     /// The transfer of a snapshot ends, unless it was broken off before.
     Streamed(u64),
-    /// A member's RPC layer handles the oldest of the outputs in flight to it: site, life.
+    /// A member's RPC layer handles the oldest of the outputs in flight to it: node, incarnation.
     Front(usize, u64),
-    /// The timer of a member's RPC layer is due: site, life.
+    /// The timer of a member's RPC layer is due: node, incarnation.
     DoorTick(usize, u64),
-    /// A member learns something about keep-alives: site, life, step.
+    /// A member learns something about keep-alives: node, incarnation, step.
     Relay(usize, u64, Box<relay::Step>),
-    /// A member finds that connections to another one are refused: site, life, the other's ID.
+    /// A member finds that connections to another one are refused: node, incarnation, the other's ID.
     Gone(usize, u64, u64),
     /// A client takes its turn.
     Client(usize),
@@ -65,7 +65,7 @@ pub enum Action {
     EndFault(FaultEnd),
     /// A member starts.
     Boot(usize),
-    /// The process of a removed member ends: site, life.
+    /// The process of a removed member ends: node, incarnation.
     Leave(usize, u64),
     /// An operator replaces a member whose disk is corrupted.
     Replace(usize),
@@ -79,13 +79,13 @@ pub enum Action {
     Backup,
     /// A member is cut off.
     Cut(usize),
-    /// The self-healing of a member takes its turn: site, life.
+    /// The self-healing of a member takes its turn: node, incarnation.
     Heal(usize, u64),
     /// An act of the schedule is due: its number, and how often it may still be repeated.
     Scheduled(usize, u64),
-    /// A member of a run with standbys checks for a failover, and measures its lag: site, life.
+    /// A member of a run with standbys checks for a failover, and measures its lag: node, incarnation.
     Standby(usize, u64),
-    /// A failover detection query completes or times out: site, life, query and response.
+    /// A failover detection query completes or times out: node, incarnation, query and response.
     Sighted(usize, u64, Box<(Question, Option<Sighting>)>),
 }
 
@@ -111,8 +111,8 @@ pub struct World {
     pub plan: Plan,
     /// The generator for everything that has none of its own.
     pub rng: Rng,
-    /// All sites, including those of removed members.
-    pub sites: Vec<Site>,
+    /// All nodes, including those of removed members.
+    pub nodes: Vec<Node>,
     /// The network.
     pub net: Network,
     /// The ID of the cluster in focus. Only runs with standbys have more than one.
@@ -130,7 +130,7 @@ pub struct World {
     /// What the operator has done and been told, in runs with standbys.
     pub(crate) two_sites: TwoSites,
     /// The open requests of the client in the twins on small volumes.
-    pub(crate) calls: Calls,
+    pub(crate) calls: PendingRequests,
     /// The tenants and their operator, while they are at work.
     pub(crate) space: Option<Space>,
     /// How many IDs [`World::next_request_id`] has made.
@@ -140,10 +140,10 @@ pub struct World {
     /// How often each fault has struck.
     pub faults: BTreeMap<&'static str, u64>,
     /// The numbers of the faults that struck.
-    pub faults_struck: Vec<u64>,
+    pub faults_injected: Vec<u64>,
     /// How many faults were drawn.
     pub faults_drawn: u64,
-    /// The site that the last fault has hit.
+    /// The node that the last fault has hit.
     pub last_struck: usize,
     /// Which faults and requests take place.
     pub mask: Mask,
@@ -162,7 +162,7 @@ pub struct World {
     /// When clocks have jumped forward, and by how much.
     pub leaps: Vec<(u64, u64)>,
     /// The IDs of the members that an operator has tried to remove.
-    pub removals_asked: BTreeSet<u64>,
+    pub removals_requested: BTreeSet<u64>,
     /// Snapshots that are being transferred.
     streams: BTreeMap<u64, SnapshotTransfer>,
     streams_begun: u64,
@@ -186,14 +186,14 @@ impl World {
     pub fn new(plan: Plan, mut rng: Rng, trace: Trace) -> Self {
         let names: Vec<String> = (0..plan.members).map(|number| format!("m{number}")).collect();
         let cluster = initial_cluster(plan.members);
-        let sites = names
+        let nodes = names
             .iter()
             .map(|name| {
                 let id = cluster.member_by_name(name).expect("a founder").id;
-                Site::new(Identity {
+                Node::new(Identity {
                     name: name.clone(),
                     metadata: wal::Metadata { node_id: id, cluster_id: cluster.id() },
-                    founders: cluster.members().cloned().collect(),
+                    initial_members: cluster.members().cloned().collect(),
                 })
             })
             .collect();
@@ -207,13 +207,13 @@ impl World {
             shelved: BTreeMap::new(),
             operator: Operator::default(),
             two_sites: TwoSites::default(),
-            calls: Calls::default(),
+            calls: PendingRequests::default(),
             space: None,
             requests: 0,
-            sites,
+            nodes,
             trace,
             faults: BTreeMap::new(),
-            faults_struck: Vec::new(),
+            faults_injected: Vec::new(),
             faults_drawn: 0,
             last_struck: 0,
             mask: Mask::default(),
@@ -224,7 +224,7 @@ impl World {
             stages_resume_at: 0,
             fault_rng: rng.fork(),
             leaps: Vec::new(),
-            removals_asked: BTreeSet::new(),
+            removals_requested: BTreeSet::new(),
             streams: BTreeMap::new(),
             streams_begun: 0,
             queue: Queue::default(),
@@ -232,15 +232,15 @@ impl World {
             plan,
         };
         if world.plan.features.has(Feature::EtcdMember) {
-            world.sites[world.plan.members - 1].runs_etcd = true;
+            world.nodes[world.plan.members - 1].runs_etcd = true;
         }
         if world.plan.has_users {
             world.observer.users.insert(0, Arc::default());
         }
-        for site in 0..world.sites.len() {
-            world.draw_clock(site);
+        for node in 0..world.nodes.len() {
+            world.draw_clock(node);
             let delay = world.rng.below(20 * MS);
-            world.after(delay, Action::Boot(site));
+            world.after(delay, Action::Boot(node));
         }
         for client in 0..world.plan.clients {
             world.after(50 * MS, Action::Client(client));
@@ -252,13 +252,13 @@ impl World {
         world
     }
 
-    /// Adds a site without a member, on which nothing starts until an operator says so.
-    pub(crate) fn add_spare_site(&mut self) {
-        let name = format!("m{}", self.sites.len());
+    /// Adds a node without a member, on which nothing starts until an operator says so.
+    pub(crate) fn add_spare_node(&mut self) {
+        let name = format!("m{}", self.nodes.len());
         let metadata = wal::Metadata { node_id: 0, cluster_id: self.cluster_id };
-        let mut site = Site::new(Identity { name, metadata, founders: Vec::new() });
-        site.is_gone = true;
-        self.sites.push(site);
+        let mut node = Node::new(Identity { name, metadata, initial_members: Vec::new() });
+        node.is_gone = true;
+        self.nodes.push(node);
     }
 
     /// Whether an operator chooses the flags and the data directories of the members, and a supervisor restarts them.
@@ -295,37 +295,39 @@ impl World {
     }
 
     fn act(&mut self, action: Action) {
-        if let Action::Run(site, ..)
-        | Action::Timer(site, ..)
-        | Action::CheckPace(site, _)
-        | Action::Deliver(_, site, _)
-        | Action::Front(site, _)
-        | Action::DoorTick(site, _)
-        | Action::Relay(site, ..)
-        | Action::Boot(site)
-        | Action::Heal(site, _)
-        | Action::Standby(site, _)
-        | Action::Sighted(site, ..) = action
+        if let Action::Run(node, ..)
+        | Action::Timer(node, ..)
+        | Action::CheckPace(node, _)
+        | Action::Deliver(_, node, _)
+        | Action::Front(node, _)
+        | Action::DoorTick(node, _)
+        | Action::Relay(node, ..)
+        | Action::Boot(node)
+        | Action::Heal(node, _)
+        | Action::Standby(node, _)
+        | Action::Sighted(node, ..) = action
         {
-            self.focus_on(site);
+            self.focus_on(node);
         }
         match action {
-            Action::Run(site, life, stage) => self.run_stage(site, life, stage),
-            Action::Timer(site, life, timer) => self.timer(site, life, timer),
-            Action::CheckPace(site, life) => self.check_pace(site, life),
-            Action::Deliver(from, to, parcel) => self.deliver(from, to, parcel),
+            Action::Run(node, incarnation, stage) => self.run_stage(node, incarnation, stage),
+            Action::Timer(node, incarnation, timer) => self.timer(node, incarnation, timer),
+            Action::CheckPace(node, incarnation) => self.check_pace(node, incarnation),
+            Action::Deliver(from, to, envelope) => self.deliver(from, to, envelope),
             Action::Streamed(number) => self.finish_snapshot(number),
             Action::Disarm => self.disarm_until_quiet(),
             Action::PromoteLearner(learner, tries) => self.promote_learner(learner, tries),
-            Action::Heal(site, life) => self.heal_turn(site, life),
+            Action::Heal(node, incarnation) => self.heal_turn(node, incarnation),
             Action::Scheduled(number, tries) => self.perform_act(number, tries),
-            Action::Standby(site, life) => self.standby_turn(site, life),
-            Action::Sighted(site, life, answer) => self.take_sighting(site, life, answer),
-            Action::Cut(site) => self.isolate(site),
-            Action::Front(site, life) => self.take_output(site, life),
-            Action::DoorTick(site, life) => self.door_tick(site, life),
-            Action::Relay(site, life, step) => self.relay_step(site, life, *step),
-            Action::Gone(site, life, id) => self.notice_gone(site, life, id),
+            Action::Standby(node, incarnation) => self.standby_turn(node, incarnation),
+            Action::Sighted(node, incarnation, answer) => {
+                self.take_sighting(node, incarnation, answer)
+            }
+            Action::Cut(node) => self.isolate(node),
+            Action::Front(node, incarnation) => self.take_output(node, incarnation),
+            Action::DoorTick(node, incarnation) => self.door_tick(node, incarnation),
+            Action::Relay(node, incarnation, step) => self.relay_step(node, incarnation, *step),
+            Action::Gone(node, incarnation, id) => self.notice_gone(node, incarnation, id),
             Action::Client(client) => self.client_turn(client),
             Action::Timeout(call) => self.handle_timeout(call),
             Action::Watcher(watcher) => self.watcher_turn(watcher),
@@ -333,36 +335,36 @@ impl World {
             Action::Space => self.space_turn(),
             Action::Backup => self.backup_turn(),
             Action::EndFault(end) => self.end_fault(end),
-            Action::Boot(site) => self.boot(site),
-            Action::Replace(site) => self.replace(site),
-            Action::Leave(site, life) => {
-                if self.sites[site].life == life {
-                    self.handle_death(site, &Death::Removed);
+            Action::Boot(node) => self.boot(node),
+            Action::Replace(node) => self.replace(node),
+            Action::Leave(node, incarnation) => {
+                if self.nodes[node].incarnation == incarnation {
+                    self.handle_exit(node, &Exit::Removed);
                 }
             }
         }
     }
 
-    /// The sites with a running process.
+    /// The nodes with a running process.
     #[must_use]
     pub fn running(&self) -> Vec<usize> {
-        let runs = |site: &usize| self.sites[*site].process.is_some();
-        (0..self.sites.len()).filter(runs).collect()
+        let runs = |node: &usize| self.nodes[*node].process.is_some();
+        (0..self.nodes.len()).filter(runs).collect()
     }
 
-    /// The sites in focus that serve clients.
+    /// The nodes in focus that serve clients.
     #[must_use]
     pub fn serving(&self) -> Vec<usize> {
-        self.in_focus().filter(|site| self.sites[*site].serves()).collect()
+        self.in_focus().filter(|node| self.nodes[*node].serves()).collect()
     }
 
-    /// The site of the member that leads the cluster in focus, as far as it knows, in the highest term.
+    /// The node of the member that leads the cluster in focus, as far as it knows, in the highest term.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         let leadership =
-            |site: &usize| self.sites[*site].process.as_ref().map(|process| process.leadership);
-        let leads = |site: &usize| {
-            self.sites[*site]
+            |node: &usize| self.nodes[*node].process.as_ref().map(|process| process.leadership);
+        let leads = |node: &usize| {
+            self.nodes[*node]
                 .process
                 .as_ref()
                 .is_some_and(|process| process.leadership.leader == process.id)

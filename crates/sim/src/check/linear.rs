@@ -85,9 +85,9 @@ pub fn is_linearizable(calls: &[Call]) -> Result<bool, TooHard> {
     let mut calls: Vec<Call> = calls
         .iter()
         .filter(|call| {
-            // An unanswered write need not have taken effect, and is left out if no operation has
-            // found its value. It stays if there are `Differs` responses, because they do not tell
-            // what they found.
+            // A write without a response need not have taken effect, and is left out if no
+            // operation has found its value. It stays if there are `Differs` responses, because
+            // they do not tell what they found.
             let (Did::Write(written) | Did::Swap(_, written, None)) = call.did else {
                 return true;
             };

@@ -1,6 +1,6 @@
 //! Clients that write many or large values at once, and the check that their lost requests hold up no other client.
 
-use super::PendingCall;
+use super::PendingRequest;
 use super::request::Op;
 use crate::front_door::{DOOR_TICK, MEMORY_WINDOWS};
 use crate::nemesis::FaultEnd;
@@ -18,7 +18,7 @@ const SERVED_TICKS: u64 = 30;
 /// The ticks after which that client writes again. Its write may be hidden by a snapshot, or dropped by a leader with little memory.
 const RETRY_TICKS: u64 = 5;
 /// The keep-alives in a burst.
-const LOST_RENEWALS: usize = 8;
+const LOST_KEEP_ALIVES: usize = 8;
 
 /// What the modest client still waits for.
 #[derive(Debug, Default)]
@@ -29,36 +29,36 @@ pub(super) struct Unserved {
 
 impl World {
     /// Lets one client write many values through a member at once.
-    pub(crate) fn burst(&mut self, site: usize) {
+    pub(crate) fn burst(&mut self, node: usize) {
         let window = self.plan.window.min(WINDOW_MAX);
         let count = *self.rng.pick(&[3, 3, 8, 30]);
         let bytes = window * self.rng.between(1, 3) / count;
         let client = BULK_CLIENT + self.rng.below(3) as usize;
         let timeout = *self.rng.pick(&[SECOND / 10, 10 * SECOND, 10 * SECOND]);
         for _ in 0..count {
-            self.put_bulk(client, site, bytes, timeout);
+            self.put_bulk(client, node, bytes, timeout);
         }
     }
 
     /// Writes a short value through a member of any cluster.
-    pub(crate) fn put_through(&mut self, site: usize) {
-        self.with_focus(self.cluster_of(site), |it| it.put_bulk(BULK_CLIENT, site, 10, SECOND));
+    pub(crate) fn put_through(&mut self, node: usize) {
+        self.with_focus(self.cluster_of(node), |it| it.put_bulk(BULK_CLIENT, node, 10, SECOND));
     }
 
-    fn put_bulk(&mut self, client: usize, site: usize, bytes: u64, timeout: u64) {
+    fn put_bulk(&mut self, client: usize, node: usize, bytes: u64, timeout: u64) {
         let op = Op::PutBulk(self.clients.number(), bytes);
-        self.call_out_of_turn(client, site, &op, timeout);
+        self.send_extra_request(client, node, &op, timeout);
     }
 
-    pub(super) fn call_out_of_turn(&mut self, client: usize, site: usize, op: &Op, timeout: u64) {
+    pub(super) fn send_extra_request(&mut self, client: usize, node: usize, op: &Op, timeout: u64) {
         let id =
-            ((self.sites[site].identity.metadata.node_id & 0xffff) << 48) | self.clients.number();
+            ((self.nodes[node].identity.metadata.node_id & 0xffff) << 48) | self.clients.number();
         let caller = if self.plan.has_users { "root" } else { "" };
-        self.trace.say(self.now, || format!("c{client} {caller} asks m{site}: {op:?} ({id:x})"));
-        let pending = PendingCall {
+        self.trace.log(self.now, || format!("c{client} {caller} asks m{node}: {op:?} ({id:x})"));
+        let pending = PendingRequest {
             client,
-            site,
-            life: self.sites[site].life,
+            node,
+            incarnation: self.nodes[node].incarnation,
             cluster_id: self.cluster_id,
             begin: self.now,
             deadline: self.now + timeout,
@@ -69,11 +69,11 @@ impl World {
         };
         self.clients.pending.insert(id, pending);
         self.after(timeout, Action::Timeout(id));
-        self.ask(site, id, caller, op);
+        self.send_request(node, id, caller, op);
     }
 
-    /// Records that a bulk write or a keep-alive was answered.
-    pub(super) fn note_served(&mut self, pending: &PendingCall) {
+    /// Records that a bulk write or a keep-alive got a response.
+    pub(super) fn record_served(&mut self, pending: &PendingRequest) {
         match pending.op {
             _ if pending.client != MODEST_CLIENT => {}
             Op::KeepAlive(_) => self.clients.unserved.renewal = false,
@@ -90,50 +90,50 @@ impl World {
         if voters.len() < 2 {
             return;
         }
-        let site = *self.rng.pick(&voters);
+        let node = *self.rng.pick(&voters);
         let tick = self.plan.settings.tick.as_nanos() as u64;
         let lag = std::mem::replace(&mut self.plan.lag, 1);
-        let mut ways = vec![(site, leader)];
+        let mut ways = vec![(node, leader)];
         let mut time = self.rng.between(tick / 2, 2 * tick);
-        if site == leader {
+        if node == leader {
             // The leader is cut off for long enough to be replaced.
-            let others = (0..self.sites.len()).filter(|other| *other != site);
-            ways = others.flat_map(|other| [(site, other), (other, site)]).collect();
+            let others = (0..self.nodes.len()).filter(|other| *other != node);
+            ways = others.flat_map(|other| [(node, other), (other, node)]).collect();
             time = 3 * tick * u64::from(self.plan.settings.election_ticks);
         }
         // The admission window grows while no result arrives, so lost writes can block others only
         // if they fill it at its maximum size.
-        let fills_window = site != leader && self.plan.window <= WINDOW_MAX;
+        let fills_window = node != leader && self.plan.window <= WINDOW_MAX;
         if fills_window {
             time += DOOR_TICK;
         }
-        self.trace.say(self.now, || format!("the connections {ways:?} break"));
+        self.trace.log(self.now, || format!("the connections {ways:?} break"));
         for (from, to) in ways {
             self.net.set_broken(from, to, true);
             self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
         }
         if fills_window {
             for _ in 0..MEMORY_WINDOWS {
-                self.put_bulk(BULK_CLIENT, site, self.plan.window / 4, 10 * SECOND);
+                self.put_bulk(BULK_CLIENT, node, self.plan.window / 4, 10 * SECOND);
             }
         } else {
-            self.burst(site);
+            self.burst(node);
         }
         let renewal = self.clients.leases.keys().next().map(|lease| Op::KeepAlive(*lease));
-        for op in renewal.iter().cycle().take(LOST_RENEWALS) {
-            self.call_out_of_turn(BULK_CLIENT, site, op, 10 * SECOND);
+        for op in renewal.iter().cycle().take(LOST_KEEP_ALIVES) {
+            self.send_extra_request(BULK_CLIENT, node, op, 10 * SECOND);
         }
         self.run_until(self.now + time);
-        let leadership = |world: &Self| world.sites[site].process.as_ref().map(|it| it.leadership);
+        let leadership = |world: &Self| world.nodes[node].process.as_ref().map(|it| it.leadership);
         self.step_until(self.now + 60 * SECOND, "find their leader", |world| {
-            let leader = world.leader().and_then(|it| world.sites[it].process.as_ref());
+            let leader = world.leader().and_then(|it| world.nodes[it].process.as_ref());
             leader.is_some_and(|it| Some(it.leadership) == leadership(world))
         });
         let before = leadership(self);
         let end = self.now + SERVED_TICKS * tick;
         self.clients.unserved = Unserved { write: true, renewal: renewal.is_some() };
         if let Some(op) = &renewal {
-            self.call_out_of_turn(MODEST_CLIENT, site, op, 10 * SECOND);
+            self.send_extra_request(MODEST_CLIENT, node, op, 10 * SECOND);
         }
         let is_served =
             |world: &Self| !world.clients.unserved.write && !world.clients.unserved.renewal;
@@ -146,12 +146,12 @@ impl World {
                 let unserved = &self.clients.unserved;
                 let state = self.describe();
                 let what = format!(
-                    "m{site} has a healthy quorum, but does not serve a client: {unserved:?}; {state}"
+                    "m{node} has a healthy quorum, but does not serve a client: {unserved:?}; {state}"
                 );
                 self.observer.violation(what);
                 break;
             }
-            self.put_bulk(MODEST_CLIENT, site, self.plan.window.min(WINDOW_MAX) / 4, 10 * SECOND);
+            self.put_bulk(MODEST_CLIENT, node, self.plan.window.min(WINDOW_MAX) / 4, 10 * SECOND);
             self.run_until(self.now + RETRY_TICKS * tick);
         }
         if is_served(self) {

@@ -36,7 +36,7 @@ const KEEP_ALIVES_PER_TICK: u64 = 64;
 struct Bounds {
     writes: u64,
     reads: u64,
-    questions: u64,
+    lease_queries: u64,
 }
 
 impl Bounds {
@@ -57,7 +57,7 @@ impl Bounds {
         Self {
             writes: 2 * (to_leader + round_trip + 2 * sync),
             reads: to_leader + round_trip,
-            questions: if takes_batches { to_leader } else { 2 * to_leader },
+            lease_queries: if takes_batches { to_leader } else { 2 * to_leader },
         }
     }
 }
@@ -66,12 +66,12 @@ impl World {
     /// Adds latency to an idle cluster. Its leader and a follower must then serve each kind of
     /// burst in time, without rejecting a request.
     pub(crate) fn check_service_at_distance(&mut self, distance: Distance) {
-        self.move_apart(distance);
+        self.restart_with_latency(distance);
         self.await_calm();
         let Some(leader) = self.leader() else { return };
         let follower = self.members().into_iter().find(|it| *it != leader && self.is_voter(*it));
-        for site in [leader].into_iter().chain(follower) {
-            self.check_bursts(site, &Bounds::new(distance, site == leader));
+        for node in [leader].into_iter().chain(follower) {
+            self.check_bursts(node, &Bounds::new(distance, node == leader));
             self.await_calm();
         }
         if self.observer.violations.is_empty() {
@@ -93,20 +93,25 @@ impl World {
         let tick = self.plan.settings.tick.as_nanos() as u64;
         let mut others: Vec<usize> =
             self.members().into_iter().filter(|it| *it != leader).collect();
-        others.sort_by_key(|site| self.is_voter(*site));
-        for site in others.iter().copied() {
-            let id = self.sites[site].identity.metadata.node_id;
+        others.sort_by_key(|node| self.is_voter(*node));
+        for node in others.iter().copied() {
+            let id = self.nodes[node].identity.metadata.node_id;
             if !self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new()) {
                 return;
             }
-            if others.last() == Some(&site) {
+            if others.last() == Some(&node) {
                 for _ in 0..2 * KEEP_ALIVES_PER_TICK {
-                    self.call_out_of_turn(FIRST_CLIENT, leader, &Op::KeepAlive(revoked), 10 * tick);
+                    self.send_extra_request(
+                        FIRST_CLIENT,
+                        leader,
+                        &Op::KeepAlive(revoked),
+                        10 * tick,
+                    );
                     self.run_until(self.now + tick / KEEP_ALIVES_PER_TICK);
                 }
             }
             let end = self.now + SETTLED_TICKS * tick;
-            self.step_until(end, "remove a member", |world| !world.members().contains(&site));
+            self.step_until(end, "remove a member", |world| !world.members().contains(&node));
             self.await_calm();
         }
         self.check_bursts(leader, bounds);
@@ -114,11 +119,11 @@ impl World {
     }
 
     /// Restarts all members with the flags that an operator would choose for this latency.
-    fn move_apart(&mut self, distance: Distance) {
-        self.trace.say(self.now, || format!("the members move apart: {distance:?}"));
-        for site in self.running() {
-            self.kill(site);
-            self.after(0, Action::Boot(site));
+    fn restart_with_latency(&mut self, distance: Distance) {
+        self.trace.log(self.now, || format!("the members move apart: {distance:?}"));
+        for node in self.running() {
+            self.kill(node);
+            self.after(0, Action::Boot(node));
         }
         self.distance = Some(distance);
         self.net.quality.delay = (distance.round_trip / 2, distance.round_trip / 2);
@@ -138,7 +143,7 @@ impl World {
     fn await_calm(&mut self) {
         let end = self.now + SETTLED_TICKS * self.plan.settings.tick.as_nanos() as u64;
         self.step_until(end, "agree at a distance", |world| {
-            let process = |site: usize| world.sites[site].process.as_deref();
+            let process = |node: usize| world.nodes[node].process.as_deref();
             let Some(leader) = world.leader().and_then(process) else { return false };
             let last = world.observer.entry(world.observer.committed_index());
             last.is_some_and(|(term, _)| term == leader.leadership.term)
@@ -153,36 +158,36 @@ impl World {
     /// Sends each kind of burst to a member. The leases are revoked after their first TTL, which
     /// succeeds only if their keep-alives have counted. A revocation has a short range, as a lock
     /// has.
-    fn check_bursts(&mut self, site: usize, bounds: &Bounds) {
+    fn check_bursts(&mut self, node: usize, bounds: &Bounds) {
         let seconds = (TTL_TICKS * self.plan.settings.tick.as_nanos() as u64).div_ceil(SECOND);
         let leases: Vec<i64> = (0..LEASES).map(|_| self.clients.number() as i64).collect();
         let each = |op: &dyn Fn(i64) -> Op| leases.iter().map(|id| op(*id)).collect::<Vec<_>>();
         let begun = self.now;
-        self.expect_served(site, &each(&|id| Op::Grant(id, seconds as i64)), bounds.writes);
+        self.expect_served(node, &each(&|id| Op::Grant(id, seconds as i64)), bounds.writes);
         self.run_until(begun + seconds * SECOND * 3 / 4);
-        self.expect_served(site, &each(&Op::KeepAlive), bounds.questions);
+        self.expect_served(node, &each(&Op::KeepAlive), bounds.lease_queries);
         self.run_until(begun + seconds * SECOND * 5 / 4);
-        self.expect_served(site, &each(&Op::TimeToLive), bounds.questions);
-        self.expect_served(site, &each(&Op::Revoke), bounds.writes);
+        self.expect_served(node, &each(&Op::TimeToLive), bounds.lease_queries);
+        self.expect_served(node, &each(&Op::Revoke), bounds.writes);
         let put = |_| Op::PutBulk(self.clients.number(), WINDOW_MAX / 4);
         let puts: Vec<Op> = (0..PUTS).map(put).collect();
-        self.expect_served(site, &puts, bounds.writes);
-        self.expect_served(site, &vec![Op::All; READS], bounds.reads);
+        self.expect_served(node, &puts, bounds.writes);
+        self.expect_served(node, &vec![Op::All; READS], bounds.reads);
     }
 
     /// Makes all requests at once. Each must succeed in time.
-    fn expect_served(&mut self, site: usize, ops: &[Op], bound: u64) {
+    fn expect_served(&mut self, node: usize, ops: &[Op], bound: u64) {
         if !self.observer.violations.is_empty() {
             return;
         }
         let within = bound + WORK_TIME;
         let answered = self.clients.answered + ops.len() as u64;
         for (client, op) in (FIRST_CLIENT..).zip(ops) {
-            self.call_out_of_turn(client, site, op, within + SECOND);
+            self.send_extra_request(client, node, op, within + SECOND);
         }
         let count = ops.len();
         let what =
-            format!("serve {count} calls like {:?} at m{site} within {} ms", ops[0], within / MS);
+            format!("serve {count} calls like {:?} at m{node} within {} ms", ops[0], within / MS);
         self.step_until(self.now + within, &what, |world| world.clients.answered == answered);
     }
 }

@@ -8,12 +8,12 @@ use apply::{DeleteOutcome, OpOutcome, Outcome, PutOutcome};
 use bytes::Bytes;
 
 use super::request::{Op, bulk_key};
-use super::{Lease, PendingCall, key_of, parse};
+use super::{Lease, PendingRequest, key_of, parse};
 use crate::check::linear::{Call, Did, Value};
 use crate::world::World;
 
 /// Records what a request without a response may have done.
-pub(super) fn note_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: &PendingCall) {
+pub(super) fn record_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: &PendingRequest) {
     let mut note = |key: u64, did| {
         let call = Call { begin: pending.begin, end: u64::MAX, did };
         histories.entry(key).or_default().push(call);
@@ -37,7 +37,7 @@ pub(super) fn note_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: &P
 
 impl World {
     /// Whether the members have stored the value that a request was to write.
-    pub(super) fn was_done(&self, pending: &PendingCall) -> bool {
+    pub(super) fn was_done(&self, pending: &PendingRequest) -> bool {
         let (key, value) = match pending.op {
             Op::Put(key, value) | Op::PutAndLook(key, value, _) => (key, value),
             Op::PutTwo(key, _, value) | Op::Swap(key, _, _, value) => (key, value),
@@ -48,14 +48,19 @@ impl World {
             .any(|bytes| parse(bytes) == Some(value))
     }
 
-    pub(super) fn note(&mut self, pending: &PendingCall, key: u64, did: Did) {
+    pub(super) fn note(&mut self, pending: &PendingRequest, key: u64, did: Did) {
         let call = Call { begin: pending.begin, end: self.now, did };
         self.clients.histories.entry(key).or_default().push(call);
     }
 
     /// Checks that a response's revision is not older than what was known when the request began. A
     /// change must have a newer one.
-    pub(super) fn expect_order(&mut self, pending: &PendingCall, revision: i64, is_change: bool) {
+    pub(super) fn expect_order(
+        &mut self,
+        pending: &PendingRequest,
+        revision: i64,
+        is_change: bool,
+    ) {
         let floor = pending.floor;
         let ordered = if is_change { revision > floor } else { revision >= floor };
         if !ordered {
@@ -67,13 +72,13 @@ impl World {
         self.clients.floor = self.clients.floor.max(revision);
     }
 
-    pub(super) fn judge(&mut self, pending: &PendingCall, outcome: Outcome) {
+    pub(super) fn check_response(&mut self, pending: &PendingRequest, outcome: Outcome) {
         match (&pending.op, outcome) {
             (Op::Put(key, value), Outcome::Put(PutOutcome { revision, .. })) => {
                 self.expect_order(pending, revision, true);
                 self.expect_stored(&key_of(*key), *value, revision);
                 self.note(pending, *key, Did::Write(Some(*value)));
-                self.clients.served.insert(pending.site, pending.begin);
+                self.clients.served.insert(pending.node, pending.begin);
             }
             (Op::PutLeased(_, value), Outcome::Put(PutOutcome { revision, .. })) => {
                 self.expect_order(pending, revision, true);
@@ -82,7 +87,7 @@ impl World {
             (Op::PutBulk(value, _), Outcome::Put(PutOutcome { revision, .. })) => {
                 self.expect_order(pending, revision, true);
                 self.expect_stored(&bulk_key(*value), *value, revision);
-                self.note_served(pending);
+                self.record_served(pending);
             }
             (Op::Delete(key), Outcome::DeleteRange(DeleteOutcome { revision, deleted, .. })) => {
                 self.expect_order(pending, revision, deleted > 0);

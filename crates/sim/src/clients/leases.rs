@@ -11,32 +11,32 @@ use crate::world::World;
 impl World {
     /// Checks the user's permissions against what the member has applied, and passes the keep-alive
     /// to its relay.
-    pub(super) fn renew(&mut self, site: usize, call: u64, caller: &str, lease: i64) {
-        let Some(process) = &mut self.sites[site].process else { return };
+    pub(super) fn renew(&mut self, node: usize, call: u64, caller: &str, lease: i64) {
+        let Some(process) = &mut self.nodes[node].process else { return };
         let identity = users::identity(process, caller);
         let applier = &process.applier;
         let leases = applier.leases();
         let permitted =
             apply::check_lease(applier.auth(), &identity, &leases.table(), lease, Access::Write);
-        let expected = self.observer.expected_renewal(applier, &identity, lease);
-        self.observer.judge(process.id, None, expected, Some(permitted));
+        let expected = self.observer.expected_keep_alive(applier, &identity, lease);
+        self.observer.check_authorisation(process.id, None, expected, Some(permitted));
         if permitted.is_ok() {
-            self.relay_question(site, call, Request::Renew(lease));
-        } else if let Some(pending) = self.take(site, call) {
+            self.relay_request(node, call, Request::Renew(lease));
+        } else if let Some(pending) = self.take(node, call) {
             self.clients.failed += 1;
             self.next_turn(&pending);
         }
     }
 
-    pub(crate) fn handle_lease_answer(&mut self, site: usize, call: u64, answer: &LeaseAnswer) {
-        let Some(pending) = self.take(site, call) else { return };
-        self.trace.say(self.now, || {
+    pub(crate) fn handle_lease_response(&mut self, node: usize, call: u64, answer: &LeaseAnswer) {
+        let Some(pending) = self.take(node, call) else { return };
+        self.trace.log(self.now, || {
             format!("c{} gets the response to {call:x}: {answer:?}", pending.client)
         });
         let (Op::KeepAlive(id) | Op::TimeToLive(id)) = pending.op else {
             unreachable!("only questions about leases are relayed")
         };
-        self.note_served(&pending);
+        self.record_served(&pending);
         let revoked_at = self.observer.revoked.get(&id).map(|revoked| revoked.at);
         match answer {
             LeaseAnswer::Alive { .. } => {

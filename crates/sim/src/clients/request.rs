@@ -132,12 +132,16 @@ impl Clients {
 
     /// Picks one of the latest leases that are neither revoked nor long out of use.
     fn some_lease(&mut self, now: u64) -> Option<i64> {
-        let lives = |lease: &Lease| {
+        let incarnations = |lease: &Lease| {
             !lease.is_given_up
                 && lease.renewed.iter().max().is_some_and(|at| at + 30 * SECOND > now)
         };
-        let mut living: Vec<i64> =
-            self.leases.iter().filter(|(_, lease)| lives(lease)).map(|(id, _)| *id).collect();
+        let mut living: Vec<i64> = self
+            .leases
+            .iter()
+            .filter(|(_, lease)| incarnations(lease))
+            .map(|(id, _)| *id)
+            .collect();
         living.sort_unstable_by_key(|id| id.abs());
         let latest = &living[living.len().saturating_sub(4)..];
         (!latest.is_empty()).then(|| *self.rng.pick(latest))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::{Code, Error};
 
-use super::PendingCall;
+use super::PendingRequest;
 use super::bulk::BULK_CLIENT;
 use crate::world::{Action, World};
 
@@ -12,16 +12,16 @@ impl World {
     /// The deadline that a member derives from a request's timeout. It passes before the client
     /// gives up if the member's clock is fast or leaps. Bulk clients send no timeout, so that they
     /// meet the member's own.
-    pub(super) fn deadline_at_member(&self, pending: &PendingCall) -> Option<Duration> {
+    pub(super) fn deadline_at_member(&self, pending: &PendingRequest) -> Option<Duration> {
         if pending.client >= BULK_CLIENT {
             return None;
         }
         let timeout = Duration::from_nanos(pending.deadline.saturating_sub(self.now));
-        Some(self.clock(pending.site) + timeout)
+        Some(self.clock(pending.node) + timeout)
     }
 
     /// Sends a write again as a new request, if clientv3 would do so after this error. Returns whether it was sent.
-    pub(crate) fn retry(&mut self, site: usize, id: u64, error: Error) -> bool {
+    pub(crate) fn retry(&mut self, node: usize, id: u64, error: Error) -> bool {
         let Some(pending) = self.clients.pending.get(&id) else { return false };
         let is_context_error = matches!(error.code(), Code::Canceled | Code::DeadlineExceeded);
         let needs_token = !pending.caller.is_empty()
@@ -29,7 +29,7 @@ impl World {
         if pending.deadline <= self.now || !(is_context_error || needs_token) {
             return false;
         }
-        let Some(pending) = self.take(site, id) else { return false };
+        let Some(pending) = self.take(node, id) else { return false };
         // An entry with an outdated token is committed, and the observer checks that it changes nothing.
         if is_context_error {
             self.clients.without_effect.push(id);
@@ -38,10 +38,10 @@ impl World {
         let next = (member << 48) | self.clients.number();
         self.count_fault("retried write");
         self.trace
-            .say(self.now, || format!("c{} retries {id:x} as {next:x}: {error:?}", pending.client));
+            .log(self.now, || format!("c{} retries {id:x} as {next:x}: {error:?}", pending.client));
         self.clients.pending.insert(next, pending.clone());
         self.after(pending.deadline - self.now, Action::Timeout(next));
-        self.ask(site, next, pending.caller, &pending.op);
+        self.send_request(node, next, pending.caller, &pending.op);
         true
     }
 }

@@ -7,9 +7,9 @@ use raft::{Entry, Message, MessageType};
 use wal::SnapshotRecord;
 
 use super::history::Target;
-use super::scene::{Promise, Scene, Seat, TARGET};
+use super::scene::{Promise, Scene, TARGET, TestMember};
 use crate::observer::{Observer, state_checksums};
-use crate::process::{Death, Identity, Process, Settings};
+use crate::process::{Exit, Identity, Process, Settings};
 
 /// The maximum number of appends that a member may need to catch up with the leader's log.
 const APPENDS_MAX: usize = 8;
@@ -55,7 +55,7 @@ impl LeaderLog {
     ///
     /// # Errors
     /// If its log can't be read.
-    pub fn of(seat: &Seat) -> Result<Self, String> {
+    pub fn of(seat: &TestMember) -> Result<Self, String> {
         let replay = wal::open_for_read(&seat.disk, wal_dir(), &SnapshotRecord::default());
         let replay = replay.map_err(|err| failed("the leader's log", err))?;
         let mut entries = replay.entries;
@@ -91,7 +91,7 @@ impl Reference {
     ///
     /// # Errors
     /// A description of what is wrong.
-    pub fn judge(
+    pub fn check_image(
         &self,
         disk: &MemDisk,
         promise: &Promise,
@@ -111,16 +111,16 @@ impl Reference {
         }
         let mut scene =
             Scene::resumed(identity, disk.clone(), settings, observer, self.recoveries, seed);
-        let died = |death: Death| format!("the member exits: {death:?}");
-        scene.boot(TARGET).map_err(|death| format!("the member can't start: {death:?}"))?;
+        let died = |exit: Exit| format!("the member exits: {exit:?}");
+        scene.boot(TARGET).map_err(|exit| format!("the member can't start: {exit:?}"))?;
         let process = scene.seats[TARGET].process.as_deref().expect("started");
-        self.expect_sound(process)?;
+        self.expect_intact(process)?;
         let applied = process.applier.applied_index();
         scene.observer.learn(&self.observer, applied);
         if promise.term > 0 {
             expect_kept(disk, promise)?;
         }
-        self.go_on(&mut scene).map_err(died)?;
+        self.check_progress(&mut scene).map_err(died)?;
         if let Some(violation) = scene.observer.violations.first() {
             return Err(violation.clone());
         }
@@ -135,7 +135,7 @@ impl Reference {
     }
 
     /// Checks that the database is intact, and holds the state that belongs to its applied index.
-    fn expect_sound(&self, process: &Process) -> Result<(), String> {
+    fn expect_intact(&self, process: &Process) -> Result<(), String> {
         let view = process.applier.backend().reader().snapshot();
         if let Some(damage) = bolt::check(&view).first() {
             return Err(failed("the database is damaged", damage));
@@ -155,7 +155,7 @@ impl Reference {
     }
 
     /// Lets the member serve a put or, if there is a leader, follow it to the end of the log.
-    fn go_on(&self, scene: &mut Scene) -> Result<(), Death> {
+    fn check_progress(&self, scene: &mut Scene) -> Result<(), Exit> {
         let Some(log) = &self.log else {
             scene.put(10)?;
             return scene.wait();

@@ -25,7 +25,7 @@ pub enum HistoryStep {
     Compact,
     /// Defragments the database.
     Defragment,
-    /// Waits until all requests are answered.
+    /// Waits until all requests have completed.
     Wait,
     /// Lets this many milliseconds pass.
     Pass(u64),

@@ -16,13 +16,13 @@ use replica::{ConfProposal, Event, Proposal};
 use super::history::{CrashHistory, HistoryStep, Target};
 use crate::check::users::Users;
 use crate::observer::Observer;
-use crate::process::{Death, Identity, Output, Process, STAGES, Settings, Stage};
+use crate::process::{Exit, Identity, Output, Process, STAGES, Settings, Stage};
 use crate::rng::Rng;
 use crate::users;
 
 /// The seat of the member whose disk is examined, the target.
 pub const TARGET: usize = 0;
-/// The maximum number of rounds within which all requests must be answered.
+/// The maximum number of rounds within which all requests must complete.
 const ROUNDS_MAX: usize = 400;
 const KEYS: u64 = 6;
 
@@ -43,16 +43,16 @@ pub struct Promise {
 
 /// The time between two power failures of the target.
 #[derive(Debug)]
-pub struct Life {
+pub struct Incarnation {
     /// Its disk before each operation, and at the end.
     pub moments: Vec<Moment>,
-    /// What it has promised, in order; the first entry sums up earlier lives.
+    /// What it has promised, in order; the first entry sums up earlier incarnations.
     pub promises: Vec<Promise>,
 }
 
 /// A member with its disk.
 #[derive(Debug)]
-pub struct Seat {
+pub struct TestMember {
     /// The member's identity.
     pub identity: Identity,
     /// Its disk.
@@ -65,14 +65,14 @@ pub struct Seat {
 #[derive(Debug)]
 pub struct Scene {
     /// The target and, if there is one, the leader.
-    pub seats: Vec<Seat>,
+    pub seats: Vec<TestMember>,
     /// The settings of the members.
     pub settings: Settings,
     /// Compares what the members do.
     pub observer: Observer,
-    /// The lives of the target that have ended.
-    pub lives: Vec<Life>,
-    /// What the target has promised in its current life.
+    /// The incarnations of the target that have ended.
+    pub incarnations: Vec<Incarnation>,
+    /// What the target has promised in its current incarnation.
     pub promises: Vec<Promise>,
     /// Whether the target is connected with the leader.
     pub is_attached: bool,
@@ -90,23 +90,23 @@ pub struct Scene {
 /// The identities of the members of a history.
 #[must_use]
 pub fn identities(target: Target) -> Vec<Identity> {
-    let founders = match target {
+    let initial_members = match target {
         Target::Alone => &["target"][..],
         Target::Follower => &["target", "leader"][..],
         Target::Learner => &["leader"][..],
     };
     let urls: Vec<String> =
-        founders.iter().map(|name| format!("{name}=http://{name}:2380")).collect();
+        initial_members.iter().map(|name| format!("{name}=http://{name}:2380")).collect();
     let initial = InitialCluster::parse(&urls.join(",")).expect("these are URLs");
     let cluster = Cluster::bootstrap(&initial, "crash").expect("these are members");
-    let mut identities: Vec<Identity> = founders
+    let mut identities: Vec<Identity> = initial_members
         .iter()
         .map(|name| {
             let id = cluster.member_by_name(name).expect("a founder").id;
             Identity {
                 name: (*name).to_owned(),
                 metadata: wal::Metadata { node_id: id, cluster_id: cluster.id() },
-                founders: cluster.members().cloned().collect(),
+                initial_members: cluster.members().cloned().collect(),
             }
         })
         .collect();
@@ -114,7 +114,7 @@ pub fn identities(target: Target) -> Vec<Identity> {
         let name = "target".to_owned();
         let node_id = member_id(&["http://target:2380".to_owned()], "crash");
         let metadata = wal::Metadata { node_id, cluster_id: cluster.id() };
-        identities.insert(TARGET, Identity { name, metadata, founders: Vec::new() });
+        identities.insert(TARGET, Identity { name, metadata, initial_members: Vec::new() });
     }
     identities
 }
@@ -123,7 +123,7 @@ impl Scene {
     /// The members of a history, none of which has started.
     #[must_use]
     pub fn new(history: &CrashHistory, settings: Settings, mut rng: Rng) -> Self {
-        let seat = |identity| Seat { identity, disk: MemDisk::new(), process: None };
+        let seat = |identity| TestMember { identity, disk: MemDisk::new(), process: None };
         let mut weights = [0; STAGES.len()];
         weights.fill_with(|| rng.between(1, 8));
         let mut observer = Observer::default();
@@ -132,7 +132,7 @@ impl Scene {
             seats: identities(history.target).into_iter().map(seat).collect(),
             settings,
             observer,
-            lives: Vec::new(),
+            incarnations: Vec::new(),
             promises: vec![Promise::default()],
             is_attached: history.target != Target::Learner,
             rng,
@@ -157,10 +157,10 @@ impl Scene {
         seed: u64,
     ) -> Self {
         Self {
-            seats: vec![Seat { identity, disk, process: None }],
+            seats: vec![TestMember { identity, disk, process: None }],
             settings,
             observer,
-            lives: Vec::new(),
+            incarnations: Vec::new(),
             promises: vec![Promise::default()],
             is_attached: true,
             rng: Rng::new(seed),
@@ -179,7 +179,7 @@ impl Scene {
     ///
     /// # Errors
     /// If it can't start.
-    pub fn boot(&mut self, seat: usize) -> Result<(), Death> {
+    pub fn boot(&mut self, seat: usize) -> Result<(), Exit> {
         self.boots += 1;
         let place = &self.seats[seat];
         let seed = self.boots << 8;
@@ -188,7 +188,7 @@ impl Scene {
         let mut out = Vec::new();
         process.begin(&mut out, &mut self.observer)?;
         self.seats[seat].process = Some(Box::new(process));
-        self.hand_out(seat, out);
+        self.dispatch_outputs(seat, out);
         Ok(())
     }
 
@@ -196,7 +196,7 @@ impl Scene {
     ///
     /// # Errors
     /// If a member exits unexpectedly.
-    pub fn play(&mut self, history: &CrashHistory) -> Result<(), Death> {
+    pub fn play(&mut self, history: &CrashHistory) -> Result<(), Exit> {
         self.seats[TARGET].disk.record();
         if history.target == Target::Learner {
             self.boot(1)?;
@@ -213,11 +213,11 @@ impl Scene {
         for step in history.steps {
             self.step(*step)?;
         }
-        self.end_life();
+        self.end_incarnation();
         Ok(())
     }
 
-    fn step(&mut self, step: HistoryStep) -> Result<(), Death> {
+    fn step(&mut self, step: HistoryStep) -> Result<(), Exit> {
         match step {
             HistoryStep::Puts(count) => (0..count).try_for_each(|_| {
                 let len = *self.rng.pick(&[0, 10, 100, 400]);
@@ -230,7 +230,7 @@ impl Scene {
             HistoryStep::Deletes(count) => (0..count).try_for_each(|_| {
                 let key = self.key();
                 let request = pb::DeleteRangeRequest { key, ..Default::default() };
-                self.ask(OpRef::DeleteRange(&request.encode_to_vec()))
+                self.submit(OpRef::DeleteRange(&request.encode_to_vec()))
             })?,
             HistoryStep::Txns(count) => (0..count).try_for_each(|_| self.txn())?,
             HistoryStep::Leases(count) => (0..count).try_for_each(|number| self.lease(number))?,
@@ -238,7 +238,7 @@ impl Scene {
                 let change = users::change(&self.users, &mut self.rng);
                 // Root may make this change, whatever other requests are pending.
                 let granted = self.users.change(("root", u64::MAX), users::request(&change));
-                granted.map_or(Ok(()), |()| self.ask(users::request(&change)))
+                granted.map_or(Ok(()), |()| self.submit(users::request(&change)))
             })?,
             HistoryStep::Compact => {
                 let revision = self.seats[self.server()].process.as_ref().map_or(1, |process| {
@@ -246,7 +246,7 @@ impl Scene {
                 });
                 let physical = self.rng.chance(500_000);
                 let request = pb::CompactionRequest { revision: revision.max(1), physical };
-                self.ask(OpRef::Compaction(&request.encode_to_vec()))?;
+                self.submit(OpRef::Compaction(&request.encode_to_vec()))?;
             }
             HistoryStep::Defragment => {
                 if let Some(process) = &mut self.seats[TARGET].process {
@@ -307,21 +307,21 @@ impl Scene {
         self.waiting.clear();
     }
 
-    fn end_life(&mut self) {
+    fn end_incarnation(&mut self) {
         let moments = self.seats[TARGET].disk.recorded();
         let last = self.promises.iter().copied().reduce(Promise::and).unwrap_or_default();
         let first = Promise { operations: 0, ..last };
         let promises = std::mem::replace(&mut self.promises, vec![first]);
-        self.lives.push(Life { moments, promises });
+        self.incarnations.push(Incarnation { moments, promises });
     }
 
-    fn power_fails(&mut self) -> Result<(), Death> {
+    fn power_fails(&mut self) -> Result<(), Exit> {
         self.seats[TARGET].process = None;
         self.lost();
-        self.end_life();
+        self.end_incarnation();
         let mut rng = self.rng.fork();
-        let life = self.lives.last().expect("ended just now");
-        let last = life.moments.last().expect("at least the final moment is recorded");
+        let incarnation = self.incarnations.last().expect("ended just now");
+        let last = incarnation.moments.last().expect("at least the final moment is recorded");
         let disk = last.crashed(|_, _| rng.chance(600_000));
         disk.record();
         self.seats[TARGET].disk = disk;
@@ -336,9 +336,9 @@ impl Scene {
     ///
     /// # Errors
     /// If a member exits.
-    pub fn put(&mut self, len: u64) -> Result<(), Death> {
+    pub fn put(&mut self, len: u64) -> Result<(), Exit> {
         let request = self.put_request(len);
-        self.ask(OpRef::Put(&request.encode_to_vec()))
+        self.submit(OpRef::Put(&request.encode_to_vec()))
     }
 
     fn put_request(&mut self, len: u64) -> pb::PutRequest {
@@ -347,35 +347,35 @@ impl Scene {
         pb::PutRequest { key: self.key(), value: value.into(), ..Default::default() }
     }
 
-    fn txn(&mut self) -> Result<(), Death> {
+    fn txn(&mut self) -> Result<(), Exit> {
         let mut puts = [self.put_request(20), self.put_request(300)];
         puts[0].key = "a".into();
         let success = puts
             .into_iter()
             .map(|put| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) });
         let request = pb::TxnRequest { success: success.collect(), ..Default::default() };
-        self.ask(OpRef::Txn(&request.encode_to_vec()))
+        self.submit(OpRef::Txn(&request.encode_to_vec()))
     }
 
-    fn lease(&mut self, number: u64) -> Result<(), Death> {
+    fn lease(&mut self, number: u64) -> Result<(), Exit> {
         let id = number as i64 + 1;
         let grant = pb::LeaseGrantRequest { id, ttl: 100 };
-        self.ask(OpRef::LeaseGrant(&grant.encode_to_vec()))?;
+        self.submit(OpRef::LeaseGrant(&grant.encode_to_vec()))?;
         // A lease with two keys is revoked in steps.
         for _ in 0..2 {
             let put = pb::PutRequest { lease: id, ..self.put_request(5) };
-            self.ask(OpRef::Put(&put.encode_to_vec()))?;
+            self.submit(OpRef::Put(&put.encode_to_vec()))?;
         }
         if number.is_multiple_of(2) {
             let revoke = pb::LeaseRevokeRequest { id };
-            self.ask(OpRef::LeaseRevoke(&revoke.encode_to_vec()))?;
+            self.submit(OpRef::LeaseRevoke(&revoke.encode_to_vec()))?;
         }
         Ok(())
     }
 
     /// Proposes a request. Members then take a random number of turns, so that it may still be
     /// pending when the next one is proposed.
-    fn ask(&mut self, op: OpRef<'_>) -> Result<(), Death> {
+    fn submit(&mut self, op: OpRef<'_>) -> Result<(), Exit> {
         let id = self.request_id();
         let process = self.seats[self.server()].process.as_deref();
         let identity = process.map(|process| users::identity(process, "root")).unwrap_or_default();
@@ -411,14 +411,14 @@ impl Scene {
         id
     }
 
-    /// Runs rounds until all requests are answered and the target has caught up.
+    /// Runs rounds until all requests have completed and the target has caught up.
     ///
     /// # Errors
     /// If a member exits.
     ///
     /// # Panics
     /// If that takes too many rounds.
-    pub fn wait(&mut self) -> Result<(), Death> {
+    pub fn wait(&mut self) -> Result<(), Exit> {
         for _ in 0..ROUNDS_MAX {
             self.round()?;
             if self.waiting.is_empty() && !self.is_behind() {
@@ -430,7 +430,7 @@ impl Scene {
 
     /// Whether the target has yet to apply entries that the leader has applied.
     fn is_behind(&self) -> bool {
-        let applied = |seat: &Seat| seat.process.as_ref().map(|p| p.applier.applied_index());
+        let applied = |seat: &TestMember| seat.process.as_ref().map(|p| p.applier.applied_index());
         let own = applied(&self.seats[TARGET]);
         self.is_attached && own.is_some() && own < applied(&self.seats[self.server()])
     }
@@ -439,7 +439,7 @@ impl Scene {
     ///
     /// # Errors
     /// If a member exits.
-    pub fn round(&mut self) -> Result<(), Death> {
+    pub fn round(&mut self) -> Result<(), Exit> {
         while self.turn()? {}
         self.now += Duration::from_millis(20);
         for seat in 0..self.seats.len() {
@@ -449,13 +449,13 @@ impl Scene {
                 process.tick(self.now);
             }
             process.apply_tick(self.now, &mut out, &mut self.observer)?;
-            self.hand_out(seat, out);
+            self.dispatch_outputs(seat, out);
         }
         while self.turn()? {}
         Ok(())
     }
 
-    fn some_turns(&mut self) -> Result<(), Death> {
+    fn some_turns(&mut self) -> Result<(), Exit> {
         for _ in 0..self.rng.below(12) {
             self.turn()?;
         }
@@ -463,7 +463,7 @@ impl Scene {
     }
 
     /// Runs one stage of a member, or delivers a message. Returns false if there was nothing to do.
-    fn turn(&mut self) -> Result<bool, Death> {
+    fn turn(&mut self) -> Result<bool, Exit> {
         let mut choices: Vec<(usize, Stage, u64)> = Vec::new();
         for (number, seat) in self.seats.iter().enumerate() {
             let Some(process) = &seat.process else { continue };
@@ -487,11 +487,11 @@ impl Scene {
         let mut out = Vec::new();
         let Some(process) = &mut self.seats[seat].process else { return Ok(false) };
         process.run(stage, batch, self.now, &mut out, &mut self.observer)?;
-        self.hand_out(seat, out);
+        self.dispatch_outputs(seat, out);
         Ok(true)
     }
 
-    fn hand_out(&mut self, seat: usize, out: Vec<Output>) {
+    fn dispatch_outputs(&mut self, seat: usize, out: Vec<Output>) {
         for output in out {
             match output {
                 Output::Send(message) => self.post(seat, message, None),
@@ -524,7 +524,7 @@ impl Scene {
 
     fn post(&mut self, from: usize, message: Message, body: Option<Bytes>) {
         if from == TARGET {
-            self.note_promise(&message);
+            self.record_promise(&message);
         }
         let to = self.seats.iter().position(|seat| seat.identity.metadata.node_id == message.to);
         let both = self.is_attached || (from != TARGET && to != Some(TARGET));
@@ -532,14 +532,14 @@ impl Scene {
             Some(to) if both => self.mail.push_back((from, to, message, body)),
             _ if body.is_some() => {
                 let status = SnapshotStatus::Failure;
-                self.tell(from, Event::SnapshotSent { to: message.to, status });
+                self.send_event(from, Event::SnapshotSent { to: message.to, status });
             }
             _ => {}
         }
     }
 
     /// Records what the receiver of a message may rely on.
-    fn note_promise(&mut self, message: &Message) {
+    fn record_promise(&mut self, message: &Message) {
         let Message { msg_type, term, index, reject, to, .. } = *message;
         let mut promise = Promise { term, ..Promise::default() };
         match msg_type {
@@ -552,13 +552,13 @@ impl Scene {
         self.promise(promise);
     }
 
-    fn tell(&mut self, seat: usize, event: Event) {
+    fn send_event(&mut self, seat: usize, event: Event) {
         if let Some(process) = &mut self.seats[seat].process {
             process.send(event);
         }
     }
 
-    fn deliver(&mut self) -> Result<(), Death> {
+    fn deliver(&mut self) -> Result<(), Exit> {
         let Some((from, to, message, body)) = self.mail.pop_front() else { return Ok(()) };
         let Some(process) = &mut self.seats[to].process else { return Ok(()) };
         let Some(body) = body else {
@@ -567,13 +567,13 @@ impl Scene {
         };
         let receiver = message.to;
         process.receive_snapshot(message, &body, self.rng.below(1000), false)?;
-        self.tell(from, Event::SnapshotSent { to: receiver, status: SnapshotStatus::Finish });
+        self.send_event(from, Event::SnapshotSent { to: receiver, status: SnapshotStatus::Finish });
         Ok(())
     }
 
     /// Lets the target receive a message of a member that is not part of the scene.
     pub fn receive(&mut self, message: Message) {
-        self.tell(TARGET, Event::Peer(message));
+        self.send_event(TARGET, Event::Peer(message));
     }
 }
 

@@ -10,7 +10,7 @@ use replica::heal::{Loss, Obstacle, Refusal, Verdict};
 use super::limits::UNPROVEN;
 use super::{corrupt_alarms, has_stray_row};
 use crate::plan::SECOND;
-use crate::world::{Action, Site, World};
+use crate::world::{Action, Node, World};
 
 /// How long the members may take to heal after the faults have ended. The pauses between replacements count.
 const HEAL_WITHIN: u64 = 120 * SECOND;
@@ -18,73 +18,73 @@ const HEAL_WITHIN: u64 = 120 * SECOND;
 const TIE_MAX: u64 = 20 * SECOND;
 
 impl World {
-    /// Records that the member of a site has lost its WAL, so that it must never be heard of again.
-    pub(super) fn forget(&mut self, site: usize) {
-        self.observer.forgetful.insert(self.sites[site].identity.metadata.node_id);
-        self.sites[site].healer.is_log_hit = true;
+    /// Records that the member of a node has lost its WAL, so that it must never be heard of again.
+    pub(super) fn forget(&mut self, node: usize) {
+        self.observer.forgetful.insert(self.nodes[node].identity.metadata.node_id);
+        self.nodes[node].healer.is_log_hit = true;
     }
 
     /// Checks that a member that has itself replaced could not be repaired.
-    pub(super) fn expect_lost_log(&mut self, site: usize) {
-        let Site { healer, host, life, .. } = &self.sites[site];
+    pub(super) fn expect_lost_log(&mut self, node: usize) {
+        let Node { healer, host, incarnation, .. } = &self.nodes[node];
         let is_intact = match self.has_scripted_losses() {
-            true => *life > 0 && host.loss.is_none() && !self.joins(site),
+            true => *incarnation > 0 && host.loss.is_none() && !self.joins(node),
             false => healer.is_established && !healer.is_log_hit,
         };
         if is_intact {
-            self.observer.violation(format!("m{site} gives up its id, although its log is intact"));
+            self.observer.violation(format!("m{node} gives up its id, although its log is intact"));
         }
     }
 
     /// Checks that a member that gives its data up has a reason.
-    pub(super) fn expect_damage(&mut self, site: usize, name: &'static str) {
+    pub(super) fn expect_corruption(&mut self, node: usize, name: &'static str) {
         self.count_fault(name);
-        if !self.sites[site].healer.is_hit {
-            self.observer.violation(format!("m{site} gives up sound data: {name}"));
+        if !self.nodes[node].healer.is_hit {
+            self.observer.violation(format!("m{node} gives up sound data: {name}"));
         }
     }
 
-    pub(super) fn handle_refusal(&mut self, site: usize, refusal: &Refusal) {
-        let is_expected = self.must_be_member(site);
-        let healer = &mut self.sites[site].healer;
+    pub(super) fn handle_refusal(&mut self, node: usize, refusal: &Refusal) {
+        let is_expected = self.must_be_member(node);
+        let healer = &mut self.nodes[node].healer;
         healer.is_refused = true;
         // An operator starts a new member without knowing whether it was added. With standbys, a
         // switchover removes the initial members.
         if is_expected && !healer.is_removed && !self.has_scripted_losses() {
-            self.observer.violation(format!("m{site} is refused: {refusal}"));
+            self.observer.violation(format!("m{node} is refused: {refusal}"));
         }
-        self.kill(site);
-        self.after(2 * SECOND, Action::Boot(site));
+        self.kill(node);
+        self.after(2 * SECOND, Action::Boot(node));
     }
 
     /// Sends a snapshot that the monitor has released. Corruption that no voter could contradict is
     /// a known limitation, so the network loses such a snapshot. Any other corruption spreads, and
     /// [`World::check_healer`] finds it.
-    pub(super) fn release_snapshot(&mut self, site: usize, message: Message) {
-        let Some((monitor, process)) = self.sites[site].monitor() else { return };
+    pub(super) fn release_snapshot(&mut self, node: usize, message: Message) {
+        let Some((monitor, process)) = self.nodes[node].monitor() else { return };
         if has_stray_row(&process.reader) && monitor.verdict() == Some(Verdict::Unknown) {
             self.faults.insert(self.snapshot_limit(), 1);
             let status = SnapshotStatus::Failure;
-            return self.send_event(site, Event::SnapshotSent { to: message.to, status });
+            return self.send_event(node, Event::SnapshotSent { to: message.to, status });
         }
-        if let Some(process) = &mut self.sites[site].process {
+        if let Some(process) = &mut self.nodes[node].process {
             process.send_snapshot(message);
         }
-        self.schedule(site);
+        self.schedule(node);
     }
 
     /// Checks that corruption neither spreads nor passes a hash check, and records when a member is
     /// healed.
-    pub(super) fn check_healer(&mut self, site: usize) {
-        let place = &self.sites[site];
+    pub(super) fn check_healer(&mut self, node: usize) {
+        let place = &self.nodes[node];
         let Some((monitor, process)) = place.monitor() else { return };
         let is_confirmed = monitor.verdict() == Some(Verdict::Confirmed);
         if self.has_mistakes() {
-            return self.note_successor(site, is_confirmed);
+            return self.note_successor(node, is_confirmed);
         }
         if has_stray_row(&process.reader) {
             if is_confirmed || !place.healer.is_hit {
-                self.observer.violation(format!("m{site} has accepted damaged data"));
+                self.observer.violation(format!("m{node} has accepted damaged data"));
             }
         } else if (place.healer.is_hit || !place.healer.is_established)
             && !self.has_scripted_losses()
@@ -93,7 +93,7 @@ impl World {
             && self.is_stored(process.id, place.host.bound.is_some())
         {
             let event = if place.host.bound.is_some() { "standby healed" } else { "member healed" };
-            let healer = &mut self.sites[site].healer;
+            let healer = &mut self.nodes[node].healer;
             healer.is_established = true;
             healer.is_log_hit = false;
             if std::mem::take(&mut healer.is_hit) {
@@ -106,11 +106,11 @@ impl World {
     /// that has run. Until then a power failure can make them forget the promotion, so the cluster
     /// cannot tolerate the next loss yet.
     fn is_stored(&self, id: u64, is_standby: bool) -> bool {
-        let stored = |place: &Site| {
+        let stored = |place: &Node| {
             let file = place.process.as_ref()?.reader.backend().snapshot();
             Member::from_json(file.get(Bucket::Members.name(), hex(id).as_bytes()).ok()??).ok()
         };
-        let mut sound = self.sites[..self.plan.members].iter().filter(|place| !place.healer.is_hit);
+        let mut sound = self.nodes[..self.plan.members].iter().filter(|place| !place.healer.is_hit);
         sound.all(|place| {
             stored(place).is_some_and(|it| it.is_published() && it.is_learner == is_standby)
         })
@@ -128,63 +128,63 @@ impl World {
             && !self.is_healed()
         {
             self.count_fault(limit);
-            self.empty_damaged();
+            self.wipe_corrupted();
         }
         self.step_until(self.now + HEAL_WITHIN, "heal", Self::is_healed);
     }
 
-    /// Whether a site must end as a member. The addition of any other may have been lost.
-    fn must_be_member(&self, site: usize) -> bool {
-        site < self.plan.members || self.joins(site) || self.has_standbys()
+    /// Whether a node must end as a member. The addition of any other may have been lost.
+    fn must_be_member(&self, node: usize) -> bool {
+        node < self.plan.members || self.joins(node) || self.has_standbys()
     }
 
     pub(crate) fn is_healed(&self) -> bool {
         let members = self.members();
-        let is_sound = |site: &usize| {
-            let place = &self.sites[*site];
+        let is_sound = |node: &usize| {
+            let place = &self.nodes[*node];
             let is_calm = place.process.as_ref().is_some_and(|it| corrupt_alarms(it).is_empty());
-            is_calm && !place.is_weak() && self.is_voter(*site) == place.host.bound.is_none()
+            is_calm && !place.is_weak() && self.is_voter(*node) == place.host.bound.is_none()
         };
-        (0..self.sites.len())
-            .filter(|site| self.must_be_member(*site))
-            .all(|site| members.contains(&site))
+        (0..self.nodes.len())
+            .filter(|node| self.must_be_member(*node))
+            .all(|node| members.contains(&node))
             && members.iter().all(is_sound)
     }
 
     /// Whether the leader finds no majority for a hash, which happens if a deciding voter needs a snapshot.
     pub(crate) fn is_tied(&self) -> bool {
-        let leader = self.leader().and_then(|leader| self.sites[leader].monitor());
+        let leader = self.leader().and_then(|leader| self.nodes[leader].monitor());
         leader.is_some_and(|(monitor, _)| monitor.verdict() == Some(Verdict::Disputed))
     }
 
     /// Why the members need an operator, if they do. A member of etcd shows no history, so it
     /// cannot prove that it has all data of a corrupted member.
     fn known_limit(&self) -> Option<&'static str> {
-        let is_unproven = |place: &Site| {
+        let is_unproven = |place: &Node| {
             let keeps_data = match place.monitor() {
                 Some((monitor, _)) => monitor.verdict() == Some(Verdict::Diverged),
                 None => place.obstacle() == Some(Obstacle::OtherHistory),
             };
-            keeps_data && place.has_silent_damage()
+            keeps_data && place.has_silent_corruption()
         };
-        if self.has_etcd() && self.sites.iter().any(is_unproven) {
+        if self.has_etcd() && self.nodes.iter().any(is_unproven) {
             return Some(UNPROVEN);
         }
         self.is_tied().then_some(self.tie_limit())
     }
 
     /// Does what the log advises: empties the corrupted members.
-    fn empty_damaged(&mut self) {
-        for site in 0..self.sites.len() {
-            if self.sites[site].has_silent_damage() {
-                self.empty_disk(site);
-                self.after(0, Action::Boot(site));
+    fn wipe_corrupted(&mut self) {
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].has_silent_corruption() {
+                self.empty_disk(node);
+                self.after(0, Action::Boot(node));
             }
         }
     }
 
     /// Ends some runs with a loss that must not be healed.
-    pub(crate) fn try_the_incurable(&mut self) {
+    pub(crate) fn inject_unrecoverable_loss(&mut self) {
         match self.rng.below(4) {
             0 => self.empty_majority(),
             1 => self.remove_and_empty(),
@@ -197,16 +197,16 @@ impl World {
         self.count_fault("majority emptied");
         let emptied = 0..self.members().len().div_ceil(2).min(self.plan.members - 1);
         let is_majority = 2 * emptied.len() >= self.members().len();
-        for site in self.running() {
-            self.kill(site);
-            let is_emptied = emptied.contains(&site);
+        for node in self.running() {
+            self.kill(node);
+            let is_emptied = emptied.contains(&node);
             if is_emptied {
-                self.empty_disk(site);
+                self.empty_disk(node);
             }
-            self.after(if is_emptied { 0 } else { 2 * SECOND }, Action::Boot(site));
+            self.after(if is_emptied { 0 } else { 2 * SECOND }, Action::Boot(node));
         }
         self.run_until(self.now + 4 * SECOND);
-        if is_majority && self.sites[emptied].iter().any(|place| place.process.is_some()) {
+        if is_majority && self.nodes[emptied].iter().any(|place| place.process.is_some()) {
             self.observer.violation("an emptied member has started without a quorum".to_owned());
         }
     }
@@ -214,27 +214,27 @@ impl World {
     /// A member that an operator has removed must stay out, whether its data is gone or corrupted.
     fn remove_and_empty(&mut self) {
         let Some(leader) = self.leader() else { return };
-        let site = (leader + 1) % self.plan.members;
-        if !self.heals(site) {
+        let node = (leader + 1) % self.plan.members;
+        if !self.heals(node) {
             return;
         }
-        let id = self.sites[site].identity.metadata.node_id;
-        self.kill(site);
+        let id = self.nodes[node].identity.metadata.node_id;
+        self.kill(node);
         match self.rng.chance(500_000) {
-            true => self.empty_disk(site),
+            true => self.empty_disk(node),
             false => {
-                self.sites[site].files().record_loss(Loss::Entries, "").expect("the disk works")
+                self.nodes[node].files().record_loss(Loss::Entries, "").expect("the disk works")
             }
         }
         // No start that is still scheduled may come before the removal.
-        self.sites[site].healer.is_removed = true;
-        self.sites[site].is_gone = true;
+        self.nodes[node].healer.is_removed = true;
+        self.nodes[node].is_gone = true;
         self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
-        self.step_until(self.now + HEAL_WITHIN, "remove", |it| it.knows_as_removed(leader, site));
-        self.sites[site].is_gone = false;
-        self.after(0, Action::Boot(site));
-        let is_refused = |place: &Site| place.healer.is_refused;
-        self.step_until(self.now + HEAL_WITHIN, "refuse", |it| is_refused(&it.sites[site]));
+        self.step_until(self.now + HEAL_WITHIN, "remove", |it| it.knows_as_removed(leader, node));
+        self.nodes[node].is_gone = false;
+        self.after(0, Action::Boot(node));
+        let is_refused = |place: &Node| place.healer.is_refused;
+        self.step_until(self.now + HEAL_WITHIN, "refuse", |it| is_refused(&it.nodes[node]));
         self.count_fault("removed member refused");
     }
 }

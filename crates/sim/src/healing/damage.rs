@@ -11,7 +11,7 @@ use platform::{Disk, File, MemDisk, Open};
 use prost::Message as _;
 
 use crate::plan::MS;
-use crate::world::{Action, Site, World};
+use crate::world::{Action, Node, World};
 
 const DATABASE: &str = "/data/member/snap/db";
 /// The key of a row that stands for silent corruption. It changes the hash, no compaction removes
@@ -29,9 +29,9 @@ fn is_stray_row_in(rows: &backend::Reader) -> bool {
     rows.get(Bucket::Key, STRAY_REVISION).is_ok_and(|row| row.is_some())
 }
 
-impl Site {
+impl Node {
     /// Whether its member has silent corruption, while it runs or waits for its startup recovery.
-    pub(super) fn has_silent_damage(&self) -> bool {
+    pub(super) fn has_silent_corruption(&self) -> bool {
         self.rows().is_some_and(|rows| is_stray_row_in(&rows))
     }
 }
@@ -91,15 +91,15 @@ fn remove_log(disk: &MemDisk) -> std::io::Result<()> {
 impl World {
     /// Makes an initial member or a standby lose data in one of several ways, if a majority keeps
     /// its own. Returns whether it did.
-    pub(crate) fn lose_data(&mut self, site: usize) -> bool {
-        if !self.may_lose_data(site) {
+    pub(crate) fn lose_data(&mut self, node: usize) -> bool {
+        if !self.may_lose_data(node) {
             return false;
         }
-        let is_again = std::mem::replace(&mut self.sites[site].healer.is_hit, true);
-        self.kill(site);
-        self.mend_disk(site);
-        let disk = self.sites[site].disk.clone();
-        let kind = if !self.has_room_for_successor(site) {
+        let is_again = std::mem::replace(&mut self.nodes[node].healer.is_hit, true);
+        self.kill(node);
+        self.repair_disk(node);
+        let disk = self.nodes[node].disk.clone();
+        let kind = if !self.has_capacity_for_successor(node) {
             // Page corruption is the only kind of loss that never needs a member replacement.
             self.rng.between(4, 6)
         } else {
@@ -107,58 +107,58 @@ impl World {
         };
         let (name, is_done) = match kind {
             0 | 1 => {
-                self.empty_disk(site);
+                self.empty_disk(node);
                 ("emptied disk", true)
             }
             2 => {
-                self.forget(site);
+                self.forget(node);
                 ("emptied log", remove_log(&disk).is_ok())
             }
             3 => {
-                self.sites[site].healer.is_log_hit = true;
-                ("flipped bit", self.flip_bit(site))
+                self.nodes[node].healer.is_log_hit = true;
+                ("flipped bit", self.flip_bit(node))
             }
             4..=6 => ("damaged page", overwrite_page(&disk, self.rng.draw()).is_ok()),
             _ => {
-                self.raise_alarm(site);
+                self.raise_alarm(node);
                 ("silent damage", add_stray_row(&disk, Path::new(DATABASE)).is_ok())
             }
         };
         if is_done {
             self.count_fault(name);
-            self.trace.say(self.now, || format!("m{site} suffers: {name}"));
+            self.trace.log(self.now, || format!("m{node} suffers: {name}"));
         }
         let longest = *self.rng.pick(&[10 * MS, 100 * MS, 2000 * MS]);
         let delay = self.rng.below(longest);
-        self.after(delay, Action::Boot(site));
+        self.after(delay, Action::Boot(node));
         true
     }
 
     /// Excludes the two windows in which a wiped member cannot be recognized: before the others
     /// have persisted the bootstrap, and between its removal and its return.
-    fn may_lose_data(&self, site: usize) -> bool {
-        let is_weak = |other: &usize| *other != site && self.sites[*other].is_weak();
-        let place = &self.sites[site];
-        let founders = self.plan.members;
-        (site < founders || place.host.bound.is_some())
-            && (!place.healer.is_hit || self.has_room_for_successor(site))
+    fn may_lose_data(&self, node: usize) -> bool {
+        let is_weak = |other: &usize| *other != node && self.nodes[*other].is_weak();
+        let place = &self.nodes[node];
+        let initial_members = self.plan.members;
+        (node < initial_members || place.host.bound.is_some())
+            && (!place.healer.is_hit || self.has_capacity_for_successor(node))
             && place.process.is_some()
             && place.healer.is_established
-            && (0..founders).filter(is_weak).count() < (founders - 1) / 2
+            && (0..initial_members).filter(is_weak).count() < (initial_members - 1) / 2
     }
 
     /// Whether the standbys leave a learner slot for a member's replacement. Otherwise the member
     /// needs an operator if it loses its WAL.
-    pub(crate) fn has_room_for_successor(&self, site: usize) -> bool {
+    pub(crate) fn has_capacity_for_successor(&self, node: usize) -> bool {
         let limit = if self.has_etcd() { 1 } else { self.plan.learner_limit() };
-        self.plan.standbys.saturating_sub(usize::from(site >= self.plan.members)) < limit
+        self.plan.standbys.saturating_sub(usize::from(node >= self.plan.members)) < limit
     }
 
-    /// Ends the process of a site, and gives it a new disk.
-    pub fn empty_disk(&mut self, site: usize) {
-        self.kill(site);
-        self.forget(site);
-        self.sites[site].disk = MemDisk::new();
+    /// Ends the process of a node, and gives it a new disk.
+    pub fn empty_disk(&mut self, node: usize) {
+        self.kill(node);
+        self.forget(node);
+        self.nodes[node].disk = MemDisk::new();
     }
 
     /// Sometimes raises the alarm as etcd's checks do: for the corrupted member, for a wrong one,
@@ -167,15 +167,15 @@ impl World {
         let Some(&other) = self.running().first() else { return };
         if self.rng.chance(500_000) {
             let [right, wrong] =
-                [damaged, other].map(|it| self.sites[it].identity.metadata.node_id);
+                [damaged, other].map(|it| self.nodes[it].identity.metadata.node_id);
             let id = *self.rng.pick(&[right, right, wrong, 0]);
             self.propose_corrupt_alarm(other, AlarmAction::Activate, id);
         }
     }
 
     /// Sometimes corrupts the first snapshot of a replacement member in transit.
-    pub(crate) fn trouble_snapshot(&mut self, to: usize, database: Bytes) -> Bytes {
-        let place = &self.sites[to];
+    pub(crate) fn maybe_corrupt_snapshot(&mut self, to: usize, database: Bytes) -> Bytes {
+        let place = &self.nodes[to];
         let is_first = place.process.as_ref().is_some_and(|it| it.applier.applied_index() == 0);
         let is_hit = place.healer.is_hit || self.has_mistakes();
         let is_due = self.is_hostile && is_hit && is_first && !place.serves();
@@ -189,7 +189,7 @@ impl World {
     }
 
     /// Sometimes lets a donor give a database with a wrong row, or only a part of it.
-    pub(super) fn trouble_copy(&mut self, database: Bytes) -> Bytes {
+    pub(super) fn maybe_corrupt_copy(&mut self, database: Bytes) -> Bytes {
         match self.rng.below(8) {
             0 if self.is_hostile => with_stray_row(&database).unwrap_or(database),
             1 if self.is_hostile => {
@@ -200,22 +200,22 @@ impl World {
     }
 
     /// Sometimes ends the process while it puts a copy in the place of its database.
-    pub(super) fn maybe_interrupt_copy(&mut self, site: usize) {
+    pub(super) fn maybe_interrupt_copy(&mut self, node: usize) {
         if self.is_hostile && self.rng.chance(200_000) {
             self.count_fault("admission interrupted");
             let with_power = self.rng.chance(500_000);
-            self.end_within(site, 80, with_power);
+            self.end_within(node, 80, with_power);
         }
     }
 
     /// Sometimes ends a replacement between two steps, or within the next one.
-    pub(super) fn maybe_interrupt_clearance(&mut self, site: usize) {
+    pub(super) fn maybe_interrupt_recovery(&mut self, node: usize) {
         if self.is_hostile && self.rng.chance(100_000) {
             self.count_fault("admission interrupted");
             let with_power = self.rng.chance(500_000);
             match self.rng.chance(300_000) {
-                true => self.end_and_restart(site, with_power),
-                false => self.end_within(site, 40, with_power),
+                true => self.end_and_restart(node, with_power),
+                false => self.end_within(node, 40, with_power),
             }
         }
     }

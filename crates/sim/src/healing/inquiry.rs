@@ -12,7 +12,7 @@ use replica::heal::{self, Answer, Audit, PeerHash, Testimony, Witness};
 use super::{Task, url};
 use crate::plan::SECOND;
 use crate::process::guarded;
-use crate::world::{Site, World};
+use crate::world::{Node, World};
 
 /// How long a round waits for the linearizable reads of the members.
 const ROUND_MAX: u64 = SECOND;
@@ -26,7 +26,7 @@ pub(super) struct Round {
     id: u64,
     until: u64,
     asked: usize,
-    /// The life and the members of each site whose read has succeeded.
+    /// The incarnation and the members of each node whose read has succeeded.
     current: BTreeMap<usize, (u64, Cluster)>,
     /// The revisions of a hash check.
     revisions: Vec<i64>,
@@ -39,12 +39,12 @@ impl Round {
         self.current.len() == self.asked || self.until <= now
     }
 
-    pub(super) fn has_asked_others(&self) -> bool {
+    pub(super) fn has_queried_peers(&self) -> bool {
         self.audit.is_some()
     }
 }
 
-impl Site {
+impl Node {
     pub(super) fn testimony(&self) -> Option<Testimony> {
         let (monitor, process) = self.monitor()?;
         Some(Testimony {
@@ -70,83 +70,86 @@ impl Site {
 }
 
 impl World {
-    /// The sites that answer requests of `site`, including itself.
-    pub(crate) fn reachable(&self, site: usize) -> Vec<usize> {
+    /// The nodes that respond to requests from `node`, including itself.
+    pub(crate) fn reachable(&self, node: usize) -> Vec<usize> {
         let answers = |other: &usize| {
-            let place = &self.sites[*other];
-            let is_linked = self.net.is_open(site, *other) && self.net.is_open(*other, site);
+            let place = &self.nodes[*other];
+            let is_linked = self.net.is_open(node, *other) && self.net.is_open(*other, node);
             is_linked
-                && (place.copy_of.is_none() || *other == site)
+                && (place.copy_of.is_none() || *other == node)
                 && place.paused_until <= self.now
         };
-        (0..self.sites.len()).filter(answers).collect()
+        (0..self.nodes.len()).filter(answers).collect()
     }
 
-    fn begin_round(&mut self, site: usize, asked: &[usize], mut round: Round) {
+    fn begin_round(&mut self, node: usize, asked: &[usize], mut round: Round) {
         round.id = ROUND_MARK | self.rng.below(1 << 40);
         round.until = self.now + ROUND_MAX;
         for other in asked {
-            if let Some(process) = &self.sites[*other].process
+            if let Some(process) = &self.nodes[*other].process
                 && process.applier.cluster().members().any(Member::is_published)
             {
                 round.asked += 1;
                 self.send_event(*other, Event::Read { id: round.id });
             }
         }
-        self.sites[site].healer.round = Some(round);
+        self.nodes[node].healer.round = Some(round);
     }
 
-    /// Records a finished read of `site` if it belongs to a round.
-    pub(crate) fn note_round_read(&mut self, site: usize, id: u64) {
-        let waits = |place: &Site| place.healer.round.as_ref().is_some_and(|round| round.id == id);
-        let Some(asker) = self.sites.iter().position(waits) else { return };
-        let Site { process: Some(process), life, .. } = &self.sites[site] else { return };
-        let answer = (*life, process.applier.cluster().clone());
-        if let Some(round) = &mut self.sites[asker].healer.round {
-            round.current.insert(site, answer);
+    /// Records a finished read of `node` if it belongs to a round.
+    pub(crate) fn record_round_read(&mut self, node: usize, id: u64) {
+        let waits = |place: &Node| place.healer.round.as_ref().is_some_and(|round| round.id == id);
+        let Some(asker) = self.nodes.iter().position(waits) else { return };
+        let Node { process: Some(process), incarnation, .. } = &self.nodes[node] else { return };
+        let answer = (*incarnation, process.applier.cluster().clone());
+        if let Some(round) = &mut self.nodes[asker].healer.round {
+            round.current.insert(node, answer);
         }
     }
 
-    /// The sites whose read has succeeded, and whose process still runs.
+    /// The nodes whose read has succeeded, and whose process still runs.
     pub(super) fn still_current(&self, round: &Round) -> Vec<usize> {
-        let current = round.current.iter().filter(|(it, (life, _))| self.sites[**it].life == *life);
-        current.map(|(site, _)| *site).collect()
+        let current = round
+            .current
+            .iter()
+            .filter(|(it, (incarnation, _))| self.nodes[**it].incarnation == *incarnation);
+        current.map(|(node, _)| *node).collect()
     }
 
-    pub(super) fn begin_inquiry(&mut self, site: usize) {
-        self.begin_round(site, &self.reachable(site), Round::default());
+    pub(super) fn begin_inquiry(&mut self, node: usize) {
+        self.begin_round(node, &self.reachable(node), Round::default());
     }
 
-    /// The members that dial the URL of a site: the ID of each, the ID that it wants to reach, and
+    /// The members that dial the URL of a node: the ID of each, the ID that it wants to reach, and
     /// its own URLs.
-    pub(super) fn calls_to(&self, site: usize) -> Vec<(u64, u64, Vec<String>)> {
+    pub(super) fn dialers_of(&self, node: usize) -> Vec<(u64, u64, Vec<String>)> {
         let call = |other: usize| {
-            let process = self.sites[other].process.as_ref()?;
-            let listed = process.applier.cluster().members().find(|it| it.peer_urls == [url(site)]);
+            let process = self.nodes[other].process.as_ref()?;
+            let listed = process.applier.cluster().members().find(|it| it.peer_urls == [url(node)]);
             Some((process.id, listed?.id, vec![url(other)]))
         };
-        self.reachable(site).into_iter().filter_map(call).collect()
+        self.reachable(node).into_iter().filter_map(call).collect()
     }
 
-    /// The peers' responses to the startup recovery of a site. `of_copy` is the revision of a
+    /// The peers' responses to the startup recovery of a node. `of_copy` is the revision of a
     /// database that it has fetched.
-    pub(super) fn answers(&self, site: usize, round: &Round, of_copy: Option<i64>) -> heal::Round {
+    pub(super) fn answers(&self, node: usize, round: &Round, of_copy: Option<i64>) -> heal::Round {
         let mut answers = heal::Round::default();
-        let Some(Task::Clearance { clearance, since }) = &self.sites[site].healer.task else {
+        let Some(Task::Clearance { clearance, since }) = &self.nodes[node].healer.task else {
             return answers;
         };
         answers.elapsed = Duration::from_nanos(self.now - since);
         let asked = clearance.urls();
         let current = self.still_current(round);
-        let mut reached = self.reachable(site);
+        let mut reached = self.reachable(node);
         reached.retain(|other| asked.contains(&url(*other)));
         for &other in &reached {
             answers.answers.extend(self.answer(other, round).map(|answer| (url(other), answer)));
             let is_current = current.contains(&other);
             let compared = of_copy.or(clearance.revision_to_compare());
-            let witness = compared.and_then(|it| self.sites[other].witness(&[it], is_current));
+            let witness = compared.and_then(|it| self.nodes[other].witness(&[it], is_current));
             answers.witnesses.extend(witness.map(|witness| (url(other), witness)));
-            let place = &self.sites[other];
+            let place = &self.nodes[other];
             answers.superseded_urls.extend(place.knows_successor().then(|| url(other)));
             if let Some(Task::Clearance { clearance, .. }) = &place.healer.task
                 && clearance.cluster_id() == 0
@@ -157,7 +160,7 @@ impl World {
         }
         if clearance.needs_releases(&answers) {
             for other in reached {
-                let place = &self.sites[other];
+                let place = &self.nodes[other];
                 let process = place.process.as_ref();
                 let runs = (process.is_some() || place.is_applying()) && !place.runs_etcd;
                 answers.quorate_urls.extend(runs.then(|| url(other)));
@@ -169,9 +172,9 @@ impl World {
         answers
     }
 
-    fn answer(&self, site: usize, round: &Round) -> Option<Answer> {
-        let place = &self.sites[site];
-        match (round.current.get(&site), &place.process, &place.healer.task) {
+    fn answer(&self, node: usize, round: &Round) -> Option<Answer> {
+        let place = &self.nodes[node];
+        match (round.current.get(&node), &place.process, &place.healer.task) {
             (Some((_, cluster)), ..) => Some(Answer::Current(cluster.clone())),
             (_, Some(process), _) => {
                 let cluster = process.applier.cluster().clone();
@@ -186,53 +189,53 @@ impl World {
         }
     }
 
-    pub(super) fn begin_audit(&mut self, site: usize, revisions: Vec<i64>) {
-        self.begin_round(site, &[site], Round { revisions, ..Round::default() });
+    pub(super) fn begin_hash_check(&mut self, node: usize, revisions: Vec<i64>) {
+        self.begin_round(node, &[node], Round { revisions, ..Round::default() });
     }
 
     /// Records the member's own hashes, and has the others catch up. Without a quorum they could
     /// not.
-    pub(super) fn continue_audit(&mut self, site: usize, round: Round) {
-        let is_current = round.current.contains_key(&site);
-        let own = self.sites[site].testimony().unwrap_or_default();
+    pub(super) fn continue_hash_check(&mut self, node: usize, round: Round) {
+        let is_current = round.current.contains_key(&node);
+        let own = self.nodes[node].testimony().unwrap_or_default();
         let audit = Some(Audit { is_current, own, ..Audit::default() });
-        let mut others = self.reachable(site);
-        others.retain(|other| is_current && *other != site);
+        let mut others = self.reachable(node);
+        others.retain(|other| is_current && *other != node);
         self.begin_round(
-            site,
+            node,
             &others,
             Round { revisions: round.revisions, audit, ..Round::default() },
         );
     }
 
-    fn check_database(&self, site: usize, revisions: &[i64]) -> Result<Vec<mvcc::KvHash>, String> {
-        let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
+    fn check_database(&self, node: usize, revisions: &[i64]) -> Result<Vec<mvcc::KvHash>, String> {
+        let process = self.nodes[node].process.as_ref().expect("a monitor ends with its process");
         let checked = guarded(|| Ok(heal::check_database(&process.reader, revisions)));
         checked.unwrap_or_else(|panic| Err(format!("{panic:?}")))
     }
 
-    pub(super) fn audit(&mut self, site: usize, round: Round) -> io::Result<Audit> {
+    pub(super) fn audit(&mut self, node: usize, round: Round) -> io::Result<Audit> {
         let current = self.still_current(&round);
         let mut audit = round.audit.unwrap_or_default();
-        let mut checked = self.check_database(site, &round.revisions);
+        let mut checked = self.check_database(node, &round.revisions);
         if checked.is_err() {
-            self.mend_running(site)?;
-            checked = self.check_database(site, &round.revisions);
+            self.repair_running(node)?;
+            checked = self.check_database(node, &round.revisions);
         }
         match checked {
             Ok(hashes) => audit.hashes = hashes,
             Err(damage) => audit.damage = Some(damage),
         }
-        let process = self.sites[site].process.as_ref().expect("a monitor ends with its process");
-        for other in self.reachable(site) {
+        let process = self.nodes[node].process.as_ref().expect("a monitor ends with its process");
+        for other in self.reachable(node) {
             // As in the server, the response from a URL counts for the voter that is listed with
             // it, unless it is of another cluster.
             let mut voters = process.applier.cluster().voters();
             if let Some(voter) =
                 voters.find(|it| it.peer_urls == [url(other)] && it.id != process.id)
-                && self.cluster_of(other) == self.cluster_of(site)
+                && self.cluster_of(other) == self.cluster_of(node)
             {
-                let witness = self.sites[other].witness(&round.revisions, current.contains(&other));
+                let witness = self.nodes[other].witness(&round.revisions, current.contains(&other));
                 audit.witnesses.extend(witness.map(|witness| (voter.id, witness)));
             }
         }

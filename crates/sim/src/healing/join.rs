@@ -12,15 +12,15 @@ const INCARNATION: u64 = 3 * SECOND;
 const JOINERS_MAX: usize = 2;
 
 impl World {
-    /// Whether a site has `--join`. An operator who removes a member for good drops the flag.
-    pub(crate) fn joins(&self, site: usize) -> bool {
+    /// Whether a node has `--join`. An operator who removes a member for good drops the flag.
+    pub(crate) fn joins(&self, node: usize) -> bool {
         self.plan.features.has(Feature::Join)
-            && self.heals(site)
-            && !self.sites[site].healer.is_removed
+            && self.heals(node)
+            && !self.nodes[node].healer.is_removed
     }
 
-    pub(super) fn join_options(&self, site: usize) -> Option<Join> {
-        self.joins(site).then(|| Join {
+    pub(super) fn join_options(&self, node: usize) -> Option<Join> {
+        self.joins(node).then(|| Join {
             incarnation: (self.now / INCARNATION).to_string(),
             is_wanted: true,
             seed: self.now,
@@ -30,13 +30,13 @@ impl World {
 
     /// Starts a new member without `member add`. Returns whether it did.
     pub(crate) fn start_joiner(&mut self) -> bool {
-        let site = self.sites.len();
-        if site >= self.plan.members + JOINERS_MAX {
+        let node = self.nodes.len();
+        if node >= self.plan.members + JOINERS_MAX {
             return false;
         }
-        self.add_spare_site();
-        self.sites[site].is_gone = false;
-        self.after(0, Action::Boot(site));
+        self.add_spare_node();
+        self.nodes[node].is_gone = false;
+        self.after(0, Action::Boot(node));
         self.count_fault("member joins");
         true
     }

@@ -10,9 +10,9 @@ use replica::heal::{self, Step};
 
 use super::inquiry::Round;
 use super::{Task, url};
-use crate::world::{Site, World};
+use crate::world::{Node, World};
 
-impl Site {
+impl Node {
     /// The rows that it gives to others.
     pub(super) fn rows(&self) -> Option<backend::Reader> {
         match &self.healer.task {
@@ -24,67 +24,67 @@ impl Site {
 }
 
 impl World {
-    /// The URLs and the rows of the others that a site reaches.
-    fn donors(&self, site: usize) -> Vec<(String, backend::Reader)> {
-        let others = self.reachable(site).into_iter().filter(|other| *other != site);
-        others.filter_map(|other| Some((url(other), self.sites[other].rows()?))).collect()
+    /// The URLs and the rows of the others that a node reaches.
+    fn donors(&self, node: usize) -> Vec<(String, backend::Reader)> {
+        let others = self.reachable(node).into_iter().filter(|other| *other != node);
+        others.filter_map(|other| Some((url(other), self.nodes[other].rows()?))).collect()
     }
 
     /// Repairs the pages of a member that runs.
-    pub(super) fn mend_running(&mut self, site: usize) -> io::Result<()> {
-        let Some(rows) = self.sites[site].rows() else { return Ok(()) };
+    pub(super) fn repair_running(&mut self, node: usize) -> io::Result<()> {
+        let Some(rows) = self.nodes[node].rows() else { return Ok(()) };
         let mut mender = Mender::new(bolt::ReadTx::clone(&rows.snapshot()));
-        for (_, donor) in self.donors(site) {
+        for (_, donor) in self.donors(node) {
             let mended = mender.mend(|question| Some(donor.rows_for(&question)));
-            self.note_mended(site, mended.map_err(io::Error::other)?.len());
+            self.note_mended(node, mended.map_err(io::Error::other)?.len());
         }
         Ok(())
     }
 
     /// Repairs the pages of a member that waits for its startup recovery.
-    pub(super) fn mend_waiting(&mut self, site: usize) -> io::Result<()> {
-        let donors = self.donors(site);
-        let Some(Task::Clearance { clearance, .. }) = &mut self.sites[site].healer.task else {
+    pub(super) fn repair_waiting(&mut self, node: usize) -> io::Result<()> {
+        let donors = self.donors(node);
+        let Some(Task::Clearance { clearance, .. }) = &mut self.nodes[node].healer.task else {
             return Ok(());
         };
         let mended = clearance.mend(|url, question| {
             donors.iter().find(|(at, _)| at == url).map(|(_, rows)| rows.rows_for(&question))
         })?;
-        self.note_mended(site, mended.len());
+        self.note_mended(node, mended.len());
         Ok(())
     }
 
-    fn note_mended(&mut self, site: usize, pages: usize) {
+    fn note_mended(&mut self, node: usize, pages: usize) {
         if pages > 0 {
             self.count_fault("page mended");
-            self.trace.say(self.now, || format!("m{site} has mended {pages} pages"));
+            self.trace.log(self.now, || format!("m{node} has mended {pages} pages"));
         }
     }
 
     /// Executes [`Step::Copy`].
     pub(super) fn copy_database(
         &mut self,
-        site: usize,
+        node: usize,
         from: &str,
         round: &Round,
     ) -> io::Result<Step> {
-        let donor = self.reachable(site).into_iter().find(|other| url(*other) == from);
-        let file = donor.and_then(|donor| self.sites[donor].rows()).map(|rows| rows.snapshot());
+        let donor = self.reachable(node).into_iter().find(|other| url(*other) == from);
+        let file = donor.and_then(|donor| self.nodes[donor].rows()).map(|rows| rows.snapshot());
         let revision = file.as_deref().and_then(heal::revision_to_compare);
         let database = file.and_then(|file| {
             let mut database = vec![0; file.size() as usize];
             file.image().read_at(0, &mut database).ok().map(|_| Bytes::from(database))
         });
         if let Some((donor, database)) = donor.zip(database) {
-            self.note_snapshot(donor, site, &database);
-            let database = self.trouble_copy(database);
-            let file = self.sites[site].files().receive_copy(database.len() as u64)?;
+            self.record_snapshot(donor, node, &database);
+            let database = self.maybe_corrupt_copy(database);
+            let file = self.nodes[node].files().receive_copy(database.len() as u64)?;
             file.write_all_at(&database, 0)?;
             file.sync_all()?;
         }
-        let answers = self.answers(site, round, revision);
-        self.maybe_interrupt_copy(site);
-        let Some(Task::Clearance { clearance, .. }) = &mut self.sites[site].healer.task else {
+        let answers = self.answers(node, round, revision);
+        self.maybe_interrupt_copy(node);
+        let Some(Task::Clearance { clearance, .. }) = &mut self.nodes[node].healer.task else {
             unreachable!("a clearance has asked for the copy");
         };
         let step = clearance.take_copy(&answers)?;
@@ -97,8 +97,8 @@ impl World {
     }
 
     /// Records the handshake that a member's transport sends before a message.
-    pub(crate) fn introduce(&mut self, site: usize) {
-        let Site { process, healer, .. } = &mut self.sites[site];
+    pub(crate) fn introduce(&mut self, node: usize) {
+        let Node { process, healer, .. } = &mut self.nodes[node];
         if let Some(history) = process.as_ref().and_then(|process| process.history.as_ref()) {
             healer.introduction = history.introduction();
         } else if healer.task.is_some() {
@@ -108,10 +108,10 @@ impl World {
 
     /// Whether the receiver of a message rejects it because of the sender's history.
     pub(crate) fn refuses_history(&mut self, from: usize, to: usize) -> bool {
-        let history = self.sites[to].process.as_ref().and_then(|process| process.history.as_ref());
-        let refuses = history.is_some_and(|it| !it.admits(&self.sites[from].healer.introduction));
+        let history = self.nodes[to].process.as_ref().and_then(|process| process.history.as_ref());
+        let refuses = history.is_some_and(|it| !it.admits(&self.nodes[from].healer.introduction));
         if refuses {
-            self.sites[to].healer.has_refused = true;
+            self.nodes[to].healer.has_refused = true;
             self.count_fault("message of another history");
             if !self.has_mistakes() {
                 self.observer

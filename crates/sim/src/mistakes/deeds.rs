@@ -12,32 +12,32 @@ use crate::plan::SECOND;
 use crate::world::World;
 
 /// How old the responses may be on which a member acts. It cannot know of a fault that is younger.
-const ANSWER_AGE_MAX: u64 = 2 * SECOND;
+const RESPONSE_AGE_MAX: u64 = 2 * SECOND;
 
 impl World {
-    fn blame(&mut self, site: usize, deed: String) {
-        self.observer.violations.push(format!("m{site} {deed}"));
+    fn report_violation(&mut self, node: usize, operation: String) {
+        self.observer.violations.push(format!("m{node} {operation}"));
     }
 
-    /// The acknowledged writes that a site would serve.
-    pub(super) fn served_by(&self, site: usize) -> Writes {
-        let mut writes = volume::committed(&self.sites[site].disk);
-        let rows = self.sites[site].process.as_deref().and_then(rows);
+    /// The acknowledged writes that a node would serve.
+    pub(super) fn served_by(&self, node: usize) -> Writes {
+        let mut writes = volume::committed(&self.nodes[node].disk);
+        let rows = self.nodes[node].process.as_deref().and_then(rows);
         writes.extend(rows.into_iter().flatten().map(|row| row.write));
         writes.retain(|write| self.operator.receipts.is_acknowledged(*write));
         writes
     }
 
-    /// The writes that a site is responsible for. A replacement member's unverified copy has none:
+    /// The writes that a node is responsible for. A replacement member's unverified copy has none:
     /// it has never served, and the member's own files are quarantined. `rule.rs` still detects the
     /// loss of a last copy.
-    fn own_writes(&self, site: usize) -> Writes {
-        if self.sites[site].machine.facts.is_copied { Writes::new() } else { self.served_by(site) }
+    fn own_writes(&self, node: usize) -> Writes {
+        if self.nodes[node].machine.facts.is_copied { Writes::new() } else { self.served_by(node) }
     }
 
-    /// Those of `writes` that none of the `sites` has received.
-    fn lacking(&self, mut writes: Writes, sites: &[usize]) -> Writes {
-        for place in sites.iter().map(|site| &self.sites[*site]) {
+    /// Those of `writes` that none of the `nodes` has received.
+    fn lacking(&self, mut writes: Writes, nodes: &[usize]) -> Writes {
+        for place in nodes.iter().map(|node| &self.nodes[*node]) {
             if !writes.is_empty() {
                 writes = &(&writes - &volume::in_use(&place.disk)) - &place.machine.facts.erased;
             }
@@ -45,54 +45,58 @@ impl World {
         writes
     }
 
-    /// The other sites that count for `site`: those that run, and those that did until a moment ago.
-    fn present_beside(&self, site: usize) -> Vec<usize> {
+    /// The other nodes that count for `node`: those that run, and those that did until a moment ago.
+    fn present_beside(&self, node: usize) -> Vec<usize> {
         let is_present = |other: &usize| {
-            let place = &self.sites[*other];
+            let place = &self.nodes[*other];
             let runs = place.process.is_some() && !place.machine.is_cut;
-            let has_run = self.now < place.machine.struck_at + ANSWER_AGE_MAX;
-            *other != site && place.copy_of.is_none() && (runs || has_run)
+            let has_run = self.now < place.machine.struck_at + RESPONSE_AGE_MAX;
+            *other != node && place.copy_of.is_none() && (runs || has_run)
         };
-        (0..self.sites.len()).filter(is_present).collect()
+        (0..self.nodes.len()).filter(is_present).collect()
     }
 
     /// An empty member must not bootstrap the cluster again while it can reach a member that has
     /// data.
-    pub(super) fn judge_founding(&mut self, site: usize, id: u64, initial: &Cluster) {
+    pub(super) fn check_bootstrap(&mut self, node: usize, id: u64, initial: &Cluster) {
         if !self.plan.heals() || initial.member(id).is_none() {
             return;
         }
-        for other in self.reachable(site).into_iter().filter(|other| *other < self.plan.members) {
-            if self.sites[other].process.is_some() && !self.served_by(other).is_empty() {
-                return self.blame(site, format!("starts empty beside the data of m{other}"));
+        for other in self.reachable(node).into_iter().filter(|other| *other < self.plan.members) {
+            if self.nodes[other].process.is_some() && !self.served_by(other).is_empty() {
+                return self
+                    .report_violation(node, format!("starts empty beside the data of m{other}"));
             }
         }
     }
 
     /// Only the operator forces a new cluster, and that keeps all acknowledged writes of the WAL.
-    pub(super) fn judge_force(&mut self, site: usize, restarts_itself: bool) {
+    pub(super) fn check_force_new_cluster(&mut self, node: usize, restarts_itself: bool) {
         if restarts_itself {
-            self.blame(site, "forces a new cluster when it restarts itself".to_owned());
+            self.report_violation(node, "forces a new cluster when it restarts itself".to_owned());
         }
-        let logged = &self.sites[site].machine.logged_before_force;
-        let lost = &(logged & &self.operator.receipts.acknowledged()) - &self.served_by(site);
+        let logged = &self.nodes[node].machine.logged_before_force;
+        let lost = &(logged & &self.operator.receipts.acknowledged()) - &self.served_by(node);
         if !lost.is_empty() {
-            self.blame(site, format!("drops the acknowledged writes {lost:?} in a forced start"));
+            self.report_violation(
+                node,
+                format!("drops the acknowledged writes {lost:?} in a forced start"),
+            );
         }
     }
 
     /// A member that could go on must not stop while the quorum needs it, or if it has writes that the others lack.
-    pub(crate) fn judge_stop(&mut self, site: usize, loss: Loss) {
+    pub(crate) fn check_stop(&mut self, node: usize, loss: Loss) {
         if !self.has_mistakes() {
             return;
         }
         self.count_fault("member stopped to heal");
-        self.sites[site].machine.is_being_replaced = true;
-        let (Some(process), None) = (&self.sites[site].process, self.sites[site].copy_of) else {
+        self.nodes[node].machine.is_being_replaced = true;
+        let (Some(process), None) = (&self.nodes[node].process, self.nodes[node].copy_of) else {
             return;
         };
         let cluster = process.applier.cluster();
-        let present = self.present_beside(site);
+        let present = self.present_beside(node);
         let votes = |other: &&usize| {
             super::operator::member_at(cluster, **other).is_some_and(|it| !it.is_learner)
         };
@@ -100,58 +104,67 @@ impl World {
         let voters = cluster.voters().count();
         // A member of another history is in no quorum with them.
         if loss == Loss::Damage
-            && self.is_voter(site)
+            && self.is_voter(node)
             && others <= voters / 2
             && others + 1 > voters / 2
         {
-            return self.blame(site, "stops although the quorum needs it".to_owned());
+            return self.report_violation(node, "stops although the quorum needs it".to_owned());
         }
         let is_calm =
-            |other: &usize| self.now >= self.sites[*other].machine.struck_at + ANSWER_AGE_MAX;
-        let lacking = self.lacking(self.own_writes(site), &present);
+            |other: &usize| self.now >= self.nodes[*other].machine.struck_at + RESPONSE_AGE_MAX;
+        let lacking = self.lacking(self.own_writes(node), &present);
         if present.iter().all(is_calm) && !lacking.is_empty() {
-            self.blame(site, format!("gives way to members that lack its writes {lacking:?}"));
+            self.report_violation(
+                node,
+                format!("gives way to members that lack its writes {lacking:?}"),
+            );
         }
     }
 
     /// Records what a member holds when its startup recovery begins.
-    pub(crate) fn note_clearance(&mut self, site: usize) {
-        self.sites[site].machine.restarts_itself = false;
+    pub(crate) fn record_startup_recovery(&mut self, node: usize) {
+        self.nodes[node].machine.restarts_itself = false;
         if self.has_mistakes() {
-            self.sites[site].machine.facts.held = self.own_writes(site);
+            self.nodes[node].machine.facts.held = self.own_writes(node);
         }
     }
 
     /// A process must remove only its own member, and only for a cluster that has all its writes. `witnesses` are the members
     /// that have just shown it a quorum.
-    pub(crate) fn judge_proposal(&mut self, site: usize, message: &Message, witnesses: &[usize]) {
+    pub(crate) fn check_proposal(&mut self, node: usize, message: &Message, witnesses: &[usize]) {
         let change = message.entries.first().map(|entry| ConfChange::decode(entry.data.clone()));
         let Some(Ok(ConfChange { change_type: ConfChangeType::RemoveNode, node_id, .. })) = change
         else {
             return;
         };
-        if let Some(original) = self.sites[site].copy_of {
-            return self.blame(site, format!("is a copy, and removes the member at m{original}"));
+        if let Some(original) = self.nodes[node].copy_of {
+            return self.report_violation(
+                node,
+                format!("is a copy, and removes the member at m{original}"),
+            );
         }
-        let machine = &mut self.sites[site].machine;
+        let machine = &mut self.nodes[node].machine;
         machine.is_being_replaced = true;
         if machine.replaced.insert(node_id) {
             let held = machine.facts.held.clone();
-            self.expect_kept(site, held, witnesses);
+            self.expect_kept(node, held, witnesses);
         }
     }
 
-    fn expect_kept(&mut self, site: usize, writes: Writes, witnesses: &[usize]) {
+    fn expect_kept(&mut self, node: usize, writes: Writes, witnesses: &[usize]) {
         let lacking = self.lacking(writes, witnesses);
         if !witnesses.is_empty() && !lacking.is_empty() {
-            self.blame(site, format!("gives up the writes {lacking:?}, which the cluster lacks"));
+            self.report_violation(
+                node,
+                format!("gives up the writes {lacking:?}, which the cluster lacks"),
+            );
         }
     }
 
     /// Called when self-healing has changed files. What it quarantines must be in the cluster, and
     /// must stay on the disk until a verified successor has it.
-    pub(crate) fn judge_files(&mut self, site: usize, witnesses: &[usize]) {
-        let place = &mut self.sites[site];
+    pub(crate) fn check_quarantine(&mut self, node: usize, witnesses: &[usize]) {
+        let place = &mut self.nodes[node];
         let facts = &mut place.machine.facts;
         if place.process.is_none() && !facts.held.is_empty() {
             let moved = &facts.held - &volume::in_use(&place.disk);
@@ -159,23 +172,26 @@ impl World {
             facts.owed.extend(&moved);
             if !moved.is_empty() {
                 self.count_fault("files moved aside");
-                self.expect_kept(site, moved, witnesses);
+                self.expect_kept(node, moved, witnesses);
             }
         }
-        let place = &self.sites[site];
+        let place = &self.nodes[node];
         if !place.machine.facts.owed.is_empty() {
             let deleted = &place.machine.facts.owed - &volume::aside(&place.disk);
             if !deleted.is_empty() {
-                self.blame(site, format!("deletes {deleted:?} before a successor is verified"));
+                self.report_violation(
+                    node,
+                    format!("deletes {deleted:?} before a successor is verified"),
+                );
             }
         }
     }
 
     /// Records the progress of a successor. `is_confirmed` says that its last hash check has found
     /// a majority for its data.
-    pub(crate) fn note_successor(&mut self, site: usize, is_confirmed: bool) {
-        let is_voter = self.is_voter(site);
-        let place = &mut self.sites[site];
+    pub(crate) fn note_successor(&mut self, node: usize, is_confirmed: bool) {
+        let is_voter = self.is_voter(node);
+        let place = &mut self.nodes[node];
         let Some(process) = &place.process else { return };
         if place.machine.replaced.contains(&process.id) || !is_confirmed {
             return;
@@ -191,14 +207,14 @@ impl World {
             return;
         }
         if has_stray_row(&process.reader) {
-            return self.blame(site, "has accepted a damaged snapshot".to_owned());
+            return self.report_violation(node, "has accepted a damaged snapshot".to_owned());
         }
         place.machine.facts.owed.clear();
     }
 
     /// Forgets what a power failure has taken because it was never fsynced.
-    pub(crate) fn note_power_failure(&mut self, site: usize) {
-        let place = &mut self.sites[site];
+    pub(crate) fn record_power_failure(&mut self, node: usize) {
+        let place = &mut self.nodes[node];
         if !place.machine.facts.owed.is_empty() {
             place.machine.facts.owed = &place.machine.facts.owed & &volume::aside(&place.disk);
         }

@@ -1,4 +1,4 @@
-//! Compares the outcome of a run with that of its twin, the control run without self-healing. Lists
+//! Compares the outcome of a run with that of its control run, which has no self-healing. Lists
 //! the possible regressions and their exemptions. No exemption applies to `rule.rs`.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use super::rule::Evidence;
 use super::volume;
 use super::writes::{Writes, rows};
 use crate::plan::{MS, SECOND};
-use crate::world::{Site, World};
+use crate::world::{Node, World};
 
 /// After the faults, members that heal get at least this long, so that a hash check takes place.
 const SETTLE_MIN: u64 = 3 * SECOND;
@@ -45,26 +45,26 @@ impl fmt::Display for Harm {
     }
 }
 
-/// An exemption that allows a run to end worse than its twin. The list is exhaustive, and the
+/// An exemption that allows a run to end worse than its control run. The list is exhaustive, and the
 /// summary counts each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
-    /// Members wait, and the twin serves only because it has lost acknowledged writes or serves a state that never existed.
+    /// Members wait, and the control run serves only because it has lost acknowledged writes or serves a state that never existed.
     /// Waiting with the data intact is the better end.
     TwinServesWrongData,
-    /// Members wait, and in the twin a wiped member votes under its old ID. That can lose any
+    /// Members wait, and in the control run a wiped member votes under its old ID. That can lose any
     /// acknowledged write, and a wiped member cannot know that it will not.
     TwinVotesWithoutLog,
     /// A member stays out with acknowledged writes that the cluster lacks, or with a restored backup that no majority has
     /// confirmed. Only an operator may give those up.
     KeepsItsData,
     /// The operator has deleted the last copy, and so those of the whole quorum that had
-    /// acknowledged the write. If the twin has one left, it was in flight to a member that had
+    /// acknowledged the write. If the control run has one left, it was in flight to a member that had
     /// none.
     OperatorDeleted,
     /// A known limitation. The operator has put a majority back to older data, which it serves,
     /// while a member with newer data was waiting for its replacement. That member keeps the writes
-    /// and raises an alarm. In the twin it may win the election.
+    /// and raises an alarm. In the control run it may win the election.
     MajorityWentBack,
     /// A known limitation. No hash has a majority, so the leader raises an alarm and sends no
     /// snapshot, which could spread corruption.
@@ -82,12 +82,12 @@ pub(super) enum Excuse {
     LossInReplacement,
     /// A known limitation. The operator has put a member's old data in the place of its
     /// successor's, by a mount, a rollback or a restore. That destroys a voter with its log,
-    /// whereas the twin has never replaced the old one.
+    /// whereas the control run has never replaced the old one.
     SuccessorDestroyed,
     /// A known limitation. The quorum needs a member that stays out with a restored backup. In the
     /// twin, a snapshot overwrites that.
     QuorumWaits,
-    /// The twin has the same regression with different random timing, for example with another
+    /// The control run has the same regression with different random timing, for example with another
     /// election winner.
     Luck,
     /// Most reruns do not have the regression, and no action of this run has violated an invariant.
@@ -123,29 +123,29 @@ impl Excuse {
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) evidence: Evidence,
-    /// The sites that acknowledge writes.
+    /// The nodes that acknowledge writes.
     serving: BTreeSet<usize>,
     acknowledged: Writes,
-    /// The acknowledged writes that none of these sites has. Without such sites, those that no running one has.
+    /// The acknowledged writes that none of these nodes has. Without such nodes, those that no running one has.
     unserved: Writes,
-    /// The serving sites with a mix of two histories or a wrong value.
+    /// The serving nodes with a mix of two histories or a wrong value.
     unreal: BTreeSet<usize>,
-    /// The unserved writes that other sites keep.
+    /// The unserved writes that other nodes keep.
     kept_out: Writes,
-    /// The other sites that hold unserved writes or a restored backup.
+    /// The other nodes that hold unserved writes or a restored backup.
     keepers: BTreeSet<usize>,
-    /// The sites whose volume was exchanged during their replacement.
+    /// The nodes whose volume was exchanged during their replacement.
     without_journal: BTreeSet<usize>,
-    /// The sites that wait for a learner slot.
+    /// The nodes that wait for a learner slot.
     without_learner_slot: BTreeSet<usize>,
-    /// The sites that wait for the proof that the voters have all of their data.
+    /// The nodes that wait for the proof that the voters have all of their data.
     without_proof: BTreeSet<usize>,
     is_tied: bool,
     changes: BTreeSet<usize>,
     has_forgetful_member: bool,
-    /// The sites whose replacement has not ended, and during which another member was lost.
+    /// The nodes whose replacement has not ended, and during which another member was lost.
     hit_in_replacement: BTreeSet<usize>,
-    /// The sites to which the operator has given the data of an ID that self-healing has removed.
+    /// The nodes to which the operator has given the data of an ID that self-healing has removed.
     with_old_data: BTreeSet<usize>,
 }
 
@@ -201,7 +201,7 @@ impl Outcome {
         }
     }
 
-    /// The known limitation that explains such a regression. The run does end worse than its twin.
+    /// The known limitation that explains such a regression. The run does end worse than its control run.
     pub(super) fn known_limit(&self, harm: Harm, twin: &Self) -> Option<Excuse> {
         let absent = &twin.serving - &self.serving;
         let causes = &self.evidence.causes;
@@ -242,23 +242,23 @@ impl World {
         self.run_until(end);
         self.is_hostile = false;
         self.reconnect();
-        self.stop(self.sites.len() - 1);
+        self.stop(self.nodes.len() - 1);
         let mut expected = BTreeSet::new();
-        for site in 0..self.sites.len() {
-            self.mend_disk(site);
-            if site < self.plan.members || !self.sites[site].is_gone {
-                expected.insert(site);
-                self.start(site);
+        for node in 0..self.nodes.len() {
+            self.repair_disk(node);
+            if node < self.plan.members || !self.nodes[node].is_gone {
+                expected.insert(node);
+                self.start(node);
             }
         }
         let mut probe = FIRST_PROBE;
         loop {
             let serving = self.probe(&mut probe);
-            let busy_until = self.sites.iter().map(|site| site.healer.busy_until).max();
+            let busy_until = self.nodes.iter().map(|node| node.healer.busy_until).max();
             let idle_since = busy_until.unwrap_or(0).max(end + self.operator.start_delay);
             let idle_since = idle_since.max(self.operator.busy_until);
             let wait = match serving.len() {
-                0 if self.sites.iter().any(Site::is_applying) => SETTLE_WITHOUT_QUORUM,
+                0 if self.nodes.iter().any(Node::is_applying) => SETTLE_WITHOUT_QUORUM,
                 _ if serving == expected && self.plan.heals() => SETTLE_MIN,
                 _ if serving == expected => 0,
                 _ => SETTLE_IDLE,
@@ -270,18 +270,18 @@ impl World {
         }
     }
 
-    /// Writes through each site, and returns those that acknowledge it.
+    /// Writes through each node, and returns those that acknowledge it.
     fn probe(&mut self, next: &mut u64) -> BTreeSet<usize> {
         let first = *next;
-        let sites = self.serving();
-        for site in &sites {
-            self.write(*site, *next);
+        let nodes = self.serving();
+        for node in &nodes {
+            self.write(*node, *next);
             *next += 1;
         }
         self.run_until(self.now + PROBE_TIME);
-        let asked = sites.into_iter().zip(first..);
+        let asked = nodes.into_iter().zip(first..);
         let served = asked.filter(|(_, write)| self.operator.receipts.is_acknowledged(*write));
-        served.map(|(site, _)| site).collect()
+        served.map(|(node, _)| node).collect()
     }
 
     fn outcome(&mut self, serving: BTreeSet<usize>) -> Outcome {
@@ -289,10 +289,10 @@ impl World {
         acknowledged.retain(|write| *write < FIRST_PROBE);
         let mut unserved = acknowledged.clone();
         let mut unreal = BTreeSet::new();
-        for site in self.running() {
-            let place = &self.sites[site];
+        for node in self.running() {
+            let place = &self.nodes[node];
             let rows = place.process.as_deref().and_then(rows);
-            if serving.contains(&site) || serving.is_empty() {
+            if serving.contains(&node) || serving.is_empty() {
                 let held = rows.as_ref().map(|rows| rows.iter().map(|row| row.write).collect());
                 // Reading a corrupted page returns an error, which does not count as wrong data.
                 let erased = || &volume::committed(&place.disk) | &place.machine.facts.erased;
@@ -304,28 +304,28 @@ impl World {
             }
             let is_wrong =
                 self.operator.receipts.is_mixed(&rows) || rows.iter().any(|it| !it.is_intact);
-            if is_wrong && serving.contains(&site) {
-                unreal.insert(site);
+            if is_wrong && serving.contains(&node) {
+                unreal.insert(node);
             }
-            self.judge_state(site, &rows);
+            self.check_served_state(node, &rows);
         }
-        let keeps = |site: &usize| {
-            let place = &self.sites[*site];
+        let keeps = |node: &usize| {
+            let place = &self.nodes[*node];
             // A compaction that the others have lost is a change of the data, too.
             let has_lost_compaction = place.compaction().is_some_and(|revision| {
                 self.operator.causes.compactions.contains(&revision)
-                    && serving.iter().all(|it| self.sites[*it].compaction() != Some(revision))
+                    && serving.iter().all(|it| self.nodes[*it].compaction() != Some(revision))
             });
-            !serving.contains(site)
+            !serving.contains(node)
                 && (place.machine.facts.is_restored
                     || has_lost_compaction
                     || !volume::committed(&place.disk).is_disjoint(&unserved))
         };
-        let keepers: BTreeSet<usize> = (0..self.sites.len()).filter(keeps).collect();
-        let kept = keepers.iter().flat_map(|site| volume::committed(&self.sites[*site].disk));
+        let keepers: BTreeSet<usize> = (0..self.nodes.len()).filter(keeps).collect();
+        let kept = keepers.iter().flat_map(|node| volume::committed(&self.nodes[*node].disk));
         let kept_out = &kept.collect::<Writes>() & &unserved;
-        let sites_that = |condition: fn(&Site) -> bool| -> BTreeSet<usize> {
-            (0..self.sites.len()).filter(|site| condition(&self.sites[*site])).collect()
+        let nodes_that = |condition: fn(&Node) -> bool| -> BTreeSet<usize> {
+            (0..self.nodes.len()).filter(|node| condition(&self.nodes[*node])).collect()
         };
         let evidence = Evidence {
             causes: self.operator.causes.clone(),
@@ -334,13 +334,13 @@ impl World {
             unreal: self.operator.unreal.clone(),
         };
         Outcome {
-            with_old_data: sites_that(|it| it.machine.has_old_data),
-            hit_in_replacement: sites_that(|it| it.machine.is_hit_in_replacement),
-            without_journal: sites_that(|it| it.machine.has_lost_journal),
-            without_learner_slot: sites_that(|it| {
+            with_old_data: nodes_that(|it| it.machine.has_old_data),
+            hit_in_replacement: nodes_that(|it| it.machine.is_hit_in_replacement),
+            without_journal: nodes_that(|it| it.machine.has_lost_journal),
+            without_learner_slot: nodes_that(|it| {
                 matches!(it.obstacle(), Some(Obstacle::NoRoom(_)))
             }),
-            without_proof: sites_that(|it| it.obstacle() == Some(Obstacle::Unproven)),
+            without_proof: nodes_that(|it| it.obstacle() == Some(Obstacle::Unproven)),
             is_tied: self.is_tied(),
             changes: self.operator.changes.clone(),
             has_forgetful_member: self.operator.has_forgetful_member,
@@ -359,7 +359,7 @@ impl World {
 mod tests {
     use super::*;
 
-    /// A twin that serves the writes 1 to 3 on three sites, and a run that serves none of them on two.
+    /// A control run that serves the writes 1 to 3 on three nodes, and a run that serves none of them on two.
     fn forgetful() -> (Outcome, Outcome) {
         let all = Writes::from([1, 2, 3]);
         let twin =
@@ -411,10 +411,10 @@ mod tests {
     #[test]
     fn the_limit_of_one_member_does_not_explain_the_absence_of_another() {
         let (mut run, twin) = forgetful();
-        for sites in
+        for nodes in
             [&mut run.hit_in_replacement, &mut run.without_learner_slot, &mut run.without_journal]
         {
-            sites.insert(0);
+            nodes.insert(0);
         }
         assert_eq!(run.known_limit(Harm::Member, &twin), None);
         run.hit_in_replacement.insert(2);

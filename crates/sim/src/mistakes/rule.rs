@@ -35,7 +35,7 @@ pub(super) struct Evidence {
     pub(super) destroyed: Writes,
     /// The acknowledged writes that no serving member has, if there is one.
     pub(super) unserved: Writes,
-    /// What is wrong with the state that a site has served.
+    /// What is wrong with the state that a node has served.
     pub(super) unreal: BTreeMap<usize, String>,
 }
 
@@ -53,7 +53,7 @@ impl Evidence {
         }
         let unreal = self.unreal.iter();
         found.extend(
-            unreal.map(|(site, what)| format!("m{site} serves a state that never existed: {what}")),
+            unreal.map(|(node, what)| format!("m{node} serves a state that never existed: {what}")),
         );
         found
     }
@@ -82,7 +82,7 @@ impl World {
     /// overwrite any other copy.
     fn committed_anywhere(&self) -> Writes {
         let mut writes = Writes::new();
-        for place in self.sites.iter().filter(|place| place.copy_of.is_none()) {
+        for place in self.nodes.iter().filter(|place| place.copy_of.is_none()) {
             let rows = place.process.as_deref().and_then(rows).unwrap_or_default();
             writes.extend(rows.iter().filter(|row| row.is_intact).map(|row| row.write));
             let unmounted = place.machine.unmounted.iter().map(|(disk, _)| disk);
@@ -93,47 +93,47 @@ impl World {
         writes
     }
 
-    /// Checks the state of a member that answers clients.
-    pub(super) fn judge_state(&mut self, site: usize, rows: &[super::writes::Row]) {
-        let rotten = &self.sites[site].machine.facts.rotten;
+    /// Checks the state of a member that serves clients.
+    pub(super) fn check_served_state(&mut self, node: usize, rows: &[super::writes::Row]) {
+        let rotten = &self.nodes[node].machine.facts.rotten;
         let wrong = rows.iter().find(|row| !row.is_intact && !rotten.contains(&row.write));
         let what = match wrong {
             _ if self.operator.receipts.is_mixed(rows) => "it mixes two histories".to_owned(),
             Some(row) => format!("it has taken over a wrong value for {}", row.write),
             None => return,
         };
-        self.operator.unreal.entry(site).or_insert(what);
+        self.operator.unreal.entry(node).or_insert(what);
     }
 
     /// Records the wrong values in a snapshot or a copy that no third voter contradicts, or that a
     /// majority has. No checksum and no comparison shows what is wrong with it.
-    pub(crate) fn note_snapshot(&mut self, from: usize, to: usize, database: &[u8]) {
-        if self.sites[from].machine.facts.rotten.is_empty() {
+    pub(crate) fn record_snapshot(&mut self, from: usize, to: usize, database: &[u8]) {
+        if self.nodes[from].machine.facts.rotten.is_empty() {
             return;
         }
         let mut wrong: Writes =
             find_marks(database).iter().filter(|it| !it.is_intact).map(|it| it.write).collect();
         let is_common = |write: &u64| {
-            let voters = self.running().into_iter().filter(|site| self.is_voter(*site));
+            let voters = self.running().into_iter().filter(|node| self.is_voter(*node));
             let sharing =
-                voters.filter(|site| self.sites[*site].machine.facts.rotten.contains(write));
+                voters.filter(|node| self.nodes[*node].machine.facts.rotten.contains(write));
             let cluster =
-                self.sites[from].process.as_ref().map(|process| process.applier.cluster());
+                self.nodes[from].process.as_ref().map(|process| process.applier.cluster());
             cluster.is_some_and(|cluster| sharing.count() > cluster.voters().count() / 2)
         };
         let common: Writes = wrong.iter().copied().filter(is_common).collect();
-        let sender = self.sites[from].process.iter();
+        let sender = self.nodes[from].process.iter();
         let voters: Vec<u64> =
             sender.flat_map(|it| it.applier.cluster().voters()).map(|voter| voter.id).collect();
         // A voter that lags has no hash for the revision of the sender's hash check.
-        let audited = self.sites[from].monitor().map_or(0, |(monitor, process)| {
+        let audited = self.nodes[from].monitor().map_or(0, |(monitor, process)| {
             let last = monitor.status().last_audit;
             last.map_or(process.reader.current_revision(), |audit| audit.revision)
         });
         for other in self.reachable(from).into_iter().filter(|it| ![from, to].contains(it)) {
             // The hash of a voter that has found itself corrupted does not count.
-            let is_sound = self.sites[other].monitor().is_none_or(|(it, _)| it.is_sound());
-            let process = self.sites[other].process.as_deref();
+            let is_sound = self.nodes[other].monitor().is_none_or(|(it, _)| it.is_sound());
+            let process = self.nodes[other].process.as_deref();
             let process = process.filter(|it| is_sound && voters.contains(&it.id));
             let process = process.filter(|it| it.reader.current_revision() >= audited);
             for row in process.and_then(rows).unwrap_or_default().iter().filter(|it| it.is_intact) {
@@ -143,7 +143,7 @@ impl World {
         wrong.extend(common);
         if !wrong.is_empty() {
             self.faults.insert(UNCONTRADICTED, 1);
-            self.sites[to].machine.facts.rotten.extend(wrong);
+            self.nodes[to].machine.facts.rotten.extend(wrong);
         }
     }
 }

@@ -1,18 +1,18 @@
-//! The schedule of a run with mistakes. It names only sites and times, so it means the same with and without self-healing.
+//! The schedule of a run with mistakes. It names only nodes and times, so it means the same with and without self-healing.
 
 use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
 
 /// The earliest start of a scenario, which leaves time to bootstrap the cluster and to write
 /// something.
-const FIRST_STORY: u64 = 3 * SECOND;
+const FIRST_SCENARIO: u64 = 3 * SECOND;
 /// How long clients go on writing after the last act of the operator.
 const AFTERMATH: u64 = SECOND;
 
 /// What the operator, a client or the hardware does. An act on a disk restarts the process, unless the operator has stopped it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// A client writes a new key through this site, or through the next one that serves.
+    /// A client writes a new key through this node, or through the next one that serves.
     Write(usize),
     /// A client compacts the history.
     Compact(usize),
@@ -22,7 +22,7 @@ pub enum Act {
     Start(usize),
     /// The power fails, and returns at once.
     Crash(usize),
-    /// The site is cut off from all others.
+    /// The node is cut off from all others.
     Cut(usize),
     /// All partitions end.
     Reconnect,
@@ -44,13 +44,13 @@ pub enum Act {
     Restore(usize, usize),
     /// The flags contain `--force-new-cluster` from now on, or no longer. A running process keeps its own.
     Force(usize, bool),
-    /// A second process starts with the flags of this site, and with a copy of its data or without.
+    /// A second process starts with the flags of this node, and with a copy of its data or without.
     Copy(usize, bool),
     /// That process is stopped permanently.
     EndCopy,
-    /// The operator removes the member with the URL of this site.
+    /// The operator removes the member with the URL of this node.
     Remove(usize),
-    /// The operator adds a member with the URL of this site, as a learner or as a voter.
+    /// The operator adds a member with the URL of this node, as a learner or as a voter.
     Add(usize, bool),
     /// The operator promotes that learner.
     Promote(usize),
@@ -68,14 +68,14 @@ pub struct Schedule {
     /// When the faults end.
     pub end: u64,
     /// The names of the scenarios that the acts come from.
-    pub stories: Vec<&'static str>,
+    pub scenarios: Vec<&'static str>,
 }
 
 /// Draws the acts of one scenario, from a time on.
-type Story = fn(&mut Author<'_>, u64);
+type Scenario = fn(&mut ScheduleBuilder<'_>, u64);
 
 /// The kinds of scenarios, with their weights.
-const STORIES: [(Story, u64); 7] = [
+const SCENARIOS: [(Scenario, u64); 7] = [
     (|author, at| author.late_volumes(at), 3),
     (|author, at| author.copy(at), 1),
     (|author, at| author.restore(at), 2),
@@ -87,34 +87,37 @@ const STORIES: [(Story, u64); 7] = [
 
 impl Schedule {
     /// Draws one to three scenarios, which may overlap, among crashes, partitions and writes.
-    pub fn draw(rng: &mut Rng, founders: usize) -> Self {
-        let mut author = Author { rng, founders, acts: Vec::new(), stories: Vec::new() };
-        let stories: Vec<Story> =
-            STORIES.iter().flat_map(|(story, weight)| (0..*weight).map(|_| *story)).collect();
-        let mut at = FIRST_STORY;
+    pub fn draw(rng: &mut Rng, initial_members: usize) -> Self {
+        let mut author =
+            ScheduleBuilder { rng, initial_members, acts: Vec::new(), scenarios: Vec::new() };
+        let scenarios: Vec<Scenario> = SCENARIOS
+            .iter()
+            .flat_map(|(scenario, weight)| (0..*weight).map(|_| *scenario))
+            .collect();
+        let mut at = FIRST_SCENARIO;
         for _ in 0..*author.rng.pick(&[1, 1, 2, 2, 2, 3]) {
             at += author.pause();
-            let story = *author.rng.pick(&stories);
-            story(&mut author, at);
+            let scenario = *author.rng.pick(&scenarios);
+            scenario(&mut author, at);
         }
         let end = author.acts.iter().map(|(at, _)| *at).max().unwrap_or(at) + AFTERMATH;
         author.hardware(end);
         author.clients(end);
-        let Author { mut acts, stories, .. } = author;
+        let ScheduleBuilder { mut acts, scenarios, .. } = author;
         acts.retain(|(at, _)| *at < end);
         acts.sort_by_key(|(at, _)| *at);
-        Self { acts, end, stories }
+        Self { acts, end, scenarios }
     }
 }
 
-struct Author<'a> {
+struct ScheduleBuilder<'a> {
     rng: &'a mut Rng,
-    founders: usize,
+    initial_members: usize,
     acts: Vec<(u64, Act)>,
-    stories: Vec<&'static str>,
+    scenarios: Vec<&'static str>,
 }
 
-impl Author<'_> {
+impl ScheduleBuilder<'_> {
     /// A time that is too short for an election, or enough for one, or enough for a replacement.
     fn pause(&mut self) -> u64 {
         let longest = *self.rng.pick(&[300 * MS, 2 * SECOND, 5 * SECOND]);
@@ -125,68 +128,68 @@ impl Author<'_> {
         self.rng.chance(500_000)
     }
 
-    fn site(&mut self) -> usize {
-        self.rng.below(self.founders as u64) as usize
+    fn node(&mut self) -> usize {
+        self.rng.below(self.initial_members as u64) as usize
     }
 
     /// All initial members in a random order.
     fn shuffled(&mut self) -> Vec<usize> {
-        let mut left: Vec<usize> = (0..self.founders).collect();
+        let mut left: Vec<usize> = (0..self.initial_members).collect();
         let mut next = || left.swap_remove(self.rng.below(left.len() as u64) as usize);
-        (0..self.founders).map(|_| next()).collect()
+        (0..self.initial_members).map(|_| next()).collect()
     }
 
     /// One initial member, a majority or all of them, and the rest. Records which of the three
     /// names fits.
     fn group(&mut self, names: [&'static str; 3]) -> (Vec<usize>, Vec<usize>) {
         let size = self.rng.below(3) as usize;
-        self.stories.push(names[size]);
+        self.scenarios.push(names[size]);
         let mut group = self.shuffled();
-        let rest = group.split_off([1, self.founders / 2 + 1, self.founders][size]);
+        let rest = group.split_off([1, self.initial_members / 2 + 1, self.initial_members][size]);
         (group, rest)
     }
 
-    /// Acts on the sites, all at once or one after the other. Returns the time of the last act.
-    fn each(&mut self, mut at: u64, sites: &[usize], act: impl Fn(usize) -> Act) -> u64 {
+    /// Acts on the nodes, all at once or one after the other. Returns the time of the last act.
+    fn each(&mut self, mut at: u64, nodes: &[usize], act: impl Fn(usize) -> Act) -> u64 {
         let is_rolling = self.is_heads();
-        for (place, site) in sites.iter().enumerate() {
+        for (place, node) in nodes.iter().enumerate() {
             if is_rolling && place > 0 {
                 at += self.pause();
             }
-            self.acts.push((at, act(*site)));
+            self.acts.push((at, act(*node)));
         }
         at
     }
 
     fn stop_all(&mut self, at: u64) {
-        self.acts.extend((0..self.founders).map(|site| (at, Act::Stop(site))));
+        self.acts.extend((0..self.initial_members).map(|node| (at, Act::Stop(node))));
     }
 
-    fn stop_for_a_while(&mut self, at: u64, site: usize) {
+    fn stop_for_a_while(&mut self, at: u64, node: usize) {
         let until = at + self.rng.between(2 * SECOND, 8 * SECOND);
-        self.acts.extend([(at, Act::Stop(site)), (until, Act::Start(site))]);
+        self.acts.extend([(at, Act::Stop(node)), (until, Act::Start(node))]);
     }
 
     fn late_volumes(&mut self, at: u64) {
         let (group, _) = self.group(["one volume late", "some volumes late", "all volumes late"]);
         if self.rng.chance(200_000) {
-            self.acts.extend(group.iter().map(|site| (at, Act::SayExisting(*site))));
+            self.acts.extend(group.iter().map(|node| (at, Act::SayExisting(*node))));
         }
         let back = self.each(at, &group, Act::Unmount) + SECOND + self.pause();
         self.each(back, &group, Act::Mount);
     }
 
     fn copy(&mut self, at: u64) {
-        let sites = self.shuffled();
+        let nodes = self.shuffled();
         let has_data = self.rng.chance(300_000);
-        self.stories.push(if has_data { "copied directory" } else { "copied configuration" });
+        self.scenarios.push(if has_data { "copied directory" } else { "copied configuration" });
         if self.is_heads() {
-            let down = sites[self.rng.below(2) as usize];
+            let down = nodes[self.rng.below(2) as usize];
             self.stop_for_a_while(at, down);
         }
         let begin = at + self.pause();
         let end = begin + SECOND + self.pause();
-        self.acts.extend([(begin, Act::Copy(sites[0], has_data)), (end, Act::EndCopy)]);
+        self.acts.extend([(begin, Act::Copy(nodes[0], has_data)), (end, Act::EndCopy)]);
     }
 
     fn restore(&mut self, at: u64) {
@@ -195,22 +198,22 @@ impl Author<'_> {
         let older = self.acts.len();
         let newer = self.acts.len() + 1;
         let early = self.rng.between(2 * SECOND, at);
-        let source = self.site();
+        let source = self.node();
         self.acts.extend([(early, Act::Backup(source, older)), (at, Act::Backup(source, newer))]);
         let is_mixed = self.rng.chance(250_000);
         let usual = *self.rng.pick(&[older, newer]);
         let act =
-            |site| Act::Restore(site, if is_mixed { [older, newer][site % 2] } else { usual });
+            |node| Act::Restore(node, if is_mixed { [older, newer][node % 2] } else { usual });
         if self.rng.chance(400_000) {
-            self.stories.push("restore while the others run");
+            self.scenarios.push("restore while the others run");
             self.each(at, &group, act);
             return;
         }
         self.stop_all(at);
-        self.acts.extend(group.iter().map(|site| (at, act(*site))));
+        self.acts.extend(group.iter().map(|node| (at, act(*node))));
         if !rest.is_empty() && self.rng.chance(700_000) {
-            self.stories.push("restore beside empty members");
-            self.acts.extend(rest.iter().map(|site| (at, Act::Wipe(*site))));
+            self.scenarios.push("restore beside empty members");
+            self.acts.extend(rest.iter().map(|node| (at, Act::Wipe(*node))));
         }
         let all = self.shuffled();
         self.each(at + 100 * MS, &all, Act::Start);
@@ -223,9 +226,9 @@ impl Author<'_> {
             "all machines rolled back",
         ]);
         let early = self.rng.between(SECOND, at);
-        for site in &group {
+        for node in &group {
             let taken = if self.is_heads() { early } else { self.rng.between(early, at) };
-            self.acts.push((taken, Act::Image(*site)));
+            self.acts.push((taken, Act::Image(*node)));
         }
         let back = at + self.pause();
         self.each(back, &group, Act::RollBack);
@@ -234,66 +237,66 @@ impl Author<'_> {
     /// A survivor starts with `--force-new-cluster`, and the others are added again. The flag stays
     /// in the survivor's process, and sometimes in its configuration.
     fn recovery(&mut self, mut at: u64) {
-        self.stories.push("forced new cluster");
-        let sites = self.shuffled();
-        let survivor = sites[0];
+        self.scenarios.push("forced new cluster");
+        let nodes = self.shuffled();
+        let survivor = nodes[0];
         self.stop_all(at);
         self.acts.extend([(at, Act::Force(survivor, true)), (at, Act::Start(survivor))]);
         if self.is_heads() {
             self.acts.push((at + SECOND / 2, Act::Force(survivor, false)));
         } else {
-            self.stories.push("flag left in the configuration");
+            self.scenarios.push("flag left in the configuration");
         }
-        for site in &sites[1..] {
+        for node in &nodes[1..] {
             at += SECOND;
             if !self.rng.chance(100_000) {
-                self.acts.push((at, Act::Wipe(*site)));
+                self.acts.push((at, Act::Wipe(*node)));
             }
-            self.add(at, *site, false);
+            self.add(at, *node, false);
         }
         at += SECOND + self.pause();
         let acts = [Act::DamageValue(survivor), Act::DamagePage(survivor), Act::Crash(survivor)];
         self.acts.push((at, *self.rng.pick(&acts)));
     }
 
-    fn add(&mut self, at: u64, site: usize, is_learner: bool) {
+    fn add(&mut self, at: u64, node: usize, is_learner: bool) {
         let start = at + self.rng.below(SECOND / 2);
-        let acts = [(at, Act::SayExisting(site)), (at, Act::Add(site, is_learner))];
-        self.acts.extend(acts.into_iter().chain([(start, Act::Start(site))]));
+        let acts = [(at, Act::SayExisting(node)), (at, Act::Add(node, is_learner))];
+        self.acts.extend(acts.into_iter().chain([(start, Act::Start(node))]));
         if is_learner && self.rng.chance(700_000) {
             let ready = start + SECOND + self.pause();
-            self.acts.push((ready, Act::Promote(site)));
+            self.acts.push((ready, Act::Promote(node)));
         }
     }
 
     fn change_members(&mut self, at: u64) {
         let is_learner = self.is_heads();
         if self.rng.chance(400_000) {
-            self.stories.push("member added");
-            return self.add(at, self.founders, is_learner);
+            self.scenarios.push("member added");
+            return self.add(at, self.initial_members, is_learner);
         }
-        self.stories.push("member removed");
-        let site = self.site();
-        self.acts.push((at, Act::Remove(site)));
+        self.scenarios.push("member removed");
+        let node = self.node();
+        self.acts.push((at, Act::Remove(node)));
         if self.is_heads() {
             let again = at + SECOND + self.pause();
             if self.rng.chance(700_000) {
-                self.acts.push((again, Act::Wipe(site)));
+                self.acts.push((again, Act::Wipe(node)));
             }
-            self.add(again, site, is_learner);
+            self.add(again, node, is_learner);
         }
     }
 
     fn damage(&mut self, mut at: u64) {
-        let sites = self.shuffled();
+        let nodes = self.shuffled();
         if self.rng.chance(400_000) {
-            self.stories.push("damage while a member is down");
-            self.stop_for_a_while(at, sites[1]);
+            self.scenarios.push("damage while a member is down");
+            self.stop_for_a_while(at, nodes[1]);
         }
         for _ in 0..*self.rng.pick(&[1, 1, 1, 2]) {
             at += self.pause();
-            let site = *self.rng.pick(&[sites[0], sites[0], sites[0], sites[2]]);
-            let acts = [Act::DamageValue(site), Act::DamagePage(site), Act::Wipe(site)];
+            let node = *self.rng.pick(&[nodes[0], nodes[0], nodes[0], nodes[2]]);
+            let acts = [Act::DamageValue(node), Act::DamagePage(node), Act::Wipe(node)];
             self.acts.push((at, *self.rng.pick(&acts)));
         }
     }
@@ -301,12 +304,12 @@ impl Author<'_> {
     fn hardware(&mut self, end: u64) {
         for _ in 0..self.rng.below(4) {
             let at = self.rng.between(SECOND, end);
-            let site = self.site();
+            let node = self.node();
             if self.is_heads() {
-                self.acts.push((at, Act::Crash(site)));
+                self.acts.push((at, Act::Crash(node)));
             } else {
                 let until = at + self.pause();
-                self.acts.extend([(at, Act::Cut(site)), (until, Act::Reconnect)]);
+                self.acts.extend([(at, Act::Cut(node)), (until, Act::Reconnect)]);
             }
         }
     }
@@ -317,10 +320,10 @@ impl Author<'_> {
         let compacts = self.rng.chance(300_000);
         let mut at = SECOND;
         while at < end {
-            let site = self.site();
+            let node = self.node();
             let is_compaction = compacts && self.rng.chance(100_000);
-            self.acts.push((at, if is_compaction { Act::Compact(site) } else { Act::Write(site) }));
-            at += self.rng.between(MS, if at < FIRST_STORY { 200 * MS } else { longest });
+            self.acts.push((at, if is_compaction { Act::Compact(node) } else { Act::Write(node) }));
+            at += self.rng.between(MS, if at < FIRST_SCENARIO { 200 * MS } else { longest });
         }
     }
 }

@@ -9,7 +9,7 @@ use super::operator::member_at;
 use super::volume;
 use crate::healing::url;
 use crate::plan::{MS, SECOND};
-use crate::process::Death;
+use crate::process::Exit;
 use crate::world::{Action, World};
 
 impl World {
@@ -18,17 +18,17 @@ impl World {
         self.plan.schedule.is_some()
     }
 
-    /// The site that the URL of a member leads to, as the process of `from` knows it.
+    /// The node that the URL of a member leads to, as the process of `from` knows it.
     pub(crate) fn address_of(&self, from: usize, id: u64) -> Option<usize> {
         self.operator.homes.get(&id).copied().or_else(|| {
-            let member = self.sites[from].process.as_ref()?.applier.cluster().member(id)?;
-            (0..self.sites.len()).find(|site| member.peer_urls.contains(&url(*site)))
+            let member = self.nodes[from].process.as_ref()?.applier.cluster().member(id)?;
+            (0..self.nodes.len()).find(|node| member.peer_urls.contains(&url(*node)))
         })
     }
 
     /// Whether the start that is due has `--force-new-cluster`. A program that restarts itself drops the flag.
-    pub(crate) fn take_force_flag(&mut self, site: usize) -> bool {
-        let machine = &mut self.sites[site].machine;
+    pub(crate) fn take_force_flag(&mut self, node: usize) -> bool {
+        let machine = &mut self.nodes[node].machine;
         if known_bug!("heal-repeats-force-new-cluster") && machine.restarts_itself {
             return machine.runs_forced;
         }
@@ -37,12 +37,13 @@ impl World {
     }
 
     /// Does what the server does by its flags before it opens its files. Returns whether it forces a new cluster, or why it exits.
-    pub(crate) fn read_flags(&mut self, site: usize, start: &Start) -> Result<bool, Death> {
+    pub(crate) fn read_flags(&mut self, node: usize, start: &Start) -> Result<bool, Exit> {
         let is_successor = matches!(start, Start::Successor(_));
         let initial = self.initial_cluster();
-        let place = &mut self.sites[site];
-        let is_founder = !place.machine.says_existing && !is_successor;
-        place.identity.founders = initial.members().filter(|_| is_founder).cloned().collect();
+        let place = &mut self.nodes[node];
+        let is_initial_member = !place.machine.says_existing && !is_successor;
+        place.identity.initial_members =
+            if is_initial_member { initial.members().cloned().collect() } else { Vec::new() };
         if volume::has_log(&place.disk) {
             let is_forced = matches!(start, Start::Forced);
             if is_forced {
@@ -55,28 +56,30 @@ impl World {
             place.machine.facts.is_restored = false;
             return Ok(false);
         }
-        let home = place.copy_of.unwrap_or(site);
-        let others = self.reachable(site).into_iter().filter(|other| *other != home);
-        let lists = others.filter_map(|other| self.sites[other].process.as_ref());
+        let home = place.copy_of.unwrap_or(node);
+        let others = self.reachable(node).into_iter().filter(|other| *other != home);
+        let lists = others.filter_map(|other| self.nodes[other].process.as_ref());
         let existing = lists.map(|process| process.applier.cluster()).next();
-        let refuse = |why: &str| Death::Refused(why.to_owned());
-        let list = if is_founder { Some(&initial) } else { existing };
+        let refuse = |why: &str| Exit::Refused(why.to_owned());
+        let list = if is_initial_member { Some(&initial) } else { existing };
         let id = list.and_then(|it| member_at(it, home)).ok_or_else(|| refuse("not listed"))?.id;
-        if is_founder && existing.and_then(|it| it.member(id)).is_some_and(Member::is_published) {
+        if is_initial_member
+            && existing.and_then(|it| it.member(id)).is_some_and(Member::is_published)
+        {
             return Err(refuse("already bootstrapped"));
         }
         if matches!(start, Start::First(admitted) if *admitted != id) {
             return Err(refuse("the cluster knows this member under another id"));
         }
-        self.operator.has_forgetful_member |= home == site && self.operator.homes.contains_key(&id);
-        self.sites[site].identity.metadata.node_id = id;
-        self.judge_founding(site, id, &initial);
+        self.operator.has_forgetful_member |= home == node && self.operator.homes.contains_key(&id);
+        self.nodes[node].identity.metadata.node_id = id;
+        self.check_bootstrap(node, id, &initial);
         Ok(false)
     }
 
     /// Notes the id under which a process has started.
-    pub(crate) fn note_start(&mut self, site: usize, is_forced: bool) {
-        let place = &mut self.sites[site];
+    pub(crate) fn record_start(&mut self, node: usize, is_forced: bool) {
+        let place = &mut self.nodes[node];
         let Some(process) = &place.process else { return };
         place.identity.metadata.node_id = process.id;
         place.machine.facts.id = process.id;
@@ -86,13 +89,13 @@ impl World {
         if !is_replaced && !place.machine.facts.is_copied {
             place.machine.end_replacement();
         }
-        self.operator.homes.insert(process.id, place.copy_of.unwrap_or(site));
+        self.operator.homes.insert(process.id, place.copy_of.unwrap_or(node));
         let restarts_itself = std::mem::take(&mut place.machine.restarts_itself);
         if is_forced {
-            self.judge_force(site, restarts_itself);
-            self.note_loss(site);
+            self.check_force_new_cluster(node, restarts_itself);
+            self.record_loss(node);
             self.with_causes(|world| {
-                let dropped = &world.operator.receipts.asked() - &world.served_by(site);
+                let dropped = &world.operator.receipts.asked() - &world.served_by(node);
                 world.operator.causes.taken.extend(dropped);
                 world.operator.causes.has_forced = true;
             });
@@ -100,35 +103,35 @@ impl World {
     }
 
     /// Handles a process that ends by itself, although its disk works.
-    pub(crate) fn supervise(&mut self, site: usize, death: &Death) {
-        self.sites[site].machine.struck_at = self.now;
-        let restarts_itself = self.heals(site) && self.heal_after_death(site, death);
-        self.kill(site);
+    pub(crate) fn supervise(&mut self, node: usize, exit: &Exit) {
+        self.nodes[node].machine.struck_at = self.now;
+        let restarts_itself = self.heals(node) && self.heal_after_exit(node, exit);
+        self.kill(node);
         if restarts_itself {
-            return self.restart_to_heal(site);
+            return self.restart_to_heal(node);
         }
-        self.sites[site].machine.restarts_itself = false;
+        self.nodes[node].machine.restarts_itself = false;
         let delay = self.rng.between(SECOND, 2 * SECOND);
-        self.after(delay, Action::Boot(site));
+        self.after(delay, Action::Boot(node));
     }
 
     /// Starts a program again that has replaced itself.
-    pub(crate) fn restart_to_heal(&mut self, site: usize) {
-        self.sites[site].machine.restarts_itself = true;
-        self.after(100 * MS, Action::Boot(site));
+    pub(crate) fn restart_to_heal(&mut self, node: usize) {
+        self.nodes[node].machine.restarts_itself = true;
+        self.after(100 * MS, Action::Boot(node));
     }
 
     /// Ends a process that dials a member which knows of its removal. A learner finds out in no other way.
-    pub(crate) fn dial_peers(&mut self, site: usize) {
-        let Some(process) = &self.sites[site].process else { return };
+    pub(crate) fn dial_peers(&mut self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
         let refuses = |other: usize| {
             let is_dialed = |cluster: &Cluster| member_at(cluster, other).is_some();
-            self.knows_as_removed(other, site)
-                && self.net.is_open(site, other)
+            self.knows_as_removed(other, node)
+                && self.net.is_open(node, other)
                 && is_dialed(process.applier.cluster())
         };
-        if (0..self.sites.len()).any(refuses) {
-            self.handle_death(site, &Death::Removed);
+        if (0..self.nodes.len()).any(refuses) {
+            self.handle_exit(node, &Exit::Removed);
         }
     }
 }

@@ -11,7 +11,7 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot, Sn
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
-use super::writes::{DAMAGED, Writes, find_marks};
+use super::writes::{CORRUPTED, Writes, find_marks};
 
 const SNAP_DIR: &str = "/data/member/snap";
 const DATABASE: &str = "/data/member/snap/db";
@@ -81,8 +81,8 @@ fn read_wal(disk: &MemDisk) -> Option<wal::Replay> {
 }
 
 /// Whether the database has a corrupted page. Unlike a read through the member's own handle, this
-/// does not tell its monitor.
-pub(super) fn has_damaged_page(disk: &MemDisk) -> bool {
+/// does not notify its monitor.
+pub(super) fn has_corrupted_page(disk: &MemDisk) -> bool {
     let path = Path::new(DATABASE);
     let view = disk.open(path, Open::Read).ok().map(|file| bolt::read_file(file, path));
     view.is_some_and(|view| !view.is_ok_and(|view| bolt::check(&view).is_empty()))
@@ -90,7 +90,7 @@ pub(super) fn has_damaged_page(disk: &MemDisk) -> bool {
 
 /// Changes the value of one write in the database, and returns that write. `choice` is a random number. The unused end of the
 /// page changes so that its checksum stays, which stands for a fault of the memory before the page was written.
-pub(super) fn damage_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> {
+pub(super) fn corrupt_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> {
     let mut bytes = read(disk, Path::new(DATABASE))?;
     let marks = find_marks(&bytes);
     let Some(chosen) = marks.get(choice as usize % marks.len().max(1)) else { return Ok(None) };
@@ -99,11 +99,11 @@ pub(super) fn damage_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> 
         let start = mark.end / PAGE_BYTES * PAGE_BYTES;
         let page = &mut bytes[start..start + PAGE_BYTES];
         let (used, end) = page.split_last_chunk_mut::<4>().ok_or("a short page")?;
-        if !used.ends_with(&[0; 8]) || mark.end - start < DAMAGED.len() {
+        if !used.ends_with(&[0; 8]) || mark.end - start < CORRUPTED.len() {
             continue;
         }
         let before = crc32c::crc32c(used);
-        used[..mark.end - start][mark.end - start - DAMAGED.len()..].copy_from_slice(DAMAGED);
+        used[..mark.end - start][mark.end - start - CORRUPTED.len()..].copy_from_slice(CORRUPTED);
         *end = (u32::from_le_bytes(*end) ^ before ^ crc32c::crc32c(used)).to_le_bytes();
         file.write_all_at(page, start as u64)?;
     }
@@ -112,7 +112,7 @@ pub(super) fn damage_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> 
 }
 
 /// Zeroes a page with old writes of a running member, and returns those. `choice` is a random number.
-pub(super) fn damage_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> Outcome<Writes> {
+pub(super) fn corrupt_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> Outcome<Writes> {
     let size = view.page_size() as usize;
     let free = bolt::free_pages(view)?;
     let mut marks = find_marks(&read(disk, Path::new(DATABASE))?);

@@ -20,7 +20,7 @@ pub(super) type Writes = BTreeSet<u64>;
 
 /// The ends of a mark, which begins with the number of its write.
 pub(super) const INTACT: &[u8] = b"~good";
-pub(super) const DAMAGED: &[u8] = b"~evil";
+pub(super) const CORRUPTED: &[u8] = b"~evil";
 const DIGITS: usize = 5;
 /// The length of a value. A dozen of them fill a page.
 const VALUE_BYTES: usize = 300;
@@ -37,7 +37,7 @@ pub(super) struct Mark {
 pub(super) fn find_marks(bytes: &[u8]) -> Vec<Mark> {
     let mark_at = |at: usize| {
         let end = at + INTACT.len();
-        let word = bytes.get(at..end).filter(|word| [INTACT, DAMAGED].contains(word))?;
+        let word = bytes.get(at..end).filter(|word| [INTACT, CORRUPTED].contains(word))?;
         let write = str::from_utf8(&bytes[at.checked_sub(DIGITS)?..at]).ok()?.parse().ok()?;
         Some(Mark { write, end, is_intact: word == INTACT })
     };
@@ -63,7 +63,7 @@ pub(super) struct Row {
 pub(super) fn rows(process: &Process) -> Option<Vec<Row>> {
     let args = RangeArgs { key: b"w", range_end: b"x", ..RangeArgs::default() };
     let mut rows = Vec::new();
-    if super::volume::has_damaged_page(&process.disk) {
+    if super::volume::has_corrupted_page(&process.disk) {
         return None;
     }
     let read = guarded(|| {
@@ -80,16 +80,16 @@ pub(super) fn rows(process: &Process) -> Option<Vec<Row>> {
     Some(rows)
 }
 
-/// What clients have been told.
+/// The writes that clients have sent, and their acknowledgements.
 #[derive(Debug, Default)]
-pub(super) struct Receipts {
-    /// The site that each write was sent to, and its life.
+pub(super) struct Acknowledgements {
+    /// The node that each write was sent to, and its incarnation.
     asked: BTreeMap<u64, (usize, u64)>,
     /// The revision of each acknowledged write, and the write before it if the member could read that.
     acknowledged: BTreeMap<u64, (i64, Option<u64>)>,
 }
 
-impl Receipts {
+impl Acknowledgements {
     pub(super) fn acknowledged(&self) -> Writes {
         self.acknowledged.keys().copied().collect()
     }
@@ -115,50 +115,50 @@ impl Receipts {
 impl World {
     /// The first site from `wanted` on that clients reach.
     pub(super) fn endpoint(&self, wanted: usize) -> Option<usize> {
-        let mut sites = (wanted..self.sites.len()).chain(0..wanted);
-        sites.find(|site| self.sites[*site].serves() && self.sites[*site].copy_of.is_none())
+        let mut nodes = (wanted..self.nodes.len()).chain(0..wanted);
+        nodes.find(|node| self.nodes[*node].serves() && self.nodes[*node].copy_of.is_none())
     }
 
-    pub(super) fn write(&mut self, site: usize, write: u64) {
+    pub(super) fn write(&mut self, node: usize, write: u64) {
         let mut value = format!("{write:0DIGITS$}").into_bytes();
         value.extend(INTACT);
         value.resize(VALUE_BYTES, b'.');
         let key = format!("w{write:0DIGITS$}").into();
         let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
-        self.operator.receipts.asked.insert(write, (site, self.sites[site].life));
-        self.request(site, write, OpRef::Put(&Message::encode_to_vec(&put)));
+        self.operator.receipts.asked.insert(write, (node, self.nodes[node].incarnation));
+        self.request(node, write, OpRef::Put(&Message::encode_to_vec(&put)));
     }
 
-    pub(super) fn compact(&mut self, site: usize, number: u64) {
-        let Some(process) = &self.sites[site].process else { return };
+    pub(super) fn compact(&mut self, node: usize, number: u64) {
+        let Some(process) = &self.nodes[node].process else { return };
         let revision = process.reader.current_revision();
         let request = CompactionRequest { revision, physical: false };
-        self.request(site, number, OpRef::Compaction(&Message::encode_to_vec(&request)));
+        self.request(node, number, OpRef::Compaction(&Message::encode_to_vec(&request)));
     }
 
-    fn request(&mut self, site: usize, number: u64, op: OpRef<'_>) {
-        let id = (self.sites[site].identity.metadata.node_id << 48) | number;
+    fn request(&mut self, node: usize, number: u64, op: OpRef<'_>) {
+        let id = (self.nodes[node].identity.metadata.node_id << 48) | number;
         let data = InternalRequestRef { id, op: Some(op), ..Default::default() }.encode_to_vec();
-        self.send_event(site, Event::Propose(vec![Proposal { id, data: data.into() }]));
+        self.send_event(node, Event::Propose(vec![Proposal { id, data: data.into() }]));
     }
 
     /// Records the response to a write.
-    pub(crate) fn note_reply(&mut self, site: usize, reply: &Reply) {
+    pub(crate) fn record_reply(&mut self, node: usize, reply: &Reply) {
         let write = reply.id & ((1 << 48) - 1);
-        let place = &self.sites[site];
+        let place = &self.nodes[node];
         let receipts = &mut self.operator.receipts;
         let (Ok(Outcome::Put(put)), Some(process)) = (&reply.result, &place.process) else {
             return;
         };
-        if receipts.asked.get(&write) != Some(&(site, place.life)) {
+        if receipts.asked.get(&write) != Some(&(node, place.incarnation)) {
             return;
         }
         let rows = rows(process).unwrap_or_default();
         let before = rows.iter().rfind(|row| row.revision < put.revision).map(|row| row.write);
         receipts.acknowledged.entry(write).or_insert((put.revision, before));
-        self.judge_state(site, &rows);
+        self.check_served_state(node, &rows);
         self.clients.answered += 1;
         let revision = put.revision;
-        self.trace.say(self.now, || format!("m{site} acknowledges {write} at revision {revision}"));
+        self.trace.log(self.now, || format!("m{node} acknowledges {write} at revision {revision}"));
     }
 }

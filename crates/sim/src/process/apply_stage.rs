@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apply::Input;
 
-use super::{CommitInput, Death, Output, Process, WatchInput, disk_error};
+use super::{CommitInput, Exit, Output, Process, WatchInput, disk_error};
 use crate::observer::Observer;
 
 /// With this many events, the queue of the consensus stage is full for the apply stage.
@@ -20,7 +20,7 @@ impl Process {
         now: Duration,
         out: &mut Vec<Output>,
         observer: &mut Observer,
-    ) -> Result<Duration, Death> {
+    ) -> Result<Duration, Exit> {
         self.repeat_writes(now)?;
         let mut output = apply::Output::default();
         let is_due = self.applier.next_tick().is_some_and(|at| at <= now);
@@ -67,7 +67,7 @@ impl Process {
         now: Duration,
         out: &mut Vec<Output>,
         observer: &mut Observer,
-    ) -> Result<(), Death> {
+    ) -> Result<(), Exit> {
         let mut output = apply::Output::default();
         for _ in 0..batch {
             let Some(input) = self.inputs.pop_front() else { break };
@@ -113,18 +113,18 @@ impl Process {
                     self.applier.handle_observed(input, now, output, &mut |_, result| {
                         found = result.map(|result| result.as_ref().map(drop).map_err(|err| *err));
                     });
-                    observer.judge(self.id, rest.last(), expected, found);
+                    observer.check_authorisation(self.id, rest.last(), expected, found);
                     observer.on_applied(&self.applier, &rest);
-                    self.hand_to_commit(output);
+                    self.submit_to_commit(output);
                     rest = later;
                 }
             }
             other => self.applier.handle(other, now, output),
         }
-        self.hand_to_commit(output);
+        self.submit_to_commit(output);
     }
 
-    fn hand_to_commit(&mut self, output: &mut apply::Output) {
+    fn submit_to_commit(&mut self, output: &mut apply::Output) {
         self.commits.extend(output.commit.take().map(CommitInput::Commit));
         self.commits.extend(output.install.take().map(CommitInput::Install));
         if std::mem::take(&mut output.defragment) {
@@ -137,8 +137,8 @@ impl Process {
         mut output: apply::Output,
         out: &mut Vec<Output>,
         observer: &mut Observer,
-    ) -> Result<(), Death> {
-        self.hand_to_commit(&mut output);
+    ) -> Result<(), Exit> {
+        self.submit_to_commit(&mut output);
         if let Some(auth) = output.auth.take() {
             self.auth = auth;
         }

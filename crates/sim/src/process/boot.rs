@@ -13,9 +13,9 @@ use replica::heal::{Files, Start};
 use replica::lazy::{Untold, Unwritten};
 use replica::{LogWriter, Replica, TimeLimits};
 
-use super::renewals::Renewals;
+use super::renewals::KeepAlives;
 use super::space::{Guard, GuardedDisk};
-use super::{Death, Leadership, Process, SERVER_REACTOR, disk_error, invariants};
+use super::{Exit, Leadership, Process, SERVER_REACTOR, disk_error, invariants};
 
 /// The identity of a member, which stays the same from its first start on.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct Identity {
     /// Its ID and the cluster's.
     pub metadata: wal::Metadata,
     /// The initial members; empty for one that joins.
-    pub founders: Vec<Member>,
+    pub initial_members: Vec<Member>,
 }
 
 /// The settings of a member. All members of a run share most of them.
@@ -88,7 +88,7 @@ impl Settings {
     /// The timeouts of the members. The disks have as many ticks as with the default flags, however
     /// long a tick is.
     #[must_use]
-    pub fn time_limits(&self) -> TimeLimits {
+    pub fn timeouts(&self) -> TimeLimits {
         const DISK_TICKS: u32 = 50;
         TimeLimits::new(self.tick * self.election_ticks).with_disk(self.tick * DISK_TICKS)
     }
@@ -111,13 +111,13 @@ impl Process {
         settings: &Settings,
         seed: u64,
         now: Duration,
-    ) -> Result<Self, Death> {
+    ) -> Result<Self, Exit> {
         let process = Self::boot_in(&Start::Ordinary, disk, identity, settings, seed, now)?;
         process.expect_ids(identity).map(|()| process)
     }
 
     /// Checks that the process has found the WAL of this identity.
-    pub(crate) fn expect_ids(&self, identity: &Identity) -> Result<(), Death> {
+    pub(crate) fn expect_ids(&self, identity: &Identity) -> Result<(), Exit> {
         let ids = wal::Metadata { node_id: self.id, cluster_id: self.applier.cluster().id() };
         if ids == identity.metadata { Ok(()) } else { Err(disk_error("the log of another member")) }
     }
@@ -133,7 +133,7 @@ impl Process {
         settings: &Settings,
         seed: u64,
         now: Duration,
-    ) -> Result<Self, Death> {
+    ) -> Result<Self, Exit> {
         let guard = Guard::default();
         let files = files_on(Layered::new(disk.clone(), guard.clone()));
         let findings = match wal::exists(disk, &files.wal_dir).map_err(disk_error)? {
@@ -161,7 +161,7 @@ impl Process {
             leader_priority: settings.priority_of(id),
             hands_over_when_slow: settings.hands_over_when_slow,
             pre_vote: settings.pre_vote,
-            change_ticks: settings.time_limits().request_ticks(settings.tick),
+            change_ticks: settings.timeouts().request_ticks(settings.tick),
             catchup_entries: settings.catchup_entries,
             cache_bytes: settings.cache_bytes,
             log_bytes: settings.log_bytes,
@@ -203,7 +203,7 @@ impl Process {
             has_slot: false,
             hub,
             settings: settings.clone(),
-            renewals: Renewals::default(),
+            keep_alives: KeepAlives::default(),
             events: VecDeque::new(),
             writes: VecDeque::new(),
             inputs: VecDeque::new(),
@@ -224,10 +224,10 @@ fn load(
     files: &Files<GuardedDisk>,
     identity: &Identity,
     settings: &Settings,
-) -> Result<boot::Loaded<GuardedDisk>, Death> {
+) -> Result<boot::Loaded<GuardedDisk>, Exit> {
     let failed = |err: boot::Error| match err {
         boot::Error::Force(_) | boot::Error::OtherId(..) | boot::Error::TooManyLearners => {
-            Death::Refused(err.to_string())
+            Exit::Refused(err.to_string())
         }
         _ => disk_error(err),
     };
@@ -250,7 +250,7 @@ fn load(
         return opened.resume(state, start).map_err(failed);
     }
     let wal::Metadata { node_id, cluster_id } = opened.logged_ids.unwrap_or(identity.metadata);
-    let initial = Cluster::from_members(cluster_id, identity.founders.clone());
+    let initial = Cluster::from_members(cluster_id, identity.initial_members.clone());
     let by_flags = || match initial.member(node_id) {
         Some(_) => Beginning::found(&initial, node_id),
         None => Beginning::join(&initial, node_id),

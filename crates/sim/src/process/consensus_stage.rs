@@ -6,7 +6,7 @@ use std::time::Duration;
 use apply::Input;
 use replica::{Effect, lazy};
 
-use super::{Death, DiskInput, Leadership, Output, Process};
+use super::{DiskInput, Exit, Leadership, Output, Process};
 use crate::observer::Observer;
 
 impl Process {
@@ -14,7 +14,7 @@ impl Process {
     ///
     /// # Errors
     /// If the process exits.
-    pub fn begin(&mut self, out: &mut Vec<Output>, observer: &mut Observer) -> Result<(), Death> {
+    pub fn begin(&mut self, out: &mut Vec<Output>, observer: &mut Observer) -> Result<(), Exit> {
         let findings = std::mem::take(&mut self.findings);
         self.report(findings, observer);
         let mut effects = Vec::new();
@@ -28,14 +28,14 @@ impl Process {
         now: Duration,
         out: &mut Vec<Output>,
         observer: &mut Observer,
-    ) -> Result<(), Death> {
+    ) -> Result<(), Exit> {
         let mut effects = Vec::new();
         let mut events: VecDeque<_> = self.events.drain(..batch.min(self.events.len())).collect();
         if self.events.is_empty() && self.published > self.replica.applied() {
             lazy::add_applied(&mut events, self.published);
         }
         for event in events {
-            self.renewals.note(&event, now);
+            self.keep_alives.record(&event, now);
             self.replica.handle(event, &mut effects);
         }
         self.replica.check_pace(now, &mut effects);
@@ -55,7 +55,7 @@ impl Process {
         effect: Effect,
         out: &mut Vec<Output>,
         observer: &mut Observer,
-    ) -> Result<(), Death> {
+    ) -> Result<(), Exit> {
         match effect {
             Effect::Persist(persist) => {
                 observer.on_persist(self.id, &persist);
@@ -102,7 +102,7 @@ impl Process {
                 observer.on_role(self.id, term, leader);
                 self.inputs.push_back(Input::LeaderChanged { term, leader });
             }
-            Effect::Fatal(err) => return Err(Death::Fatal(err.to_string())),
+            Effect::Fatal(err) => return Err(Exit::Fatal(err.to_string())),
             Effect::InDoubt(ids) => out.extend(ids.into_iter().map(Output::InDoubt)),
             Effect::ReadDelayed(_) => {}
             Effect::Log(lines) => lines.iter().for_each(|line| observer.on_transfer(&line.text)),

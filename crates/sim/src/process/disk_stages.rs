@@ -9,7 +9,7 @@ use platform::Disk as _;
 use raft::Message;
 use replica::{Event, Persist};
 
-use super::{CommitInput, Death, DiskInput, Process, disk_error, invariants};
+use super::{CommitInput, DiskInput, Exit, Process, disk_error, invariants};
 use crate::observer::Observer;
 
 impl Process {
@@ -18,7 +18,7 @@ impl Process {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn purge(&mut self) -> Result<(), Death> {
+    pub fn purge(&mut self) -> Result<(), Exit> {
         wal::purge(&self.disk, &self.wal_dir, self.settings.keep_files).map_err(disk_error)?;
         let recorded = self.log.log.snapshot_index();
         self.log.snapshotter.purge(self.settings.keep_files, recorded).map_err(disk_error)?;
@@ -55,7 +55,7 @@ impl Process {
         database: &[u8],
         unique: u64,
         cut: bool,
-    ) -> Result<(), Death> {
+    ) -> Result<(), Exit> {
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
         let mut file = self.log.snapshotter.receive_db(index, unique).map_err(disk_error)?;
         let parts = database.chunks(32 << 10);
@@ -72,7 +72,7 @@ impl Process {
         Ok(())
     }
 
-    pub(super) fn run_disk(&mut self, batch: usize) -> Result<(), Death> {
+    pub(super) fn run_disk(&mut self, batch: usize) -> Result<(), Exit> {
         let is_log_short = self.guard.is_log_short();
         if let Some(is_short) = is_log_short {
             self.log.log.defer_next(is_short).map_err(disk_error)?;
@@ -112,11 +112,7 @@ impl Process {
         Ok(())
     }
 
-    pub(super) fn run_commit(
-        &mut self,
-        batch: usize,
-        observer: &mut Observer,
-    ) -> Result<(), Death> {
+    pub(super) fn run_commit(&mut self, batch: usize, observer: &mut Observer) -> Result<(), Exit> {
         for _ in 0..batch {
             let Some(input) = self.commits.pop_front() else { break };
             let done = match input {

@@ -23,7 +23,7 @@ impl CheckedRows {
     /// Checks the rows that are new. Corrupted pages are the simulator's own doing, and the member
     /// has to find them by itself.
     pub(super) fn check(&mut self, file: &bolt::ReadTx) -> Vec<Finding> {
-        let knew_of_damage = file.has_met_damage();
+        let knew_of_corruption = file.has_met_damage();
         let before = std::mem::replace(self, Self::of(file).unwrap_or_default());
         let starts = Bucket::ALL.map(|bucket| match bucket {
             Bucket::Key => Some(&before.last_revision[..]),
@@ -31,7 +31,7 @@ impl CheckedRows {
             _ => Some(&[][..]),
         });
         let mut findings = check_rows_from(file, &starts);
-        if !knew_of_damage {
+        if !knew_of_corruption {
             file.forget_damage();
         }
         findings.retain(|finding| !matches!(finding, Finding::Unreadable(_)));

@@ -14,10 +14,10 @@ use crate::observer::Observer;
 /// When the last keep-alive of each lease has reached the consensus stage, on the member's own
 /// clock.
 #[derive(Debug, Default)]
-pub(super) struct Renewals(BTreeMap<i64, Duration>);
+pub(super) struct KeepAlives(BTreeMap<i64, Duration>);
 
-impl Renewals {
-    pub(super) fn note(&mut self, event: &Event, now: Duration) {
+impl KeepAlives {
+    pub(super) fn record(&mut self, event: &Event, now: Duration) {
         if let Event::Lease { question: LeaseQuestion::Renew(id), .. } = event {
             self.0.insert(*id, now);
         }
@@ -43,7 +43,7 @@ impl Process {
             let request = InternalRequestRef::decode(&entry.data).map_or(0, |request| request.id);
             if (request >> 44) & 0xf == SERVER_REACTOR
                 && let Some(lease) = self.applier.leases().table().get(id)
-                && let Some(&renewed_at) = self.renewals.0.get(&id)
+                && let Some(&renewed_at) = self.keep_alives.0.get(&id)
                 && now < renewed_at + Duration::from_secs(lease.ttl.cast_unsigned())
             {
                 let after = now - renewed_at;

@@ -16,7 +16,7 @@ use platform::{Call, Layer, Layered, MemDisk};
 use replica::{Event, Recourse, Reserve};
 
 use super::boot::files_on;
-use super::{Death, Process, Stage, disk_error};
+use super::{Exit, Process, Stage, disk_error};
 use crate::observer::Observer;
 
 /// The first loan to a write. It doubles until the write fits.
@@ -88,7 +88,7 @@ impl Layer for Guard {
 
 impl Process {
     /// Gives the process its settings. With `looks_full` its disk shows no free space, but still takes writes.
-    pub fn tell_space(&mut self, settings: &apply::Settings, looks_full: bool) {
+    pub fn configure_space(&mut self, settings: &apply::Settings, looks_full: bool) {
         self.inputs.push_back(Input::Reconfigure(settings.clone()));
         self.looks_full = looks_full;
         if settings.auto_free_retention.is_some() || self.applier.waits_for_disk() {
@@ -104,7 +104,7 @@ impl Process {
         let mut state = self.guard.lock();
         if state.is_none() {
             let files = files_on(self.disk.clone());
-            let timeout = self.settings.time_limits().request();
+            let timeout = self.settings.timeouts().request();
             *state = Some(State {
                 disk: self.disk.clone(),
                 reserve: Reserve::new(files, self.settings.segment_bytes, timeout),
@@ -152,7 +152,7 @@ impl Process {
         batch: usize,
         now: Duration,
         observer: &mut Observer,
-    ) -> Result<(), Death> {
+    ) -> Result<(), Exit> {
         if self.is_waiting(stage) {
             return Ok(());
         }
@@ -178,7 +178,7 @@ impl Process {
     }
 
     /// Retries the writes that wait for disk space.
-    pub(super) fn repeat_writes(&mut self, now: Duration) -> Result<(), Death> {
+    pub(super) fn repeat_writes(&mut self, now: Duration) -> Result<(), Exit> {
         for mut write in std::mem::take(&mut self.waiting_writes) {
             if self.has_free_space(0) {
                 self.events.append(&mut write.events);
@@ -217,7 +217,7 @@ impl Process {
     }
 
     /// Gives the apply stage the responses of the other voters.
-    pub(crate) fn tell_other_disks(&mut self, answers: BTreeMap<u64, SlotAnswer>) {
+    pub(crate) fn report_peer_disks(&mut self, answers: BTreeMap<u64, SlotAnswer>) {
         self.inputs.push_back(Input::OtherDisks(answers));
     }
 

@@ -37,11 +37,11 @@ const REQUEST_BYTES_MAX: u64 = VALUE_BYTES_MAX + 100;
 /// The puts that a tenant sends at once.
 const BURST: u64 = 6;
 
-/// A write that waits for earlier ones to its prefix, in the process with this life.
+/// A write that waits for earlier ones to its prefix, in the process with this incarnation.
 #[derive(Debug)]
-struct Held {
-    site: usize,
-    life: u64,
+struct QueuedWrite {
+    node: usize,
+    incarnation: u64,
     place: Place,
     request: Request,
 }
@@ -51,7 +51,7 @@ pub(crate) struct Tenants {
     rng: Rng,
     /// The keys of each prefix. With many, the current keys fill the database.
     keys: u64,
-    held: Vec<Held>,
+    held: Vec<QueuedWrite>,
     /// The prefixes of all rules that were drawn, by their checksum.
     layouts: BTreeMap<u32, &'static [&'static str]>,
 }
@@ -75,22 +75,22 @@ fn stored(reader: &Reader) -> Vec<(String, u64)> {
     keys
 }
 
-fn reader_of(world: &World, site: usize) -> Option<Reader> {
-    world.sites[site].process.as_ref().map(|process| process.reader.clone())
+fn reader_of(world: &World, node: usize) -> Option<Reader> {
+    world.nodes[node].process.as_ref().map(|process| process.reader.clone())
 }
 
 /// Returns whether the member has taken the request.
-fn send(world: &mut World, site: usize, op: OpRef<'_>, claim: Option<Claim>) -> bool {
-    let id = world.next_request_id(site);
-    world.pass_gate(site, Need::of(Rpc::KvTxn, false)) == Passage::Now
-        && world.admit_request(site, id, op, claim)
+fn send(world: &mut World, node: usize, op: OpRef<'_>, claim: Option<Claim>) -> bool {
+    let id = world.next_request_id(node);
+    world.pass_gate(node, Need::of(Rpc::KvTxn, false)) == Passage::Now
+        && world.admit_request(node, id, op, claim)
 }
 
-fn delete(world: &mut World, site: usize, prefix: &str) {
+fn delete(world: &mut World, node: usize, prefix: &str) {
     let range_end = prefix_end(prefix.as_bytes());
     let delete =
         pb::DeleteRangeRequest { key: prefix.to_owned().into(), range_end, prev_kv: false };
-    send(world, site, OpRef::DeleteRange(&delete.encode_to_vec()), None);
+    send(world, node, OpRef::DeleteRange(&delete.encode_to_vec()), None);
 }
 
 fn branch(request: Request) -> Vec<pb::RequestOp> {
@@ -132,20 +132,20 @@ impl Tenants {
         if serving.is_empty() {
             return;
         }
-        serving.iter().for_each(|site| world.probe_doubts(*site));
+        serving.iter().for_each(|node| world.probe_doubts(*node));
         self.resume(world, &serving);
-        let site = *self.rng.pick(&serving);
+        let node = *self.rng.pick(&serving);
         let prefix = *self.rng.pick(&PREFIXES);
         let key = format!("{prefix}{}", self.rng.below(self.keys));
         let value = Bytes::from(vec![b'.'; self.rng.below(VALUE_BYTES_MAX) as usize]);
         match self.rng.below(30) {
-            0 => delete(world, site, prefix),
-            1..=3 => delete(world, site, &key),
-            4..=7 => self.check_ledger(world, site),
-            8..=13 => self.transact(world, site, &key, &value),
-            14 => self.burst(world, site, &key),
+            0 => delete(world, node, prefix),
+            1..=3 => delete(world, node, &key),
+            4..=7 => self.check_quota_usage(world, node),
+            8..=13 => self.transact(world, node, &key, &value),
+            14 => self.burst(world, node, &key),
             _ => {
-                self.submit(world, site, Request::RequestPut(put_of(&key, &value)), None, None);
+                self.submit(world, node, Request::RequestPut(put_of(&key, &value)), None, None);
             }
         }
     }
@@ -153,11 +153,11 @@ impl Tenants {
     /// Rechecks the queued writes that are due.
     fn resume(&mut self, world: &mut World, serving: &[usize]) {
         for held in std::mem::take(&mut self.held) {
-            if world.sites[held.site].life != held.life {
+            if world.nodes[held.node].incarnation != held.incarnation {
                 continue;
             }
-            if serving.contains(&held.site) && held.place.is_due() {
-                self.submit(world, held.site, held.request, Some(held.place), None);
+            if serving.contains(&held.node) && held.place.is_due() {
+                self.submit(world, held.node, held.request, Some(held.place), None);
             } else {
                 self.held.push(held);
             }
@@ -165,7 +165,7 @@ impl Tenants {
     }
 
     /// Sends a transaction that puts `key`, and has a put of any tenant's key in its other branch.
-    fn transact(&mut self, world: &mut World, site: usize, key: &str, value: &Bytes) {
+    fn transact(&mut self, world: &mut World, node: usize, key: &str, value: &Bytes) {
         let other = format!("{}{}", self.rng.pick(&PREFIXES), self.rng.below(self.keys));
         let put = |key: &str| branch(Request::RequestPut(put_of(key, value)));
         let mut txn =
@@ -175,12 +175,12 @@ impl Tenants {
                 pb::TxnRequest { success: branch(Request::RequestTxn(txn)), ..Default::default() };
         }
         let denied = self.rng.chance(200_000).then_some(other.as_bytes());
-        self.submit(world, site, Request::RequestTxn(txn), None, denied);
+        self.submit(world, node, Request::RequestTxn(txn), None, denied);
     }
 
     /// Creates several keys at once, or stores one value several times. Together they must get no more than one could take.
-    fn burst(&mut self, world: &mut World, site: usize, key: &str) {
-        let Some(reader) = reader_of(world, site) else { return };
+    fn burst(&mut self, world: &mut World, node: usize, key: &str) {
+        let Some(reader) = reader_of(world, node) else { return };
         let sizes: BTreeMap<String, u64> = stored(&reader).into_iter().collect();
         let ignore_value = self.rng.chance(500_000);
         let mut created = 0;
@@ -188,7 +188,7 @@ impl Tenants {
         for number in 0..BURST {
             let key = if ignore_value { key.to_owned() } else { format!("{key}-{number}") };
             let put = pb::PutRequest { ignore_value, ..put_of(&key, &Bytes::new()) };
-            if self.submit(world, site, Request::RequestPut(put), None, None) {
+            if self.submit(world, node, Request::RequestPut(put), None, None) {
                 match sizes.get(&key) {
                     Some(size) if ignore_value => copied += *size,
                     None if !ignore_value => created += 1,
@@ -203,7 +203,7 @@ impl Tenants {
             || limits.written.is_some_and(|(limit, _)| copied > limit * 11 / 10 + REQUEST_BYTES_MAX)
         {
             let what = format!("{created} new keys and {copied} bytes of copies at once");
-            world.observer.violation(format!("m{site} admits {what}, with {usage:?}"));
+            world.observer.violation(format!("m{node} admits {what}, with {usage:?}"));
         }
     }
 
@@ -213,17 +213,17 @@ impl Tenants {
     fn submit(
         &mut self,
         world: &mut World,
-        site: usize,
+        node: usize,
         request: Request,
         place: Option<Place>,
         denied: Option<&[u8]>,
     ) -> bool {
-        let Some(process) = &world.sites[site].process else { return false };
+        let Some(process) = &world.nodes[node].process else { return false };
         let reader = process.reader.clone();
         let members = process.applier.cluster().members().len().max(1) as u64;
         let whole = pb::TxnRequest { success: branch(request.clone()), ..Default::default() };
         let puts = puts(&whole);
-        let fits = puts.iter().all(|put| self.is_admitted(world, site, put.key, put.value));
+        let fits = puts.iter().all(|put| self.is_admitted(world, node, put.key, put.value));
         let sharing = Sharing { members, request_bytes_max: REQUEST_BYTES_MAX };
         let check_write = |key: &[u8]| match denied == Some(key) {
             true => Err(Error::PermissionDenied),
@@ -235,13 +235,18 @@ impl Tenants {
         };
         match (verdict, request) {
             (Ok(Verdict::Go(claim)), Request::RequestPut(put)) if fits => {
-                return send(world, site, OpRef::Put(&put.encode_to_vec()), claim);
+                return send(world, node, OpRef::Put(&put.encode_to_vec()), claim);
             }
             (Ok(Verdict::Go(claim)), Request::RequestTxn(txn)) if fits => {
-                return send(world, site, OpRef::Txn(&txn.encode_to_vec()), claim);
+                return send(world, node, OpRef::Txn(&txn.encode_to_vec()), claim);
             }
             (Ok(Verdict::Wait(place)), request) if fits && denied.is_none() => {
-                self.held.push(Held { site, life: world.sites[site].life, place, request });
+                self.held.push(QueuedWrite {
+                    node,
+                    incarnation: world.nodes[node].incarnation,
+                    place,
+                    request,
+                });
                 world.count_fault("write held for its prefix");
             }
             (Err(Error::NoSpace), _) if !fits && denied.is_none() => {
@@ -254,16 +259,16 @@ impl Tenants {
             (verdict, _) => {
                 let keys: Vec<_> =
                     puts.iter().map(|put| String::from_utf8_lossy(put.key)).collect();
-                world.observer.violation(format!("m{site} answers {verdict:?} for {keys:?}"));
+                world.observer.violation(format!("m{node} answers {verdict:?} for {keys:?}"));
             }
         }
         false
     }
 
     pub(super) fn delete_all(world: &mut World) {
-        let process = |site: &usize| world.sites[*site].process.as_ref();
+        let process = |node: &usize| world.nodes[*node].process.as_ref();
         let has_keys =
-            |site: &usize| process(site).is_some_and(|it| !stored(&it.reader).is_empty());
+            |node: &usize| process(node).is_some_and(|it| !stored(&it.reader).is_empty());
         if let Some(leader) = world.leader().filter(has_keys) {
             delete(world, leader, "t/");
         }
@@ -276,10 +281,10 @@ impl Tenants {
         report.usages.into_iter().find(|usage| usage.name() == name)
     }
 
-    /// Asks whether what a member has applied leaves enough quota for a put, and checks the
+    /// Queries whether what a member has applied leaves enough quota for a put, and checks the
     /// response against the member's own usage counters.
-    fn is_admitted(&self, world: &mut World, site: usize, key: &[u8], value: &[u8]) -> bool {
-        let Some(reader) = reader_of(world, site) else { return false };
+    fn is_admitted(&self, world: &mut World, node: usize, key: &[u8], value: &[u8]) -> bool {
+        let Some(reader) = reader_of(world, node) else { return false };
         let is_admitted = reader.admits(key, value);
         let key = String::from_utf8_lossy(key);
         let usage = self.usage_of(&reader, &key);
@@ -293,25 +298,25 @@ impl Tenants {
         if !is_right {
             world
                 .observer
-                .violation(format!("m{site} admits {key}: {is_admitted}, with {usage:?}"));
+                .violation(format!("m{node} admits {key}: {is_admitted}, with {usage:?}"));
         } else if is_full && is_admitted {
             world.count_fault("update within the margin");
         }
         is_admitted
     }
 
-    pub(super) fn check_ledger(&self, world: &mut World, site: usize) {
-        let Some(process) = &world.sites[site].process else { return };
-        match self.compare_ledger(process) {
+    pub(super) fn check_quota_usage(&self, world: &mut World, node: usize) {
+        let Some(process) = &world.nodes[node].process else { return };
+        match self.compare_quota_usage(process) {
             Ok(true) => world.count_fault("ledger checked"),
             Ok(false) => {}
-            Err(difference) => world.observer.violation(format!("m{site} is wrong: {difference}")),
+            Err(difference) => world.observer.violation(format!("m{node} is wrong: {difference}")),
         }
     }
 
     /// Compares a member's usage counters with its keys. Returns false if it has none, or is in the
     /// middle of counting or deleting keys.
-    pub(crate) fn compare_ledger(&self, process: &Process) -> Result<bool, String> {
+    pub(crate) fn compare_quota_usage(&self, process: &Process) -> Result<bool, String> {
         let reader = &process.reader;
         let Some(report) = reader.quotas() else { return Ok(false) };
         if report.is_counting || process.applier.is_deleting() {

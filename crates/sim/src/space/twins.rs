@@ -1,7 +1,7 @@
 //! Runs one scenario on small volumes twice: without `--auto-free-retention`, and with it. The
 //! setting must make nothing worse.
 //!
-//! Where the control run without it (the twin) serves to the end, the run with it rejects no write.
+//! Where the control run without it serves to the end, the run with it rejects no write.
 //! In any case that run keeps a quorum for reads and deletions, unless another application has
 //! taken a disk's last bytes, and it recovers when there is free space.
 
@@ -11,9 +11,9 @@ mod story;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-pub(crate) use self::client::Calls;
-use self::client::Heard;
-use self::story::{Deed, SEGMENT, Story, Volume};
+pub(crate) use self::client::PendingRequests;
+use self::client::RequestOutcome;
+use self::story::{Operation, SEGMENT, Story, Volume};
 use super::FREED_WITHIN;
 use crate::features::Feature;
 use crate::plan::{MS, SECOND};
@@ -51,27 +51,27 @@ struct Run<'a> {
     slots_taken_at: u64,
 }
 
-/// Runs the scenario of a seed, and its twin.
+/// Runs the scenario of a seed, and its control run.
 pub(crate) fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
-    let story = Story::draw(&mut rng);
-    let mut plan = story.plan(&mut rng);
+    let scenario = Story::draw(&mut rng);
+    let mut plan = scenario.plan(&mut rng);
     plan.set_features(
         options.features_of(seed).among(&[Feature::SelfHeal, Feature::HeldVersion]),
         &rng,
     );
     let world = || {
-        let mut trace = if options.tell { Trace::telling() } else { Trace::default() };
-        trace.say(0, || format!("{story:?}"));
+        let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
+        trace.log(0, || format!("{scenario:?}"));
         World::new(plan.clone(), rng.clone(), trace)
     };
     let mut twin_serves = false;
-    let twin = play(world(), &story, None, |run| twin_serves = run.serves_to_the_end(&story));
+    let twin = play(world(), &scenario, None, |run| twin_serves = run.serves_to_the_end(&scenario));
     if !twin.observer.violations.is_empty() {
         return run::report(seed, twin, 0);
     }
-    let mut world = play(world(), &story, Some(story.retention), |run| {
-        let refusals = run.follow(&story.deeds, twin_serves);
+    let mut world = play(world(), &scenario, Some(scenario.retention), |run| {
+        let refusals = run.follow(&scenario.deeds, twin_serves);
         run.check_service();
         run.recover(refusals > 0);
     });
@@ -83,18 +83,18 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
 /// Starts the members on the scenario's volumes, and lets `act` go on from there.
 fn play(
     mut world: World,
-    story: &Story,
+    scenario: &Story,
     auto_free_retention: Option<Duration>,
     act: impl FnOnce(&mut Run<'_>),
 ) -> World {
     let settings = apply::Settings {
-        quota: story.quota,
+        quota: scenario.quota,
         auto_free_retention,
         compaction_batch_limit: world.plan.settings.compaction_batch_limit,
         ..apply::Settings::default()
     };
     let disk = |it: &Volume| Disk { volume: *it, taken: 0, has_refused: false, is_choked: false };
-    let disks = story.volumes.iter().map(disk).collect();
+    let disks = scenario.volumes.iter().map(disk).collect();
     let mut run = Run { world: &mut world, disks, settings, attempts: 0, slots_taken_at: 0 };
     let result = catch_unwind(AssertUnwindSafe(|| {
         run.configure();
@@ -117,7 +117,7 @@ impl Run<'_> {
         self.world.observer.violations.is_empty()
     }
 
-    fn is_twin(&self) -> bool {
+    fn is_control(&self) -> bool {
         self.settings.auto_free_retention.is_none()
     }
 
@@ -126,7 +126,7 @@ impl Run<'_> {
     }
 
     fn processes(&self) -> impl Iterator<Item = &Process> {
-        self.world.sites.iter().filter_map(|site| site.process.as_deref())
+        self.world.nodes.iter().filter_map(|node| node.process.as_deref())
     }
 
     /// Whether all members run, and have applied everything.
@@ -137,23 +137,23 @@ impl Run<'_> {
     }
 
     fn configure(&mut self) {
-        for site in 0..self.disks.len() {
-            self.world.set_space(site, self.settings.clone(), false);
+        for node in 0..self.disks.len() {
+            self.world.set_space(node, self.settings.clone(), false);
         }
     }
 
     fn pass(&mut self, time: u64) {
         let end = self.world.now + time;
         while self.is_sound() && self.world.now < end {
-            let is_twin = self.is_twin();
+            let is_control = self.is_control();
             // A power failure and a repair make a disk forget its size.
-            for (place, disk) in self.world.sites.iter_mut().zip(&self.disks) {
+            for (place, disk) in self.world.nodes.iter_mut().zip(&self.disks) {
                 let capacity = disk.volume.bytes - disk.taken;
                 let shown = if disk.volume.is_hidden { 1 << 40 } else { capacity };
                 place.disk.set_capacity(Some(capacity));
                 place.disk.show_capacity(Some(shown));
-                // Restarts would let the twin serve although it has lost its quorum for a while.
-                place.is_gone |= is_twin && place.life > 0 && place.process.is_none();
+                // Restarts would let the control run serve although it has lost its quorum for a while.
+                place.is_gone |= is_control && place.incarnation > 0 && place.process.is_none();
             }
             if self.world.now >= self.slots_taken_at + super::STEP {
                 self.slots_taken_at = self.world.now;
@@ -183,33 +183,33 @@ impl Run<'_> {
         }
     }
 
-    /// Runs the twin. A member that has kept disk space from the other application does not count,
+    /// Runs the control run. A member that has kept disk space from the other application does not count,
     /// because its scenario was another one.
-    fn serves_to_the_end(&mut self, story: &Story) -> bool {
-        if self.follow(&story.deeds, false) > 0 || self.follow(&story.spare, false) > 0 {
+    fn serves_to_the_end(&mut self, scenario: &Story) -> bool {
+        if self.follow(&scenario.deeds, false) > 0 || self.follow(&scenario.spare, false) > 0 {
             return false;
         }
         self.pass(super::STEP);
         let running = self.world.running().into_iter();
-        self.is_quorum(running.filter(|site| !self.disks[*site].has_refused).count())
+        self.is_quorum(running.filter(|node| !self.disks[*node].has_refused).count())
     }
 
-    /// Returns how many puts have failed. The twin ends at the first, and each run at one that gets
+    /// Returns how many puts have failed. The control run ends at the first, and each run at one that gets
     /// no response.
-    fn follow(&mut self, deeds: &[Deed], must_serve: bool) -> u64 {
+    fn follow(&mut self, deeds: &[Operation], must_serve: bool) -> u64 {
         let mut failures = 0;
-        for deed in deeds {
+        for operation in deeds {
             let next = self.world.now + PUT_INTERVAL;
-            self.world.trace.say(self.world.now, || format!("{deed:?}"));
-            let Deed::Put(key, bytes) = *deed else {
-                self.change_disk(*deed);
+            self.world.trace.log(self.world.now, || format!("{operation:?}"));
+            let Operation::Put(key, bytes) = *operation else {
+                self.change_disk(*operation);
                 continue;
             };
             let heard = self.put(key, bytes);
-            if heard != Heard::Done {
+            if heard != RequestOutcome::Done {
                 failures += 1;
                 self.require(!must_serve, &format!("answer {heard:?} where their twins serve"));
-                if self.is_twin() || heard == Heard::Nothing {
+                if self.is_control() || heard == RequestOutcome::Nothing {
                     break;
                 }
             }
@@ -218,11 +218,11 @@ impl Run<'_> {
         failures
     }
 
-    fn change_disk(&mut self, deed: Deed) {
-        let (Deed::Fill(site, _) | Deed::Free(site)) = deed else { return };
-        let disk = &mut self.disks[site];
-        let free = disk.volume.bytes.saturating_sub(self.world.sites[site].disk.used());
-        if let Deed::Fill(_, wanted) = deed {
+    fn change_disk(&mut self, operation: Operation) {
+        let (Operation::Fill(node, _) | Operation::Free(node)) = operation else { return };
+        let disk = &mut self.disks[node];
+        let free = disk.volume.bytes.saturating_sub(self.world.nodes[node].disk.used());
+        if let Operation::Fill(_, wanted) = operation {
             disk.taken = wanted.min(free);
             disk.has_refused |= wanted > free;
             disk.is_choked |= free - disk.taken < SEGMENT / 2;
@@ -234,7 +234,7 @@ impl Run<'_> {
 
     /// Checks what the members must still do on the disks that the scenario has left them.
     fn check_service(&mut self) {
-        let has_ended = self.disks.len() == 1 && self.world.sites[0].life > 1;
+        let has_ended = self.disks.len() == 1 && self.world.nodes[0].incarnation > 1;
         self.require(!has_ended, "end although no other can serve");
         if self.disks.iter().any(|disk| disk.is_choked) {
             return;
@@ -243,7 +243,7 @@ impl Run<'_> {
             run.is_quorum(run.processes().filter(|it| !it.waits_for_space()).count())
         });
         self.insist("keep a leader with a full disk", |run| {
-            let leader = run.world.leader().and_then(|it| run.world.sites[it].process.as_deref());
+            let leader = run.world.leader().and_then(|it| run.world.nodes[it].process.as_deref());
             leader.is_some_and(|leader| {
                 let ample = Some(leader.applier.room().in_use + 2 * SEGMENT);
                 disk_limit(leader) != Some(0) || run.processes().all(|it| disk_limit(it) < ample)
@@ -256,25 +256,27 @@ impl Run<'_> {
             run.disks.len() > 1 || disks.all(|disk| !disk.is_log_short() || disk.segments <= 2)
         });
         let heard = self.read();
-        self.require(heard == Heard::Done, "serve no read");
+        self.require(heard == RequestOutcome::Done, "serve no read");
         let heard = self.delete_all();
-        self.require(heard == Heard::Done, "serve no deletion");
+        self.require(heard == RequestOutcome::Done, "serve no deletion");
     }
 
     /// Frees space, at first only by deletions and then by larger limits, and checks that all
     /// alarms end.
     fn recover(&mut self, has_refused: bool) {
         self.disks.iter_mut().for_each(|disk| disk.taken = 0);
-        if has_refused && self.delete_all() == Heard::Done {
+        if has_refused && self.delete_all() == RequestOutcome::Done {
             self.pass(3 * SECOND);
-            if self.put(0, 0) == Heard::Done {
+            if self.put(0, 0) == RequestOutcome::Done {
                 self.world.count_fault("room without an operator");
             }
         }
         self.disks.iter_mut().for_each(|disk| disk.volume.bytes = 64 * SEGMENT);
         self.settings.quota = None;
         self.configure();
-        self.insist("refuse writes although there is room", |run| run.put(0, 0) == Heard::Done);
+        self.insist("refuse writes although there is room", |run| {
+            run.put(0, 0) == RequestOutcome::Done
+        });
         if let Some(leader) = self.world.leader() {
             self.raise_alarm(leader, STRANGER);
             self.pass(super::STEP);

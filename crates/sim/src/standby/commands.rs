@@ -1,4 +1,5 @@
-//! The commands of `etcdctl standby`. Time passes while they run, and the operator confirms all that they ask.
+//! The commands of `etcdctl standby`. Time passes while they run, and the operator confirms every
+//! prompt.
 
 use cluster::standby::lost::{Verdict, Witness};
 use cluster::standby::relocation::{self, Move, View};
@@ -9,7 +10,7 @@ use replica::Event;
 
 use super::member::{READ_TIME, Read};
 use super::page::Decision;
-use super::{home, site_at};
+use super::{home, node_at};
 use crate::plan::{MS, SECOND};
 use crate::world::World;
 
@@ -30,7 +31,7 @@ pub(super) struct Command {
     takeover: Option<Takeover>,
     /// What the operator has confirmed.
     named: Vec<Loss>,
-    /// The site and the ID of the member that gets the plan in the next step.
+    /// The node and the ID of the member that gets the plan in the next step.
     pub(super) chosen: Option<(usize, u64)>,
     /// The same for the member that has got it in the last step.
     offered: Option<(usize, u64)>,
@@ -52,25 +53,25 @@ impl World {
         }
     }
 
-    /// Has the members at these sites read, and waits for the results.
-    fn read_at(&mut self, sites: Vec<usize>) -> Vec<Read> {
-        let reads: Vec<Read> = sites.into_iter().map(|site| self.begin_read(site)).collect();
+    /// Has the members at these nodes read, and waits for the results.
+    fn read_at(&mut self, nodes: Vec<usize>) -> Vec<Read> {
+        let reads: Vec<Read> = nodes.into_iter().map(|node| self.begin_read(node)).collect();
         self.wait_for(READ_TIME, |world| reads.iter().all(|read| world.has_ended(read)));
         reads
     }
 
-    fn listing(&self, site: usize) -> Option<Listing> {
-        let process = self.sites[site].process.as_ref()?;
+    fn listing(&self, node: usize) -> Option<Listing> {
+        let process = self.nodes[node].process.as_ref()?;
         Some(Listing::new(process.id, process.applier.cluster()))
     }
 
     fn survey(&mut self, endpoints: &[usize]) -> Survey {
         let mut drafts = Vec::new();
-        for &site in endpoints {
-            if let Some(listing) = self.listing(site)
-                && self.has_page(site)
+        for &node in endpoints {
+            if let Some(listing) = self.listing(node)
+                && self.serves_standby_endpoint(node)
             {
-                drafts.push(self.begin_report(site, listing.members));
+                drafts.push(self.begin_report(node, listing.members));
             }
         }
         self.wait_for(READ_TIME, |world| drafts.iter().all(|draft| world.has_ended(&draft.read)));
@@ -78,16 +79,16 @@ impl World {
         let mut survey =
             Survey { gaps: endpoints.len() - reports.len(), reports, ..Survey::default() };
         for url in
-            survey.urls_to_ask().into_iter().filter(|url| self.answers_operator(site_at(url)))
+            survey.urls_to_ask().into_iter().filter(|url| self.responds_to_operator(node_at(url)))
         {
-            let ids = self.sites[site_at(&url)].identity.metadata;
+            let ids = self.nodes[node_at(&url)].identity.metadata;
             survey.heard.push(Heard {
                 url,
                 member_id: Some(ids.node_id),
                 cluster_id: Some(ids.cluster_id),
             });
         }
-        self.trace.say(self.now, || describe(&survey));
+        self.trace.log(self.now, || describe(&survey));
         survey
     }
 
@@ -100,7 +101,7 @@ impl World {
             survey = self.survey(endpoints);
         }
         let concerns = survey.concerns();
-        self.trace.say(self.now, || format!("status says {concerns:x?}"));
+        self.trace.log(self.now, || format!("status says {concerns:x?}"));
         if survey.gaps > 0 || !concerns.is_empty() {
             return self.count_fault("status is concerned");
         }
@@ -117,22 +118,24 @@ impl World {
             return;
         };
         let written = self.observer_of(plan.old_cluster_id).revision();
-        let is_old = |site: &usize| self.cluster_of(*site) == plan.old_cluster_id;
-        let sites =
-            (0..self.plan.members).filter(is_old).filter(|it| self.answers_operator(*it)).collect();
-        let reads = self.read_at(sites);
+        let is_old = |node: &usize| self.cluster_of(*node) == plan.old_cluster_id;
+        let nodes = (0..self.plan.members)
+            .filter(is_old)
+            .filter(|it| self.responds_to_operator(*it))
+            .collect();
+        let reads = self.read_at(nodes);
         let witness = |read: &Read| {
-            let process = self.sites[read.site].process.as_ref()?;
+            let process = self.nodes[read.node].process.as_ref()?;
             let ids = process.applier.cluster().members().map(|member| member.id);
             let members = self.has_succeeded(read).then(|| ids.collect());
             let revision = process.reader.current_revision();
-            Some(Witness { name: format!("m{}", read.site), revision, members })
+            Some(Witness { name: format!("m{}", read.node), revision, members })
         };
         let witnesses: Vec<Witness> = reads.iter().filter_map(witness).collect();
         let Some(verdict) = Verdict::new(&witnesses, plan.kept_revision, Some(plan.source)) else {
             return;
         };
-        self.trace.say(self.now, || format!("lost says {verdict:?} of {witnesses:?}"));
+        self.trace.log(self.now, || format!("lost says {verdict:?} of {witnesses:?}"));
         self.count_fault(if verdict.is_proved { "lost has a proof" } else { "lost has a doubt" });
         let last = witnesses[verdict.witness].revision;
         if verdict.is_proved && last < written {
@@ -144,7 +147,7 @@ impl World {
 
     /// Runs `standby move` for at most so many steps. Returns whether it is complete.
     pub(super) fn run_move(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
-        self.trace.say(self.now, || format!("COMMAND move with {flags:?}"));
+        self.trace.log(self.now, || format!("COMMAND move with {flags:?}"));
         self.advance_move(flags, steps).inspect_err(|refusal| self.note_refusal("move", refusal))
     }
 
@@ -161,12 +164,12 @@ impl World {
                     break;
                 }
                 Ok(Some(step)) => {
-                    self.trace.say(self.now, || format!("move takes the step {step:x?}"));
+                    self.trace.log(self.now, || format!("move takes the step {step:x?}"));
                     self.check_step(&step, &view, since);
                     self.take_step(&step, &view);
                 }
                 Ok(None) => {
-                    self.tell_clients(&flags.endpoints, None);
+                    self.announce_endpoints(&flags.endpoints, None);
                     return Ok(true);
                 }
                 Err(refusal) if refusal.holds_move_up() => self.note_refusal("move", &refusal),
@@ -182,32 +185,32 @@ impl World {
     /// Also returns when the reads began. Waiting for a failing member makes the other responses
     /// stale, so those members are queried again.
     fn view(&mut self, seats: &[Seat]) -> (View, u64) {
-        let is_there = |seat: &&Seat| self.sites[home(seat)].identity.metadata.node_id == seat.id;
-        let mut sites: Vec<usize> = seats.iter().filter(is_there).map(home).collect();
+        let is_there = |seat: &&Seat| self.nodes[home(seat)].identity.metadata.node_id == seat.id;
+        let mut nodes: Vec<usize> = seats.iter().filter(is_there).map(home).collect();
         loop {
             let since = self.now;
-            let reads = self.read_at(sites);
+            let reads = self.read_at(nodes);
             let serves =
-                |site| self.gate(site).is_some_and(|it| it.judge(Need::Service) == Passage::Now);
-            sites = reads
+                |node| self.gate(node).is_some_and(|it| it.judge(Need::Service) == Passage::Now);
+            nodes = reads
                 .iter()
                 .filter(|read| self.has_succeeded(read))
-                .map(|read| read.site)
+                .map(|read| read.node)
                 .collect();
-            sites.retain(|site| self.answers_operator(*site) && serves(*site));
-            if sites.len() == reads.len() {
+            nodes.retain(|node| self.responds_to_operator(*node) && serves(*node));
+            if nodes.len() == reads.len() {
                 let mut processes =
-                    sites.iter().filter_map(|site| self.sites[*site].process.as_ref());
+                    nodes.iter().filter_map(|node| self.nodes[*node].process.as_ref());
                 let leader =
                     processes.find(|it| it.leadership.leader == it.id).map_or(0, |it| it.id);
-                let current = sites.iter().filter_map(|site| self.listing(*site)).collect();
+                let current = nodes.iter().filter_map(|node| self.listing(*node)).collect();
                 return (View { current, leader }, since);
             }
         }
     }
 
     fn take_step(&mut self, step: &relocation::Step, view: &View) {
-        let Some(leader) = self.site_of_id(view.leader) else { return };
+        let Some(leader) = self.node_of_id(view.leader) else { return };
         match step {
             relocation::Step::Announce(announcement, ids) => {
                 for seat in announcement.staying.iter().filter(|seat| ids.contains(&seat.id)) {
@@ -216,7 +219,7 @@ impl World {
             }
             relocation::Step::Promote(seat) => {
                 // A voter that goes back to an earlier log breaks the assumptions of Raft.
-                self.sites[home(seat)].host.earlier.take_if(|(id, _)| *id == seat.id);
+                self.nodes[home(seat)].host.earlier.take_if(|(id, _)| *id == seat.id);
                 self.propose_change(
                     leader,
                     ConfChangeType::AddNode,
@@ -234,9 +237,9 @@ impl World {
         }
     }
 
-    /// The site that has this ID, in whichever cluster.
-    pub(super) fn site_of_id(&self, id: u64) -> Option<usize> {
-        self.sites.iter().position(|site| site.identity.metadata.node_id == id)
+    /// The node that has this ID, in whichever cluster.
+    pub(super) fn node_of_id(&self, id: u64) -> Option<usize> {
+        self.nodes.iter().position(|node| node.identity.metadata.node_id == id)
     }
 
     /// Runs `standby takeover` for at most so many steps. Returns whether it is complete.
@@ -251,17 +254,17 @@ impl World {
     /// Decides what to do next, or gives the plan to the member that the last step has chosen.
     pub(super) fn step_takeover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
         if let Some(takeover) = &command.takeover {
-            if let Some((site, _)) = command.chosen {
-                self.offer(site, takeover.plan());
+            if let Some((node, _)) = command.chosen {
+                self.offer(node, takeover.plan());
                 command.offered = command.chosen.take();
                 return Ok(false);
             }
-            if let Some((site, id)) = command.offered.take() {
+            if let Some((node, id)) = command.offered.take() {
                 self.wait_for(2 * SECOND, |world| {
-                    let offer = world.sites[site].role().and_then(|(role, _)| role.offer.as_ref());
+                    let offer = world.nodes[node].role().and_then(|(role, _)| role.offer.as_ref());
                     matches!(offer, None | Some((_, Decision::Recorded)))
                 });
-                let refusal = self.sites[site].host.refusal.take();
+                let refusal = self.nodes[node].host.refusal.take();
                 refusal.filter(|it| takeover.ends_with(id, it)).map_or(Ok(()), Err)?;
             }
         }
@@ -270,7 +273,7 @@ impl World {
 
     fn advance_takeover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
         let Command { flags, takeover, named, chosen, .. } = command;
-        self.trace.say(self.now, || format!("COMMAND takeover with {flags:?}"));
+        self.trace.log(self.now, || format!("COMMAND takeover with {flags:?}"));
         let survey = self.survey(&flags.endpoints);
         if takeover.is_none()
             && takeover.insert(Takeover::begin(&survey, &flags.without, self.now)?).is_founded()
@@ -280,7 +283,7 @@ impl World {
         let takeover = takeover.as_mut().expect("it has begun");
         loop {
             let step = takeover.next_step(&survey)?;
-            self.trace.say(self.now, || format!("takeover takes the step {step:x?}"));
+            self.trace.log(self.now, || format!("takeover takes the step {step:x?}"));
             match step {
                 Step::Confirm(losses) => {
                     named.extend(losses);
@@ -292,11 +295,11 @@ impl World {
                         survey.report(id).expect("it has answered"),
                         named,
                     );
-                    *chosen = self.site_of_id(id).map(|site| (site, id));
+                    *chosen = self.node_of_id(id).map(|node| (node, id));
                 }
                 Step::Wait => self.run_until(self.now + 3 * PAUSE),
                 Step::Done(_) => {
-                    self.tell_clients(&flags.endpoints, Some(&*takeover));
+                    self.announce_endpoints(&flags.endpoints, Some(&*takeover));
                     return Ok(true);
                 }
             }

@@ -12,7 +12,7 @@ use crate::space::{FREED_WITHIN, QUOTA};
 impl Run<'_> {
     /// Whether a standby has a lower `--max-learners`. The end of any faults would correct that before a command has met it.
     fn has_short_list(&self) -> bool {
-        self.world.sites.iter().any(|site| site.host.max_learners.is_some())
+        self.world.nodes.iter().any(|node| node.host.max_learners.is_some())
     }
 
     /// Lets voters and standbys lose data among the other faults. They must heal without the operator.
@@ -41,20 +41,20 @@ impl Run<'_> {
         {
             return;
         }
-        let site = self.any_endpoint();
-        let Some(usual) = self.world.sites[site].space.clone() else { return };
+        let node = self.any_endpoint();
+        let Some(usual) = self.world.nodes[node].space.clone() else { return };
         let small = apply::Settings { quota: Some(QUOTA / 16), ..usual.clone() };
-        self.world.set_space(site, small.clone(), true);
+        self.world.set_space(node, small.clone(), true);
         self.resume_faults();
         self.world.run_until(self.world.now + 2 * SECOND);
         let is_down = self.rng.chance(500_000);
         if is_down {
-            self.world.switch_off(site);
+            self.world.switch_off(node);
         }
         self.end_faults();
 
         let world = &mut *self.world;
-        world.set_space(site, small, true);
+        world.set_space(node, small, true);
         let since = world.now;
         world.step_until(since + FREED_WITHIN, "take writes beside a full standby", |world| {
             !world.has_space_alarm()
@@ -66,8 +66,8 @@ impl Run<'_> {
         } else {
             "served beside a full standby"
         });
-        world.set_space(site, usual, false);
-        world.switch_on(site);
-        self.insist("see a standby catch up", |run| run.world.is_in_order(site));
+        world.set_space(node, usual, false);
+        world.switch_on(node);
+        self.insist("see a standby catch up", |run| run.world.is_in_order(node));
     }
 }

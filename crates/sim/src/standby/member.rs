@@ -10,11 +10,11 @@ use cluster::standby::{Gate, Lag, Lookout, Need, Passage, Question, Sighting};
 use replica::Event;
 use replica::standby::StandbyFiles;
 
+use super::node_at;
 use super::page::Decision;
-use super::site_at;
 use crate::plan::MS;
 use crate::process::Process;
-use crate::world::{Action, Site, World};
+use crate::world::{Action, Node, World};
 
 /// The time between two turns of a member.
 pub(super) const TURN: u64 = 100 * MS;
@@ -53,8 +53,8 @@ pub(crate) struct Role {
 /// A linearizable read that a member makes for itself or for a command.
 #[derive(Debug)]
 pub(super) struct Read {
-    pub(super) site: usize,
-    pub(super) life: u64,
+    pub(super) node: usize,
+    pub(super) incarnation: u64,
     begun: Duration,
     until: u64,
 }
@@ -71,7 +71,7 @@ impl Role {
     }
 }
 
-impl Site {
+impl Node {
     pub(super) fn role(&self) -> Option<(&Role, &Process)> {
         self.host.role.as_ref().zip(self.process.as_deref())
     }
@@ -88,10 +88,10 @@ impl Site {
 
 impl World {
     /// Sets up failover detection and lag tracking for a process that has just started.
-    pub(crate) fn begin_role(&mut self, site: usize) {
-        let now = self.clock(site);
-        let limits = self.plan.settings.time_limits().lookout();
-        let place = &mut self.sites[site];
+    pub(crate) fn begin_role(&mut self, node: usize) {
+        let now = self.clock(node);
+        let limits = self.plan.settings.timeouts().lookout();
+        let place = &mut self.nodes[node];
         let files = StandbyFiles(place.files());
         let Some(process) = &mut place.process else { return };
         process.hub.set_users(&process.auth, &mut Vec::new());
@@ -114,38 +114,42 @@ impl World {
             silent_turns: 0,
             offer: None,
         });
-        let life = place.life;
-        self.look_out(site, None);
+        let incarnation = place.incarnation;
+        self.detect_failover(node, None);
         self.after(
             MS,
-            if is_removed { Action::Leave(site, life) } else { Action::Standby(site, life) },
+            if is_removed {
+                Action::Leave(node, incarnation)
+            } else {
+                Action::Standby(node, incarnation)
+            },
         );
     }
 
-    pub(crate) fn standby_turn(&mut self, site: usize, life: u64) {
-        let Some(wait) = self.wait_of(site, life) else { return };
-        self.after(if wait > 0 { wait } else { TURN }, Action::Standby(site, life));
+    pub(crate) fn standby_turn(&mut self, node: usize, incarnation: u64) {
+        let Some(wait) = self.wait_of(node, incarnation) else { return };
+        self.after(if wait > 0 { wait } else { TURN }, Action::Standby(node, incarnation));
         if wait == 0 {
-            self.check_member(site);
-            self.look_out(site, None);
-            self.measure_lag(site);
-            self.decide(site);
-            self.dial_peers(site);
+            self.check_member(node);
+            self.detect_failover(node, None);
+            self.measure_lag(node);
+            self.decide(node);
+            self.dial_peers(node);
         }
     }
 
     /// Records a message of another member, and returns whether Raft gets it.
-    pub(crate) fn takes(&mut self, site: usize, message: &raft::Message) -> bool {
-        if self.sites[site].host.bound.is_none() {
+    pub(crate) fn takes(&mut self, node: usize, message: &raft::Message) -> bool {
+        if self.nodes[node].host.bound.is_none() {
             return true;
         }
-        if self.cannot_learn_of_takeover(site) {
+        if self.cannot_learn_of_takeover(node) {
             return false;
         }
-        let now = self.clock(site);
-        let Some((role, process)) = self.sites[site].role_mut() else { return true };
+        let now = self.clock(node);
+        let Some((role, process)) = self.nodes[node].role_mut() else { return true };
         if !role.lookout.admits(message, process.applier.cluster().is_local_learner(), now) {
-            self.look_out(site, None);
+            self.detect_failover(node, None);
             return false;
         }
         role.silent_turns = 0;
@@ -157,78 +161,78 @@ impl World {
 
     pub(crate) fn take_sighting(
         &mut self,
-        site: usize,
-        life: u64,
+        node: usize,
+        incarnation: u64,
         answer: Box<(Question, Option<Sighting>)>,
     ) {
-        match self.wait_of(site, life) {
+        match self.wait_of(node, incarnation) {
             None => {}
-            Some(0) => self.look_out(site, Some(*answer)),
-            Some(wait) => self.after(wait, Action::Sighted(site, life, answer)),
+            Some(0) => self.detect_failover(node, Some(*answer)),
+            Some(wait) => self.after(wait, Action::Sighted(node, incarnation, answer)),
         }
     }
 
     /// Passes a response, if any, to failover detection, sends its queries, and acts on the result.
-    fn look_out(&mut self, site: usize, answer: Option<(Question, Option<Sighting>)>) {
-        if self.sites[site].runs_etcd {
+    fn detect_failover(&mut self, node: usize, answer: Option<(Question, Option<Sighting>)>) {
+        if self.nodes[node].runs_etcd {
             return;
         }
-        let now = self.clock(site);
-        let life = self.sites[site].life;
-        let reachable = self.reachable(site);
-        let peers = reachable.iter().filter(|it| self.cluster_of(**it) == self.cluster_of(site));
+        let now = self.clock(node);
+        let incarnation = self.nodes[node].incarnation;
+        let reachable = self.reachable(node);
+        let peers = reachable.iter().filter(|it| self.cluster_of(**it) == self.cluster_of(node));
         let connected: Vec<u64> =
-            peers.filter_map(|it| Some(self.sites[*it].process.as_ref()?.id)).collect();
-        let Some((role, process)) = self.sites[site].role_mut() else { return };
+            peers.filter_map(|it| Some(self.nodes[*it].process.as_ref()?.id)).collect();
+        let Some((role, process)) = self.nodes[node].role_mut() else { return };
         let own = process.applier.cluster();
-        let mut questions = Vec::new();
+        let mut lease_queries = Vec::new();
         if let Some((question, sighting)) = answer {
-            questions = role.lookout.on_answer(own, question, sighting, now);
+            lease_queries = role.lookout.on_answer(own, question, sighting, now);
         }
-        questions.extend(role.lookout.poll(own, |id| connected.contains(&id), now));
+        lease_queries.extend(role.lookout.poll(own, |id| connected.contains(&id), now));
         let is_superseded = role.lookout.is_superseded(own);
         let was_superseded = mem::replace(&mut role.is_superseded, is_superseded);
         if role.lookout.successor() != role.stored.as_ref() {
             let successor = role.lookout.successor().cloned();
-            self.store_successor(site, successor);
+            self.store_successor(node, successor);
         }
         if is_superseded && !was_superseded {
-            self.trace.say(self.now, || format!("m{site} is superseded"));
+            self.trace.log(self.now, || format!("m{node} is superseded"));
             self.count_fault("member superseded");
-            self.end_calls(site);
-            self.close_streams(site);
+            self.fail_requests(node);
+            self.close_streams(node);
         }
-        for question in questions {
-            let other = site_at(&question.url);
+        for question in lease_queries {
+            let other = node_at(&question.url);
             let is_reached = reachable.contains(&other);
-            let responder = if is_reached { self.sites[other].role() } else { None };
+            let responder = if is_reached { self.nodes[other].role() } else { None };
             let sighting = responder.map(|(role, process)| {
                 let cluster = process.applier.cluster().clone();
                 Sighting { cluster, successor: role.lookout.successor_id() }
             });
             let limit = question.limit.as_nanos() as u64;
             let delay = if is_reached { self.net.quality.delay.1.min(limit) } else { limit };
-            self.after(delay, Action::Sighted(site, life, Box::new((question, sighting))));
+            self.after(delay, Action::Sighted(node, incarnation, Box::new((question, sighting))));
         }
     }
 
     /// If the disk fails, the next turn tries again.
-    fn store_successor(&mut self, site: usize, successor: Option<Successor>) {
-        let place = &mut self.sites[site];
+    fn store_successor(&mut self, node: usize, successor: Option<Successor>) {
+        let place = &mut self.nodes[node];
         if StandbyFiles(place.files()).note_successor(successor.as_ref()).is_ok()
             && let Some(role) = &mut place.host.role
         {
-            self.trace.say(self.now, || format!("m{site} stores {successor:x?}"));
+            self.trace.log(self.now, || format!("m{node} stores {successor:x?}"));
             role.stored = successor;
         }
     }
 
     /// Records when the member has started. With `--standby`, reads at intervals, and forgets a
     /// leader that is silent.
-    fn measure_lag(&mut self, site: usize) {
-        let now = self.clock(site);
-        let serves = self.sites[site].serves();
-        let Some((role, process)) = self.sites[site].role_mut() else { return };
+    fn measure_lag(&mut self, node: usize) {
+        let now = self.clock(node);
+        let serves = self.nodes[node].serves();
+        let Some((role, process)) = self.nodes[node].role_mut() else { return };
         let own = process.applier.cluster();
         let is_known = own.member(process.id).is_some_and(Member::is_published);
         let has_looked = role.lag.is_none() || role.lookout.has_looked();
@@ -240,29 +244,30 @@ impl World {
         let forget = lag.forget_leader(process.id, now - role.launched);
         if role.hears_leader(process) && role.read_due <= now {
             role.read_due = now + lag.interval();
-            self.begin_read(site);
+            self.begin_read(node);
         }
         if follows && let Some(message) = forget {
             self.count_fault("leader forgotten");
-            self.send_event(site, Event::Peer(message));
+            self.send_event(node, Event::Peer(message));
         }
     }
 
     /// Begins a read. Without a leader it fails at once.
-    pub(super) fn begin_read(&mut self, site: usize) -> Read {
-        let begun = self.clock(site);
-        let mut read = Read { site, life: self.sites[site].life, begun, until: self.now };
-        if self.sites[site].role().is_some_and(|(role, process)| role.hears_leader(process)) {
+    pub(super) fn begin_read(&mut self, node: usize) -> Read {
+        let begun = self.clock(node);
+        let mut read =
+            Read { node, incarnation: self.nodes[node].incarnation, begun, until: self.now };
+        if self.nodes[node].role().is_some_and(|(role, process)| role.hears_leader(process)) {
             read.until += READ_TIME;
-            self.send_event(site, Event::Read { id: READ_MARK | begun.as_nanos() as u64 });
+            self.send_event(node, Event::Read { id: READ_MARK | begun.as_nanos() as u64 });
         }
         read
     }
 
     /// Whether a read has succeeded, or a later one of the same process.
     pub(super) fn has_succeeded(&self, read: &Read) -> bool {
-        let place = &self.sites[read.site];
-        place.life == read.life
+        let place = &self.nodes[read.node];
+        place.incarnation == read.incarnation
             && place.role().is_some_and(|(it, _)| it.read_at >= Some(read.begun))
     }
 
@@ -272,8 +277,8 @@ impl World {
 
     /// Records a finished read if it is one of [`World::begin_read`]. The time of the first is
     /// recorded on the disk.
-    pub(crate) fn note_own_read(&mut self, site: usize, id: u64) {
-        let Some((role, process)) = self.sites[site].role_mut() else { return };
+    pub(crate) fn record_own_read(&mut self, node: usize, id: u64) {
+        let Some((role, process)) = self.nodes[node].role_mut() else { return };
         if id >> 44 != READ_MARK >> 44 {
             return;
         }
@@ -285,16 +290,16 @@ impl World {
             }
             lag.on_read(begun - role.launched);
         }
-        self.schedule(site);
+        self.schedule(node);
     }
 
     /// Takes the response to a command for the apply stage.
-    pub(crate) fn note_written(&mut self, site: usize, token: u64) {
-        let uptime = self.clock(site);
-        let Some((role, _)) = self.sites[site].role_mut() else { return };
+    pub(crate) fn record_written(&mut self, node: usize, token: u64) {
+        let uptime = self.clock(node);
+        let Some((role, _)) = self.nodes[node].role_mut() else { return };
         if token == NOTE_TOKEN {
             let launched_at = Duration::from_nanos(role.launched_at);
-            let files = StandbyFiles(self.sites[site].files());
+            let files = StandbyFiles(self.nodes[node].files());
             let noted = files.note_clocks(Duration::from_nanos(self.now), uptime);
             // The server only logs the error.
             let _ = noted.and_then(|()| files.note_current(launched_at));
@@ -304,11 +309,11 @@ impl World {
     }
 
     /// What decides which requests a member serves; `None` in runs without standbys.
-    pub(crate) fn gate(&self, site: usize) -> Option<Gate> {
-        let (role, process) = self.sites[site].role()?;
+    pub(crate) fn gate(&self, node: usize) -> Option<Gate> {
+        let (role, process) = self.nodes[node].role()?;
         Some(Gate {
             lag: role.lag,
-            now: self.clock(site) - role.launched,
+            now: self.clock(node) - role.launched,
             is_superseded: role.is_superseded,
             has_started: role.has_started,
             is_learner: process.applier.cluster().is_local_learner(),
@@ -317,13 +322,13 @@ impl World {
     }
 
     /// Decides about a request, and checks the decision.
-    pub(crate) fn pass_gate(&mut self, site: usize, need: Need) -> Passage {
-        let Some(gate) = self.gate(site) else { return Passage::Now };
+    pub(crate) fn pass_gate(&mut self, node: usize, need: Need) -> Passage {
+        let Some(gate) = self.gate(node) else { return Passage::Now };
         let passage = gate.judge(need);
         if let Some(lag) = gate.lag
             && gate.is_learner
         {
-            self.check_passage(site, lag.bound(), passage);
+            self.check_passage(node, lag.bound(), passage);
         }
         passage
     }

@@ -23,17 +23,17 @@ const RECOVERY_TIMEOUT: u64 = 3 * SECOND;
 const BOUNDS: [u64; 3] = [1, 2, 60];
 
 impl World {
-    /// The site of the leader, and the ID that it lists at the URL of a site.
-    fn listed(&self, site: usize) -> Option<(usize, Option<u64>)> {
+    /// The node of the leader, and the ID that it lists at the URL of a node.
+    fn listed(&self, node: usize) -> Option<(usize, Option<u64>)> {
         let leader = self.leader()?;
-        let cluster = self.sites[leader].process.as_ref()?.applier.cluster();
-        Some((leader, member_at(cluster, site).map(|member| member.id)))
+        let cluster = self.nodes[leader].process.as_ref()?.applier.cluster();
+        Some((leader, member_at(cluster, node).map(|member| member.id)))
     }
 
-    /// Whether the member at a site has started in the cluster in focus, has caught up once, and has the leader's members.
-    pub(super) fn is_in_order(&self, site: usize) -> bool {
-        let leader = self.leader().and_then(|leader| self.sites[leader].process.as_ref());
-        let (Some(leader), Some((role, process))) = (leader, self.sites[site].role()) else {
+    /// Whether the member at a node has started in the cluster in focus, has caught up once, and has the leader's members.
+    pub(super) fn is_in_order(&self, node: usize) -> bool {
+        let leader = self.leader().and_then(|leader| self.nodes[leader].process.as_ref());
+        let (Some(leader), Some((role, process))) = (leader, self.nodes[node].role()) else {
             return false;
         };
         let own = process.applier.cluster();
@@ -46,37 +46,37 @@ impl World {
             && own.removed().eq(right.removed())
     }
 
-    /// Returns whether the leader lists no member at a site. Otherwise asks it to remove that member.
-    fn try_removal(&mut self, site: usize) -> bool {
-        let Some((leader, listed)) = self.listed(site) else { return false };
+    /// Returns whether the leader lists no member at a node. Otherwise asks it to remove that member.
+    fn try_removal(&mut self, node: usize) -> bool {
+        let Some((leader, listed)) = self.listed(node) else { return false };
         if let Some(id) = listed {
             // This removal is not for good, and may overtake that of a switchover.
-            self.two_sites.barred.remove(&(self.cluster_id, site));
+            self.two_sites.barred.remove(&(self.cluster_id, node));
             self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
         }
         listed.is_none()
     }
 
-    /// Lets the power of a site fail until [`World::switch_on`].
-    pub(super) fn switch_off(&mut self, site: usize) {
-        if !mem::replace(&mut self.sites[site].is_gone, true) {
-            self.trace.say(self.now, || format!("m{site} is switched off"));
-            self.crash(site);
+    /// Lets the power of a node fail until [`World::switch_on`].
+    pub(super) fn switch_off(&mut self, node: usize) {
+        if !mem::replace(&mut self.nodes[node].is_gone, true) {
+            self.trace.log(self.now, || format!("m{node} is switched off"));
+            self.crash(node);
         }
     }
 
-    /// Starts a site with the flags that it has had.
-    pub(super) fn switch_on(&mut self, site: usize) {
-        self.sites[site].is_gone = false;
+    /// Starts a node with the flags that it has had.
+    pub(super) fn switch_on(&mut self, node: usize) {
+        self.nodes[node].is_gone = false;
         let delay = self.rng.between(10 * MS, 100 * MS);
-        self.after(delay, Action::Boot(site));
+        self.after(delay, Action::Boot(node));
     }
 
-    /// Stops the sites that are not in the cluster in focus.
+    /// Stops the nodes that are not in the cluster in focus.
     pub(super) fn stop_strays(&mut self) {
-        for site in 0..self.sites.len() {
-            if self.cluster_of(site) != self.cluster_id {
-                self.switch_off(site);
+        for node in 0..self.nodes.len() {
+            if self.cluster_of(node) != self.cluster_id {
+                self.switch_off(node);
             }
         }
     }
@@ -97,13 +97,13 @@ impl Run<'_> {
 
     /// Ends the faults, and corrects `--max-learners`.
     pub(super) fn end_faults(&mut self) {
-        self.world.trace.say(self.world.now, || "the faults end".to_owned());
+        self.world.trace.log(self.world.now, || "the faults end".to_owned());
         self.world.heal();
-        for site in 0..self.world.sites.len() {
-            let host = &mut self.world.sites[site].host;
+        for node in 0..self.world.nodes.len() {
+            let host = &mut self.world.nodes[node].host;
             if host.max_learners.take().is_some() {
                 host.loss = Some(Loss::Members);
-                self.world.kill(site);
+                self.world.kill(node);
             }
         }
         // All members have started by then.
@@ -114,7 +114,7 @@ impl Run<'_> {
     pub(super) fn resume_faults(&mut self) {
         let world = &mut *self.world;
         world.run_until(world.now + 300 * MS);
-        world.trace.say(world.now, || "the faults begin".to_owned());
+        world.trace.log(world.now, || "the faults begin".to_owned());
         world.is_hostile = true;
         world.clients.healed = None;
         world.net.quality = world.plan.net.clone();
@@ -125,51 +125,51 @@ impl Run<'_> {
     pub(super) fn enlist(&mut self) {
         self.world.stop_strays();
         self.world.wait_for(RECOVERY_TIMEOUT, |world| {
-            let mut places = world.sites.iter().enumerate();
-            places.all(|(site, it)| it.is_gone || it.host.loss.is_none() || world.is_in_order(site))
+            let mut places = world.nodes.iter().enumerate();
+            places.all(|(node, it)| it.is_gone || it.host.loss.is_none() || world.is_in_order(node))
         });
-        for site in 0..self.world.sites.len() {
-            let place = &self.world.sites[site];
+        for node in 0..self.world.nodes.len() {
+            let place = &self.world.nodes[node];
             if place.is_gone || place.host.loss.is_some() {
                 self.insist("remove a member", |run| {
-                    run.world.is_in_order(site) || run.world.try_removal(site)
+                    run.world.is_in_order(node) || run.world.try_removal(node)
                 });
-                if !self.world.is_in_order(site) {
-                    self.world.switch_off(site);
+                if !self.world.is_in_order(node) {
+                    self.world.switch_off(node);
                 }
             }
         }
-        for site in self.flags.endpoints.clone() {
-            if self.world.sites[site].is_gone {
-                self.add_standby(site);
+        for node in self.flags.endpoints.clone() {
+            if self.world.nodes[node].is_gone {
+                self.add_standby(node);
             }
         }
     }
 
-    /// Moves the data directory of a stopped site away, and adds it. The leader is not asked
+    /// Moves the data directory of a stopped node away, and adds it. The leader is not asked
     /// whether all members accept another learner, as if it ran etcd.
-    fn add_standby(&mut self, site: usize) {
+    fn add_standby(&mut self, node: usize) {
         let world = &mut *self.world;
-        world.trace.say(world.now, || format!("m{site} becomes a standby"));
-        world.two_sites.barred.remove(&(world.cluster_id, site));
-        let place = &mut world.sites[site];
+        world.trace.log(world.now, || format!("m{node} becomes a standby"));
+        world.two_sites.barred.remove(&(world.cluster_id, node));
+        let place = &mut world.nodes[node];
         let former = (place.identity.metadata.node_id, mem::take(&mut place.disk));
         place.identity.metadata = wal::Metadata { node_id: 0, cluster_id: world.cluster_id };
-        place.identity.founders.clear();
+        place.identity.initial_members.clear();
         place.machine.says_existing = true;
         place.host.earlier = Some(former);
         place.host.loss = None;
         place.runs_etcd = false;
         place.host.bound = Some(Duration::from_secs(*self.rng.pick(&BOUNDS)));
         // A command may have barred its URL.
-        let adds_itself = world.joins(site)
+        let adds_itself = world.joins(node)
             && world.two_sites.told.is_none()
-            && world.has_room_for_successor(site);
-        let peer_urls = vec![url(site)];
+            && world.has_capacity_for_successor(node);
+        let peer_urls = vec![url(node)];
         let id = member_id(&peer_urls, &world.now.to_string());
         let context =
             Bytes::from(Member { id, peer_urls, is_learner: true, ..Member::default() }.to_json());
-        self.insist("add a standby", |run| match run.world.listed(site) {
+        self.insist("add a standby", |run| match run.world.listed(node) {
             Some((_, listed)) if listed == Some(id) || (listed.is_none() && adds_itself) => true,
             Some((leader, None)) => {
                 run.world.propose_change(
@@ -181,21 +181,21 @@ impl Run<'_> {
                 false
             }
             _ => {
-                run.world.try_removal(site);
+                run.world.try_removal(node);
                 false
             }
         });
-        self.world.switch_on(site);
+        self.world.switch_on(node);
         self.insist("start a standby", |run| {
             let world = &mut *run.world;
             let is_named = |other: &usize| {
-                *other == site || matches!(world.listed(*other), Some((_, Some(_))))
+                *other == node || matches!(world.listed(*other), Some((_, Some(_))))
             };
-            let named: Vec<usize> = (0..world.sites.len()).filter(is_named).collect();
+            let named: Vec<usize> = (0..world.nodes.len()).filter(is_named).collect();
             if named.len() > 1 {
-                world.sites[site].machine.initial_sites = Some(named);
+                world.nodes[node].machine.initial_nodes = Some(named);
             }
-            world.is_in_order(site)
+            world.is_in_order(node)
         });
     }
 
@@ -212,10 +212,10 @@ impl Run<'_> {
     /// Like [`Run::finish_move`], and then removes and stops all other members.
     pub(super) fn tidy_up(&mut self) {
         self.finish_move();
-        for site in 0..self.world.sites.len() {
-            if !self.flags.endpoints.contains(&site) {
-                self.insist("remove a member", |run| run.world.try_removal(site));
-                self.world.switch_off(site);
+        for node in 0..self.world.nodes.len() {
+            if !self.flags.endpoints.contains(&node) {
+                self.insist("remove a member", |run| run.world.try_removal(node));
+                self.world.switch_off(node);
             }
         }
     }
@@ -226,20 +226,20 @@ impl Run<'_> {
         self.end_faults();
         self.insist("take over", |run| {
             run.world.wait_for(RECOVERY_TIMEOUT, |world| {
-                run.flags.endpoints.iter().all(|it| world.has_page(*it))
+                run.flags.endpoints.iter().all(|it| world.serves_standby_endpoint(*it))
             });
-            run.leave_out(|world, site| {
-                let place = &world.sites[site];
+            run.leave_out(|world, node| {
+                let place = &world.nodes[node];
                 let is_busy = place.role().is_some_and(|(role, _)| role.offer.is_some());
                 place.host.loss.is_some()
                     && place.host.takeover.is_none()
                     && !is_busy
-                    && !world.has_page(site)
+                    && !world.serves_standby_endpoint(node)
             });
             match run.world.run_takeover(&run.flags, 16) {
                 Err(Refusal::HasQuorum) => {
-                    run.leave_out(|world, site| {
-                        world.sites[site].host.loss.is_some() && !world.is_voter(site)
+                    run.leave_out(|world, node| {
+                        world.nodes[node].host.loss.is_some() && !world.is_voter(node)
                     });
                     // The primary site cannot clear its alarms.
                     run.world.disarm();
@@ -248,16 +248,16 @@ impl Run<'_> {
                 }
                 Err(refusal) if refusal.abandons_takeover() => {
                     run.world.record("abandoned takeover");
-                    let source = run.world.two_sites.founded.last().map(|plan| plan.source);
-                    run.leave_out(|world, site| {
-                        source == Some(world.sites[site].identity.metadata.node_id)
+                    let source = run.world.two_sites.bootstrapped.last().map(|plan| plan.source);
+                    run.leave_out(|world, node| {
+                        source == Some(world.nodes[node].identity.metadata.node_id)
                     });
                 }
                 Err(
                     Refusal::InDoubt(names) | Refusal::NoMajority(names) | Refusal::Outdated(names),
                 ) => {
-                    run.leave_out(|world, site| {
-                        let own = &world.sites[site].identity;
+                    run.leave_out(|world, node| {
+                        let own = &world.nodes[node].identity;
                         names
                             .split(", ")
                             .any(|name| name == own.name || name == hex(own.metadata.node_id))
@@ -274,12 +274,13 @@ impl Run<'_> {
     /// what has become of it.
     fn start_last_source(&mut self) {
         let world = &mut *self.world;
-        let source = world.two_sites.founded.last().and_then(|plan| world.site_of_id(plan.source));
-        if let Some(site) = source.filter(|site| world.sites[*site].is_gone) {
-            self.flags.without.retain(|name| *name != format!("m{site}"));
-            self.flags.endpoints.push(site);
+        let source =
+            world.two_sites.bootstrapped.last().and_then(|plan| world.node_of_id(plan.source));
+        if let Some(node) = source.filter(|node| world.nodes[*node].is_gone) {
+            self.flags.without.retain(|name| *name != format!("m{node}"));
+            self.flags.endpoints.push(node);
             world.record("abandoned source started");
-            world.switch_on(site);
+            world.switch_on(node);
             world.run_until(world.now + RECOVERY_TIMEOUT);
         }
     }
@@ -296,11 +297,11 @@ impl Run<'_> {
 
     /// Stops some of the endpoints, and names them in `--without`.
     pub(super) fn leave_out(&mut self, is_lost: impl Fn(&World, usize) -> bool) {
-        for site in self.flags.endpoints.clone() {
-            if is_lost(self.world, site) {
-                self.world.switch_off(site);
-                self.flags.endpoints.retain(|it| *it != site);
-                self.flags.without.push(format!("m{site}"));
+        for node in self.flags.endpoints.clone() {
+            if is_lost(self.world, node) {
+                self.world.switch_off(node);
+                self.flags.endpoints.retain(|it| *it != node);
+                self.flags.without.push(format!("m{node}"));
             }
         }
     }

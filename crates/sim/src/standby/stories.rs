@@ -14,7 +14,7 @@ use crate::world::{Action, World};
 
 /// The state of the primary site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FirstSite {
+enum PrimarySite {
     Up,
     /// It has no power.
     Down,
@@ -24,7 +24,7 @@ enum FirstSite {
     PeersCut,
 }
 
-const OUTAGES: [FirstSite; 2] = [FirstSite::Down, FirstSite::Cut];
+const OUTAGES: [PrimarySite; 2] = [PrimarySite::Down, PrimarySite::Cut];
 
 pub(super) struct Run<'a> {
     pub(super) world: &'a mut World,
@@ -36,16 +36,16 @@ pub(super) struct Run<'a> {
 
 impl World {
     /// Runs a plan with standbys, until only the endpoints of the clients are left.
-    pub(crate) fn live_with_two_sites(&mut self) {
+    pub(crate) fn run_with_two_sites(&mut self) {
         let rng = self.rng.fork();
-        let flags = Flags { endpoints: self.second_site().collect(), without: Vec::new() };
+        let flags = Flags { endpoints: self.standby_site().collect(), without: Vec::new() };
         let mut run = Run { world: self, rng, flags };
         for part in [
             Run::set_up,
             Run::heal_beside_standbys,
             Run::fill_standby,
-            Run::leave_first_site,
-            Run::look_back,
+            Run::leave_primary_site,
+            Run::restart_all_nodes,
             Run::fail_back,
         ] {
             if run.world.observer.violations.is_empty() {
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    fn second_site(&self) -> Range<usize> {
+    fn standby_site(&self) -> Range<usize> {
         self.plan.members..self.plan.members + self.plan.standbys
     }
 }
@@ -62,14 +62,14 @@ impl World {
 impl Run<'_> {
     fn set_up(&mut self) {
         let world = &mut *self.world;
-        world.second_site().for_each(|_| world.add_spare_site());
+        world.standby_site().for_each(|_| world.add_spare_node());
         self.end_faults();
         if self.flags.endpoints.len() > 1 && self.rng.chance(120_000) {
-            self.world.sites[self.flags.endpoints[0]].host.max_learners = Some(1);
+            self.world.nodes[self.flags.endpoints[0]].host.max_learners = Some(1);
         }
         self.enlist();
         self.insist("see all members start", |run| {
-            let mut processes = run.world.sites.iter().map(|site| site.process.as_ref());
+            let mut processes = run.world.nodes.iter().map(|node| node.process.as_ref());
             processes.all(|it| {
                 it.is_some_and(|it| it.applier.cluster().members().all(Member::is_published))
             })
@@ -78,8 +78,8 @@ impl Run<'_> {
 
     /// Records the data directories with which the standbys may return.
     fn take_images(&mut self) {
-        for &site in &self.flags.endpoints {
-            let place = &mut self.world.sites[site];
+        for &node in &self.flags.endpoints {
+            let place = &mut self.world.nodes[node];
             let image = place.disk.crashed_with(Survival::All, |_| 0);
             place.host.earlier = Some((place.identity.metadata.node_id, image));
         }
@@ -89,9 +89,9 @@ impl Run<'_> {
     fn pause(&mut self, most: u64) {
         let world = &mut *self.world;
         world.run_until(world.now + self.rng.between(most / 2, most));
-        for site in 0..world.sites.len() {
-            if world.sites[site].serves() {
-                world.put_through(site);
+        for node in 0..world.nodes.len() {
+            if world.nodes[node].serves() {
+                world.put_through(node);
             }
         }
         self.world.run_until(self.world.now + 100 * MS);
@@ -101,83 +101,83 @@ impl Run<'_> {
         *self.rng.pick(&self.flags.endpoints)
     }
 
-    /// Restarts a site with its earlier data directory, if it has one and `keeps_earlier` is set, or else with an empty one.
-    fn lose_directory(&mut self, site: usize, keeps_earlier: bool) {
+    /// Restarts a node with its earlier data directory, if it has one and `keeps_earlier` is set, or else with an empty one.
+    fn lose_directory(&mut self, node: usize, keeps_earlier: bool) {
         let world = &mut *self.world;
-        let loss = match world.sites[site].host.earlier.take() {
+        let loss = match world.nodes[node].host.earlier.take() {
             Some((_, disk)) if keeps_earlier => {
-                world.kill(site);
-                world.sites[site].disk = disk;
+                world.kill(node);
+                world.nodes[node].disk = disk;
                 Loss::Earlier
             }
             _ => {
-                world.with_focus(world.cluster_of(site), |world| world.empty_disk(site));
+                world.with_focus(world.cluster_of(node), |world| world.empty_disk(node));
                 Loss::Emptied
             }
         };
-        world.trace.say(world.now, || format!("m{site} loses its directory: {loss:?}"));
+        world.trace.log(world.now, || format!("m{node} loses its directory: {loss:?}"));
         world.count_fault(if loss == Loss::Earlier { "earlier directory" } else { "emptied disk" });
-        world.sites[site].host.loss = Some(loss);
+        world.nodes[node].host.loss = Some(loss);
         // Its messages that are still in flight in an earlier cluster were not sent with the
         // history of a later one.
-        world.sites[site].healer.introduction.clear();
-        world.mend_disk(site);
-        world.switch_on(site);
+        world.nodes[node].healer.introduction.clear();
+        world.repair_disk(node);
+        world.switch_on(node);
     }
 
     /// Whether an initial member may lose its disk. Without self-healing or other initial members,
     /// it would bootstrap an empty cluster.
-    fn may_empty_founder(&self, site: usize) -> bool {
-        self.world.heals(site) && self.world.plan.members > 1
+    fn may_wipe_initial_member(&self, node: usize) -> bool {
+        self.world.heals(node) && self.world.plan.members > 1
     }
 
-    fn leave_first_site(&mut self) {
+    fn leave_primary_site(&mut self) {
         self.resume_faults();
         self.take_images();
         self.pause(SECOND);
-        let last = self.world.sites.len() - 1;
+        let last = self.world.nodes.len() - 1;
         let has_spare = self.flags.endpoints.len() > 1;
         // A member with a low --max-learners would skip a successor, too, even once it votes.
-        let may_lose = self.world.sites.iter().all(|site| site.host.max_learners.is_none());
+        let may_lose = self.world.nodes.iter().all(|node| node.host.max_learners.is_none());
         match self.rng.below(10) {
-            0 | 1 if has_spare => self.leave_out(|_, site| site == last),
+            0 | 1 if has_spare => self.leave_out(|_, node| node == last),
             2 | 3 if has_spare && may_lose => {
-                let site = self.any_endpoint();
+                let node = self.any_endpoint();
                 let keeps_earlier = self.rng.chance(500_000);
-                self.lose_directory(site, keeps_earlier);
+                self.lose_directory(node, keeps_earlier);
             }
-            4 if may_lose && self.may_empty_founder(0) => self.lose_directory(0, false),
+            4 if may_lose && self.may_wipe_initial_member(0) => self.lose_directory(0, false),
             _ => {}
         }
         self.pause(SECOND);
         self.world.run_status(&self.flags.endpoints);
-        let story = self.rng.below(20);
-        if story < 8 {
+        let scenario = self.rng.below(20);
+        if scenario < 8 {
             self.interrupt_moves();
         }
-        if story < 5 {
+        if scenario < 5 {
             self.finish_move();
             return self.world.record("completed move");
         }
-        if story < 8 {
+        if scenario < 8 {
             self.world.record("takeover during a move");
-            let site = self.any_endpoint();
+            let node = self.any_endpoint();
             if self.flags.endpoints.len() > 1
-                && self.world.is_voter(site)
+                && self.world.is_voter(node)
                 && self.rng.chance(600_000)
             {
                 self.world.record("promoted standby lost");
-                self.leave_out(|_, it| it == site);
+                self.leave_out(|_, it| it == node);
             }
         }
-        self.lose_first_site();
+        self.lose_primary_site();
     }
 
     fn interrupt_moves(&mut self) {
         for _ in 0..self.rng.between(1, 2) {
             if self.rng.chance(300_000) {
-                let site = self.any_endpoint();
-                self.hold_back(site, SECOND);
+                let node = self.any_endpoint();
+                self.hold_back(node, SECOND);
                 self.pause(200 * MS);
             }
             let _ = self.world.run_move(&self.flags, self.rng.between(2, 7));
@@ -185,44 +185,44 @@ impl Run<'_> {
         }
     }
 
-    /// Lets nothing from the other site reach a site for a while.
-    fn hold_back(&mut self, site: usize, time: u64) {
+    /// Delays all messages from the other site to a node for a while.
+    fn hold_back(&mut self, node: usize, time: u64) {
         let world = &mut *self.world;
-        world.trace.say(world.now, || format!("m{site} is held back for {} ms", time / MS));
-        for other in (0..world.sites.len()).filter(|other| !self.flags.endpoints.contains(other)) {
-            world.net.set_broken(other, site, true);
-            world.after(time, Action::EndFault(FaultEnd::Break(other, site)));
+        world.trace.log(world.now, || format!("m{node} is held back for {} ms", time / MS));
+        for other in (0..world.nodes.len()).filter(|other| !self.flags.endpoints.contains(other)) {
+            world.net.set_broken(other, node, true);
+            world.after(time, Action::EndFault(FaultEnd::Break(other, node)));
         }
     }
 
-    fn set_first_site(&mut self, states: &[FirstSite]) {
+    fn set_primary_site(&mut self, states: &[PrimarySite]) {
         let state = *self.rng.pick(states);
         let world = &mut *self.world;
-        world.trace.say(world.now, || format!("the first site is {state:?}"));
-        world.two_sites.is_cut = state == FirstSite::Cut;
-        for site in 0..world.plan.members {
-            for other in world.second_site() {
+        world.trace.log(world.now, || format!("the first site is {state:?}"));
+        world.two_sites.is_cut = state == PrimarySite::Cut;
+        for node in 0..world.plan.members {
+            for other in world.standby_site() {
                 world.net.set_severed(
-                    site,
+                    node,
                     other,
-                    matches!(state, FirstSite::Cut | FirstSite::PeersCut),
+                    matches!(state, PrimarySite::Cut | PrimarySite::PeersCut),
                 );
             }
-            if state == FirstSite::Down { world.switch_off(site) } else { world.switch_on(site) }
+            if state == PrimarySite::Down { world.switch_off(node) } else { world.switch_on(node) }
         }
     }
 
-    fn lose_first_site(&mut self) {
+    fn lose_primary_site(&mut self) {
         if self.rng.chance(150_000) {
             // The operator does not wait for the outage.
             let _ = self.world.run_takeover(&self.flags, 4);
         }
         if self.rng.chance(500_000) {
-            let site = self.any_endpoint();
-            self.hold_back(site, SECOND);
+            let node = self.any_endpoint();
+            self.hold_back(node, SECOND);
             self.pause(200 * MS);
         }
-        self.set_first_site(&OUTAGES);
+        self.set_primary_site(&OUTAGES);
         self.pause(1500 * MS);
         if self.flags.endpoints.len() > 1 && self.rng.chance(200_000) {
             self.forget_standby();
@@ -235,13 +235,13 @@ impl Run<'_> {
         }
         if self.rng.chance(500_000) {
             self.pause(SECOND);
-            self.set_first_site(&[FirstSite::Up, FirstSite::Up, FirstSite::PeersCut]);
+            self.set_primary_site(&[PrimarySite::Up, PrimarySite::Up, PrimarySite::PeersCut]);
             self.pause(2500 * MS);
             if self.rng.chance(500_000) {
                 self.world.run_status(&self.flags.endpoints);
                 let _ = self.world.run_takeover(&self.flags, 6);
             }
-            self.set_first_site(&OUTAGES);
+            self.set_primary_site(&OUTAGES);
         }
         self.finish_takeover();
         if self.world.two_sites.told.as_ref().is_some_and(|told| told.origin.is_some()) {
@@ -253,10 +253,10 @@ impl Run<'_> {
     /// plan.
     fn forget_standby(&mut self) {
         let mut flags = self.flags.clone();
-        if let Some(site) = flags.endpoints.pop()
+        if let Some(node) = flags.endpoints.pop()
             && self.rng.chance(500_000)
         {
-            flags.without.push(format!("m{site}"));
+            flags.without.push(format!("m{node}"));
         }
         let _ = self.world.run_takeover(&flags, 1);
     }
@@ -268,9 +268,9 @@ impl Run<'_> {
         let _ = self.world.step_takeover(&mut first);
         if let Some((source, _)) = first.chosen {
             self.hold_back(source, 3 * SECOND);
-            self.set_first_site(&[FirstSite::Up]);
+            self.set_primary_site(&[PrimarySite::Up]);
             self.pause(2500 * MS);
-            self.set_first_site(&OUTAGES);
+            self.set_primary_site(&OUTAGES);
         }
         let mut second = Command::new(&self.flags);
         let _ = self.world.step_takeover(&mut second);
@@ -285,22 +285,22 @@ impl Run<'_> {
         }
     }
 
-    /// Lets all sites return with the flags that they have had. One may have lost its directory, unless the quorum needs it.
-    fn look_back(&mut self) {
+    /// Lets all nodes return with the flags that they have had. One may have lost its directory, unless the quorum needs it.
+    fn restart_all_nodes(&mut self) {
         self.resume_faults();
-        let victim = self.rng.below(self.world.sites.len() as u64) as usize;
+        let victim = self.rng.below(self.world.nodes.len() as u64) as usize;
         let may_empty =
-            self.may_empty_founder(victim) || self.world.sites[victim].machine.says_existing;
+            self.may_wipe_initial_member(victim) || self.world.nodes[victim].machine.says_existing;
         if may_empty && !self.flags.endpoints.contains(&victim) && self.rng.chance(400_000) {
             self.lose_directory(victim, false);
         }
-        self.set_first_site(&[FirstSite::Up]);
-        self.world.second_site().for_each(|site| self.world.switch_on(site));
+        self.set_primary_site(&[PrimarySite::Up]);
+        self.world.standby_site().for_each(|node| self.world.switch_on(node));
         self.pause(1500 * MS);
         if self.flags.endpoints.len() > 2 && self.rng.chance(700_000) {
-            let site = self.any_endpoint();
+            let node = self.any_endpoint();
             let keeps_earlier = self.rng.chance(500_000);
-            self.lose_directory(site, keeps_earlier);
+            self.lose_directory(node, keeps_earlier);
         }
         let has_taken_over =
             self.world.two_sites.told.as_ref().is_some_and(|it| it.origin.is_some());
@@ -328,13 +328,13 @@ impl Run<'_> {
         let world = &mut *self.world;
         world.stop_strays();
         world.with_focus(world.cluster_of(0), |world| world.observer.is_blind = true);
-        world.sites[0].machine.says_force = true;
+        world.nodes[0].machine.says_force = true;
         world.switch_on(0);
         world.run_until(world.now + SECOND);
         world.run_lost();
         world.switch_off(0);
-        world.sites[0].machine.says_force = false;
-        world.sites[0].disk = MemDisk::new();
+        world.nodes[0].machine.says_force = false;
+        world.nodes[0].disk = MemDisk::new();
     }
 
     /// Sometimes adds the machines of the primary site as standbys, and fails back to them.
@@ -347,14 +347,14 @@ impl Run<'_> {
         self.enlist();
         self.resume_faults();
         if self.rng.chance(400_000) {
-            let site = self.any_endpoint();
-            self.lose_directory(site, true);
+            let node = self.any_endpoint();
+            self.lose_directory(node, true);
             self.pause(SECOND);
         }
         self.interrupt_moves();
         self.finish_move();
         self.world.record("failback");
-        self.look_back();
+        self.restart_all_nodes();
     }
 }
 
@@ -367,16 +367,16 @@ mod tests {
     use crate::trace::Trace;
 
     /// Runs a scenario with the voters 0 to 2 and the standbys 3 to 5, without random faults.
-    fn play(features: &str, story: impl FnOnce(&mut Run<'_>)) {
+    fn play(features: &str, scenario: impl FnOnce(&mut Run<'_>)) {
         let mut rng = Rng::new(1);
         let features = Features::parse(features).expect("a list of features");
         let plan = Plan { members: 3, standbys: 3, ..Plan::mixed(&mut rng, features, false) };
         let mut world = World::new(plan, rng.fork(), Trace::default());
-        let flags = Flags { endpoints: world.second_site().collect(), without: Vec::new() };
+        let flags = Flags { endpoints: world.standby_site().collect(), without: Vec::new() };
         let mut run = Run { world: &mut world, rng, flags };
         run.set_up();
         run.pause(SECOND);
-        story(&mut run);
+        scenario(&mut run);
         assert!(world.observer.violations.is_empty(), "{:?}", world.observer.violations);
     }
 
@@ -384,13 +384,13 @@ mod tests {
     fn an_old_message_is_not_judged_by_the_history_of_a_later_cluster() {
         play("standbys,self-heal", |run| {
             run.take_images();
-            run.set_first_site(&[FirstSite::Cut]);
+            run.set_primary_site(&[PrimarySite::Cut]);
             run.pause(4 * SECOND);
             run.finish_takeover();
             run.pause(SECOND);
-            let voter = run.world.sites[0].process.as_ref().expect("the first site runs");
+            let voter = run.world.nodes[0].process.as_ref().expect("the first site runs");
             let history = voter.history.as_ref().expect("it has self-healing");
-            assert!(!history.admits(&run.world.sites[3].healer.introduction));
+            assert!(!history.admits(&run.world.nodes[3].healer.introduction));
 
             run.lose_directory(3, true);
             assert!(!run.world.refuses_history(3, 0));
@@ -400,22 +400,22 @@ mod tests {
     #[test]
     fn the_operator_starts_an_abandoned_source_of_which_the_last_standby_has_only_heard() {
         play("standbys", |run| {
-            run.leave_out(|_, site| site == 5);
-            run.set_first_site(&[FirstSite::Down]);
+            run.leave_out(|_, node| node == 5);
+            run.set_primary_site(&[PrimarySite::Down]);
             run.pause(4 * SECOND);
             assert_eq!(run.world.run_takeover(&run.flags, 2), Ok(false));
             for _ in 0..5_000 {
-                if run.world.two_sites.founded.is_empty() {
+                if run.world.two_sites.bootstrapped.is_empty() {
                     run.world.run_until(run.world.now + MS);
                 }
             }
             run.world.net.set_severed(3, 4, true);
-            let source = run.world.site_of_id(run.world.two_sites.founded[0].source);
+            let source = run.world.node_of_id(run.world.two_sites.bootstrapped[0].source);
             let last = if source == Some(3) { 4 } else { 3 };
-            run.set_first_site(&[FirstSite::Up]);
-            run.insist("spread the news", |run| run.world.sites[last].knows_successor());
-            run.set_first_site(&[FirstSite::Down]);
-            run.leave_out(|_, site| site != last);
+            run.set_primary_site(&[PrimarySite::Up]);
+            run.insist("spread the news", |run| run.world.nodes[last].knows_successor());
+            run.set_primary_site(&[PrimarySite::Down]);
+            run.leave_out(|_, node| node != last);
             run.world.net.set_severed(3, 4, false);
 
             run.finish_takeover();

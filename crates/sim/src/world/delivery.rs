@@ -5,9 +5,9 @@ use raft::{Message, SnapshotStatus};
 use replica::Event;
 
 use super::{Action, World};
-use crate::net::{Parcel, Sent};
+use crate::net::{Envelope, Sent};
 use crate::plan::MS;
-use crate::process::{Death, Stage};
+use crate::process::{Exit, Stage};
 
 /// A snapshot that is being transferred.
 #[derive(Debug)]
@@ -19,51 +19,51 @@ pub(super) struct SnapshotTransfer {
 }
 
 impl World {
-    pub(crate) fn site_of(&self, from: usize, id: u64) -> Option<usize> {
+    pub(crate) fn node_of(&self, from: usize, id: u64) -> Option<usize> {
         if self.has_mistakes() {
             return self.address_of(from, id);
         }
         let ids = wal::Metadata { node_id: id, cluster_id: self.cluster_of(from) };
-        self.sites.iter().position(|site| site.identity.metadata == ids)
+        self.nodes.iter().position(|node| node.identity.metadata == ids)
     }
 
     pub(crate) fn send(&mut self, from: usize, message: Message) {
         let kind = message.msg_type as u64;
         self.trace.add(self.now, &[2, from as u64, message.to, kind, message.index, message.term]);
         self.introduce(from);
-        let Some(to) = self.site_of(from, message.to) else {
+        let Some(to) = self.node_of(from, message.to) else {
             return self.report_some_losses(from, message.to);
         };
         // A duplicated proposal would be applied twice, so the transport must not duplicate it.
         let is_once = message.msg_type == raft::MessageType::Prop;
         let receiver = message.to;
-        let parcel = Box::new(Parcel { cluster_id: self.cluster_of(from), message });
+        let envelope = Box::new(Envelope { cluster_id: self.cluster_of(from), message });
         if !is_once {
-            self.net.keep(from, to, self.now, &parcel);
+            self.net.keep(from, to, self.now, &envelope);
         }
-        let (first, second) = match self.net.send((from, to), self.now, &parcel, is_once) {
+        let (first, second) = match self.net.send((from, to), self.now, &envelope, is_once) {
             Sent::Arrives(first, second) => (first, second),
             Sent::Waits => return,
             Sent::Lost => return self.report_some_losses(from, receiver),
             Sent::Full => return self.report_unreachable(from, receiver),
         };
         if let Some(at) = second {
-            self.after(at - self.now, Action::Deliver(from, to, parcel.clone()));
+            self.after(at - self.now, Action::Deliver(from, to, envelope.clone()));
         }
-        self.after(first - self.now, Action::Deliver(from, to, parcel));
+        self.after(first - self.now, Action::Deliver(from, to, envelope));
     }
 
     /// Sends a message that always arrives, after the usual delay.
-    pub fn post(&mut self, from: usize, to: usize, parcel: Box<Parcel>) {
-        let at = self.net.arrival(from, to, self.now, &parcel.message);
-        self.after(at - self.now, Action::Deliver(from, to, parcel));
+    pub fn post(&mut self, from: usize, to: usize, envelope: Box<Envelope>) {
+        let at = self.net.arrival(from, to, self.now, &envelope.message);
+        self.after(at - self.now, Action::Deliver(from, to, envelope));
     }
 
     /// Unclogs a link, and sends on the messages that it held back.
     pub fn release(&mut self, from: usize, to: usize) {
-        for parcel in self.net.release(from, to) {
+        for envelope in self.net.release(from, to) {
             self.net.handle_arrival(from, to);
-            self.post(from, to, Box::new(parcel));
+            self.post(from, to, Box::new(envelope));
         }
     }
 
@@ -72,7 +72,7 @@ impl World {
         self.trace.add(self.now, &[2, from as u64, message.to, kind, message.index, message.term]);
         self.introduce(from);
         let receiver = message.to;
-        let to = self.site_of(from, receiver);
+        let to = self.node_of(from, receiver);
         let time = to.and_then(|to| Some((to, self.net.stream(from, to, database.len())?)));
         let Some((to, time)) = time else {
             return self.report_snapshot(from, receiver, SnapshotStatus::Failure);
@@ -86,7 +86,7 @@ impl World {
     /// Breaks off the transfers of snapshots to a member and from it, or all of them.
     pub fn break_streams(&mut self, of: Option<usize>) {
         let hit = |stream: &SnapshotTransfer| {
-            of.is_none_or(|site| stream.from == site || stream.to == site)
+            of.is_none_or(|node| stream.from == node || stream.to == node)
         };
         let broken = self.streams.iter().filter(|(_, stream)| hit(stream));
         let broken: Vec<u64> = broken.map(|(number, _)| *number).collect();
@@ -97,7 +97,7 @@ impl World {
     }
 
     fn report_snapshot(&mut self, from: usize, to: u64, status: SnapshotStatus) {
-        if let Some(sender) = &mut self.sites[from].process {
+        if let Some(sender) = &mut self.nodes[from].process {
             sender.send(Event::SnapshotSent { to, status });
             self.schedule(from);
         }
@@ -106,13 +106,13 @@ impl World {
     /// Reports some of the lost messages to the sender, since a transport does not notice all
     /// losses.
     fn report_some_losses(&mut self, from: usize, to: u64) {
-        if self.sites[from].process.is_some() && self.rng.chance(300_000) {
+        if self.nodes[from].process.is_some() && self.rng.chance(300_000) {
             self.report_unreachable(from, to);
         }
     }
 
     fn report_unreachable(&mut self, from: usize, to: u64) {
-        if let Some(process) = &mut self.sites[from].process {
+        if let Some(process) = &mut self.nodes[from].process {
             process.send(Event::Unreachable(to));
             self.schedule(from);
         }
@@ -120,18 +120,18 @@ impl World {
 
     /// Lets most of the other members find soon that connections to a member are refused.
     pub(crate) fn report_gone(&mut self, gone: usize) {
-        let id = self.sites[gone].identity.metadata.node_id;
-        for site in self.running() {
-            if site != gone && self.rng.chance(700_000) {
+        let id = self.nodes[gone].identity.metadata.node_id;
+        for node in self.running() {
+            if node != gone && self.rng.chance(700_000) {
                 let delay = self.rng.between(MS, 200 * MS);
-                self.after(delay, Action::Gone(site, self.sites[site].life, id));
+                self.after(delay, Action::Gone(node, self.nodes[node].incarnation, id));
             }
         }
     }
 
-    pub(super) fn notice_gone(&mut self, site: usize, life: u64, id: u64) {
-        let place = &mut self.sites[site];
-        if place.life != life {
+    pub(super) fn notice_gone(&mut self, node: usize, incarnation: u64, id: u64) {
+        let place = &mut self.nodes[node];
+        if place.incarnation != incarnation {
             return;
         }
         let Some(process) = place.process.as_mut() else { return };
@@ -139,23 +139,23 @@ impl World {
         if process.leadership.leader == id {
             self.count_fault("leader taken for gone");
         }
-        self.schedule(site);
+        self.schedule(node);
     }
 
-    pub(super) fn deliver(&mut self, from: usize, to: usize, parcel: Box<Parcel>) {
-        let life = self.sites[to].life;
-        let wait = if self.net.is_blocked(from, to) { None } else { self.wait_of(to, life) };
+    pub(super) fn deliver(&mut self, from: usize, to: usize, envelope: Box<Envelope>) {
+        let incarnation = self.nodes[to].incarnation;
+        let wait = if self.net.is_blocked(from, to) { None } else { self.wait_of(to, incarnation) };
         if let Some(wait) = wait.filter(|wait| *wait > 0) {
-            return self.after(wait, Action::Deliver(from, to, parcel));
+            return self.after(wait, Action::Deliver(from, to, envelope));
         }
-        let Parcel { cluster_id, message } = *parcel;
+        let Envelope { cluster_id, message } = *envelope;
         self.net.handle_arrival(from, to);
         if wait.is_none() {
             return self.report_some_losses(from, message.to);
         }
         self.trace.add(self.now, &[3, from as u64, to as u64, message.msg_type as u64]);
-        let is_foreign = [from, to].map(|site| self.cluster_of(site)) != [cluster_id; 2];
-        if is_foreign || self.tells_of_removal(from, to) {
+        let is_foreign = [from, to].map(|node| self.cluster_of(node)) != [cluster_id; 2];
+        if is_foreign || self.notify_if_removed(from, to) {
             return;
         }
         if self.is_refused(to, &message)
@@ -169,7 +169,7 @@ impl World {
         }
         // The message is encoded and decoded, as on the wire.
         let decoded = Message::decode(message.encode_to_vec().into());
-        if let Some(process) = &mut self.sites[to].process {
+        if let Some(process) = &mut self.nodes[to].process {
             process.send(Event::Peer(decoded.expect("what was encoded can be decoded")));
         }
         self.schedule(to);
@@ -181,16 +181,16 @@ impl World {
         if !self.plan.heals() && !self.has_operator() {
             return false;
         }
-        let receiver = self.sites[to].process.as_ref();
+        let receiver = self.nodes[to].process.as_ref();
         receiver
             .is_some_and(|it| it.id != message.to || it.applier.cluster().is_removed(message.from))
     }
 
     /// Ends the sender if the receiver knows that it was removed. Returns whether it did.
-    fn tells_of_removal(&mut self, from: usize, to: usize) -> bool {
-        let tells = self.knows_as_removed(to, from) && self.sites[from].process.is_some();
+    fn notify_if_removed(&mut self, from: usize, to: usize) -> bool {
+        let tells = self.knows_as_removed(to, from) && self.nodes[from].process.is_some();
         if tells {
-            self.handle_death(from, &Death::Removed);
+            self.handle_exit(from, &Exit::Removed);
         }
         tells
     }
@@ -198,7 +198,7 @@ impl World {
     /// Completes the transfer of a snapshot.
     pub(super) fn finish_snapshot(&mut self, number: u64) {
         let Some(stream) = self.streams.get(&number) else { return };
-        let wait = self.sites[stream.to].paused_until.saturating_sub(self.now);
+        let wait = self.nodes[stream.to].paused_until.saturating_sub(self.now);
         if wait > 0 {
             return self.after(wait, Action::Streamed(number));
         }
@@ -208,7 +208,7 @@ impl World {
         };
         let receiver = message.to;
         if self.net.is_blocked(from, to)
-            || self.sites[to].process.as_ref().is_none_or(|it| it.refuses_database(database.len()))
+            || self.nodes[to].process.as_ref().is_none_or(|it| it.refuses_database(database.len()))
             || self.cluster_of(from) != self.cluster_of(to)
             || self.is_refused(to, &message)
             || self.refuses_history(from, to)
@@ -217,23 +217,23 @@ impl World {
             return self.report_snapshot(from, receiver, SnapshotStatus::Failure);
         }
         self.trace.add(self.now, &[3, from as u64, to as u64, message.msg_type as u64]);
-        if self.tells_of_removal(from, to) {
+        if self.notify_if_removed(from, to) {
             return;
         }
         let cut = self.is_hostile && self.rng.chance(100_000);
-        self.trace.say(self.now, || {
+        self.trace.log(self.now, || {
             let metadata = message.snapshot.as_ref().map(|snapshot| &snapshot.metadata);
             format!("m{to} is sent a snapshot by m{from}: {metadata:?}, cut {cut}")
         });
-        self.sites[to].healer.busy_until = self.now;
-        self.note_snapshot(from, to, &database);
-        let database = self.trouble_snapshot(to, database);
+        self.nodes[to].healer.busy_until = self.now;
+        self.record_snapshot(from, to, &database);
+        let database = self.maybe_corrupt_snapshot(to, database);
         let unique = self.rng.draw();
         if cut {
             self.count_fault("snapshot cut off");
         }
-        let introduction = self.sites[from].healer.introduction.clone();
-        let Some(process) = &mut self.sites[to].process else { return };
+        let introduction = self.nodes[from].healer.introduction.clone();
+        let Some(process) = &mut self.nodes[to].process else { return };
         if let Some(history) = &mut process.history {
             history.expect_snapshot(&introduction);
         }
@@ -243,7 +243,7 @@ impl World {
             _ => SnapshotStatus::Failure,
         };
         if status == SnapshotStatus::Finish && self.is_hostile {
-            self.trouble_installation(to);
+            self.maybe_disrupt_install(to);
         }
         self.after_step(to, Vec::new(), result);
         self.report_snapshot(from, receiver, status);
@@ -255,7 +255,7 @@ impl World {
     fn deliver_at_rest(&mut self, to: usize, message: Message) {
         let now = self.clock(to);
         let mut out = Vec::new();
-        let Some(process) = &mut self.sites[to].process else { return };
+        let Some(process) = &mut self.nodes[to].process else { return };
         process.send(Event::Peer(message));
         let result = process.run(Stage::Consensus, 64, now, &mut out, &mut self.observer);
         self.after_step(to, out, result);

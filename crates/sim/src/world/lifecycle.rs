@@ -10,59 +10,59 @@ use super::{Action, Timer, World};
 use crate::front_door::FrontDoor;
 use crate::nemesis::{Fault, FaultEnd};
 use crate::plan::{MS, SECOND};
-use crate::process::{Death, Process, Settings, guarded};
+use crate::process::{Exit, Process, Settings, guarded};
 use crate::relay::Relaying;
 
 impl World {
-    pub(crate) fn handle_death(&mut self, site: usize, death: &Death) {
-        self.trace.say(self.now, || format!("m{site} ends: {death:?}"));
-        let has_sound_disk = self.sites[site].disk.failures() == self.sites[site].failures_before;
-        if (self.has_mistakes() && has_sound_disk) || self.is_caused_by_operator(site, death) {
-            return self.supervise(site, death);
+    pub(crate) fn handle_exit(&mut self, node: usize, exit: &Exit) {
+        self.trace.log(self.now, || format!("m{node} ends: {exit:?}"));
+        let has_healthy_disk = self.nodes[node].disk.failures() == self.nodes[node].failures_before;
+        if (self.has_mistakes() && has_healthy_disk) || self.is_caused_by_operator(node, exit) {
+            return self.supervise(node, exit);
         }
         // A process may exit by itself only after an error of its disk.
-        if let Death::Disk(why) = death
-            && has_sound_disk
+        if let Exit::Disk(why) = exit
+            && has_healthy_disk
         {
             self.observer
-                .violation(format!("m{site} ends, with nothing wrong with its disk: {why}"));
+                .violation(format!("m{node} ends, with nothing wrong with its disk: {why}"));
         }
-        let is_killed_on_disk_error = self.repair_disk_after_kill(site);
+        let is_killed_on_disk_error = self.repair_disk_after_kill(node);
         // A process that exits after a failed fsync leaves much that is not on disk, so the power
         // often fails, too.
-        let is_crash = matches!(death, Death::Disk(_))
-            && (self.sites[site].loses_power_on_disk_error
+        let is_crash = matches!(exit, Exit::Disk(_))
+            && (self.nodes[node].loses_power_on_disk_error
                 || (!is_killed_on_disk_error && self.rng.chance(500_000)));
         match is_crash {
-            true => self.crash(site),
-            false => self.kill(site),
+            true => self.crash(node),
+            false => self.kill(node),
         }
-        match death {
-            Death::Disk(_) => {
+        match exit {
+            Exit::Disk(_) => {
                 let delay = self.rng.between(50 * MS, 2 * SECOND);
-                self.after(delay, Action::Boot(site));
+                self.after(delay, Action::Boot(node));
                 if is_killed_on_disk_error
                     && self.plan.has(Fault::Crash)
                     && self.rng.chance(300_000)
                 {
                     let falls = delay + self.rng.below(300 * MS);
-                    self.after(falls, Action::EndFault(FaultEnd::Crash(site)));
+                    self.after(falls, Action::EndFault(FaultEnd::Crash(node)));
                 }
             }
-            Death::Removed if !self.has_mistakes() => self.sites[site].is_gone = true,
-            _ if self.has_mistakes() => self.after(SECOND, Action::Boot(site)),
-            Death::Removed => {}
-            Death::Panic(why) => self.observer.violation(format!("panic: {why}")),
-            Death::Fatal(why) | Death::Refused(why) => {
-                self.observer.violation(format!("m{site} can't go on: {why}"))
+            Exit::Removed if !self.has_mistakes() => self.nodes[node].is_gone = true,
+            _ if self.has_mistakes() => self.after(SECOND, Action::Boot(node)),
+            Exit::Removed => {}
+            Exit::Panic(why) => self.observer.violation(format!("panic: {why}")),
+            Exit::Fatal(why) | Exit::Refused(why) => {
+                self.observer.violation(format!("m{node} can't go on: {why}"))
             }
         }
     }
 
     /// Makes a disk work again after the process was killed within an operation. Returns whether it
     /// was.
-    fn repair_disk_after_kill(&mut self, site: usize) -> bool {
-        let place = &mut self.sites[site];
+    fn repair_disk_after_kill(&mut self, node: usize) -> bool {
+        let place = &mut self.nodes[node];
         let is_killed_on_disk_error = std::mem::take(&mut place.is_killed_on_disk_error);
         if is_killed_on_disk_error {
             place.disk.set_fault(None);
@@ -71,11 +71,11 @@ impl World {
     }
 
     /// Kills a process. What it has written stays in the page cache.
-    pub fn kill(&mut self, site: usize) {
-        if self.sites[site].process.is_some() && !self.has_mistakes() {
-            self.report_gone(site);
+    pub fn kill(&mut self, node: usize) {
+        if self.nodes[node].process.is_some() && !self.has_mistakes() {
+            self.report_gone(node);
         }
-        let place = &mut self.sites[site];
+        let place = &mut self.nodes[node];
         place.process = None;
         place.door = FrontDoor::default();
         place.outputs.clear();
@@ -85,32 +85,32 @@ impl World {
         place.host.role = None;
         place.backup = None;
         place.scheduled = Default::default();
-        place.life += 1;
+        place.incarnation += 1;
         place.paused_until = 0;
         place.stalled = None;
-        self.watchers.handle_death(site);
-        self.hang_up(site);
-        self.break_streams(Some(site));
+        self.watchers.handle_exit(node);
+        self.hang_up(node);
+        self.break_streams(Some(node));
     }
 
     /// Kills a process, and lets the power fail.
-    pub fn crash(&mut self, site: usize) {
-        self.kill(site);
+    pub fn crash(&mut self, node: usize) {
+        self.kill(node);
         // A failure within an operation is more likely to leave parts of what was written.
         let ways =
             [Survival::Nothing, Survival::All, Survival::Some, Survival::Some, Survival::Some];
-        let ways = if self.sites[site].loses_power_on_disk_error { &ways[..] } else { &ways[..3] };
+        let ways = if self.nodes[node].loses_power_on_disk_error { &ways[..] } else { &ways[..3] };
         let survival = *self.rng.pick(ways);
         let mut rng = self.rng.fork();
-        let disk = self.sites[site].disk.crashed_with(survival, |bound| rng.below(bound));
+        let disk = self.nodes[node].disk.crashed_with(survival, |bound| rng.below(bound));
         self.count_losses(disk.losses());
-        self.sites[site].disk = disk;
-        self.sites[site].loses_power_on_disk_error = false;
-        self.note_power_failure(site);
+        self.nodes[node].disk = disk;
+        self.nodes[node].loses_power_on_disk_error = false;
+        self.record_power_failure(node);
     }
 
-    pub(super) fn boot(&mut self, site: usize) {
-        let place = &mut self.sites[site];
+    pub(super) fn boot(&mut self, node: usize) {
+        let place = &mut self.nodes[node];
         if place.process.is_some() || place.healer.task.is_some() || place.is_gone {
             return;
         }
@@ -118,32 +118,32 @@ impl World {
             return;
         }
         if !self.is_hostile || place.failed_boots > 3 {
-            self.mend_disk(site);
+            self.repair_disk(node);
         }
-        self.sites[site].failures_before = self.sites[site].disk.failures();
-        if let Err(death) = self.complete_takeover(site) {
-            return self.handle_death(site, &death);
+        self.nodes[node].failures_before = self.nodes[node].disk.failures();
+        if let Err(exit) = self.complete_takeover(node) {
+            return self.handle_exit(node, &exit);
         }
-        let forces = self.take_force_flag(site);
-        if self.heals(site) {
-            self.boot_healing(site, forces);
+        let forces = self.take_force_flag(node);
+        if self.heals(node) {
+            self.boot_healing(node, forces);
         } else {
-            self.start_process(site, if forces { &Start::Forced } else { &Start::Ordinary });
+            self.start_process(node, if forces { &Start::Forced } else { &Start::Ordinary });
         }
     }
 
-    /// The settings with which the process of a site starts.
-    pub(crate) fn settings_of(&self, site: usize) -> Settings {
-        let place = &self.sites[site];
+    /// The settings with which the process of a node starts.
+    pub(crate) fn settings_of(&self, node: usize) -> Settings {
+        let place = &self.nodes[node];
         let learner_space = if place.host.bound.is_some() {
             LearnerSpace::FallsBehind
-        } else if self.heals(site) {
+        } else if self.heals(node) {
             LearnerSpace::IgnoresQuota
         } else {
             LearnerSpace::RaisesAlarm
         };
         Settings {
-            max_learners: self.max_learners(site),
+            max_learners: self.max_learners(node),
             space: place.space.clone(),
             learner_space,
             ..self.plan.settings.clone()
@@ -151,20 +151,20 @@ impl World {
     }
 
     /// Starts a process, or schedules another attempt. Returns whether the start failed although the disk worked.
-    pub(crate) fn start_process(&mut self, site: usize, start: &Start) -> bool {
+    pub(crate) fn start_process(&mut self, node: usize, start: &Start) -> bool {
         let is_forced = match self.has_mistakes() {
-            true => self.read_flags(site, start),
-            false => self.ask_for_ids(site, start).map(|()| false),
+            true => self.read_flags(node, start),
+            false => self.fetch_ids(node, start).map(|()| false),
         };
-        let heals = self.heals(site);
+        let heals = self.heals(node);
         let keeps_ids = !self.has_operator();
-        let settings = self.settings_of(site);
-        let place = &mut self.sites[site];
-        place.life += 1;
-        let life = place.life;
+        let settings = self.settings_of(node);
+        let place = &mut self.nodes[node];
+        place.incarnation += 1;
+        let incarnation = place.incarnation;
         let seed = self.rng.draw();
-        let now = self.clock(site);
-        let place = &mut self.sites[site];
+        let now = self.clock(node);
+        let place = &mut self.nodes[node];
         let booted = is_forced.clone().and_then(|_| {
             guarded(|| Process::boot_in(start, &place.disk, &place.identity, &settings, seed, now))
         });
@@ -173,73 +173,73 @@ impl World {
                 process.expect_ids(&place.identity)?;
             }
             if heals {
-                boot::check_pages(start, process.reader.backend()).map_err(Death::Disk)?;
+                boot::check_pages(start, process.reader.backend()).map_err(Exit::Disk)?;
             }
             Ok(process)
         });
-        let is_damaged = matches!(booted, Err(Death::Disk(_) | Death::Panic(_)))
+        let is_damaged = matches!(booted, Err(Exit::Disk(_) | Exit::Panic(_)))
             && place.disk.failures() == place.failures_before;
-        self.trace.add(self.now, &[4, site as u64, life, u64::from(booted.is_ok())]);
+        self.trace.add(self.now, &[4, node as u64, incarnation, u64::from(booted.is_ok())]);
         match booted {
             Ok(mut process) => {
                 place.failed_boots = 0;
                 place.is_corrupted = false;
                 if self.has_standbys() {
-                    self.note_boot(site, &process);
+                    self.record_boot(node, &process);
                 }
                 // The member is not to blame for corrupted files, or for volumes and flags that an
                 // operator has mixed up.
-                if self.sites[site].has_flipped_bit
+                if self.nodes[node].has_flipped_bit
                     || self.has_mistakes()
                     || self.observer.short_listed.contains(&process.id)
                 {
                     process.findings.clear();
                 }
-                if let Some(settings) = &self.sites[site].space {
-                    process.tell_space(settings, self.sites[site].looks_full);
+                if let Some(settings) = &self.nodes[node].space {
+                    process.configure_space(settings, self.nodes[node].looks_full);
                 }
                 if process.applier.waits_for_disk() {
                     process.guard_disk();
                 }
                 let mut out = Vec::new();
                 let result = process.begin(&mut out, &mut self.observer);
-                self.sites[site].process = Some(Box::new(process));
+                self.nodes[node].process = Some(Box::new(process));
                 if self.has_mistakes() {
-                    self.note_start(site, is_forced == Ok(true));
+                    self.record_start(node, is_forced == Ok(true));
                 } else if self.has_standbys() {
-                    self.begin_role(site);
+                    self.begin_role(node);
                 }
                 for timer in [Timer::Tick, Timer::Apply, Timer::Watch, Timer::Purge] {
                     let delay = self.rng.below(100 * MS);
-                    self.after(delay, Action::Timer(site, life, timer));
+                    self.after(delay, Action::Timer(node, incarnation, timer));
                 }
-                let wal::Metadata { node_id, cluster_id } = self.sites[site].identity.metadata;
+                let wal::Metadata { node_id, cluster_id } = self.nodes[node].identity.metadata;
                 self.trace
-                    .say(self.now, || format!("m{site} starts as {node_id:x} of {cluster_id:x}"));
-                self.after_step(site, out, result);
+                    .log(self.now, || format!("m{node} starts as {node_id:x} of {cluster_id:x}"));
+                self.after_step(node, out, result);
             }
-            Err(death) => {
+            Err(exit) => {
                 // With standbys, a start may be refused until the operator adds the member anew.
-                let counts = self.plan.standbys == 0 || !matches!(death, Death::Refused(_));
+                let counts = self.plan.standbys == 0 || !matches!(exit, Exit::Refused(_));
                 place.failed_boots += u64::from(counts);
-                self.repair_disk_after_kill(site);
-                let place = &mut self.sites[site];
-                self.trace.say(self.now, || {
+                self.repair_disk_after_kill(node);
+                let place = &mut self.nodes[node];
+                self.trace.log(self.now, || {
                     let disk = place.disk.describe();
-                    format!("m{site} can't start: {death:?}, with\n{disk}")
+                    format!("m{node} can't start: {exit:?}, with\n{disk}")
                 });
                 if place.is_corrupted && place.failed_boots > 1 && !self.plan.heals() {
-                    self.give_up(site);
+                    self.give_up(node);
                     return is_damaged;
                 }
-                if place.failed_boots > 10 || matches!(death, Death::Panic(_)) {
-                    self.observer.violation(format!("m{site} can't start: {death:?}"));
+                if place.failed_boots > 10 || matches!(exit, Exit::Panic(_)) {
+                    self.observer.violation(format!("m{node} can't start: {exit:?}"));
                 }
-                if self.sites[site].loses_power_on_disk_error {
-                    self.crash(site);
+                if self.nodes[node].loses_power_on_disk_error {
+                    self.crash(node);
                 }
                 let delay = self.rng.between(100 * MS, SECOND);
-                self.after(delay, Action::Boot(site));
+                self.after(delay, Action::Boot(node));
             }
         }
         is_damaged

@@ -35,7 +35,7 @@ impl Applying {
 
 /// A simulated machine, on which one member runs.
 #[derive(Debug)]
-pub struct Site {
+pub struct Node {
     /// The member that runs here.
     pub identity: Identity,
     /// Its disk.
@@ -48,9 +48,9 @@ pub struct Site {
     pub relaying: Relaying,
     /// The time that its apply stage spends on entries.
     pub applying: Applying,
-    /// The process generation ("life"), which changes at each start and exit. Actions for an
-    /// earlier generation are ignored.
-    pub life: u64,
+    /// The incarnation of the process, which changes at each start and exit. Actions for an earlier
+    /// incarnation are ignored.
+    pub incarnation: u64,
     /// The process is suspended until this time.
     pub paused_until: u64,
     /// The process runs only a tenth of the time until then.
@@ -90,7 +90,7 @@ pub struct Site {
     pub(crate) runs_etcd: bool,
     /// The backup that is being saved from its process.
     pub(crate) backup: Option<Backup>,
-    /// The site whose name and URL its process has copied. That URL does not lead here.
+    /// The node whose name and URL its process has copied. That URL does not lead here.
     pub copy_of: Option<usize>,
     /// Whether each stage is scheduled for its next turn.
     pub(super) scheduled: [bool; STAGES.len()],
@@ -104,8 +104,8 @@ pub struct Site {
     pub(super) failures_before: u64,
 }
 
-impl Site {
-    /// A site with an empty disk, on which nothing runs yet.
+impl Node {
+    /// A node with an empty disk, on which nothing runs yet.
     #[must_use]
     pub fn new(identity: Identity) -> Self {
         Self {
@@ -115,7 +115,7 @@ impl Site {
             door: FrontDoor::default(),
             relaying: Relaying::default(),
             applying: Applying::default(),
-            life: 0,
+            incarnation: 0,
             paused_until: 0,
             starved_until: 0,
             stalled: None,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Action, Site, Timer, World};
+use super::{Action, Node, Timer, World};
 use crate::plan::{MS, SECOND};
-use crate::process::{Death, Output, Process, STAGES, Stage, guarded};
+use crate::process::{Exit, Output, Process, STAGES, Stage, guarded};
 
 /// The maximum time that a slow disk takes for one turn: longer than an election.
 const STALL_MAX: u64 = 4 * SECOND;
@@ -13,81 +13,81 @@ const STALL_MAX: u64 = 4 * SECOND;
 const STARVED_PERIOD: u64 = 200 * MS;
 
 impl World {
-    /// How long a member's process is still suspended; `None` if this life is over.
-    pub(crate) fn wait_of(&self, site: usize, life: u64) -> Option<u64> {
-        let site = &self.sites[site];
+    /// How long a member's process is still suspended; `None` if this incarnation is over.
+    pub(crate) fn wait_of(&self, node: usize, incarnation: u64) -> Option<u64> {
+        let node = &self.nodes[node];
         let phase = self.now % STARVED_PERIOD;
-        let is_starved = self.now < site.starved_until && phase >= STARVED_PERIOD / 10;
+        let is_starved = self.now < node.starved_until && phase >= STARVED_PERIOD / 10;
         let starved = if is_starved { STARVED_PERIOD - phase } else { 0 };
-        (site.life == life && site.process.is_some())
-            .then(|| site.paused_until.saturating_sub(self.now).max(starved))
+        (node.incarnation == incarnation && node.process.is_some())
+            .then(|| node.paused_until.saturating_sub(self.now).max(starved))
     }
 
     /// Like [`World::wait_of`], for one stage of the process.
-    fn wait_of_stage(&self, site: usize, life: u64, stage: Stage) -> Option<u64> {
-        let mut wait = self.wait_of(site, life)?;
+    fn wait_of_stage(&self, node: usize, incarnation: u64, stage: Stage) -> Option<u64> {
+        let mut wait = self.wait_of(node, incarnation)?;
         if stage == Stage::Apply {
-            wait = wait.max(self.sites[site].applying.until.saturating_sub(self.now));
+            wait = wait.max(self.nodes[node].applying.until.saturating_sub(self.now));
         }
-        let stalled = self.sites[site].stalled.filter(|(other, _)| *other == stage);
+        let stalled = self.nodes[node].stalled.filter(|(other, _)| *other == stage);
         Some(stalled.map_or(wait, |(_, until)| wait.max(until.saturating_sub(self.now))))
     }
 
     /// The time on the member's own clock.
-    pub(crate) fn clock(&self, site: usize) -> Duration {
-        let Site { rate, clock_set: (since, then), .. } = self.sites[site];
+    pub(crate) fn clock(&self, node: usize) -> Duration {
+        let Node { rate, clock_set: (since, then), .. } = self.nodes[node];
         let passed = u128::from(self.now - since) * u128::from(rate) / 1_000_000;
         Duration::from_nanos(then + passed as u64)
     }
 
     /// Draws a new speed for a member's clock, within the drift of the plan.
-    pub fn draw_clock(&mut self, site: usize) {
-        self.set_clock(site, self.plan.drift, 0);
+    pub fn draw_clock(&mut self, node: usize) {
+        self.set_clock(node, self.plan.drift, 0);
     }
 
     /// Lets a member's clock jump forward by `leap`, and draws a new speed, which is wrong by up to
     /// `drift` in a million. Clocks never go back, because members use the system's monotonic
     /// clock.
-    pub fn set_clock(&mut self, site: usize, drift: u64, leap: u64) {
-        let now = self.clock(site).as_nanos() as u64 + leap;
-        let place = &mut self.sites[site];
+    pub fn set_clock(&mut self, node: usize, drift: u64, leap: u64) {
+        let now = self.clock(node).as_nanos() as u64 + leap;
+        let place = &mut self.nodes[node];
         place.clock_set = (self.now, now);
         place.rate = 1_000_000 - drift + self.rng.below(2 * drift + 1);
     }
 
-    pub(super) fn run_stage(&mut self, site: usize, life: u64, stage: Stage) {
-        let Some(wait) = self.wait_of_stage(site, life, stage) else { return };
+    pub(super) fn run_stage(&mut self, node: usize, incarnation: u64, stage: Stage) {
+        let Some(wait) = self.wait_of_stage(node, incarnation, stage) else { return };
         if wait > 0 {
             self.stages_resume_at = self.stages_resume_at.max(self.now + wait);
-            return self.after(wait, Action::Run(site, life, stage));
+            return self.after(wait, Action::Run(node, incarnation, stage));
         }
         let mut work = None;
         if stage == Stage::Apply {
-            work = self.sites[site].applying.work.take();
-            if work.is_none() && self.begin_applying(site) {
-                return self.run_stage(site, life, stage);
+            work = self.nodes[node].applying.work.take();
+            if work.is_none() && self.begin_applying(node) {
+                return self.run_stage(node, incarnation, stage);
             }
         } else if stage == Stage::Disk && self.distance.is_some() {
-            work = Some((self.sites[site].syncing, 0));
+            work = Some((self.nodes[node].syncing, 0));
         }
-        self.sites[site].scheduled[stage as usize] = false;
+        self.nodes[node].scheduled[stage as usize] = false;
         let (batch, took) = work.unwrap_or_else(|| (*self.rng.pick(&[1, 4, 64]), 0));
-        let now = self.clock(site);
-        self.trace.add(self.now, &[1, site as u64, stage as u64, batch as u64]);
+        let now = self.clock(node);
+        self.trace.add(self.now, &[1, node as u64, stage as u64, batch as u64]);
         let mut out = Vec::new();
-        let Some(process) = &mut self.sites[site].process else { return };
+        let Some(process) = &mut self.nodes[node].process else { return };
         let result = guarded(|| process.run(stage, batch, now, &mut out, &mut self.observer));
         for output in &mut out {
             if let Output::Reply(reply) = output {
                 reply.took = Duration::from_nanos(took);
             }
         }
-        self.after_step(site, out, result);
+        self.after_step(node, out, result);
     }
 
     /// Makes the apply stage busy with the entries that wait for it, if they take time. Returns whether they do.
-    fn begin_applying(&mut self, site: usize) -> bool {
-        let place = &mut self.sites[site];
+    fn begin_applying(&mut self, node: usize) -> bool {
+        let place = &mut self.nodes[node];
         if !self.is_hostile || self.plan.apply_time + place.applying.extra == 0 {
             return false;
         }
@@ -103,48 +103,48 @@ impl World {
         true
     }
 
-    pub(super) fn check_pace(&mut self, site: usize, life: u64) {
-        let Some(wait) = self.wait_of_stage(site, life, Stage::Consensus) else { return };
+    pub(super) fn check_pace(&mut self, node: usize, incarnation: u64) {
+        let Some(wait) = self.wait_of_stage(node, incarnation, Stage::Consensus) else { return };
         if wait > 0 {
-            return self.after(wait, Action::CheckPace(site, life));
+            return self.after(wait, Action::CheckPace(node, incarnation));
         }
-        let now = self.clock(site);
+        let now = self.clock(node);
         let mut out = Vec::new();
-        let Some(process) = &mut self.sites[site].process else { return };
+        let Some(process) = &mut self.nodes[node].process else { return };
         process.is_pace_scheduled = false;
         let result =
             guarded(|| process.run(Stage::Consensus, 0, now, &mut out, &mut self.observer));
-        self.after_step(site, out, result);
+        self.after_step(node, out, result);
     }
 
     /// Wakes the consensus stage when its next check of the pace is due.
-    fn schedule_pace(&mut self, site: usize) {
-        let Some(process) = &mut self.sites[site].process else { return };
+    fn schedule_pace(&mut self, node: usize) {
+        let Some(process) = &mut self.nodes[node].process else { return };
         let Some(due) = process.replica.pace_due() else { return };
         if !std::mem::replace(&mut process.is_pace_scheduled, true) {
             // A millisecond later, so that a slow clock has reached the time, too.
-            let delay = due.saturating_sub(self.clock(site)).as_nanos() as u64 + MS;
-            self.after(delay, Action::CheckPace(site, self.sites[site].life));
+            let delay = due.saturating_sub(self.clock(node)).as_nanos() as u64 + MS;
+            self.after(delay, Action::CheckPace(node, self.nodes[node].incarnation));
         }
     }
 
-    pub(super) fn timer(&mut self, site: usize, life: u64, timer: Timer) {
+    pub(super) fn timer(&mut self, node: usize, incarnation: u64, timer: Timer) {
         let stage = match timer {
             Timer::Tick => Stage::Consensus,
             Timer::Apply => Stage::Apply,
             Timer::Watch => Stage::Watch,
             Timer::Purge => Stage::Disk,
         };
-        let Some(wait) = self.wait_of_stage(site, life, stage) else { return };
+        let Some(wait) = self.wait_of_stage(node, incarnation, stage) else { return };
         if wait > 0 {
-            return self.after(wait, Action::Timer(site, life, timer));
+            return self.after(wait, Action::Timer(node, incarnation, timer));
         }
         if timer == Timer::Apply {
-            self.query_free_space(site);
+            self.query_free_space(node);
         }
-        let now = self.clock(site);
+        let now = self.clock(node);
         let mut out = Vec::new();
-        let Some(process) = &mut self.sites[site].process else { return };
+        let Some(process) = &mut self.nodes[node].process else { return };
         let result = match timer {
             Timer::Tick => {
                 if !self.observer.is_blind && process.is_settled() {
@@ -173,66 +173,66 @@ impl World {
             }
         };
         let result = result.map(|interval| {
-            let rate = u128::from(self.sites[site].rate);
+            let rate = u128::from(self.nodes[node].rate);
             let interval = (interval.as_nanos() * 1_000_000 / rate) as u64;
-            self.after(interval, Action::Timer(site, life, timer));
+            self.after(interval, Action::Timer(node, incarnation, timer));
         });
-        self.after_step(site, out, result);
+        self.after_step(node, out, result);
         if timer == Timer::Watch && self.has_mistakes() {
-            self.dial_peers(site);
+            self.dial_peers(node);
         }
     }
 
     /// Passes on the output of a member's step, and schedules its next steps.
-    pub fn after_step(&mut self, site: usize, out: Vec<Output>, result: Result<(), Death>) {
-        let life = self.sites[site].life;
+    pub fn after_step(&mut self, node: usize, out: Vec<Output>, result: Result<(), Exit>) {
+        let incarnation = self.nodes[node].incarnation;
         for output in out {
             match output {
-                Output::Send(message) => self.send(site, message),
+                Output::Send(message) => self.send(node, message),
                 Output::SendSnapshot(message, database) => {
-                    self.send_snapshot(site, message, database);
+                    self.send_snapshot(node, message, database);
                 }
                 // As in etcd, it stays for a moment, so that the others learn that the removal is
                 // committed.
-                Output::Removed => self.after(SECOND, Action::Leave(site, life)),
+                Output::Removed => self.after(SECOND, Action::Leave(node, incarnation)),
                 other => {
                     let delay = self.rng.between(1_000, 100_000);
-                    self.pass_to_front_door(site, delay, other);
+                    self.pass_to_front_door(node, delay, other);
                 }
             }
         }
-        if let Err(death) = result {
-            return self.handle_death(site, &death);
+        if let Err(exit) = result {
+            return self.handle_exit(node, &exit);
         }
-        self.schedule(site);
+        self.schedule(node);
     }
 
     /// Passes an output to the member's RPC layer, which handles them in order, also after a pause.
-    pub(crate) fn pass_to_front_door(&mut self, site: usize, delay: u64, output: Output) {
-        self.sites[site].outputs.push_back(output);
-        self.after(delay, Action::Front(site, self.sites[site].life));
+    pub(crate) fn pass_to_front_door(&mut self, node: usize, delay: u64, output: Output) {
+        self.nodes[node].outputs.push_back(output);
+        self.after(delay, Action::Front(node, self.nodes[node].incarnation));
     }
 
-    pub(super) fn take_output(&mut self, site: usize, life: u64) {
-        let Some(wait) = self.wait_of(site, life) else { return };
+    pub(super) fn take_output(&mut self, node: usize, incarnation: u64) {
+        let Some(wait) = self.wait_of(node, incarnation) else { return };
         if wait > 0 {
-            self.after(wait, Action::Front(site, life));
-        } else if let Some(output) = self.sites[site].outputs.pop_front() {
-            self.calls.overhear(&output);
-            self.handle_output(site, output);
+            self.after(wait, Action::Front(node, incarnation));
+        } else if let Some(output) = self.nodes[node].outputs.pop_front() {
+            self.calls.observe_output(&output);
+            self.handle_output(node, output);
         }
     }
 
     /// Schedules each stage that has something to do.
-    pub fn schedule(&mut self, site: usize) {
-        self.schedule_pace(site);
+    pub fn schedule(&mut self, node: usize) {
+        self.schedule_pace(node);
         for stage in STAGES {
-            let place = &mut self.sites[site];
+            let place = &mut self.nodes[node];
             let has_work = place.process.as_ref().is_some_and(|process| process.has_work(stage));
             if !has_work || std::mem::replace(&mut place.scheduled[stage as usize], true) {
                 continue;
             }
-            let life = place.life;
+            let incarnation = place.incarnation;
             let slow = place.slow;
             if stage == Stage::Disk {
                 place.syncing = place.process.as_deref().map_or(0, Process::disk_inputs);
@@ -253,7 +253,7 @@ impl World {
             let slow = if matches!(stage, Stage::Disk | Stage::Commit) { slow } else { 1 };
             let longest = if slow > 1 { STALL_MAX } else { SECOND };
             let delay = (self.rng.between(low, high) * lag * slow).min(longest) + syncing;
-            self.after(delay, Action::Run(site, life, stage));
+            self.after(delay, Action::Run(node, incarnation, stage));
         }
     }
 }

@@ -25,9 +25,9 @@ fn naive_return() -> World {
     world.run_until(4 * SECOND);
     assert!(world.observer.revision() > 1 && world.observer.violations.is_empty());
     world.kill(2);
-    for site in 0..2 {
-        world.empty_disk(site);
-        world.after(SECOND, Action::Boot(site));
+    for node in 0..2 {
+        world.empty_disk(node);
+        world.after(SECOND, Action::Boot(node));
     }
     world
 }

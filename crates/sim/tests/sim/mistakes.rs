@@ -20,8 +20,8 @@ fn each_late_volume_returns_before_the_faults_end() {
     for seed in 0..500 {
         let Schedule { acts, .. } = Schedule::draw(&mut Rng::new(seed), 3);
         for (place, (_, act)) in acts.iter().enumerate() {
-            if let Act::Unmount(site) = act {
-                assert!(acts[place..].iter().any(|(_, later)| *later == Act::Mount(*site)));
+            if let Act::Unmount(node) = act {
+                assert!(acts[place..].iter().any(|(_, later)| *later == Act::Mount(*node)));
             }
         }
     }

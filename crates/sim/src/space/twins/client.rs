@@ -17,13 +17,13 @@ use crate::membership::alarm_event;
 use crate::plan::{MS, SECOND};
 use crate::process::Output;
 
-/// How long the client waits for one member, and how many it asks.
+/// How long the client waits for one member, and how many it tries.
 const REQUEST_TIMEOUT: u64 = SECOND;
 const ATTEMPTS: usize = 12;
 
 /// How a request has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum RequestOutcome {
     Done,
     Refused(Error),
     Prepared(Box<Draft>),
@@ -32,21 +32,25 @@ pub(super) enum Heard {
 
 /// The requests for which the client waits, by their IDs.
 #[derive(Debug, Default)]
-pub(crate) struct Calls(BTreeMap<u64, Option<Heard>>);
+pub(crate) struct PendingRequests(BTreeMap<u64, Option<RequestOutcome>>);
 
-impl Calls {
+impl PendingRequests {
     /// Inspects the output that reaches the RPC layer.
-    pub(crate) fn overhear(&mut self, output: &Output) {
+    pub(crate) fn observe_output(&mut self, output: &Output) {
         let (id, heard) = match output {
             _ if self.0.is_empty() => return,
             Output::Reply(reply) => match &reply.result {
-                Ok(_) => (reply.id, Heard::Done),
-                Err(error) => (reply.id, Heard::Refused(*error)),
+                Ok(_) => (reply.id, RequestOutcome::Done),
+                Err(error) => (reply.id, RequestOutcome::Refused(*error)),
             },
-            Output::ReadReady(id) => (*id, Heard::Done),
-            Output::Answer(id, Answer::Prepared(Ok(it))) => (*id, Heard::Prepared(it.clone())),
-            Output::Answer(id, Answer::Prepared(Err(error))) => (*id, Heard::Refused(*error)),
-            Output::Refused(id, _) | Output::Lost(id) => (*id, Heard::Nothing),
+            Output::ReadReady(id) => (*id, RequestOutcome::Done),
+            Output::Answer(id, Answer::Prepared(Ok(it))) => {
+                (*id, RequestOutcome::Prepared(it.clone()))
+            }
+            Output::Answer(id, Answer::Prepared(Err(error))) => {
+                (*id, RequestOutcome::Refused(*error))
+            }
+            Output::Refused(id, _) | Output::Lost(id) => (*id, RequestOutcome::Nothing),
             _ => return,
         };
         if let Some(call) = self.0.get_mut(&id) {
@@ -56,99 +60,101 @@ impl Calls {
 }
 
 impl Run<'_> {
-    pub(super) fn put(&mut self, key: u64, bytes: u64) -> Heard {
+    pub(super) fn put(&mut self, key: u64, bytes: u64) -> RequestOutcome {
         let value = vec![b'.'; bytes as usize].into();
         let put = pb::PutRequest { key: format!("k{key}").into(), value, ..Default::default() };
         let cost = apply::quota::put_cost(&put.key, &put.value);
         let put = put.encode_to_vec();
-        self.call(|run, site| run.write(site, OpRef::Put(&put), cost))
+        self.call(|run, node| run.write(node, OpRef::Put(&put), cost))
     }
 
-    pub(super) fn delete_all(&mut self) -> Heard {
+    pub(super) fn delete_all(&mut self) -> RequestOutcome {
         let all = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
         let all = all.encode_to_vec();
-        self.call(|run, site| run.write(site, OpRef::DeleteRange(&all), 0))
+        self.call(|run, node| run.write(node, OpRef::DeleteRange(&all), 0))
     }
 
     /// Waits until a member may serve a linearizable read.
-    pub(super) fn read(&mut self) -> Heard {
-        self.call(|run, site| {
-            let id = run.world.next_request_id(site);
-            run.tell(site, Event::Read { id });
+    pub(super) fn read(&mut self) -> RequestOutcome {
+        self.call(|run, node| {
+            let id = run.world.next_request_id(node);
+            run.send_event(node, Event::Read { id });
             run.listen(id)
         })
     }
 
     /// Proposes the alarm NOSPACE for any member.
-    pub(super) fn raise_alarm(&mut self, site: usize, member_id: u64) {
-        let id = self.world.next_request_id(site);
+    pub(super) fn raise_alarm(&mut self, node: usize, member_id: u64) {
+        let id = self.world.next_request_id(node);
         let alarm = (member_id, pb::AlarmType::Nospace.into());
-        self.tell(site, alarm_event(id, AlarmAction::Activate, alarm));
+        self.send_event(node, alarm_event(id, AlarmAction::Activate, alarm));
     }
 
-    fn tell(&mut self, site: usize, event: Event) {
-        if let Some(process) = &mut self.world.sites[site].process {
+    fn send_event(&mut self, node: usize, event: Event) {
+        if let Some(process) = &mut self.world.nodes[node].process {
             process.send(event);
         }
-        self.world.schedule(site);
+        self.world.schedule(node);
     }
 
-    fn call(&mut self, attempt: impl Fn(&mut Self, usize) -> Heard) -> Heard {
+    fn call(&mut self, attempt: impl Fn(&mut Self, usize) -> RequestOutcome) -> RequestOutcome {
         for _ in 0..ATTEMPTS {
             let running = self.world.running();
-            if !self.is_sound() || (self.is_twin() && !self.is_quorum(running.len())) {
+            if !self.is_sound() || (self.is_control() && !self.is_quorum(running.len())) {
                 break;
             }
             self.attempts += 1;
-            let site = running.get(self.attempts % running.len().max(1));
-            match site.map_or(Heard::Nothing, |site| attempt(self, *site)) {
-                Heard::Nothing => self.pass(200 * MS),
+            let node = running.get(self.attempts % running.len().max(1));
+            match node.map_or(RequestOutcome::Nothing, |node| attempt(self, *node)) {
+                RequestOutcome::Nothing => self.pass(200 * MS),
                 heard => return heard,
             }
         }
-        Heard::Nothing
+        RequestOutcome::Nothing
     }
 
     /// Takes a write through the steps of a member's RPC layer.
-    fn write(&mut self, site: usize, op: OpRef<'_>, cost: u64) -> Heard {
-        let id = self.world.next_request_id(site);
-        let Some(process) = &mut self.world.sites[site].process else { return Heard::Nothing };
+    fn write(&mut self, node: usize, op: OpRef<'_>, cost: u64) -> RequestOutcome {
+        let id = self.world.next_request_id(node);
+        let Some(process) = &mut self.world.nodes[node].process else {
+            return RequestOutcome::Nothing;
+        };
         let applier = &process.applier;
         let alarms = applier.alarms().get(0).into_iter();
         let alarms: Vec<_> = alarms.map(|(member_id, alarm)| Alarm { member_id, alarm }).collect();
         if !apply::quota::has_room(applier.settings().quota, applier.backend().size(), cost) {
             let member_id = process.id;
             if apply::is_alarm_due(member_id, process.leadership.leader != 0, &alarms) {
-                self.raise_alarm(site, member_id);
+                self.raise_alarm(node, member_id);
             }
-            return Heard::Refused(Error::NoSpace);
+            return RequestOutcome::Refused(Error::NoSpace);
         }
         let knows_alarm = applier.settings().auto_free_retention.is_some() && !alarms.is_empty();
         if knows_alarm && apply::is_refused_early(op) {
             process.command(id, Command::Prepare(Box::new(Draft::new(op))));
-            self.world.schedule(site);
+            self.world.schedule(node);
             return match self.listen(id) {
-                Heard::Prepared(draft) => self.propose(site, id, draft.op()),
+                RequestOutcome::Prepared(draft) => self.propose(node, id, draft.op()),
                 heard => heard,
             };
         }
-        let heard = self.propose(site, id, op);
-        let is_logged_in_vain = knows_alarm && heard == Heard::Refused(Error::NoSpace);
+        let heard = self.propose(node, id, op);
+        let is_logged_in_vain = knows_alarm && heard == RequestOutcome::Refused(Error::NoSpace);
         self.require(!is_logged_in_vain, "log a write that their alarm was certain to refuse");
         heard
     }
 
-    fn propose(&mut self, site: usize, id: u64, op: OpRef<'_>) -> Heard {
-        self.world.admit_request(site, id, op, None);
+    fn propose(&mut self, node: usize, id: u64, op: OpRef<'_>) -> RequestOutcome {
+        self.world.admit_request(node, id, op, None);
         self.listen(id)
     }
 
-    fn listen(&mut self, id: u64) -> Heard {
+    fn listen(&mut self, id: u64) -> RequestOutcome {
         let end = self.world.now + REQUEST_TIMEOUT;
         self.world.calls.0.insert(id, None);
         while self.is_sound() && self.world.now < end && self.world.calls.0[&id].is_none() {
             self.pass(2 * MS);
         }
-        self.world.calls.0.remove(&id).flatten().unwrap_or(Heard::Nothing)
+        self.world.calls.0.remove(&id).flatten().unwrap_or(RequestOutcome::Nothing)
     }
 }

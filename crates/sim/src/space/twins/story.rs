@@ -13,9 +13,9 @@ use crate::rng::Rng;
 pub(super) const SEGMENT: u64 = 256 << 10;
 const VALUE_BYTES_MAX: u64 = 8000;
 /// The puts end before the only voter would stop for other files alone, which it does after 15
-/// seconds although its twin goes on.
+/// seconds although its control run goes on.
 const PUTS_MAX: u64 = 280;
-/// The twin must serve so many more puts. The runs commit at other moments, so their files differ by a few pages.
+/// The control run must serve so many more puts. The runs commit at other moments, so their files differ by a few pages.
 const SPARE_PUTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -26,10 +26,10 @@ pub(super) struct Volume {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Deed {
+pub(super) enum Operation {
     /// The client puts the key with this number, and a value of this size.
     Put(u64, u64),
-    /// The other application wants so many bytes at this site, and takes what there is.
+    /// The other application wants so many bytes at this node, and takes what there is.
     Fill(usize, u64),
     /// It removes its files there.
     Free(usize),
@@ -40,9 +40,9 @@ pub(super) struct Story {
     pub(super) volumes: Vec<Volume>,
     pub(super) quota: Option<u64>,
     pub(super) retention: Duration,
-    pub(super) deeds: Vec<Deed>,
-    /// What only the twin does afterwards.
-    pub(super) spare: Vec<Deed>,
+    pub(super) deeds: Vec<Operation>,
+    /// What only the control run does afterwards.
+    pub(super) spare: Vec<Operation>,
 }
 
 impl Story {
@@ -57,17 +57,17 @@ impl Story {
             false => (0..members).map(|_| volume(rng)).collect(),
         };
         let keys = *rng.pick(&[4, 40, 1000]);
-        let put = |rng: &mut Rng| Deed::Put(rng.below(keys), rng.below(VALUE_BYTES_MAX));
+        let put = |rng: &mut Rng| Operation::Put(rng.below(keys), rng.below(VALUE_BYTES_MAX));
         let turns = *rng.pick(&[0, 10_000, 50_000]);
         let mut is_filled = vec![false; members];
         let mut deeds = Vec::new();
         for _ in 0..rng.between(40, PUTS_MAX) {
-            let site = rng.below(members as u64) as usize;
+            let node = rng.below(members as u64) as usize;
             // A member cannot see another application behind a hidden limit.
-            if rng.chance(turns) && !volumes[site].is_hidden {
-                is_filled[site] = !is_filled[site];
-                let fill = Deed::Fill(site, rng.below(volumes[site].bytes));
-                deeds.push(if is_filled[site] { fill } else { Deed::Free(site) });
+            if rng.chance(turns) && !volumes[node].is_hidden {
+                is_filled[node] = !is_filled[node];
+                let fill = Operation::Fill(node, rng.below(volumes[node].bytes));
+                deeds.push(if is_filled[node] { fill } else { Operation::Free(node) });
             }
             deeds.push(put(rng));
         }
