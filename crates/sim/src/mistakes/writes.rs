@@ -113,7 +113,7 @@ impl Acknowledgements {
 }
 
 impl World {
-    /// The first site from `wanted` on that clients reach.
+    /// The first node from `wanted` on that clients reach.
     pub(super) fn endpoint(&self, wanted: usize) -> Option<usize> {
         let mut nodes = (wanted..self.nodes.len()).chain(0..wanted);
         nodes.find(|node| self.nodes[*node].serves() && self.nodes[*node].copy_of.is_none())

@@ -185,7 +185,7 @@ impl Run<'_> {
         }
     }
 
-    /// Delays all messages from the other site to a node for a while.
+    /// Drops all messages from the other site to a node for a while.
     fn hold_back(&mut self, node: usize, time: u64) {
         let world = &mut *self.world;
         world.trace.log(world.now, || format!("m{node} is held back for {} ms", time / MS));
