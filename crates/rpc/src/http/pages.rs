@@ -223,7 +223,7 @@ impl Shared {
         match target.route(request.method()) {
             Route::NotFound => error(StatusCode::NOT_FOUND, "404 page not found"),
             Route::Redirect(location) => redirect(&request, &location),
-            Route::HttpResponse(page) => self.page(page, request, remote).await,
+            Route::Endpoint(page) => self.page(page, request, remote).await,
             Route::Gateway(path) if websocket::is_wanted(request.headers()) => {
                 websocket::accept(&self.gateway, path, request)
             }
@@ -342,7 +342,7 @@ fn error(status: StatusCode, text: &str) -> HttpResponse {
 
 fn redirect(request: &Request<RequestBody>, location: &str) -> HttpResponse {
     let mut page = match *request.method() {
-        Method::GET => page(StatusCode::OK, HTML, api::path::redirect_response(location)),
+        Method::GET => page(StatusCode::OK, HTML, api::path::redirect_page(location)),
         Method::HEAD => page(StatusCode::OK, HTML, ""),
         _ => Response::new(Body::default()),
     };

@@ -16,7 +16,7 @@ const OLD_PREFIX: &str = "/v3beta/";
 /// What handles a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    HttpResponse(ClientPage),
+    Endpoint(ClientPage),
     /// The gateway, with the decoded path under its current prefix.
     Gateway(String),
     /// A redirect to this location.
@@ -73,9 +73,7 @@ impl<'a> Target<'a> {
         let has_escaped_slash =
             self.decoded.matches('/').count() != self.escaped.matches('/').count();
         match ClientPage::find(&self.decoded) {
-            Some(page) if !has_escaped_slash && is_served(page, self.port) => {
-                Route::HttpResponse(page)
-            }
+            Some(page) if !has_escaped_slash && is_served(page, self.port) => Route::Endpoint(page),
             _ => Route::NotFound,
         }
     }
@@ -173,8 +171,8 @@ mod tests {
     fn paths_are_routed_as_in_etcd() {
         let redirect = |location: &str| Route::Redirect(location.to_owned());
         for (path, route) in [
-            ("/%68ealth", Route::HttpResponse(ClientPage::Health)),
-            ("/debug/%62usy", Route::HttpResponse(ClientPage::Busy)),
+            ("/%68ealth", Route::Endpoint(ClientPage::Health)),
+            ("/debug/%62usy", Route::Endpoint(ClientPage::Busy)),
             ("/debug%2Fbusy", Route::NotFound),
             ("/v3%2Fkv/put", Route::NotFound),
             ("/v3alpha/kv/put", Route::NotFound),

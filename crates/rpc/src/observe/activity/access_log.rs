@@ -9,7 +9,7 @@ use api::service::Rpc;
 use api::{Code, Error, Status};
 use parking_lot::Mutex;
 
-use super::budget::{Account, Budget, Omitted, RequestKind};
+use super::budget::{Budget, Omitted, RateLimitClass, RequestKind};
 use super::line::{Certainty, Line, time_now};
 use super::text;
 use crate::State;
@@ -128,11 +128,11 @@ impl AccessLog {
         self.queued_bytes.load(Ordering::Relaxed) < READS_BYTES_MAX
     }
 
-    pub(super) fn has_capacity(&self, account: Account) -> bool {
+    pub(super) fn has_capacity(&self, account: RateLimitClass) -> bool {
         self.budget.lock().has_capacity(account, Instant::now())
     }
 
-    pub(super) fn charge(&self, account: Account, bytes: usize) {
+    pub(super) fn charge(&self, account: RateLimitClass, bytes: usize) {
         self.budget.lock().charge(account, bytes, Instant::now());
     }
 
@@ -220,8 +220,8 @@ impl AccessLog {
         let is_outcome_unknown = certainty == Certainty::Unknown;
         let account = match status.code {
             Code::Ok => None,
-            _ if is_outcome_unknown => Some(Account::UnknownOutcome),
-            _ => Some(Account::of_failure(user.as_ref())),
+            _ if is_outcome_unknown => Some(RateLimitClass::UnknownOutcome),
+            _ => Some(RateLimitClass::of_failure(user.as_ref())),
         };
         if account.is_some_and(|account| !self.has_capacity(account)) {
             let host = remote.as_ref().map(Remote::host).unwrap_or_default().to_owned();

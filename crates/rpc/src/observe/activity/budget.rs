@@ -19,7 +19,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// A class of lines that share a token bucket. A flood in one class does not suppress the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Account {
+pub(super) enum RateLimitClass {
     AnonymousFailure,
     UserFailure,
     /// Reads without a user while authentication is on, such as health checks.
@@ -28,7 +28,7 @@ pub(super) enum Account {
     UnknownOutcome,
 }
 
-impl Account {
+impl RateLimitClass {
     pub(super) fn of_failure(user: Option<&Arc<str>>) -> Self {
         if user.is_some() { Self::UserFailure } else { Self::AnonymousFailure }
     }
@@ -52,7 +52,7 @@ pub(super) struct Omitted {
     pub(super) kinds: Vec<(RequestKind, u64)>,
 }
 
-/// What each [`Account`] has used, and what was left out.
+/// What each [`RateLimitClass`] has used, and what was left out.
 #[derive(Debug)]
 pub(super) struct Budget {
     /// When each bucket is full again.
@@ -68,11 +68,11 @@ impl Budget {
         Self { full_at: [now; 4], omitted, summary_at: now, interval: INTERVAL_MIN }
     }
 
-    pub(super) fn has_capacity(&self, account: Account, now: Instant) -> bool {
+    pub(super) fn has_capacity(&self, account: RateLimitClass, now: Instant) -> bool {
         self.full_at[account as usize] < now + BYTE_TIME * BURST_BYTES
     }
 
-    pub(super) fn charge(&mut self, account: Account, bytes: usize, now: Instant) {
+    pub(super) fn charge(&mut self, account: RateLimitClass, bytes: usize, now: Instant) {
         let full_at = &mut self.full_at[account as usize];
         *full_at = now.max(*full_at) + BYTE_TIME * u32::try_from(bytes).unwrap_or(u32::MAX);
     }
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_flood_of_an_hour_takes_little_room_and_is_counted_in_full() {
         let start = Instant::now();
-        let account = Account::AnonymousFailure;
+        let account = RateLimitClass::AnonymousFailure;
         let mut budget = Budget::new(start);
         let mut lines = 0;
         let mut summaries = Vec::new();
@@ -132,7 +132,7 @@ mod tests {
                 budget.omit(RequestKind { method, host, user: None, result, is_outcome_unknown });
             }
             summaries.extend(budget.take_omitted_if_due(now));
-            assert!(budget.has_capacity(Account::UserFailure, now));
+            assert!(budget.has_capacity(RateLimitClass::UserFailure, now));
         }
         summaries.extend(budget.take_omitted(start + Duration::from_secs(3600)));
         assert_eq!(lines, u64::from(BURST_BYTES + 32 * 3600).div_ceil(1000));

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
-use super::budget::{Account, RequestKind};
+use super::budget::{RateLimitClass, RequestKind};
 use super::line::{Applied, Certainty, Line, LogTime};
 use super::open_writes::{Abandoned, OpenWrite, OpenWrites, Report};
 use super::{AccessLog, KeptRequest, text};
@@ -260,12 +260,12 @@ impl Logger {
         let subject = LoggedCall { call, remote, request, result, certainty: Certainty::Unknown };
         let account = if !self.is_anonymous(subject) {
             match occasion {
-                LogTrigger::Overdue => Some(Account::UnknownOutcome),
+                LogTrigger::Overdue => Some(RateLimitClass::UnknownOutcome),
                 LogTrigger::LastChance => None,
             }
         } else if write.report == Report::Nothing {
             // Apply refuses a write without a user.
-            Some(Account::AnonymousFailure)
+            Some(RateLimitClass::AnonymousFailure)
         } else {
             return false;
         };
@@ -301,7 +301,7 @@ impl Logger {
         } else if !is_ok {
             self.log_failure(subject);
         } else if self.is_anonymous(subject) {
-            self.log_limited(subject, Some(Account::AnonymousRead), details);
+            self.log_limited(subject, Some(RateLimitClass::AnonymousRead), details);
         } else if self.log.has_capacity_for_reads() {
             self.write_line(subject, Detail::Full, details);
         } else {
@@ -323,7 +323,7 @@ impl Logger {
         if request.step_of.is_some() && certainty != Certainty::KnownLate {
             return;
         }
-        let account = Account::of_failure(request.user.as_ref());
+        let account = RateLimitClass::of_failure(request.user.as_ref());
         self.log_limited(subject, Some(account), |line| {
             line.request(call.rpc, request.message);
             if call.rpc == Rpc::KvTxn && request.message.len() <= FAILED_TXN_BYTES_MAX {
@@ -337,7 +337,7 @@ impl Logger {
     fn log_limited(
         &mut self,
         subject: LoggedCall<'_>,
-        account: Option<Account>,
+        account: Option<RateLimitClass>,
         details: impl FnOnce(&mut Line<'_>),
     ) -> bool {
         if account.is_some_and(|account| !self.log.has_capacity(account)) {

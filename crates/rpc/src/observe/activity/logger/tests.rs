@@ -136,7 +136,7 @@ fn a_flood_cannot_take_the_only_line_of_a_write_that_may_have_run() {
         [Logger::close, |logger, now| logger.tick(now + Duration::from_secs(60 * 60), TIMEOUT)];
     for end in ends {
         let mut it = Fixture::new();
-        it.logger.log.charge(Account::UnknownOutcome, 1 << 20);
+        it.logger.log.charge(RateLimitClass::UnknownOutcome, 1 << 20);
         it.end(&CANCELED);
         it.logger.tick(it.call.begun + TIMEOUT, TIMEOUT);
         let mut summary = Lines::default();
