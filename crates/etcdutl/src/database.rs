@@ -105,7 +105,7 @@ pub(crate) fn open_for_repair(path: &Path, timeout: LockTimeout) -> Result<Optio
     if !path.is_file() {
         return Ok(None);
     }
-    timeout.retry(|| match bolt::open_for_repair(&OsDisk, path) {
+    timeout.retry(|| match bolt::open_to_mend(&OsDisk, path) {
         Err(bolt::Error::Damaged(_)) => Ok(None),
         file => Ok(Some(file?)),
     })
