@@ -1,7 +1,7 @@
 //! Whether the releases of the members are safe together, and how to get there.
 
 use cluster::Version;
-use cluster::releases::{Condition, HashResult, oldest_safe};
+use cluster::releases::{Condition, Verdict, oldest_safe};
 use doctor::Releases;
 
 use super::checks::Check;
@@ -89,7 +89,7 @@ fn is_old_etcd(step: &Step, met: &[Condition]) -> bool {
 fn upgrade(step: &Step) -> String {
     let program = match version(step) {
         _ if is_quorate(step) => "the quorate of this etcdctl in place of 0.2.0".to_owned(),
-        Some(version) if HashResult::of(version, &[]) == HashResult::NewerMinor => {
+        Some(version) if Verdict::of(version, &[]) == Verdict::NewerMinor => {
             return format!("Use a release of quorate that knows etcd {}.", version.major_minor());
         }
         Some(version) => format!("etcd {} or a later patch release", oldest_safe(version)),
