@@ -108,7 +108,7 @@ impl<'a> Site<'a> {
     }
 
     fn urls_to_query(&self, round: &Round) -> BTreeSet<String> {
-        let others = Member { client_urls: round.survey().urls_to_query(), ..Member::default() };
+        let others = Member { client_urls: round.survey().urls_to_ask(), ..Member::default() };
         self.client.urls_of(&others).into_iter().collect()
     }
 
