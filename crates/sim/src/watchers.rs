@@ -299,7 +299,7 @@ impl World {
         let node = stream.node;
         let Some(process) = &mut self.nodes[node].process else { return };
         let is_full = self.is_hostile && rng.chance(20_000);
-        stream.commands.submit_commands(|batch| {
+        stream.commands.hand_over(|batch| {
             if is_full {
                 return Some(batch);
             }
