@@ -7,7 +7,7 @@ use std::os::unix::net::UnixDatagram;
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use rustix::process::Signal;
 use testkit::etcd::Launch;
-use testkit::{Scratch, WAIT_TIMEOUT, eventually};
+use testkit::{PATIENCE, Scratch, eventually};
 
 /// A FIFO that is open for reading, and full.
 struct FullPipe {
@@ -91,7 +91,7 @@ fn a_stuck_service_manager_holds_up_nothing_and_later_learns_that_the_member_is_
     let scratch = Scratch::new("stuck-systemd");
     let path = scratch.join("notify");
     let manager = UnixDatagram::bind(&path).expect("bind");
-    manager.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
+    manager.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     // One sender's buffer could be full before the manager's queue is.
     let send = || {
         let sender = UnixDatagram::unbound()?;
