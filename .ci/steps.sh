@@ -190,7 +190,7 @@ step_deny() {
     cargo-deny --locked check --hide-inclusion-graph "${checks[@]}"
 }
 
-step lint 25m 'the code in Go, Python, JavaScript and shell' --computes --ignores "$DOCUMENTS *.rs"
+step lint 25m 'the code in Go, Python, JavaScript and shell' --computes --ignores '*.md *.rs'
 step_lint() {
     from_debian shellcheck
     bash .ci/lint

@@ -12,7 +12,7 @@ use crate::tidy::{links, prose, resolve};
 
 const HOME: &str = "README.md";
 const INDEX: &str = "docs/README.md";
-const CONFIGURATION: &str = "docs/book.toml";
+const MDBOOK_FILES: [&str; 2] = ["book.toml", "search.js"];
 
 /// Builds the site. Returns whether all its links work.
 pub(crate) fn run(root: &Path) -> Result<bool, String> {
@@ -22,7 +22,9 @@ pub(crate) fn run(root: &Path) -> Result<bool, String> {
     for file in &files {
         copy(&root.join(file), &site.join("src").join(file))?;
     }
-    copy(&root.join(CONFIGURATION), &site.join("book.toml"))?;
+    for file in MDBOOK_FILES {
+        copy(&root.join("docs").join(file), &site.join(file))?;
+    }
     let pages: BTreeSet<_> = files.into_iter().filter(|file| file.ends_with(".md")).collect();
     fs::write(site.join("src/SUMMARY.md"), table_of_contents(root, pages.clone())?)
         .map_err(|err| format!("SUMMARY.md: {err}"))?;

@@ -9,7 +9,7 @@ use settings::{Declaration, Kind, Sources};
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
 
 const INTRODUCTION: &str = "\
-# Configuration flags and environment variables
+# Configuration: flags, environment variables and the config file
 
 <!-- `UPDATE=1 cargo test -p settings` writes this page from crates/settings/src/table.rs. -->
 

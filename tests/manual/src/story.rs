@@ -52,7 +52,7 @@ fn set_up(reader: &mut Reader<'_>, machines: &Machines) -> Result {
 
 /// Follows the tutorial on machines that have the package.
 fn found_cluster(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.follow("getting-started/cluster.md", "Three machines with TLS")?;
+    reader.follow("getting-started/cluster.md", "Set up a three-member cluster with TLS")?;
     machines.admin(&format!("for n in $(seq {KEPT}); do etcdctl put /kept/$n $n; done"))?;
     check_whole(machines)
 }
