@@ -1,6 +1,6 @@
-//! Generates Rust code from `proto/*.proto`: the messages with `prost`, the table of services with `services`, the
-//! paths and messages of the JSON gateway with `schema`, and the data of the reflection service with `reflection`. No
-//! `protoc` is needed.
+//! Generates Rust code from `proto/*.proto`: the messages with `prost`, the table of services with
+//! `services`, the paths and messages of the JSON gateway with `schema`, and the data of the
+//! reflection service with `reflection`. No `protoc` is needed.
 
 #[path = "build/reflection.rs"]
 mod reflection;
@@ -15,7 +15,8 @@ use protox::prost_reflect::prost_types::{DescriptorProto, FileDescriptorSet};
 use std::path::PathBuf;
 use std::{env, error, fs, io};
 
-/// Every file of `proto/` except [`INTEROP_FILE`], in the order in which the table of services lists them.
+/// Every file of `proto/` except [`INTEROP_FILE`], in the order in which the table of services
+/// lists them.
 const PROTO_FILES: [&str; 15] = [
     "rpc.proto",
     "v3lock.proto",
@@ -79,7 +80,8 @@ fn generate_messages(mut descriptors: FileDescriptorSet) -> io::Result<()> {
     Config::new().bytes(["."]).skip_debug(SECRETIVE).compile_fds(descriptors)
 }
 
-/// Makes `authpb.User.roles` a list of bytes, because etcd 3.5 and 3.6 store names that are not UTF-8.
+/// Makes `authpb.User.roles` a list of bytes, because etcd 3.5 and 3.6 store names that are not
+/// UTF-8.
 fn read_roles_as_bytes(message: &mut DescriptorProto) {
     if message.name() == "User" {
         let roles = message.field.iter_mut().filter(|field| field.name() == "roles");

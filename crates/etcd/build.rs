@@ -14,11 +14,13 @@ fn main() {
     println!("cargo::rustc-env=GIT_SHA={sha}");
 }
 
-/// The commit that is checked out, if this is a checkout of the project and not an archive that lies in another one.
+/// The commit that is checked out, if this is a checkout of the project and not an archive that
+/// lies in another one.
 fn commit() -> Option<String> {
     let answer = git(&["rev-parse", "--show-prefix", "--short", "HEAD"])?;
     let sha = answer.strip_prefix("crates/etcd/\n")?.trim().to_owned();
-    // It has a line for each change of what is checked out. Cargo would run this script each time if it were missing.
+    // It has a line for each change of what is checked out. Cargo would run this script each time
+    // if it were missing.
     let log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     if Path::new(log.trim()).exists() {
         println!("cargo::rerun-if-changed={}", log.trim());

@@ -1,4 +1,5 @@
-//! The release archive. It has the name and layout of etcd's, so an installation script needs only another URL.
+//! The release archive. It has the name and layout of etcd's, so an installation script needs only
+//! another URL.
 
 use std::path::Path;
 

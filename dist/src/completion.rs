@@ -1,6 +1,7 @@
 //! Completion scripts for bash, zsh and fish.
 //!
-//! The tools print their own. The server has no such command, as in etcd, so its scripts are made of its help.
+//! The tools print their own. The server has no such command, as in etcd, so its scripts are made
+//! of its help.
 
 use crate::Result;
 use crate::binaries::Binaries;
@@ -28,7 +29,8 @@ pub(crate) fn scripts(
     ])
 }
 
-/// Formats each command with the words that may follow it. Subcommands come first, because the first match wins.
+/// Formats each command with the words that may follow it. Subcommands come first, because the
+/// first match wins.
 fn cases(commands: &[Help], case: fn(&str, &str) -> String) -> String {
     let words = |help: &Help| [help.subcommands(), help.flags()].concat().join(" ");
     commands.iter().rev().map(|help| case(&help.command, &words(help))).collect()

@@ -1,7 +1,8 @@
 //! The Debian package. Its unit and maintainer scripts are in `dist/debian`.
 //!
-//! Purging Debian's `etcd-server` deletes the data, even long after the package was removed. Debian's policy has one way
-//! to be rid of that script: an upgrade of its package. So a release also has an empty, transitional `etcd-server`.
+//! Purging Debian's `etcd-server` deletes the data, even long after the package was removed.
+//! Debian's policy has one way to be rid of that script: an upgrade of its package. So a release
+//! also has an empty, transitional `etcd-server`.
 
 use std::path::{Path, PathBuf};
 
@@ -33,7 +34,8 @@ const TRANSITIONAL_FILES: [(&str, &str); 5] = [
     ("etcd-server/lintian-overrides", "usr/share/lintian/overrides/etcd-server"),
     ("copyright", "usr/share/doc/etcd-server/copyright"),
 ];
-/// Sorts the transitional package after all of Debian's versions. The maintainer scripts compare with it, too.
+/// Sorts the transitional package after all of Debian's versions. The maintainer scripts compare
+/// with it, too.
 const EPOCH: &str = "1:";
 
 pub(crate) fn path(release: &Release, binaries: &Binaries) -> PathBuf {
@@ -44,7 +46,8 @@ pub(crate) fn transitional_path(release: &Release) -> PathBuf {
     release.out.join(file_name(TRANSITIONAL, VERSION, "all"))
 }
 
-/// The name has our spelling of the version. GitHub renames a file with `~`, and the checksums would then not name it.
+/// The name has our spelling of the version. GitHub renames a file with `~`, and the checksums
+/// would then not name it.
 fn file_name(package: &str, version: &str, arch: &str) -> String {
     format!("{package}_{version}_{arch}.deb")
 }
@@ -95,7 +98,8 @@ Description: transitional package from Debian's etcd to {NAME}
     pack(release, &tree, &fields, &transitional_path(release))
 }
 
-/// Makes a package of a tree. `fields` are those of its control file that differ between the packages.
+/// Makes a package of a tree. `fields` are those of its control file that differ between the
+/// packages.
 fn pack(release: &Release, tree: &Path, fields: &str, package: &Path) -> Result {
     add_control_files(release, tree, fields)?;
     files::normalize_modes(tree)?;

@@ -31,7 +31,8 @@ pub(crate) fn copy(from: &Path, to: &Path) -> Result {
     fs::copy(from, to).map(drop).map_err(at(from))
 }
 
-/// Copies the content of a file, also onto itself. The copy has the current time, by which Cargo sees that it is new.
+/// Copies the content of a file, also onto itself. The copy has the current time, by which Cargo
+/// sees that it is new.
 pub(crate) fn copy_content(from: &Path, to: &Path) -> Result {
     let content = fs::read(from).map_err(at(from))?;
     create_parent(to)?;

@@ -24,9 +24,10 @@ pub(crate) const NONROOT: &str = "65532";
 const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 const ZONES: &str = "/usr/share/zoneinfo";
 
-/// The tags of the image. The first two stay with this release: our version for the Helm chart, and both versions for tools that
-/// read etcd's from the tag. As a semantic version, the second rises with each final release, which `kubeadm upgrade` requires.
-/// The others move to each final release. They are spelled like those of etcd's own image and of Kubernetes' build.
+/// The tags of the image. The first two stay with this release: our version for the Helm chart, and
+/// both versions for tools that read etcd's from the tag. As a semantic version, the second rises
+/// with each final release, which `kubeadm upgrade` requires. The others move to each final
+/// release. They are spelled like those of etcd's own image and of Kubernetes' build.
 fn tags() -> [String; 4] {
     let etcd = api::ETCD_VERSION;
     [
@@ -83,7 +84,8 @@ fn add_zones(root: &Path) -> Result {
     names.lines().filter(is_zone).try_for_each(copy)
 }
 
-/// Checks that a Debian package has installed `folder`, and copies the package's licence into the image.
+/// Checks that a Debian package has installed `folder`, and copies the package's licence into the
+/// image.
 fn require(folder: &Path, package: &str, root: &Path) -> Result {
     if !folder.is_dir() {
         return Err(format!("the image needs {}: apt-get install {package}", folder.display()));

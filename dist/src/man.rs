@@ -55,7 +55,8 @@ fn format_line(line: &str) -> String {
     }
 }
 
-/// Keeps roff from interpreting or beautifying characters, so that commands can be copied from the page.
+/// Keeps roff from interpreting or beautifying characters, so that commands can be copied from the
+/// page.
 fn escape(text: &str) -> String {
     let escapes = [('\\', r"\e"), ('-', r"\-"), ('\'', r"\(aq"), ('"', r"\(dq"), ('`', r"\(ga")];
     escapes.iter().fold(text.to_owned(), |text, (from, to)| text.replace(*from, to))

@@ -34,17 +34,20 @@ const PLAIN_LOADS: [&str; 6] = [
     "--conns 10 --clients 100 lease-keepalive --total 20000",
 ];
 
-/// Requests to the JSON gateway before and after the loads: the key `key` for the ranges, and a list of all keys.
+/// Requests to the JSON gateway before and after the loads: the key `key` for the ranges, and a
+/// list of all keys.
 const PUT_KEY: (&str, &str) = ("/v3/kv/put", r#"{"key":"a2V5","value":"dmFsdWU="}"#);
 const LIST: (&str, &str) = ("/v3/kv/range", r#"{"key":"AA==","range_end":"AA==","limit":50000}"#);
 
-/// Leaves out the targets of indirect calls. LLVM writes them only at a normal exit, and cannot read a file that lacks them.
+/// Leaves out the targets of indirect calls. LLVM writes them only at a normal exit, and cannot
+/// read a file that lacks them.
 const NO_VALUE_PROFILE: &str = "-Cllvm-args=-disable-vp";
 
 const COUNTS_VARIABLE: &str = "LLVM_PROFILE_FILE";
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// Builds the server for this machine's architecture, and returns its path. Without a `kept` profile, it trains first.
+/// Builds the server for this machine's architecture, and returns its path. Without a `kept`
+/// profile, it trains first.
 pub(crate) fn build(release: &Release, arch: Arch, kept: Option<&Path>) -> Result<PathBuf> {
     let source = match kept {
         Some(kept) => kept.to_owned(),

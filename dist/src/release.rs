@@ -18,7 +18,8 @@ pub(crate) struct Release {
     pub(crate) work: PathBuf,
     pub(crate) repository: Option<String>,
     pub(crate) maintainer: String,
-    /// The last commit's Unix time. Packaged files have it, so the same binaries give the same packages.
+    /// The last commit's Unix time. Packaged files have it, so the same binaries give the same
+    /// packages.
     pub(crate) timestamp: String,
 }
 
@@ -46,7 +47,8 @@ impl Release {
         files::empty_folder(self.work.join(name))
     }
 
-    /// Writes the checksums of all files in [`Self::out`], including those of earlier runs for other parts.
+    /// Writes the checksums of all files in [`Self::out`], including those of earlier runs for
+    /// other parts.
     pub(crate) fn write_checksums(&self) -> Result {
         let mut names = files::list(&self.out)?;
         names.retain(|name| needs_checksum(name));

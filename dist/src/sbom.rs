@@ -12,7 +12,8 @@ use crate::metadata::{self, Package};
 use crate::release::{NAME, Release, VERSION};
 use crate::{Result, files};
 
-/// The direct dependencies of each component. A crate is named `NAME@VERSION`, and the root is [`NAME`].
+/// The direct dependencies of each component. A crate is named `NAME@VERSION`, and the root is
+/// [`NAME`].
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
 #[derive(Debug)]

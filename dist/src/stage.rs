@@ -112,7 +112,8 @@ fn crate_manifest(
     Ok(manifest)
 }
 
-/// Tests stay in the repository: they need crates that are not published, or that depend on the tested one.
+/// Tests stay in the repository: they need crates that are not published, or that depend on the
+/// tested one.
 fn remove_tests(manifest: &mut Table, package: &Package) {
     let about = section(manifest, "package");
     set(about, "exclude", vec!["/tests", "/benches", "/clippy.toml", "/known-bugs.txt"]);

@@ -8,7 +8,8 @@ use crate::files::{contents, damaged, disk_with};
 
 const PATH: &str = "/d/db";
 
-/// Has a branch, leaves, an overflow page and an inline bucket, and no checksums that would stop the reader early.
+/// Has a branch, leaves, an overflow page and an inline bucket, and no checksums that would stop
+/// the reader early.
 static VALID: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let path = Path::new(PATH);
     let disk = disk_with(path, &[]);

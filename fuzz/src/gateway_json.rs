@@ -1,4 +1,5 @@
-//! Cuts a request body into JSON values. A value that can be read as a message can be written and read again.
+//! Cuts a request body into JSON values. A value that can be read as a message can be written and
+//! read again.
 
 use api::json::{Values, decode, encode};
 use api::schema::ROUTES;

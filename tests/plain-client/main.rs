@@ -1,4 +1,5 @@
-//! Tests of the client without its default features. They start the program `etcd`, which must have been built.
+//! Tests of the client without its default features. They start the program `etcd`, which must have
+//! been built.
 
 use std::process::Command;
 

@@ -1,7 +1,9 @@
-//! Programs that were written for earlier releases. If a change breaks one of them, it breaks the programs of users.
+//! Programs that were written for earlier releases. If a change breaks one of them, it breaks the
+//! programs of users.
 //!
-//! The files in `frozen` never change; `cargo xtask tidy` has their checksums. Each runs something real, and states the types
-//! of fields, variants and parameters, also of types from crates that are not public. `cargo xtask semver` sees none of these.
+//! The files in `frozen` never change; `cargo xtask tidy` has their checksums. Each runs something
+//! real, and states the types of fields, variants and parameters, also of types from crates that
+//! are not public. `cargo xtask semver` sees none of these.
 
 #![allow(deprecated, reason = "the programs use the names of their time")]
 #![allow(

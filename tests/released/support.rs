@@ -1,4 +1,5 @@
-//! Runs the frozen programs. Members listen on Unix sockets in their own folders, so tests need no ports.
+//! Runs the frozen programs. Members listen on Unix sockets in their own folders, so tests need no
+//! ports.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,8 @@ use tempfile::TempDir;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 thread_local! {
-    /// The members of this thread's test. They stop after its runtime, because they wait for the end of its connections.
+    /// The members of this thread's test. They stop after its runtime, because they wait for the
+    /// end of its connections.
     static RUNNING: RefCell<Vec<(Member, TempDir)>> = const { RefCell::new(Vec::new()) };
 }
 

@@ -1,4 +1,5 @@
-//! A server judged by the crate `etcd-client`: `rustclient SERVER FOLDER PORT`. PORT and the one after it must be free.
+//! A server judged by the crate `etcd-client`: `rustclient SERVER FOLDER PORT`. PORT and the one
+//! after it must be free.
 //!
 //! Prints `ok name` or `FAIL name: why` for each case, and the totals.
 

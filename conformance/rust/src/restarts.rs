@@ -1,5 +1,5 @@
-//! A watch and a lease while the server stops, is killed, and comes back. The crate's streams end with the connection; who
-//! uses them begins again.
+//! A watch and a lease while the server stops, is killed, and comes back. The crate's streams end
+//! with the connection; who uses them begins again.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -86,7 +86,8 @@ async fn all_seen(shared: &Shared) {
     }
 }
 
-/// Writes one key after the other. A write that failed is not tried again, and may have taken effect.
+/// Writes one key after the other. A write that failed is not tried again, and may have taken
+/// effect.
 async fn write(mut client: Client, shared: Arc<Shared>) {
     for number in 0.. {
         if shared.end.load(Ordering::Relaxed) {

@@ -1,4 +1,5 @@
-//! Generates `reflection_table.rs`: the files that the services need, and the file that defines each name.
+//! Generates `reflection_table.rs`: the files that the services need, and the file that defines
+//! each name.
 
 use protox::prost_reflect::{DescriptorPool, FileDescriptor};
 use std::collections::BTreeMap;

@@ -138,7 +138,8 @@ fn write_field(out: &mut String, field: &FieldDescriptor) -> fmt::Result {
     )
 }
 
-/// Returns the name of a message's constant: `ETCDSERVERPB_PUTREQUEST` for `etcdserverpb.PutRequest`.
+/// Returns the name of a message's constant: `ETCDSERVERPB_PUTREQUEST` for
+/// `etcdserverpb.PutRequest`.
 fn constant(full_name: &str) -> String {
     full_name.replace('.', "_").to_uppercase()
 }

@@ -1,4 +1,5 @@
-//! Generates `service_table.rs`: the static table of services, the `Rpc` enum and its lookup by path.
+//! Generates `service_table.rs`: the static table of services, the `Rpc` enum and its lookup by
+//! path.
 
 use protox::prost_reflect::prost_types::{FileDescriptorSet, MethodDescriptorProto};
 use std::collections::BTreeMap;
@@ -67,7 +68,8 @@ fn describe(full_name: &str, service: &str, method: &MethodDescriptorProto) -> M
     }
 }
 
-/// Joins the names of service and method, without repeating the former: `KvPut`, `LeaseGrant`, `AuthUserAdd`.
+/// Joins the names of service and method, without repeating the former: `KvPut`, `LeaseGrant`,
+/// `AuthUserAdd`.
 pub(crate) fn variant_name(service: &str, method: &str) -> String {
     let method = method.replace("KV", "Kv");
     if method.starts_with(service) {

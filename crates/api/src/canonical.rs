@@ -21,9 +21,11 @@ use crate::schema::{Field, INTERNAL_RAFT_REQUEST, Kind, Message};
 use crate::txn::{TXN_DEPTH_MAX, decode_to_depth};
 use crate::wire::{DecodeError, Encode as _};
 
-/// How deep transactions nest in an entry. A member may put a client's transaction inside another one.
+/// How deep transactions nest in an entry. A member may put a client's transaction inside another
+/// one.
 const TXNS_MAX: usize = TXN_DEPTH_MAX + 1;
-/// How deep the messages of a request nest: each transaction has its operations, and the last of these has a request.
+/// How deep the messages of a request nest: each transaction has its operations, and the last of
+/// these has a request.
 const DEPTH_MAX: usize = 2 * TXNS_MAX + 1;
 
 /// The data of the Raft log entry for a request, with the operation in the canonical form.
@@ -86,8 +88,9 @@ fn is_key_and_value(put: &[u8]) -> bool {
     }
 }
 
-/// `None` unless the message is canonical. The fields of a request are declared in ascending order, so one pass over both
-/// finds each. If they were not, the request would only be rewritten without need.
+/// `None` unless the message is canonical. The fields of a request are declared in ascending order,
+/// so one pass over both finds each. If they were not, the request would only be rewritten without
+/// need.
 fn check_message(message: &Message, mut rest: &[u8], depth: usize) -> Option<()> {
     let mut declared = message.fields;
     let mut has_oneof = false;
@@ -129,7 +132,8 @@ fn check_message(message: &Message, mut rest: &[u8], depth: usize) -> Option<()>
     Some(())
 }
 
-/// Reads a varint, unless it is padded or invalid. This is faster than [`crate::wire::Reader`], and every put pays for it.
+/// Reads a varint, unless it is padded or invalid. This is faster than [`crate::wire::Reader`], and
+/// every put pays for it.
 #[inline]
 fn shortest_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut byte = *rest.split_off_first()?;

@@ -2,8 +2,8 @@
 //! client's request.
 //!
 //! A proposal consists of the client's request, in the field for its operation, and a header. The
-//! request itself is neither encoded nor decoded here, and apply gets its bytes as a slice. Bytes from a client must go
-//! through [`crate::canonical`].
+//! request itself is neither encoded nor decoded here, and apply gets its bytes as a slice. Bytes
+//! from a client must go through [`crate::canonical`].
 
 use crate::wire::{DecodeError, Encode, Field, Reader, Sink, Value};
 
@@ -105,8 +105,8 @@ impl<'a> InternalRequestRef<'a> {
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] when the bytes are not a valid message, or have two headers or two operations, which no member
-    /// writes.
+    /// [`DecodeError`] when the bytes are not a valid message, or have two headers or two
+    /// operations, which no member writes.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut request = Self::default();
         let mut legacy_id = 0;

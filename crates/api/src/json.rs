@@ -1,5 +1,5 @@
-//! Converts JSON to encoded messages and back, as etcd's gateway does. This uses the tables of [`crate::schema`], without
-//! creating the messages in between.
+//! Converts JSON to encoded messages and back, as etcd's gateway does. This uses the tables of
+//! [`crate::schema`], without creating the messages in between.
 //!
 //! [`Values`] splits a body into values and rejects what Go's `encoding/json` rejects; [`decode`]
 //! reads a value as Go's `protojson` does: unknown fields are ignored, numbers may be strings,
@@ -19,7 +19,8 @@ pub use encode::{encode, encode_status};
 pub use parts::Parts;
 pub use scan::Values;
 
-/// How deep messages may be nested: as deep as transactions, and some more. Go's limit is [`VALUE_DEPTH_MAX`].
+/// How deep messages may be nested: as deep as transactions, and some more. Go's limit is
+/// [`VALUE_DEPTH_MAX`].
 const MESSAGE_DEPTH_MAX: usize = 2 * crate::txn::TXN_DEPTH_MAX + 16;
 /// How deep values may be nested, as in Go.
 const VALUE_DEPTH_MAX: usize = 10_000;

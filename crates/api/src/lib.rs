@@ -1,4 +1,5 @@
-//! etcd's protocol buffers, faster codecs for the most frequent messages, and the tables of services and errors.
+//! etcd's protocol buffers, faster codecs for the most frequent messages, and the tables of
+//! services and errors.
 //!
 //! Everything here is plain data and pure functions. The crate opens no sockets, does not depend on
 //! HTTP/2, and treats the bytes that it decodes as untrusted. Start with [`etcdserverpb`] and the

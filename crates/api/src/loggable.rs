@@ -1,8 +1,9 @@
 //! Formats requests as etcd logs them: in the protobuf text format, with the sizes of values in
 //! place of the values, and without passwords.
 //!
-//! etcd mixes two formatters, and so does this module. `<...>` is around messages that etcd formats itself: each of their
-//! fields ends with a space, and bytes that are not ASCII are octal. `{...}` is around all others.
+//! etcd mixes two formatters, and so does this module. `<...>` is around messages that etcd formats
+//! itself: each of their fields ends with a space, and bytes that are not ASCII are octal. `{...}`
+//! is around all others.
 
 use std::fmt::Write as _;
 
@@ -198,8 +199,8 @@ fn write_value(field: &Field, value: Value<'_>, is_octal: bool, out: &mut String
     };
 }
 
-/// Writes bytes in quotes. Bytes that are not text are escaped in hexadecimal; with `is_octal`, they and all characters that
-/// are not ASCII are escaped in octal.
+/// Writes bytes in quotes. Bytes that are not text are escaped in hexadecimal; with `is_octal`,
+/// they and all characters that are not ASCII are escaped in octal.
 fn quote(bytes: &[u8], is_octal: bool, out: &mut String) {
     out.push('"');
     for chunk in bytes.utf8_chunks() {

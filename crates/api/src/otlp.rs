@@ -1,5 +1,5 @@
-//! The messages with which spans are sent to a collector: the part of the OpenTelemetry protocol (OTLP) that a member
-//! uses.
+//! The messages with which spans are sent to a collector: the part of the OpenTelemetry protocol
+//! (OTLP) that a member uses.
 
 use prost::{Message, Oneof};
 
@@ -17,7 +17,8 @@ pub struct ExportRequest {
 /// The response to an [`ExportRequest`] that the collector has taken.
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportResponse {
-    /// The collector's report on the batch. It is empty if the collector has accepted every span without a warning.
+    /// The collector's report on the batch. It is empty if the collector has accepted every span
+    /// without a warning.
     #[prost(message, required, tag = "1")]
     pub partial_success: PartialSuccess,
 }
@@ -33,7 +34,8 @@ pub struct PartialSuccess {
     pub error_message: String,
 }
 
-/// The details of a collector's error. This decodes a `google.rpc.Status` and skips its code and message.
+/// The details of a collector's error. This decodes a `google.rpc.Status` and skips its code and
+/// message.
 #[derive(Clone, PartialEq, Message)]
 pub struct ErrorDetails {
     /// Messages of any types.

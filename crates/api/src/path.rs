@@ -1,8 +1,8 @@
-//! Redirects for paths that are not clean, like `//health` or `/x/../health`: as in Go's mux, the client is sent to
-//! the clean path.
+//! Redirects for paths that are not clean, like `//health` or `/x/../health`: as in Go's mux, the
+//! client is sent to the clean path.
 
-/// Returns the location, with the query, to which a request for `path` is redirected with status 307; `None` if
-/// the path is clean.
+/// Returns the location, with the query, to which a request for `path` is redirected with status
+/// 307; `None` if the path is clean.
 #[must_use]
 pub fn redirect(path: &str, query: Option<&str>) -> Option<String> {
     let clean = clean(path);

@@ -1,5 +1,5 @@
-//! The most frequent requests, which are decoded without copying their bytes. Each type has the fields of the message
-//! of the same name in [`crate::etcdserverpb`].
+//! The most frequent requests, which are decoded without copying their bytes. Each type has the
+//! fields of the message of the same name in [`crate::etcdserverpb`].
 
 use crate::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use crate::wire::{self, Decode, DecodeError, Encode, Field, Reader, Sink, Value};

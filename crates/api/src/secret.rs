@@ -1,5 +1,5 @@
-//! `Debug` output that leaves out the secrets in messages, because requests are written to logs and to the errors of
-//! tests.
+//! `Debug` output that leaves out the secrets in messages, because requests are written to logs and
+//! to the errors of tests.
 
 use std::fmt::{Debug, Formatter, Result};
 

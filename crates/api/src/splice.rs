@@ -5,11 +5,12 @@ use bytes::Bytes;
 
 use crate::wire::{Encode, Sink, Writer};
 
-/// The shortest run that is kept apart. Shorter ones are copied, which costs less than writing them separately.
+/// The shortest run that is kept apart. Shorter ones are copied, which costs less than writing them
+/// separately.
 pub const SPLICE_MIN: usize = 4096;
 
-/// Runs of bytes that belong between the bytes of a buffer, each with the number of bytes in the buffer that come
-/// before it.
+/// Runs of bytes that belong between the bytes of a buffer, each with the number of bytes in the
+/// buffer that come before it.
 #[derive(Clone, Debug, Default)]
 pub struct Splices {
     runs: Vec<(usize, Bytes)>,
@@ -48,8 +49,8 @@ impl Splices {
         }
     }
 
-    /// Turns the bytes of `buffer` from `start` on into runs, so that its owner can continue with a new buffer of `start`
-    /// bytes.
+    /// Turns the bytes of `buffer` from `start` on into runs, so that its owner can continue with a
+    /// new buffer of `start` bytes.
     pub fn absorb(&mut self, buffer: &Bytes, start: usize) {
         let later = self.runs.split_off(self.runs.partition_point(|(place, _)| *place <= start));
         let mut from = start;
@@ -61,8 +62,8 @@ impl Splices {
         self.bytes += buffer.len() - start;
     }
 
-    /// Returns the buffer from `start` on, with the runs in their places, in pieces. There must be no run before
-    /// `start`.
+    /// Returns the buffer from `start` on, with the runs in their places, in pieces. There must be
+    /// no run before `start`.
     pub fn pieces<'a>(&'a self, buffer: &'a [u8], start: usize) -> impl Iterator<Item = &'a [u8]> {
         let places = std::iter::once(start).chain(self.runs.iter().map(|(place, _)| *place));
         let ends = self.runs.iter().map(|(place, _)| *place).chain([buffer.len()]);

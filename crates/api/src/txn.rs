@@ -77,12 +77,13 @@ pub enum CommittedOp<'a> {
     Put(PutRequestRef<'a>),
     /// Deletes keys.
     DeleteRange(DeleteRangeRequestRef<'a>),
-    /// A nested transaction, by its position in the list, which is after that of the transaction around it.
+    /// A nested transaction, by its position in the list, which is after that of the transaction
+    /// around it.
     Txn(usize),
 }
 
-/// Reads a transaction of any depth and length from `part` of `source`. The first in the list is the
-/// outermost.
+/// Reads a transaction of any depth and length from `part` of `source`. The first in the list is
+/// the outermost.
 ///
 /// # Errors
 ///
@@ -97,7 +98,8 @@ pub fn decode_committed<'a>(
 ) -> Result<Vec<CommittedTxn<'a>>, DecodeError> {
     let decoder = Decoder { source, ops_max: usize::MAX };
     let mut txns = vec![CommittedTxn::default()];
-    // Parts of the same transaction are read in the order in which they were found, since they merge.
+    // Parts of the same transaction are read in the order in which they were found, since they
+    // merge.
     let mut parts = VecDeque::from([(0, part)]);
     while let Some((at, part)) = parts.pop_front() {
         let mut reader = Reader::new(part);
@@ -120,8 +122,8 @@ pub fn decode_committed<'a>(
     Ok(txns)
 }
 
-/// Reads an operation. A nested transaction gets its place in `txns`, and is read later. As in every
-/// `oneof`, a request of the same kind is merged with the one before, any other replaces it.
+/// Reads an operation. A nested transaction gets its place in `txns`, and is read later. As in
+/// every `oneof`, a request of the same kind is merged with the one before, any other replaces it.
 fn committed_op<'a>(
     part: &'a [u8],
     txns: &mut Vec<CommittedTxn<'a>>,

@@ -14,8 +14,8 @@ const BYTES: u64 = 2;
 /// The tag of a number in field 15, which no message of an entry has.
 const FILLER: u8 = 15 << 3;
 
-/// The entry with plain fields in place of its unknown ones. They are as long, so the messages around them need no change.
-/// `None` if etcd cannot skip them either, or if there are none.
+/// The entry with plain fields in place of its unknown ones. They are as long, so the messages
+/// around them need no change. `None` if etcd cannot skip them either, or if there are none.
 #[must_use]
 pub fn blank(entry: &[u8]) -> Option<Vec<u8>> {
     let mut blanked = entry.to_vec();
@@ -44,7 +44,8 @@ const fn wire_type(kind: Kind) -> u64 {
     }
 }
 
-/// Writes zeros in the field [`FILLER`] over a field, which has at least two bytes. If a byte is left over, the last zero is padded.
+/// Writes zeros in the field [`FILLER`] over a field, which has at least two bytes. If a byte is
+/// left over, the last zero is padded.
 fn fill(field: &mut [u8]) {
     field.chunks_exact_mut(2).for_each(|pair| pair.copy_from_slice(&[FILLER, 0]));
     let len = field.len();
@@ -53,7 +54,8 @@ fn fill(field: &mut [u8]) {
     }
 }
 
-/// Skips a field as 3.5 does, which accepts all that 3.7 does. Returns its tag, and the length of its content if it has bytes.
+/// Skips a field as 3.5 does, which accepts all that 3.7 does. Returns its tag, and the length of
+/// its content if it has bytes.
 fn skip_field(rest: &mut &[u8]) -> Option<(u64, usize)> {
     let first = varint(rest)?;
     let mut tag = first;

@@ -189,10 +189,12 @@ impl<'a> Reader<'a> {
 
 /// A message that borrows from the bytes from which it is decoded.
 pub(crate) trait Decode<'a>: Default {
-    /// Sets the field with this number. Ignores unknown fields, and those with a value of another type.
+    /// Sets the field with this number. Ignores unknown fields, and those with a value of another
+    /// type.
     fn set_field(&mut self, field: Field<'a>);
 
-    /// Decodes more bytes into the same message, since protobuf merges a message field that appears twice.
+    /// Decodes more bytes into the same message, since protobuf merges a message field that appears
+    /// twice.
     #[inline]
     fn merge(&mut self, bytes: &'a [u8]) -> Result<(), DecodeError> {
         let mut reader = Reader::new(bytes);

@@ -42,8 +42,9 @@ pub struct Options {
     pub learner_space: LearnerSpace,
     /// The number of applied entries between two snapshots.
     pub snapshot_count: u64,
-    /// A snapshot is also due after this many bytes of entries, because a restart reads all entries after the last snapshot
-    /// into memory. DIFF(etcd): etcd only counts the entries, and 10,000 of them can have 15 GB.
+    /// A snapshot is also due after this many bytes of entries, because a restart reads all entries
+    /// after the last snapshot into memory. DIFF(etcd): etcd only counts the entries, and 10,000 of
+    /// them can have 15 GB.
     pub snapshot_bytes: usize,
     /// Whether expensive ranges in transactions are deferred to the caller, in
     /// [`Output::unfinished`].
@@ -57,7 +58,8 @@ pub struct Options {
     pub lease_checkpoint_persist: bool,
     /// The member's name and client URLs, which it publishes to the cluster once there is a leader.
     pub attributes: cluster::Attributes,
-    /// If the cluster does not show the attributes yet, the member publishes them again after this time.
+    /// If the cluster does not show the attributes yet, the member publishes them again after this
+    /// time.
     pub publish_timeout: Duration,
     /// The version that a new cluster gets.
     pub cluster_version: cluster::Version,
@@ -191,7 +193,8 @@ impl Applier {
         self.store.reader()
     }
 
-    /// A handle for reading the leases and their keys from any thread. It stays valid when a snapshot replaces the state.
+    /// A handle for reading the leases and their keys from any thread. It stays valid when a
+    /// snapshot replaces the state.
     #[must_use]
     pub fn leases(&self) -> lease::Reader {
         self.lessor.reader()
@@ -326,7 +329,8 @@ impl Applier {
             self.compaction_batch_at.min(now + settings.compaction_sleep_interval);
     }
 
-    /// Does what is due: continues deletions and compactions, and commits a batch that is old enough. Call it at [`Applier::next_tick`].
+    /// Does what is due: continues deletions and compactions, and commits a batch that is old
+    /// enough. Call it at [`Applier::next_tick`].
     pub fn tick(&mut self, now: Duration, out: &mut Output) {
         self.space.policy.tick(now);
         if let Some(budget) = &mut self.growth_budget {
@@ -452,8 +456,8 @@ impl Applier {
         self.bytes_since_snapshot > self.options.snapshot_bytes && self.commits.has_snapshot()
     }
 
-    /// Prepares a snapshot if one is due by the number or size of entries or was requested. It may be saved
-    /// only after the backend has everything up to its index on disk.
+    /// Prepares a snapshot if one is due by the number or size of entries or was requested. It may
+    /// be saved only after the backend has everything up to its index on disk.
     pub(crate) fn propose_snapshot(&mut self) {
         let is_forced = std::mem::take(&mut self.is_snapshot_forced);
         let is_due = self.applied.index - self.snapshot_index > self.options.snapshot_count

@@ -19,7 +19,8 @@ const REVISION_CHECK: Duration = Duration::from_secs(5 * 60);
 /// The longest interval between compactions by age, even if the period is longer.
 const PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// The number of steps in each compaction interval. A step is the time between two samples of the revision, and between two attempts.
+/// The number of steps in each compaction interval. A step is the time between two samples of the
+/// revision, and between two attempts.
 const STEPS_PER_INTERVAL: u32 = 10;
 
 impl AutoCompaction {
@@ -43,8 +44,9 @@ struct Proposed {
     at: Duration,
 }
 
-/// Decides when to compact, and to which revision. It runs on all members, so that a leader change loses neither the samples nor
-/// the schedule. A compaction that falls due on a follower stays due until that member leads.
+/// Decides when to compact, and to which revision. It runs on all members, so that a leader change
+/// loses neither the samples nor the schedule. A compaction that falls due on a follower stays due
+/// until that member leads.
 #[derive(Debug)]
 pub(crate) struct Compactor {
     mode: Option<AutoCompaction>,

@@ -11,8 +11,10 @@
 //! - *The leader last.* Waiting followers go in the order of their IDs, and before the leader. The
 //!   leader also waits for followers that are still compacting, because they are about to want a
 //!   slot.
-//! - *Voters never wait for learners.* A learner may be far behind, cut off or out of space, and no write depends on it.
-//! - *No member starves.* A member takes no second slot before those that it has left waiting have had theirs.
+//! - *Voters never wait for learners.* A learner may be far behind, cut off or out of space, and no
+//!   write depends on it.
+//! - *No member starves.* A member takes no second slot before those that it has left waiting have
+//!   had theirs.
 
 mod report;
 
@@ -28,7 +30,8 @@ use self::report::Stage;
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A defragmentation blocks the other members for at most this long, because its disk may hang.
 const SLOT_MAX: Duration = Duration::from_secs(15 * 60);
-/// The time that the leader gives followers to find their free space, which shows only at a commit after the compaction.
+/// The time that the leader gives followers to find their free space, which shows only at a commit
+/// after the compaction.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// The leader waits for the compactions of followers for at most this long.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -49,7 +52,8 @@ pub enum DefragNeed {
     Running,
 }
 
-/// What a member must know about its database to agree on slots with the others, and to compare its disks with theirs.
+/// What a member must know about its database to agree on slots with the others, and to compare its
+/// disks with theirs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DefragState {
     /// Whether the database needs a defragmentation.
@@ -59,7 +63,8 @@ pub struct DefragState {
     /// The bytes in use at which the member's disks would be full; 0 if they are, and `None` if it
     /// does not monitor them.
     pub disk_limit: Option<u64>,
-    /// Whether its disks are short of space, so that it needs the reports of the other voters as [`crate::Input::OtherDisks`].
+    /// Whether its disks are short of space, so that it needs the reports of the other voters as
+    /// [`crate::Input::OtherDisks`].
     pub asks_for_room: bool,
 }
 
@@ -131,7 +136,8 @@ impl DefragSlots {
         let is_running = state.need == DefragNeed::Running;
         self.running_since = is_running.then(|| self.running_since.unwrap_or(now));
         match state.need {
-            // A member keeps its place during the next compaction, or frequent compactions would starve it.
+            // A member keeps its place during the next compaction, or frequent compactions would
+            // starve it.
             DefragNeed::Due | DefragNeed::Compacting if self.is_waiting() => {}
             DefragNeed::Due => {
                 self.own.stage = Stage::Waiting;

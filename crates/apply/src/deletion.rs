@@ -120,7 +120,8 @@ impl Applier {
             self.deleting.iter_mut().for_each(|deleting| deleting.passed += 1);
         } else {
             self.complete_deletion(out);
-            // The entry may begin the next deletion, and a series of them must not keep the batch open.
+            // The entry may begin the next deletion, and a series of them must not keep the batch
+            // open.
             self.settle(now, out);
         }
     }

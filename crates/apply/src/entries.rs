@@ -12,7 +12,8 @@ use crate::execute::{Applied, Undecodable};
 use crate::message::{Output, Skipped};
 use crate::{Applier, Outcome, Reply, UnfinishedReply, legacy};
 
-/// Called for each applied entry, with the result of its request. It is meant for measurements and cannot change anything.
+/// Called for each applied entry, with the result of its request. It is meant for measurements and
+/// cannot change anything.
 pub type Observer<'a> = dyn FnMut(&Entry, Option<&Result<Outcome, api::Error>>) + 'a;
 
 impl Applier {

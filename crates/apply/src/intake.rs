@@ -23,7 +23,8 @@ pub struct Intake {
 }
 
 impl Intake {
-    /// Queues entries, and the inputs that must follow earlier entries. Returns any other input, which the applier must get at once.
+    /// Queues entries, and the inputs that must follow earlier entries. Returns any other input,
+    /// which the applier must get at once.
     #[must_use]
     pub fn push(&mut self, input: Input) -> Option<Input> {
         self.is_stopping |= matches!(input, Input::Stop);

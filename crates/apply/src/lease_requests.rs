@@ -7,7 +7,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use raft::{Entry, EntryType};
 
-/// The tags with which the entries of a put, a delete and a transaction begin. An entry with two operations is skipped.
+/// The tags with which the entries of a put, a delete and a transaction begin. An entry with two
+/// operations is skipped.
 const KEY_TAGS: [u8; 3] = [4 << 3 | 2, 5 << 3 | 2, 6 << 3 | 2];
 
 /// The revocations and checkpoints that are due on the leader of `term`.

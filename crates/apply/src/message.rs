@@ -145,8 +145,8 @@ pub struct Output {
     /// Encoded `InternalRaftRequest`s that this member itself proposes (alarms, its attributes).
     /// Each has its own request ID in the header.
     pub proposals: Vec<Bytes>,
-    /// Like `proposals`, but only to be proposed while this member leads in the given term (compactions, the
-    /// first version of the cluster).
+    /// Like `proposals`, but only to be proposed while this member leads in the given term
+    /// (compactions, the first version of the cluster).
     pub leader_proposals: Vec<(u64, Bytes)>,
     /// One response to each [`Input::LeasesDue`], for consensus.
     pub lease_requests: Vec<crate::LeaseRequests>,
@@ -231,7 +231,8 @@ impl Reply {
 /// A change that the response does not show. The access log records it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SideEffect {
-    /// The request was applied with this outcome, but its client gets an error, because it has exceeded the quota.
+    /// The request was applied with this outcome, but its client gets an error, because it has
+    /// exceeded the quota.
     OverQuota(Outcome),
     /// These keys were deleted with their lease.
     DeletedKeys(Vec<Bytes>),

@@ -38,7 +38,8 @@ impl Applier {
         if is_for_admin { self.checks(request).admin() } else { Ok(()) }
     }
 
-    /// Whether the user may read and change the keys of a request. `txns` is the decoded transaction, if the request is one.
+    /// Whether the user may read and change the keys of a request. `txns` is the decoded
+    /// transaction, if the request is one.
     ///
     /// DIFF(etcd): in etcd, each member also logs a rejection.
     ///
@@ -99,7 +100,8 @@ impl Applier {
 
     /// Checks inverted ranges by the rule of the etcd release that matches the cluster version.
     ///
-    /// DIFF(etcd): 3.7 uses its own rule in a cluster of an older version too, and then differs from the older members.
+    /// DIFF(etcd): 3.7 uses its own rule in a cluster of an older version too, and then differs
+    /// from the older members.
     fn for_ranges<'a>(&self, checks: Checks<'a>) -> Checks<'a> {
         if REVERSED_RANGE.concerns(self.cluster.version()) { checks.before_3_7() } else { checks }
     }
@@ -124,8 +126,8 @@ impl Applier {
         })
     }
 
-    /// Checks a put. A key may only be attached to a lease by a user who could also revoke the lease, which needs write
-    /// permission for all its keys.
+    /// Checks a put. A key may only be attached to a lease by a user who could also revoke the
+    /// lease, which needs write permission for all its keys.
     fn check_put(&self, checks: &Checks<'_>, put: &PutRequestRef<'_>) -> Result<(), Error> {
         checks.keys(Access::Write, put.key, &[])?;
         self.check_lease_keys(checks, put.lease, Access::Write)?;

@@ -1,7 +1,8 @@
 //! Compatibility checks for mixed clusters. They ensure that etcd 3.5 and 3.6 members apply a
 //! client's request with the same result; [`cluster::releases`] lists their rules.
 //!
-//! Most requests need none. One that does is *prepared* before it is proposed, when this member has applied all that is committed:
+//! Most requests need none. One that does is *prepared* before it is proposed, when this member has
+//! applied all that is committed:
 //!
 //! - If this release would reject it for its permissions or for an alarm, it is rejected now,
 //!   because an older one might apply it. The entry carries the auth revision that was checked, so

@@ -1,7 +1,8 @@
 //! Defers the expensive ranges of committed transactions, so that they do not block apply.
 //!
-//! A range changes nothing, so only its client waits for it. It is read at the revision before its transaction or after it,
-//! whichever has the same keys in that range as the transaction had at the range's place.
+//! A range changes nothing, so only its client waits for it. It is read at the revision before its
+//! transaction or after it, whichever has the same keys in that range as the transaction had at the
+//! range's place.
 // DIFF(etcd): in etcd, all later writes wait for such a range.
 
 use api::request::RangeRequestRef;

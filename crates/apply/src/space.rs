@@ -42,7 +42,8 @@ const BASELINE_PERCENT: u64 = 50;
 /// The number of revision samples per retention period, which also bounds the compactions in that
 /// period.
 const SAMPLES: u32 = 8;
-/// The longest time between two checks. An alarm is also kept, and a proposal about it awaited, for this long.
+/// The longest time between two checks. An alarm is also kept, and a proposal about it awaited, for
+/// this long.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The usual time from the end of a defragmentation to the next automatic one.
 const PAUSE: Duration = Duration::from_secs(60);
@@ -90,7 +91,8 @@ pub(crate) struct PolicyActions {
     pub(crate) successors: Vec<u64>,
     /// Whether to take a snapshot, so that older WAL segments can be purged.
     pub(crate) is_snapshot_due: bool,
-    /// Whether to commit without a write. The last pages of a compaction count as free only after another commit.
+    /// Whether to commit without a write. The last pages of a compaction count as free only after
+    /// another commit.
     pub(crate) is_commit_due: bool,
     /// Whether to log the other members whose alarms are still active.
     pub(crate) is_reminder_due: bool,
@@ -144,7 +146,8 @@ pub(crate) struct Policy {
     /// When the cooldown ends, which can make a defragmentation due on an idle database. The first
     /// tick after that clears it.
     pause_end: Option<Duration>,
-    /// Whether `--auto-free-retention` is on. Only then are there checks, to which the remaining fields belong.
+    /// Whether `--auto-free-retention` is on. Only then are there checks, to which the remaining
+    /// fields belong.
     is_freeing: bool,
     pub(crate) times: RevisionTimes,
     disks: Disks,
@@ -324,7 +327,8 @@ impl Policy {
             || (self.ratio.is_reached(size, in_use) && now >= self.paused_until(false))
     }
 
-    /// Whether a database of `size` bytes should be defragmented now. The member then waits for its slot ([`crate::DefragSlots`]).
+    /// Whether a database of `size` bytes should be defragmented now. The member then waits for its
+    /// slot ([`crate::DefragSlots`]).
     pub(crate) fn is_defrag_due(&self, now: Duration, size: u64, in_use: u64) -> bool {
         self.wants_defrag(now, size, in_use) && !self.is_copy_too_large
     }

@@ -8,12 +8,12 @@ use prost::Message as _;
 
 use crate::Applier;
 
-/// TTLs below this are hashed alike. Each member raises a short TTL to one and a half of its own election timeout, which is
-/// at most 50 seconds.
+/// TTLs below this are hashed alike. Each member raises a short TTL to one and a half of its own
+/// election timeout, which is at most 50 seconds.
 const TTL_COMPARABLE_MIN: i64 = 75;
 
-/// The hash of the tables, which are the leases, users and roles. They have no revisions, so the hash holds for a range of
-/// log indexes.
+/// The hash of the tables, which are the leases, users and roles. They have no revisions, so the
+/// hash holds for a range of log indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TablesHash {
     /// CRC-32C.

@@ -104,7 +104,8 @@ impl View for PinnedView<'_> {
     }
 }
 
-/// Runs a read-only transaction at one revision, concurrently with writes. Calls `pause` after every few keys.
+/// Runs a read-only transaction at one revision, concurrently with writes. Calls `pause` after
+/// every few keys.
 ///
 /// # Errors
 /// If one of its ranges is rejected; [`api::Error::Corrupt`] if a compare or a range hits

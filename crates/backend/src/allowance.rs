@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-/// A small batch waits at most this long. Under a steady trickle, it is the time between two commits.
+/// A small batch waits at most this long. Under a steady trickle, it is the time between two
+/// commits.
 pub const SMALL_BATCH_WAIT: Duration = Duration::from_secs(5);
 /// A small batch has at most this many records, and covers at most this many entries. A restart
 /// applies them again.

@@ -51,7 +51,8 @@ impl Default for Options {
     }
 }
 
-/// The key in bucket `meta` for the index of the last applied log entry, which is stored as 8 bytes big-endian.
+/// The key in bucket `meta` for the index of the last applied log entry, which is stored as 8 bytes
+/// big-endian.
 pub const CONSISTENT_INDEX_KEY: &[u8] = b"consistent_index";
 /// The key in bucket `meta` for the term of that entry, which is stored in the same way.
 pub const TERM_KEY: &[u8] = b"term";
@@ -265,8 +266,8 @@ impl Backend {
         self.unfinished_bytes = bytes;
     }
 
-    /// Whether the open batch is full, already removes revisions, and waits for a commit. A compaction must then pause, or
-    /// its deletions would pile up in memory.
+    /// Whether the open batch is full, already removes revisions, and waits for a commit. A
+    /// compaction must then pause, or its deletions would pile up in memory.
     #[must_use]
     pub fn is_behind_compaction(&self) -> bool {
         self.has_queued_removals()
@@ -292,9 +293,10 @@ impl Backend {
         self.rewritten_bytes += bytes;
     }
 
-    /// Whether the open batch may wait beyond the batch interval, for up to [`SMALL_BATCH_WAIT`](crate::SMALL_BATCH_WAIT). It must be
-    /// small, and have only keys and leases. So tools find members, users, alarms and compactions in the file as soon as with etcd,
-    /// and a restart applies the waiting entries under the same users and alarms as before.
+    /// Whether the open batch may wait beyond the batch interval, for up to
+    /// [`SMALL_BATCH_WAIT`](crate::SMALL_BATCH_WAIT). It must be small, and have only keys and
+    /// leases. So tools find members, users, alarms and compactions in the file as soon as with
+    /// etcd, and a restart applies the waiting entries under the same users and alarms as before.
     #[must_use]
     pub fn may_wait(&self) -> bool {
         let entries =
@@ -315,8 +317,9 @@ impl Backend {
     /// enough since the first call that found writes in it, and no frozen batch is waiting
     /// for its commit.
     ///
-    /// A batch that removes revisions is due at once, so that each step of a compaction is committed separately, as in etcd:
-    /// the next commit can then reuse the pages that this one frees, while a single commit would need more space in the file.
+    /// A batch that removes revisions is due at once, so that each step of a compaction is
+    /// committed separately, as in etcd: the next commit can then reuse the pages that this one
+    /// frees, while a single commit would need more space in the file.
     pub fn wants_commit(&mut self, now: Duration) -> bool {
         if self.pending == 0 || self.in_flight.is_some() {
             return false;
@@ -422,16 +425,17 @@ impl Backend {
         self.reader.file().size_in_use()
     }
 
-    /// The size of the pages that the last commit needs, which a member reports as in use. [`Backend::size_in_use`] also has those
-    /// that commits have replaced but cannot reuse yet.
-    // DIFF(etcd): etcd reports these as in use until further commits, which an idle member does not make.
+    /// The size of the pages that the last commit needs, which a member reports as in use.
+    /// [`Backend::size_in_use`] also has those that commits have replaced but cannot reuse yet.
+    // DIFF(etcd): etcd reports these as in use until further commits, which an idle member does not
+    // make.
     #[must_use]
     pub fn live_size(&self) -> u64 {
         self.reader.file().live_size()
     }
 
-    /// How many transactions read the file at this moment: the backend's own, and one for each [`Reader::snapshot`] that
-    /// is still in use.
+    /// How many transactions read the file at this moment: the backend's own, and one for each
+    /// [`Reader::snapshot`] that is still in use.
     #[must_use]
     pub fn open_read_txs(&self) -> usize {
         self.reader.file().open_count()

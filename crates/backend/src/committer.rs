@@ -38,7 +38,8 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// How many [`bolt::Misshapen`] pages the commit has replaced. Only the first commit to a file can find any.
+    /// How many [`bolt::Misshapen`] pages the commit has replaced. Only the first commit to a file
+    /// can find any.
     #[must_use]
     pub fn reshaped_pages(&self) -> usize {
         self.reshaped_pages
@@ -176,8 +177,8 @@ impl<D: Disk> Committer<D> {
 
     /// Rewrites the file without its free pages, to a new file `db.tmp.*` in the same directory,
     /// which then replaces the old one. Reads continue on the old file until
-    /// [`Backend::handle_committed`](crate::Backend::handle_committed) gets the result. A batch that is frozen in
-    /// the meantime is written to the new file.
+    /// [`Backend::handle_committed`](crate::Backend::handle_committed) gets the result. A batch
+    /// that is frozen in the meantime is written to the new file.
     ///
     /// If this fails before the new file has replaced the old one, the new file is removed and the
     /// old one stays in use. If it fails later, every following [`Committer::commit`] fails, too.

@@ -55,7 +55,8 @@ impl<D: Disk> Defrag<D> {
             result => result.map_err(|source| Error::disk("remove", &path, source))?,
         }
         let temporary = Temporary { disk: disk.clone(), path: path.clone() };
-        // DIFF(etcd): etcd uses the page size of the host, with which the copy can be larger than the original.
+        // DIFF(etcd): etcd uses the page size of the host, with which the copy can be larger than
+        // the original.
         let page_size = old.begin_read().page_size();
         let options = bolt::Options { page_size, no_sync: true, ..old.options().clone() };
         let mut db = bolt::Db::open(disk.clone(), &path, options)?;

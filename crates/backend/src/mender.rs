@@ -51,7 +51,8 @@ impl Mender {
     /// Makes the written pages durable.
     ///
     /// # Errors
-    /// If the disk fails. The process must stop then, because the error may be that of a commit's pages.
+    /// If the disk fails. The process must stop then, because the error may be that of a commit's
+    /// pages.
     pub fn sync(&self) -> Result<(), Error> {
         Ok(self.file.sync_mended()?)
     }
@@ -117,7 +118,8 @@ impl Reader {
     }
 }
 
-/// `None` for the page that lists the buckets. It points to other pages, so it differs in each file.
+/// `None` for the page that lists the buckets. It points to other pages, so it differs in each
+/// file.
 fn encode_request(hole: &Hole) -> Option<Bytes> {
     let [bucket] = &hole.bucket[..] else { return None };
     let mut question = Vec::new();

@@ -33,7 +33,8 @@ pub(crate) struct Rows {
     rest: BTreeMap<Key, Option<Bytes>>,
 }
 
-/// The longest key that is kept without an allocation of its own; keys of `key` have 17 or 18 bytes.
+/// The longest key that is kept without an allocation of its own; keys of `key` have 17 or 18
+/// bytes.
 const KEY_INLINE_BYTES_MAX: usize = 22;
 
 /// A key, which is stored inline if it is short.
@@ -162,7 +163,8 @@ impl Rows {
         self.rest.last_key_value().is_some_and(|(last, _)| last.as_slice() >= key)
     }
 
-    /// Returns `None` if this overlay does not contain `key`, and `Some(None)` if the key is deleted.
+    /// Returns `None` if this overlay does not contain `key`, and `Some(None)` if the key is
+    /// deleted.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
         let found = self.run.binary_search_by(|(probe, _)| probe.as_slice().cmp(key));
         match found {

@@ -58,7 +58,8 @@ impl Reader {
     /// Looks up many records in the same state, and calls `visit` for each of them, in the order of
     /// `keys`, with its position and its value, which is `None` if there is no such record.
     ///
-    /// No lock is held while `visit` runs. Values are not copied. `visit` can end the iteration with `Break`.
+    /// No lock is held while `visit` runs. Values are not copied. `visit` can end the iteration
+    /// with `Break`.
     pub fn get_many<K: AsRef<[u8]>>(
         &self,
         keys: &[(Bucket, K)],
@@ -121,8 +122,8 @@ impl Reader {
         self.scan_with(bucket, (from, to), 0, Scan::Bulk, visit).map(drop)
     }
 
-    /// Like [`Reader::scan`] to the end of a bucket, which the disk reads ahead. Returns the leaves that it has read, for
-    /// [`Backend::set_leaves`](crate::Backend::set_leaves).
+    /// Like [`Reader::scan`] to the end of a bucket, which the disk reads ahead. Returns the leaves
+    /// that it has read, for [`Backend::set_leaves`](crate::Backend::set_leaves).
     pub fn scan_at_start(
         &self,
         bucket: Bucket,
@@ -268,7 +269,8 @@ impl Below {
         Some(self.frozen.as_ref()?.rows(bucket).get(key)?.map(Row::Memory))
     }
 
-    /// The values that the file has for `keys`. The list is empty unless there are many keys, and all of one bucket.
+    /// The values that the file has for `keys`. The list is empty unless there are many keys, and
+    /// all of one bucket.
     fn find_together<K: AsRef<[u8]>>(
         &self,
         keys: &[(Bucket, K)],
@@ -293,8 +295,8 @@ impl Row<'_> {
         }
     }
 
-    /// Returns the value without a copy, if it is stored. A value that lies in the file must be dropped soon, see
-    /// [`bolt::ReadTx::lend`].
+    /// Returns the value without a copy, if it is stored. A value that lies in the file must be
+    /// dropped soon, see [`bolt::ReadTx::lend`].
     #[must_use]
     pub fn lend(&self) -> Bytes {
         match self {

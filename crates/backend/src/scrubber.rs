@@ -24,7 +24,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 struct Pass {
     scrub: Scrub,
     is_hurried: bool,
-    /// Later revisions are left to the next pass. Clients may write them faster than it reads, and it would never end.
+    /// Later revisions are left to the next pass. Clients may write them faster than it reads, and
+    /// it would never end.
     last_revision: i64,
 }
 
@@ -90,7 +91,8 @@ impl Scrubber {
     /// The time between two calls of [`Scrubber::step`].
     pub const PAUSE: Duration = Duration::from_secs(1);
 
-    /// A scrubber whose passes begin `interval` apart. With zero, it only follows [`Scrubber::hurry`].
+    /// A scrubber whose passes begin `interval` apart. With zero, it only follows
+    /// [`Scrubber::hurry`].
     #[must_use]
     pub fn new(interval: Duration, now: Duration) -> Self {
         Self {
@@ -194,7 +196,8 @@ impl Scrubber {
         cached_read
     }
 
-    /// A pass takes half of the interval, which leaves time for a file that grows. On a slow disk there are fewer steps, so each reads more.
+    /// A pass takes half of the interval, which leaves time for a file that grows. On a slow disk
+    /// there are fewer steps, so each reads more.
     fn step_bytes(&self, file: &ReadTx, now: Duration) -> u64 {
         let step_time = now.saturating_sub(self.stepped_at).clamp(Self::PAUSE, STEP_TIME_MAX);
         let steps = ((self.interval / 2).as_millis() / step_time.as_millis()) as u64;

@@ -11,7 +11,8 @@ use crate::{Encryption, Error, Result};
 /// up with a busy cluster.
 const LEVEL: i32 = 5;
 
-/// A message that is compressed, and encrypted if it has recipients. It can be moved between objects without a key.
+/// A message that is compressed, and encrypted if it has recipients. It can be moved between
+/// objects without a key.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Block {
     /// A zstd frame, or an age file that contains one.

@@ -13,7 +13,8 @@ impl Catalog {
     /// Loads all timelines, or only the one with this number.
     ///
     /// # Errors
-    /// If the store fails, or has no such timeline. Lost objects are not errors, but [`Timeline::problems`].
+    /// If the store fails, or has no such timeline. Lost objects are not errors, but
+    /// [`Timeline::problems`].
     pub async fn load(store: &Store, number: Option<u64>) -> Result<Self> {
         let mut timelines = Self::load_all(store, number).await?;
         timelines.retain(|timeline| timeline.has_data);

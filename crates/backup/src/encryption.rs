@@ -1,7 +1,8 @@
 //! The age keys that encrypt and decrypt a store.
 //!
-//! The store never holds a whole public key, only its first characters, the *label*. A reader of the store therefore
-//! lacks the secret that hides the fingerprints of revisions, which the backup process must compare without a private key.
+//! The store never holds a whole public key, only its first characters, the *label*. A reader of
+//! the store therefore lacks the secret that hides the fingerprints of revisions, which the backup
+//! process must compare without a private key.
 
 #![expect(deprecated, reason = "X25519 keys are those that age-keygen makes by default")]
 
@@ -26,7 +27,8 @@ const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 /// The length of the part of a hidden fingerprint that identifies which recipients have hidden it.
 const SECRET_ID_BYTES: usize = 8;
 
-/// The public keys for writing and the private keys for reading. Without any, a store is only compressed.
+/// The public keys for writing and the private keys for reading. Without any, a store is only
+/// compressed.
 #[derive(Default)]
 pub struct Encryption {
     /// Keyed by the encoded key, so that neither order nor duplicates count as a change.
@@ -165,7 +167,8 @@ impl Encryption {
         [shape, &sha256([secret])[..SECRET_ID_BYTES], &keyed[..]].concat()
     }
 
-    /// Whether a stored fingerprint is that of these changes. After a change of the recipients, only the shape counts.
+    /// Whether a stored fingerprint is that of these changes. After a change of the recipients,
+    /// only the shape counts.
     pub(crate) fn recognizes(&self, stored: &[u8], changes: &[Change]) -> bool {
         let actual = fingerprint(changes);
         let Some((digest, shape)) = actual.split_at_checked(DIGEST_BYTES) else {
@@ -190,7 +193,8 @@ impl std::fmt::Debug for Encryption {
     }
 }
 
-/// Refuses to continue an encrypted store in plain text. It only reads, so a backup process calls it before it claims the store.
+/// Refuses to continue an encrypted store in plain text. It only reads, so a backup process calls
+/// it before it claims the store.
 pub(crate) async fn check_recipients(store: &Store) -> Result {
     let ids = timeline_ids(store).await?;
     if !store.encryption().recipients.is_empty() {
@@ -234,7 +238,8 @@ fn refused(text: impl Into<String>) -> Error {
     Error::Refused(text.into())
 }
 
-/// Calls `add` with each line that is neither empty nor a comment. Errors never quote a line, which may be secret.
+/// Calls `add` with each line that is neither empty nor a comment. Errors never quote a line, which
+/// may be secret.
 fn for_each_key(path: &Path, mut add: impl FnMut(&str) -> Result) -> Result {
     if path.to_string_lossy().to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
         return Err(refused("pass the name of a file, not the key itself"));
@@ -246,7 +251,8 @@ fn for_each_key(path: &Path, mut add: impl FnMut(&str) -> Result) -> Result {
     if bytes.len() as u64 > KEY_FILE_BYTES_MAX {
         return Err(refused(format!("{path:?} is too large for a file of keys")));
     }
-    // Keys are ASCII, so this also reads UTF-16, which PowerShell writes, and drops a byte order mark.
+    // Keys are ASCII, so this also reads UTF-16, which PowerShell writes, and drops a byte order
+    // mark.
     let text =
         String::from_iter(bytes.into_iter().filter(|byte| (1..128).contains(byte)).map(char::from));
     let mut count = 0;

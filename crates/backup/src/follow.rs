@@ -92,7 +92,8 @@ struct Context<'a> {
     status: &'a Status,
 }
 
-/// Follows a cluster until `stop` completes, and then writes the revisions that are still in memory.
+/// Follows a cluster until `stop` completes, and then writes the revisions that are still in
+/// memory.
 ///
 /// # Errors
 /// If the store is unusable at startup or shutdown, the cluster denies access or does not match the

@@ -16,7 +16,8 @@ pub(crate) const SHAPE_BYTES: usize = 8;
 /// The size of each part of a base, except the last.
 pub(crate) const PART_BYTES: u64 = 8 << 20;
 
-/// What is known about the time at which a revision was the newest. On a busy cluster, `until` may precede `reached`.
+/// What is known about the time at which a revision was the newest. On a busy cluster, `until` may
+/// precede `reached`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct Mark {
     /// The revision.
@@ -52,7 +53,8 @@ pub struct Base {
     /// The cluster's hash at the snapshot's revision, if members have confirmed it.
     #[prost(message, optional, tag = "20")]
     pub(crate) hash: Option<RecordedHash>,
-    /// Whether members had other hashes. Such a snapshot is stored only if the timeline has no other base.
+    /// Whether members had other hashes. Such a snapshot is stored only if the timeline has no
+    /// other base.
     #[prost(bool, tag = "21")]
     pub(crate) is_disputed: bool,
     /// The head's count of recorded bytes when the snapshot was requested.
@@ -77,12 +79,14 @@ impl Base {
 pub(crate) struct Segment {
     #[prost(message, repeated, tag = "1")]
     pub(crate) revisions: Vec<Revision>,
-    /// The granted TTL of each lease in the revisions; 0 or absent if the backup process could not learn it.
+    /// The granted TTL of each lease in the revisions; 0 or absent if the backup process could not
+    /// learn it.
     #[prost(btree_map = "int64, int64", tag = "2")]
     pub(crate) ttls: BTreeMap<i64, i64>,
 }
 
-/// One transaction. etcd records no times, so the backup process records the bounds that it has observed.
+/// One transaction. etcd records no times, so the backup process records the bounds that it has
+/// observed.
 #[derive(Clone, PartialEq, Message)]
 pub struct Revision {
     /// The number of the revision.
@@ -141,7 +145,8 @@ pub(crate) struct Head {
     pub(crate) upkeep: Upkeep,
 }
 
-/// Where the next backup process continues to prune and merge. An earlier release drops it, which costs one complete pass.
+/// Where the next backup process continues to prune and merge. An earlier release drops it, which
+/// costs one complete pass.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Upkeep {
     /// Before this revision, only daily bases are left.
@@ -167,10 +172,11 @@ pub(crate) struct BaseList {
     pub(crate) bases: Vec<Mark>,
 }
 
-/// Hashes the changes of a revision, to recognize the cluster's history later. Without changes, the result is empty.
+/// Hashes the changes of a revision, to recognize the cluster's history later. Without changes, the
+/// result is empty.
 ///
-/// It consists of a *digest* of everything, and a *shape*, which leaves out the bytes of keys and values.
-/// `Encryption::hide` makes the form that is stored.
+/// It consists of a *digest* of everything, and a *shape*, which leaves out the bytes of keys and
+/// values. `Encryption::hide` makes the form that is stored.
 pub(crate) fn fingerprint(changes: &[Change]) -> Vec<u8> {
     if changes.is_empty() {
         return Vec::new();

@@ -74,7 +74,8 @@ impl ClusterHash {
     }
 }
 
-/// A [`ClusterHash`] in an object that is readable without a key. It is encrypted, since it lets a reader test guesses of values.
+/// A [`ClusterHash`] in an object that is readable without a key. It is encrypted, since it lets a
+/// reader test guesses of values.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RecordedHash {
     #[prost(int64, tag = "1")]

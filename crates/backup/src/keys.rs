@@ -28,7 +28,8 @@ impl KeyFilter<'_> {
     }
 }
 
-/// Returns the selected keys at a target. The values of the base stay in a mapped file in `work_dir`.
+/// Returns the selected keys at a target. The values of the base stay in a mapped file in
+/// `work_dir`.
 pub async fn keys_at(
     store: &Store,
     target: &Target<'_>,

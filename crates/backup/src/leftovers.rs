@@ -1,4 +1,5 @@
-//! Removes what killed backup processes have left: the parts of bases that were never completed, and temporary files.
+//! Removes what killed backup processes have left: the parts of bases that were never completed,
+//! and temporary files.
 
 use crate::name::{Kind, Name};
 use crate::store::Span;
@@ -8,7 +9,8 @@ use crate::{Result, Store, Timeline, TimelineId};
 pub(crate) async fn remove(store: &Store, id: TimelineId) -> Result {
     let timeline = Timeline::load_head(store, id).await?;
     let Some(head) = &timeline.head else { return Ok(()) };
-    // The head names each base that was completed since this one, even if the store has lost its description.
+    // The head names each base that was completed since this one, even if the store has lost its
+    // description.
     let since = head.bases.iter().rev().nth(1).copied();
     let since = since.or(head.bases.first().copied()).unwrap_or_default();
     let span = Span::new(Kind::Part, since.revision..=timeline.revision_max());

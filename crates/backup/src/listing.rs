@@ -217,7 +217,8 @@ impl Slot {
     }
 }
 
-/// Makes a [`Listing`] of entries in any order, by an external merge sort. A name that comes twice is kept once.
+/// Makes a [`Listing`] of entries in any order, by an external merge sort. A name that comes twice
+/// is kept once.
 pub(crate) struct Sorter {
     scratch: Arc<Scratch>,
     unsorted: Vec<Entry>,

@@ -38,7 +38,8 @@ type Variables = BTreeMap<String, String>;
 #[derive(Debug)]
 pub(crate) struct Clients {
     pub(crate) objects: Box<dyn ObjectStore>,
-    /// Adds a checksum to each write. Buckets with Object Lock demand that, and some other servers reject it.
+    /// Adds a checksum to each write. Buckets with Object Lock demand that, and some other servers
+    /// reject it.
     pub(crate) with_checksums: Option<Box<dyn ObjectStore>>,
     pub(crate) lister: Lister,
 }
@@ -120,14 +121,16 @@ fn check_place(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Whether a path holds a URL that has lost a character, also after a library has made the path absolute.
+/// Whether a path holds a URL that has lost a character, also after a library has made the path
+/// absolute.
 fn has_scheme(path: &str) -> bool {
     let is_scheme = |word: &str| SCHEMES.contains(&word.trim().to_ascii_lowercase().as_str());
     let mut heads = path.split('/').filter_map(|part| Some(part.split_once([':', ';'])?.0));
     heads.any(is_scheme) || path.split_once("//").is_some_and(|(head, _)| is_scheme(head))
 }
 
-/// Also finds `REMOTE:PATH`, `HOST:PORT/BUCKET`, `//HOST/SHARE`, the host names of clouds, and a variable that was not expanded.
+/// Also finds `REMOTE:PATH`, `HOST:PORT/BUCKET`, `//HOST/SHARE`, the host names of clouds, and a
+/// variable that was not expanded.
 fn looks_remote(path: &str) -> bool {
     let first = path.split('/').next().unwrap_or_default();
     let is_cloud =
@@ -294,7 +297,8 @@ fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Resul
     }
     let path = url.path().trim_matches('/');
     let is_virtual = is_on(variables, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST");
-    // Some services are mounted at `/s3` or at a longer path. Others take the first name for the bucket.
+    // Some services are mounted at `/s3` or at a longer path. Others take the first name for the
+    // bucket.
     if !path.is_empty() && (is_virtual || (path != "s3" && !path.contains('/'))) {
         return Err(format!(
             "the server would take the path of the endpoint {text:?} for a bucket or prefix. Leave it out"
@@ -346,7 +350,8 @@ fn chosen_endpoint<'a>(
     Ok(None)
 }
 
-/// `object_store` uses two parsers, and panics if either fails. It appends the bucket, also to a query or fragment.
+/// `object_store` uses two parsers, and panics if either fails. It appends the bucket, also to a
+/// query or fragment.
 fn parse_endpoint(text: &str) -> Option<Url> {
     text.parse::<http::Uri>().ok()?;
     let url = Url::parse(text).ok()?;

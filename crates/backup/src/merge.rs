@@ -1,4 +1,5 @@
-//! Merges many small segments into few large ones. It moves their blocks as they are, so it needs no key.
+//! Merges many small segments into few large ones. It moves their blocks as they are, so it needs
+//! no key.
 //!
 //! A segment is removed only after a larger one that holds its revisions was read from the store.
 //! The largest always stays, so a merge may be interrupted, and may run concurrently with a backup
@@ -41,8 +42,8 @@ pub struct Merged {
     pub written: u64,
 }
 
-/// Merges the small segments that ended before the time `before`, in all timelines or in the one with this number.
-/// With `dry_run`, it only estimates the numbers.
+/// Merges the small segments that ended before the time `before`, in all timelines or in the one
+/// with this number. With `dry_run`, it only estimates the numbers.
 ///
 /// # Errors
 /// If the store fails. Segments that are missing or corrupted are left as they are.
@@ -69,8 +70,9 @@ pub async fn merge(
     Ok(total)
 }
 
-/// Merges a batch of the segments that begin at `from` or later, and moves `from` past those that will not be merged again.
-/// Returns whether another batch follows. Of the timeline, it needs only the head.
+/// Merges a batch of the segments that begin at `from` or later, and moves `from` past those that
+/// will not be merged again. Returns whether another batch follows. Of the timeline, it needs only
+/// the head.
 pub(crate) async fn merge_next(
     store: &Store,
     timeline: &Timeline,
@@ -170,7 +172,8 @@ impl Plan {
         for extent in
             plan.covered.iter().map(|(cover, _)| *cover).filter(|it| it.last.reached < before)
         {
-            // A run ends at a base, so that a prune can remove it, and its loss does not reach beyond the base.
+            // A run ends at a base, so that a prune can remove it, and its loss does not reach
+            // beyond the base.
             let continues = |last: &Extent| {
                 let revisions = last.first..=last.last.revision;
                 last.last.revision + 1 == extent.first

@@ -1,4 +1,5 @@
-//! The names of the objects in a store. They hold revisions and times, so a listing shows what can be restored.
+//! The names of the objects in a store. They hold revisions and times, so a listing shows what can
+//! be restored.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -61,7 +62,8 @@ impl Extent {
     }
 }
 
-/// An object of a timeline. Pruning deletes in the order of the variants: each object goes before those it refers to.
+/// An object of a timeline. Pruning deletes in the order of the variants: each object goes before
+/// those it refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
     Head,

@@ -1,4 +1,5 @@
-//! The bytes of an object in a store: a header with the version of the format, the content, and a checksum.
+//! The bytes of an object in a store: a header with the version of the format, the content, and a
+//! checksum.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
@@ -29,7 +30,8 @@ pub(crate) struct Object {
     /// In a segment that was not merged, the stored fingerprint of the last revision.
     #[prost(bytes = "vec", tag = "4")]
     pub(crate) fingerprint: Vec<u8>,
-    /// Whether the object is in the first format, which has only `message`. The header says so, and not this field.
+    /// Whether the object is in the first format, which has only `message`. The header says so, and
+    /// not this field.
     #[prost(bool, tag = "15")]
     pub(crate) is_first_format: bool,
 }

@@ -135,7 +135,8 @@ impl<'a> PrefixRestore<'a> {
         Ok(Self { options, cluster, wanted, point })
     }
 
-    /// Reports each difference, and changes nothing. Returns the revision of the cluster that was compared.
+    /// Reports each difference, and changes nothing. Returns the revision of the cluster that was
+    /// compared.
     pub async fn preview(
         &self,
         mut report: impl FnMut(&Difference) -> io::Result<()>,
@@ -150,8 +151,8 @@ impl<'a> PrefixRestore<'a> {
         Ok((revision, counts))
     }
 
-    /// Makes the changes of the preview at the revision `previewed`, except those that are already made. Without a
-    /// preview it deletes nothing. Reports each key after it was written.
+    /// Makes the changes of the preview at the revision `previewed`, except those that are already
+    /// made. Without a preview it deletes nothing. Reports each key after it was written.
     ///
     /// # Errors
     /// If one of the keys was changed by another client, or the cluster fails. The message says how

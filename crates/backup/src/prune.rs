@@ -5,7 +5,8 @@
 //! process writes only after it, so a prune may be interrupted, and may run concurrently with the
 //! backup process. Of two prunes, neither removes the newer one's anchor.
 //!
-//! A timeline whose history the next one does not continue has an anchor of its own, until the operator drops it.
+//! A timeline whose history the next one does not continue has an anchor of its own, until the
+//! operator drops it.
 
 mod expiry;
 
@@ -27,7 +28,8 @@ use crate::{Base, Catalog, Error, Mark, Nanos, Result, Store, Timeline, Timeline
 pub(crate) use expiry::expire;
 
 const DAY: Nanos = 24 * 3600 * 1_000_000_000;
-/// If a store has had no write for longer than this, its backup process has stopped, or the clock is wrong.
+/// If a store has had no write for longer than this, its backup process has stopped, or the clock
+/// is wrong.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How often a prune starts over because another has removed a base that it wanted to keep.
 const ATTEMPTS_MAX: usize = 3;
@@ -50,7 +52,8 @@ pub struct Pruned {
     pub bytes: u64,
     /// The numbers of the timelines that are deleted entirely.
     pub timelines: Vec<u64>,
-    /// The number and the last revision of each timeline that stays because the next does not continue its history.
+    /// The number and the last revision of each timeline that stays because the next does not
+    /// continue its history.
     pub spared: Vec<(u64, i64)>,
 }
 

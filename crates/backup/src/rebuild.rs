@@ -21,8 +21,8 @@ const FALLBACK_TTL: i64 = 60;
 /// Revisions are append-only, so pages need little free space for later inserts (etcd's value).
 const FILL_PERCENT: f64 = 0.9;
 
-/// Writes the database of a target to a new file, and returns the time of the base that it used. After an error
-/// the caller removes the file.
+/// Writes the database of a target to a new file, and returns the time of the base that it used.
+/// After an error the caller removes the file.
 pub async fn rebuild(store: &Store, target: &Target<'_>, path: &Path) -> Result<Nanos> {
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
     let base_time = Box::pin(rebuild_in(store, target, &file, path)).await?;

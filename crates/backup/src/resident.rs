@@ -12,7 +12,8 @@ use prost::Message;
 use crate::base::invalid;
 use crate::{Change, Result};
 
-/// How many bytes of pages are read between two releases. The kernel also maps the neighbours of each page.
+/// How many bytes of pages are read between two releases. The kernel also maps the neighbours of
+/// each page.
 const WINDOW_BYTES: usize = 1 << 20;
 
 /// A record of the key bucket.

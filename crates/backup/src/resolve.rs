@@ -34,8 +34,8 @@ impl Target<'_> {
         Self { revision: self.bases[0].mark.revision, ..self }
     }
 
-    /// Allows only the base with this time. Members that are restored from different bases may differ in their users,
-    /// leases and compact revision.
+    /// Allows only the base with this time. Members that are restored from different bases may
+    /// differ in their users, leases and compact revision.
     pub fn with_base(mut self, time: Nanos) -> Result<Self> {
         self.bases.retain(|base| base.mark.reached == time);
         if self.bases.is_empty() {
@@ -49,11 +49,12 @@ impl Target<'_> {
     }
 }
 
-/// Resolves a point. A time stands for the last revision that certainly existed then, so it never includes a later change.
+/// Resolves a point. A time stands for the last revision that certainly existed then, so it never
+/// includes a later change.
 ///
 /// # Errors
-/// If the point is not kept, or is in several timelines. For a time, also if the revision may lack changes that were made
-/// more than `tolerance` before it.
+/// If the point is not kept, or is in several timelines. For a time, also if the revision may lack
+/// changes that were made more than `tolerance` before it.
 pub async fn resolve<'a>(
     store: &Store,
     catalog: &'a Catalog,
@@ -124,7 +125,8 @@ fn timeline_with(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
         revision <= timeline.end().revision
             && timeline.bases.first().is_some_and(|base| base.mark.revision <= revision)
     };
-    // A timeline that has lost the revision still counts: the same number in another may stand for other data.
+    // A timeline that has lost the revision still counts: the same number in another may stand for
+    // other data.
     match Vec::from_iter(catalog.timelines.iter().filter(spans)).as_slice() {
         [] => {
             let hint = unix_time_hint(revision).map(|hint| format!("{hint}. ")).unwrap_or_default();
@@ -216,7 +218,8 @@ impl Bounds {
         Self { time, low, high, doubt: between(until.unwrap_or(0), time) }
     }
 
-    /// A time that the backup covers is accepted, since the backup process's clock may be ahead of this one.
+    /// A time that the backup covers is accepted, since the backup process's clock may be ahead of
+    /// this one.
     fn refuse_future(&self) -> Result {
         if self.high.is_some() {
             return Ok(());

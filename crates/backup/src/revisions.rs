@@ -88,7 +88,8 @@ impl<'a> Revisions<'a> {
         Ok(Some(segment))
     }
 
-    /// Continues with the segments that the store has now, since a merge may have replaced the one that is lost.
+    /// Continues with the segments that the store has now, since a merge may have replaced the one
+    /// that is lost.
     async fn find_replacement(&mut self, extent: Extent, loss: Error) -> Result {
         self.lost.insert(extent);
         let lost = self.lost.clone();
@@ -241,7 +242,8 @@ pub(crate) async fn check_segments(
         if missing.is_empty() {
             break;
         }
-        // A prune may have removed them, or a merge has written others that are checked in their place.
+        // A prune may have removed them, or a merge has written others that are checked in their
+        // place.
         let current = Timeline::load(store, id).await?;
         let is_gone = current.objects.is_empty();
         let mut covers: Vec<Extent> = Vec::new();

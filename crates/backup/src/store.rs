@@ -24,7 +24,8 @@ use crate::{Discontinuity, Encryption, Error, Loss, Result, TimelineId};
 pub(crate) use directory::Directory;
 pub(crate) use list::{Bucket, Lister, Span};
 
-/// The largest object, which is protobuf's limit. Only a revision that deletes millions of keys comes near it.
+/// The largest object, which is protobuf's limit. Only a revision that deletes millions of keys
+/// comes near it.
 const OBJECT_BYTES_MAX: u64 = 2 << 30;
 const MESSAGE_BYTES_MAX: u64 = OBJECT_BYTES_MAX / 2;
 /// The size of a part with its tag and length.
@@ -114,7 +115,8 @@ impl Store {
         self.keeps_versions.get() == Some(&true)
     }
 
-    /// Writes a message. Segments and parts are compressed and encrypted; all else is readable without a key.
+    /// Writes a message. Segments and parts are compressed and encrypted; all else is readable
+    /// without a key.
     pub(crate) async fn put(&self, name: &str, message: &impl Message) -> Result {
         if message.encoded_len() as u64 > MESSAGE_BYTES_MAX {
             return Err(Discontinuity::RevisionTooLarge.into());
@@ -269,7 +271,8 @@ impl Store {
     }
 
     async fn listed_size(&self, name: &str) -> Result<Option<u64>> {
-        // A read ahead may be suspended while its caller lists, so it must not lock the index of a directory.
+        // A read ahead may be suspended while its caller lists, so it must not lock the index of a
+        // directory.
         if matches!(self.clients.lister, Lister::Directory(_)) {
             let path = name.into();
             let file =
@@ -391,7 +394,8 @@ fn describe(error: &dyn std::error::Error) -> String {
     without_details(&text).replace(char::is_control, " ")
 }
 
-/// Keeps only the code and the message of a server's error in XML. The other elements repeat the request, with its session token.
+/// Keeps only the code and the message of a server's error in XML. The other elements repeat the
+/// request, with its session token.
 fn without_details(text: &str) -> String {
     let Some(start) = ["<?xml", "<Error"].iter().filter_map(|it| text.find(it)).min() else {
         return text.to_owned();

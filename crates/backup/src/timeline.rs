@@ -24,7 +24,8 @@ pub struct Timeline {
     pub(crate) head: Option<Head>,
     /// The revision up to which segments were removed on purpose.
     pub(crate) pruned: i64,
-    /// Whether the head is in the first format, so that the previous release may still use the timeline.
+    /// Whether the head is in the first format, so that the previous release may still use the
+    /// timeline.
     pub(crate) is_first_format: bool,
     pub(crate) objects: Arc<Listing>,
     /// Whether it has more than a prune leaves behind.
@@ -90,8 +91,8 @@ impl Timeline {
         Error::Missing(Loss::Revisions { timeline: self.id, first, last })
     }
 
-    /// The segments, in the order of their first revisions. Those that a prune could not remove stay usable.
-    /// One that is too short to be valid counts as lost.
+    /// The segments, in the order of their first revisions. Those that a prune could not remove
+    /// stay usable. One that is too short to be valid counts as lost.
     pub(crate) fn segments(&self) -> impl Iterator<Item = Result<Extent>> + use<> {
         segments_in(&self.objects)
     }
@@ -153,7 +154,8 @@ impl Timeline {
         good.chain(usable.filter(|base| self.is_rejected(base)))
     }
 
-    /// Whether the last revision can be restored, given the listing and the `losses` that reading the objects has shown.
+    /// Whether the last revision can be restored, given the listing and the `losses` that reading
+    /// the objects has shown.
     #[must_use]
     pub fn can_restore_end(&self, losses: &[Error]) -> bool {
         self.bases_for(self.end().revision).any(|base| {

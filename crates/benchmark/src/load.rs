@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep_until};
 use crate::report::{Record, Report, Watch};
 use crate::session::Failure;
 
-/// Number of records among which the clients are distributed, so that they rarely wait for each other's locks.
+/// Number of records among which the clients are distributed, so that they rarely wait for each
+/// other's locks.
 const SHARDS: usize = 16;
 
 /// The number of requests, and their rate.
@@ -90,8 +91,8 @@ pub(crate) async fn join_all<T: 'static>(
 /// The result of a request.
 pub(crate) type Answer = Result<(), client::Error>;
 
-/// Lets each client make one request at a time, until the total is reached. `request` gets the client and the number of
-/// the request.
+/// Lets each client make one request at a time, until the total is reached. `request` gets the
+/// client and the number of the request.
 pub(crate) async fn drive<F>(
     clients: &[Client],
     amount: Amount,

@@ -1,11 +1,12 @@
 //! A load generator for etcd, with the commands, flags and report of etcd's `benchmark`.
 //!
-//! `PROGRAM` in `table.rs` has the commands as data, and `drive` in `load.rs` runs the clients. Each client is a task
-//! that makes one request at a time. The contents of responses are not checked.
+//! `PROGRAM` in `table.rs` has the commands as data, and `drive` in `load.rs` runs the clients.
+//! Each client is a task that makes one request at a time. The contents of responses are not
+//! checked.
 //!
-//! Differences from etcd's tool: latencies are kept in a histogram instead of a list, `--json` prints the report for
-//! programs, the report includes the CPU time of the tool itself, and with `--rate` a request is measured from the time
-//! it was due.
+//! Differences from etcd's tool: latencies are kept in a histogram instead of a list, `--json`
+//! prints the report for programs, the report includes the CPU time of the tool itself, and with
+//! `--rate` a request is measured from the time it was due.
 
 mod command;
 mod keys;
@@ -51,8 +52,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Uses at most one thread per connection, since more would only wait for each other, and at most half of the machine's
-/// CPUs, since the server needs the other half.
+/// Uses at most one thread per connection, since more would only wait for each other, and at most
+/// half of the machine's CPUs, since the server needs the other half.
 fn run(action: command::Action, session: Session) -> Result<(), Failure> {
     let half = std::thread::available_parallelism().map_or(1, usize::from) / 2;
     let conns = usize::try_from(session.input.uint("conns")).unwrap_or(usize::MAX);

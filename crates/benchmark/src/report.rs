@@ -283,7 +283,8 @@ impl Report {
         })
     }
 
-    /// The report in the format of Kubernetes' performance dashboard: three percentiles in milliseconds.
+    /// The report in the format of Kubernetes' performance dashboard: three percentiles in
+    /// milliseconds.
     pub(crate) fn perfdash(&self, operation: &str) -> serde_json::Value {
         let millis = |percentile| {
             let nanos = self.record.times.value_at_percentile(percentile) as f64;

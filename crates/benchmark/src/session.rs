@@ -38,7 +38,8 @@ pub(crate) struct Session {
     tls: OnceCell<Option<Tls>>,
 }
 
-/// Writes to standard output. Errors are ignored: if the reader has closed it, the output is not needed.
+/// Writes to standard output. Errors are ignored: if the reader has closed it, the output is not
+/// needed.
 pub(crate) fn print(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
@@ -132,7 +133,8 @@ impl Session {
         Some(if skips { tls.skip_verification() } else { tls })
     }
 
-    /// The name and password of `--user`. If the password is missing, the user is asked for it once.
+    /// The name and password of `--user`. If the password is missing, the user is asked for it
+    /// once.
     fn user(&self) -> Result<Option<(String, String)>, Failure> {
         let user = self.input.text("user");
         let (name, password) = match user.split_once(':') {

@@ -71,7 +71,8 @@ impl BulkRead {
         })
     }
 
-    /// Prepares for reading the `index`-th child of a branch, and then those after it. `depth` pages lie above the branch.
+    /// Prepares for reading the `index`-th child of a branch, and then those after it. `depth`
+    /// pages lie above the branch.
     pub(crate) fn before_child(&mut self, branch: Page<'_>, index: usize, depth: usize) {
         self.path.resize(depth + 1, (0, 0));
         let count = branch.count();

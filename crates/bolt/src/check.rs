@@ -48,8 +48,8 @@ pub fn check_scope(tx: &ReadTx, scope: Scope) -> Vec<Damage> {
     check_with(tx, scope, || {})
 }
 
-/// Like [`check_scope`], and calls `before_page` for each page of the tree. A caller can bound its memory there, with
-/// [`ReadTx::release_pages`].
+/// Like [`check_scope`], and calls `before_page` for each page of the tree. A caller can bound its
+/// memory there, with [`ReadTx::release_pages`].
 #[must_use]
 pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> Vec<Damage> {
     let pages = tx.pages();

@@ -127,7 +127,8 @@ impl Copier {
         self.copied_bytes
     }
 
-    /// Opens the buckets from the one that holds the top-level buckets down to the one that is being copied.
+    /// Opens the buckets from the one that holds the top-level buckets down to the one that is
+    /// being copied.
     fn resume<'a>(&'a self, src: &'a ReadTx) -> Result<Vec<Level<'a>>, Error> {
         let mut levels = Vec::new();
         let mut inner = Some(Level::new(b"", src.root()?));

@@ -64,7 +64,8 @@ impl<'tx> Cursor<'tx> {
         Self { leaves: Some(Box::new(Leaves::new(self.pages))), ..self }
     }
 
-    /// The leaves that were read since [`Cursor::with_leaves`], for [`Db::find_free_pages`](crate::Db::find_free_pages).
+    /// The leaves that were read since [`Cursor::with_leaves`], for
+    /// [`Db::find_free_pages`](crate::Db::find_free_pages).
     #[must_use]
     pub fn into_leaves(self) -> Option<Box<Leaves>> {
         self.leaves

@@ -56,7 +56,8 @@ pub struct Db<D: Disk> {
     has_former_readers: bool,
     /// Shared with every [`ReadTx`], to count them.
     readers: Arc<()>,
-    /// In ascending order of their transactions. The last one is the last commit; the others still have readers.
+    /// In ascending order of their transactions. The last one is the last commit; the others still
+    /// have readers.
     snapshots: Vec<Arc<Snapshot>>,
     /// The free pages, which the first write transaction finds.
     freelist: Option<Freelist>,
@@ -77,7 +78,8 @@ impl<D: Disk> Db<D> {
         Self::in_file(disk, file, path, options)
     }
 
-    /// Like [`Db::open`], for a file that is open for reading and writing. It need not have a name any more.
+    /// Like [`Db::open`], for a file that is open for reading and writing. It need not have a name
+    /// any more.
     pub fn in_file(disk: D, file: D::File, path: &Path, options: Options) -> Result<Self, Error> {
         check_lock(file.try_lock(), path)?;
         if is_unused(&file, path)? {
@@ -232,7 +234,8 @@ impl<D: Disk> Db<D> {
         self.snapshots.last().expect("the last commit is always there")
     }
 
-    /// Returns the free pages and the buffer for a commit. The database counts as failed until [`Db::end_commit`].
+    /// Returns the free pages and the buffer for a commit. The database counts as failed until
+    /// [`Db::end_commit`].
     pub(crate) fn begin_commit(&mut self) -> (&mut Freelist, PageBuffer) {
         self.failed = true;
         let buffer = std::mem::take(&mut self.buffer);
@@ -320,8 +323,8 @@ pub fn open_to_mend<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
     read_file(file, path)
 }
 
-/// Opens a view of the database in an open file, which need not have a name. It takes no lock, so nothing may write to the
-/// file. Errors call it `path`.
+/// Opens a view of the database in an open file, which need not have a name. It takes no lock, so
+/// nothing may write to the file. Errors call it `path`.
 pub fn read_file(file: impl File, path: &Path) -> Result<ReadTx, Error> {
     let (pages, _) = open_pages(&Arc::new(file), &Arc::new(path.to_owned()), 0)?;
     Ok(ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default()))

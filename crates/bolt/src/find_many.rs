@@ -11,7 +11,8 @@ use crate::pages::{DEPTH_MAX, Pages};
 /// Keys in ascending order, each with its position in the caller's list.
 type Keys<'k> = &'k [(&'k [u8], usize)];
 
-/// Returns the value of each key in the tree under `root`; `None` if the key is missing or belongs to a bucket.
+/// Returns the value of each key in the tree under `root`; `None` if the key is missing or belongs
+/// to a bucket.
 pub(crate) fn find_many<'a, 'k>(
     pages: &'a Pages,
     root: Page<'a>,

@@ -7,7 +7,8 @@ use crate::page_set::PageSet;
 use crate::shape::survey;
 use crate::{Error, ReadTx};
 
-/// The free pages in ascending order: those in the file's list, or those that no bucket reaches if it has no list.
+/// The free pages in ascending order: those in the file's list, or those that no bucket reaches if
+/// it has no list.
 pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
     let pages = tx.pages();
     let list = pages.meta.freelist;
@@ -88,7 +89,8 @@ impl Freelist {
         self.pinned_pages
     }
 
-    /// Sets whether free pages must not be used for now. If so, a commit writes only after the high-water mark.
+    /// Sets whether free pages must not be used for now. If so, a commit writes only after the
+    /// high-water mark.
     pub(crate) fn set_withheld(&mut self, is_withheld: bool) {
         self.is_withheld = is_withheld;
     }
@@ -219,8 +221,8 @@ mod tests {
     #[test]
     fn a_reader_holds_up_only_the_pages_that_it_sees() {
         let mut list = list(&[(10, 4)]);
-        // There are readers of transaction 4 and of the last commit. Transaction 5 replaces page 50, 6 replaces the page that
-        // 5 wrote, and 7 the page that 6 wrote.
+        // There are readers of transaction 4 and of the last commit. Transaction 5 replaces page
+        // 50, 6 replaces the page that 5 wrote, and 7 the page that 6 wrote.
         let first = list.allocate(1, 5).expect("free page");
         list.free(&[(50, 1)], 5, 4);
         list.release(&[4, 5]);

@@ -7,8 +7,9 @@ use crate::{Error, ReadTx};
 /// How many bytes of pages are verified at a time.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// A complete database of [`ReadTx::size`] bytes. Both meta pages are generated for this state, so that later commits have no
-/// influence. Pages that this state does not use contain whatever the file contains at the moment.
+/// A complete database of [`ReadTx::size`] bytes. Both meta pages are generated for this state, so
+/// that later commits have no influence. Pages that this state does not use contain whatever the
+/// file contains at the moment.
 ///
 /// The pages are verified at the pace at which bytes are read, so the first bytes come at once. The
 /// last byte comes only if all pages are intact, and no receiver accepts a snapshot without it.
@@ -38,7 +39,8 @@ impl Image {
         self.tx.size()
     }
 
-    /// Fills `buf` with the bytes from `offset` on. Returns how many were read, which is 0 only at the end.
+    /// Fills `buf` with the bytes from `offset` on. Returns how many were read, which is 0 only at
+    /// the end.
     pub fn read_at(&mut self, offset: u64, buf: &mut [u8]) -> Result<usize, Error> {
         let offset = offset.min(self.size());
         let left = usize::try_from(self.size() - offset).unwrap_or(usize::MAX);

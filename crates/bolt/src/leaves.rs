@@ -10,7 +10,8 @@ use crate::layout::Page;
 use crate::page_set::PageSet;
 use crate::pages::{Pages, Source};
 
-/// Some verified leaves of one state of one file, none of which holds a bucket or is misshapen. It takes two bits for each page of the file.
+/// Some verified leaves of one state of one file, none of which holds a bucket or is misshapen. It
+/// takes two bits for each page of the file.
 #[derive(Clone, Debug)]
 pub struct Leaves {
     source: Weak<dyn Source>,
@@ -38,7 +39,8 @@ impl Leaves {
         self.txid == pages.meta.txid && self.source.ptr_eq(&Arc::downgrade(&pages.source))
     }
 
-    /// Adds a verified page of the map, if it is a leaf that refers to no other page, and begins with `key`, which its parent has for it.
+    /// Adds a verified page of the map, if it is a leaf that refers to no other page, and begins
+    /// with `key`, which its parent has for it.
     pub(crate) fn add(&mut self, pages: &Pages, key: &[u8], page: Page<'_>) {
         let is_value = |index| page.leaf_row(index).is_some_and(|row| !row.bucket);
         if page.is_leaf()
@@ -52,7 +54,8 @@ impl Leaves {
         }
     }
 
-    /// The length in pages of the leaf `id`, if it was added. Leaves that overlap can get too short a length, but still overlap.
+    /// The length in pages of the leaf `id`, if it was added. Leaves that overlap can get too short
+    /// a length, but still overlap.
     pub(crate) fn length(&self, id: u64) -> Option<u64> {
         if id >= self.high_water || !self.firsts.contains(id) {
             return None;

@@ -6,8 +6,8 @@ use crate::Error;
 use crate::layout::{PAGE_HEADER_BYTES, Page, Pointer, ROW_HEADER_BYTES};
 use crate::pages::{DEPTH_MAX, Pages};
 
-/// A value of this size is shared instead of copied. Removing it may free its memory at once, since a transaction that removes
-/// many would otherwise hold them all.
+/// A value of this size is shared instead of copied. Removing it may free its memory at once, since
+/// a transaction that removes many would otherwise hold them all.
 const LARGE_VALUE_BYTES: u32 = 4 << 10;
 
 /// A page of a tree in memory, with the nodes under it that have been loaded.

@@ -5,10 +5,11 @@ use std::ops::Range;
 use crate::Error;
 use crate::pages::Pages;
 
-/// A buffer of this size is written while the commit goes on, so that a large commit reuses memory that is in the CPU's cache.
-/// That is safe, because no committed state refers to these pages.
+/// A buffer of this size is written while the commit goes on, so that a large commit reuses memory
+/// that is in the CPU's cache. That is safe, because no committed state refers to these pages.
 const FULL_BYTES: usize = 1 << 20;
-/// How many bytes are copied together for a single write, when pages are adjacent in the file but not in memory.
+/// How many bytes are copied together for a single write, when pages are adjacent in the file but
+/// not in memory.
 const GATHER_BYTES_MAX: usize = 1 << 20;
 /// The memory is kept for the next commit unless a large page has made it larger than this.
 const KEPT_BYTES_MAX: usize = 4 << 20;

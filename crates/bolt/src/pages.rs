@@ -12,7 +12,8 @@ use platform::{CachedRead, File, Map};
 use crate::Error;
 use crate::layout::{FLAG_BRANCH, LeafRow, Meta, Page, PageHeader, Pointer, StoredBucket};
 
-/// How many top-level buckets get a copy of their root, and how long the root of the file may be to get one.
+/// How many top-level buckets get a copy of their root, and how long the root of the file may be to
+/// get one.
 const COPIED_BUCKETS_MAX: usize = 16;
 const COPIED_OVERFLOW_MAX: u32 = 4;
 
@@ -182,7 +183,8 @@ impl Pages {
         }
     }
 
-    /// Reads the header of page `id` from its first bytes. Also returns the page's length with its overflow pages.
+    /// Reads the header of page `id` from its first bytes. Also returns the page's length with its
+    /// overflow pages.
     fn header(&self, id: u64, first: &[u8]) -> Result<(PageHeader, usize), Error> {
         let header = PageHeader::decode(first).ok_or_else(|| self.corrupted(id, "cut short"))?;
         if header.id != id {

@@ -98,9 +98,10 @@ impl ReadTx {
         Ok(Bucket { pages, stored, root: pages.root_page(stored.root)? })
     }
 
-    /// Returns a value of this transaction as `Bytes`, without a copy. While these exist, the pages that the transaction can
-    /// see are not reused, so keeping them for long makes the file grow. They may outlive the database: another one that is
-    /// opened on the same file in the meantime does not overwrite these pages.
+    /// Returns a value of this transaction as `Bytes`, without a copy. While these exist, the pages
+    /// that the transaction can see are not reused, so keeping them for long makes the file grow.
+    /// They may outlive the database: another one that is opened on the same file in the meantime
+    /// does not overwrite these pages.
     ///
     /// A value that does not lie in the map is copied, which may be one of a small bucket.
     #[must_use]
@@ -163,14 +164,16 @@ impl ReadTx {
         self.pages().meta.size()
     }
 
-    /// [`ReadTx::size`] without the pages that the next commit is sure to find free. Until the first commit after opening, the
-    /// free pages are not known and not subtracted. Pages that the last commit has replaced, or that a reader keeps, still count.
+    /// [`ReadTx::size`] without the pages that the next commit is sure to find free. Until the
+    /// first commit after opening, the free pages are not known and not subtracted. Pages that the
+    /// last commit has replaced, or that a reader keeps, still count.
     #[must_use]
     pub fn size_in_use(&self) -> u64 {
         self.size() - self.snapshot.free_pages * u64::from(self.page_size())
     }
 
-    /// [`ReadTx::size_in_use`] without any replaced page, which leaves the pages of this state: a member's `dbSizeInUse`.
+    /// [`ReadTx::size_in_use`] without any replaced page, which leaves the pages of this state: a
+    /// member's `dbSizeInUse`.
     #[must_use]
     pub fn live_size(&self) -> u64 {
         self.size_in_use() - self.snapshot.pinned_pages * u64::from(self.page_size())
@@ -215,7 +218,8 @@ impl<'tx> Bucket<'tx> {
         Ok(row.and_then(|row| (!row.bucket).then_some(row.value)))
     }
 
-    /// What [`Bucket::get`] returns for each of `keys`, which may be in any order. For many keys this is faster.
+    /// What [`Bucket::get`] returns for each of `keys`, which may be in any order. For many keys
+    /// this is faster.
     pub fn get_many<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -223,7 +227,8 @@ impl<'tx> Bucket<'tx> {
         find_many(self.pages, self.root, keys)
     }
 
-    /// The bucket `name` inside this one; `None` if it is missing or if the name belongs to a value.
+    /// The bucket `name` inside this one; `None` if it is missing or if the name belongs to a
+    /// value.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Self>, Error> {
         match self.pages.find(self.root, name)? {
             Some(row) if row.bucket => Self::open(self.pages, self.root.id, row.value).map(Some),

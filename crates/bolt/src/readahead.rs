@@ -14,7 +14,8 @@ use crate::pages::Pages;
 const BATCH_PAGES: usize = 512;
 /// How much of a long page is prefetched. Beyond that, the kernel's own reads are as good.
 const LONG_PAGE_BYTES_MAX: usize = 256 << 10;
-/// A gap up to this size between two wanted ranges is read too, because that is cheaper than another request.
+/// A gap up to this size between two wanted ranges is read too, because that is cheaper than
+/// another request.
 pub(crate) const GAP_BYTES_MAX: u64 = 16 << 10;
 
 /// Runs ahead of a scan that visits all elements of a bucket in order. It only gives hints, so it

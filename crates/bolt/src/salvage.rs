@@ -9,7 +9,8 @@
 //! 3. Missing elements are taken from the state before the last transaction, or from pages that the
 //!    tree does not use.
 //!
-//! If the list of buckets itself is beyond repair, the state before the last transaction is copied instead.
+//! If the list of buckets itself is beyond repair, the state before the last transaction is copied
+//! instead.
 
 mod descent;
 mod page;

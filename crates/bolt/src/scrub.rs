@@ -45,8 +45,8 @@ pub enum Medium {
     Disk,
 }
 
-/// One pass over the pages of a file, in the order of their keys. It remembers only a key, so it keeps no page from being
-/// reused, and each step may see a later commit or another file.
+/// One pass over the pages of a file, in the order of their keys. It remembers only a key, so it
+/// keeps no page from being reused, and each step may see a later commit or another file.
 #[derive(Debug)]
 pub struct Scrub {
     medium: Medium,
@@ -76,7 +76,8 @@ impl Scrub {
         Self { medium, position: Some(position), bytes: 0, cached_read: None }
     }
 
-    /// Where the next step begins: the names of the buckets around a key, and then that key. `None` at the end.
+    /// Where the next step begins: the names of the buckets around a key, and then that key. `None`
+    /// at the end.
     #[must_use]
     pub fn position(&self) -> Option<&[Vec<u8>]> {
         self.position.as_deref()

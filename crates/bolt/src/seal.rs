@@ -53,7 +53,8 @@ impl<D: Disk> Db<D> {
                 }
                 bucket = bucket.buckets.get_mut(*name).expect("the root of a bucket comes first");
             }
-            // The root of a bucket becomes a single branch over all its leaves. The commit splits it.
+            // The root of a bucket becomes a single branch over all its leaves. The commit splits
+            // it.
             match (page.is_leaf(), &mut bucket.root) {
                 (true, None) => bucket.root_page = Pointer::sealed(page.id, page.bytes()),
                 (true, Some(branch)) => {

@@ -42,7 +42,8 @@ pub fn misshapen_pages(tx: &ReadTx) -> Result<Vec<Misshapen>, Error> {
     Ok(survey(tx.pages(), None)?.1)
 }
 
-/// Finds the pages that are in use, and the misshapen ones among them. The leaves in `known` are not read.
+/// Finds the pages that are in use, and the misshapen ones among them. The leaves in `known` are
+/// not read.
 pub(crate) fn survey(
     pages: &Pages,
     known: Option<&Leaves>,

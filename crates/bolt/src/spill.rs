@@ -1,4 +1,5 @@
-//! Writes nodes back to pages: merges those that have become too small, and splits those that have become too large.
+//! Writes nodes back to pages: merges those that have become too small, and splits those that have
+//! become too large.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -105,8 +106,8 @@ fn rebalance_children(
     merge_narrow(node, pages, freed)
 }
 
-/// Merges each child of a branch that is too narrow for bbolt with a neighbour. An only child has to stay. The branch is then
-/// too narrow itself, and its own merge gives that child neighbours.
+/// Merges each child of a branch that is too narrow for bbolt with a neighbour. An only child has
+/// to stay. The branch is then too narrow itself, and its own merge gives that child neighbours.
 fn merge_narrow(
     node: &mut Node,
     pages: &Pages,
@@ -229,7 +230,8 @@ impl Spill<'_> {
         let page_size = self.pages.meta.page_size as usize;
         let size = rows.clone().map(|at| node.row_size(at)).sum::<usize>() + PAGE_HEADER_BYTES;
         if u32::try_from(size).is_err() {
-            // Several values of 2 GiB are on one page: the positions of the format have only 32 bits.
+            // Several values of 2 GiB are on one page: the positions of the format have only 32
+            // bits.
             return Err(Error::ValueTooLarge);
         }
         let pages = size.div_ceil(page_size);
@@ -344,7 +346,8 @@ fn split_long(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usiz
 fn split(node: &Node, page_size: usize, fill_percent: f64) -> Vec<Range<usize>> {
     let threshold = fill_bytes(page_size, fill_percent);
     let len = node.len();
-    // Pages are filled completely only in a copy that `bbolt compact` makes, which must have bbolt's layout.
+    // Pages are filled completely only in a copy that `bbolt compact` makes, which must have
+    // bbolt's layout.
     let has_slack = threshold < page_size;
     if has_slack && node.is_leaf() && (0..len).any(|at| node.row_size(at) > page_size) {
         return split_long(node, page_size, threshold);

@@ -1,4 +1,5 @@
-//! Repairs of single pages. Each function only reads the file, and returns the [`Patch`]es to write to a copy of it.
+//! Repairs of single pages. Each function only reads the file, and returns the [`Patch`]es to write
+//! to a copy of it.
 
 use std::ops::Range;
 
@@ -34,8 +35,8 @@ pub fn revert_meta(file: &RawFile) -> Result<Patch, PageError> {
     copy_page(file, older, 1 - older)
 }
 
-/// Writes `meta` as the meta page `id`, with a valid magic number, version and checksum. The flags are those that
-/// bbolt's tool sets.
+/// Writes `meta` as the meta page `id`, with a valid magic number, version and checksum. The flags
+/// are those that bbolt's tool sets.
 #[must_use]
 pub fn write_meta(id: u64, mut meta: RawMeta) -> Patch {
     meta.flags = FLAG_META.into();

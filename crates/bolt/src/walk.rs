@@ -27,7 +27,8 @@ pub(crate) struct Place<'a> {
     pub(crate) level: usize,
     /// How many named buckets lie around it.
     pub(crate) nesting: usize,
-    /// On the way down to where an earlier walk has ended, this is the rest of that position. Elsewhere it is empty.
+    /// On the way down to where an earlier walk has ended, this is the rest of that position.
+    /// Elsewhere it is empty.
     pub(crate) resume: &'a [Vec<u8>],
 }
 
@@ -90,7 +91,8 @@ impl<'a> Walk<'a> {
         Self::resume(pages, root, &[], BulkRead::new(pages))
     }
 
-    /// Like [`Walk::new`], without the pages before `position`: the names of the buckets around a key, and then that key.
+    /// Like [`Walk::new`], without the pages before `position`: the names of the buckets around a
+    /// key, and then that key.
     pub(crate) fn resume(
         pages: &'a Pages,
         root: Pointer,

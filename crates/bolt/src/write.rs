@@ -76,8 +76,8 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         &self.db.misshapen
     }
 
-    /// Commits buckets in which every pointer has a checksum, in the place of the file's. They no longer use `freed`.
-    /// Misshapen leaves are among theirs, and are left to the next commit.
+    /// Commits buckets in which every pointer has a checksum, in the place of the file's. They no
+    /// longer use `freed`. Misshapen leaves are among theirs, and are left to the next commit.
     pub(crate) fn commit_sealed(
         mut self,
         root: BucketState,
@@ -107,8 +107,8 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         self.root().delete_bucket(name)
     }
 
-    /// Merges the pages that deletions have left too small. [`WriteTx::commit`] does this unless it is already done; a caller
-    /// that measures the parts of a commit calls it separately.
+    /// Merges the pages that deletions have left too small. [`WriteTx::commit`] does this unless it
+    /// is already done; a caller that measures the parts of a commit calls it separately.
     pub fn rebalance(&mut self) -> Result<(), Error> {
         self.root.rebalance(&mut self.before)?;
         self.is_balanced = true;
@@ -205,8 +205,8 @@ impl BucketState {
         }
     }
 
-    /// Writes the bucket to pages of its own, whatever its size, after the buckets inside it have been written; `None` if
-    /// nothing has changed.
+    /// Writes the bucket to pages of its own, whatever its size, after the buckets inside it have
+    /// been written; `None` if nothing has changed.
     fn write_tree(self, spill: &mut Spill<'_>) -> Result<Option<StoredBucket>, Error> {
         let Self { stored, root_page, sequence, root, fill_percent, .. } = self;
         let page = match root {
@@ -327,7 +327,8 @@ impl<'tx> BucketMut<'tx> {
         self.reborrow().into_bucket_or_new(name)
     }
 
-    /// Removes the bucket `name` inside this one and all it holds; `false` if the bucket does not exist.
+    /// Removes the bucket `name` inside this one and all it holds; `false` if the bucket does not
+    /// exist.
     pub fn delete_bucket(&mut self, name: &[u8]) -> Result<bool, Error> {
         let Before { pages, freed } = &mut *self.before;
         let value = match self.state.find(pages, name)? {
@@ -337,7 +338,8 @@ impl<'tx> BucketMut<'tx> {
         };
         let root = pages.stored_bucket(pages.meta.root.root.id, value)?.root;
         if root.id != 0 {
-            // Buckets inside it may have been removed earlier in this transaction: their pages are visited again here.
+            // Buckets inside it may have been removed earlier in this transaction: their pages are
+            // visited again here.
             let mut walk = Walk::new(pages, root);
             while let Some(place) = walk.next() {
                 let page = walk.enter(&place)?;
@@ -366,7 +368,8 @@ impl<'tx> BucketMut<'tx> {
         BucketMut { state: self.state, before: self.before }
     }
 
-    /// Like [`BucketMut::bucket`], but takes `self` by value, so that a loop can follow a path of names.
+    /// Like [`BucketMut::bucket`], but takes `self` by value, so that a loop can follow a path of
+    /// names.
     pub fn into_bucket(self, name: &[u8]) -> Result<Option<Self>, Error> {
         let Self { state, before } = self;
         if !state.buckets.contains_key(name) {

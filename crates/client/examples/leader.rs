@@ -7,7 +7,8 @@ use std::time::Duration;
 use client::concurrency::Election;
 use client::{Client, Compare, Comparison, Config, Put};
 
-/// Becomes the leader, which an observer reports, writes what only the leader may write, and resigns.
+/// Becomes the leader, which an observer reports, writes what only the leader may write, and
+/// resigns.
 pub(crate) async fn example(client: &Client) -> client::Result<()> {
     let session = client.session().ttl(10).await?;
     let mut election = Election::new(&session, "reports/leader");
@@ -16,7 +17,8 @@ pub(crate) async fn example(client: &Client) -> client::Result<()> {
     election.campaign("10.0.0.1:8080").await?;
     println!("leader: {:?}", observer.next().await?.value);
 
-    // A leader that has lost its connection, and doesn't know yet that another one leads, must not write.
+    // A leader that has lost its connection, and doesn't know yet that another one leads, must not
+    // write.
     if let Some((key, revision)) = election.lead() {
         let leads = Compare::create_revision(key.clone(), Comparison::Equal, revision);
         let answer = client.txn().when(leads).then(Put::new("reports/last", "today")).await?;

@@ -13,7 +13,8 @@ fn balance(value: Option<Bytes>) -> i64 {
     text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Moves money between two accounts in twenty transactions at the same time. The sum stays the same.
+/// Moves money between two accounts in twenty transactions at the same time. The sum stays the
+/// same.
 pub(crate) async fn example(client: &Client) -> client::Result<()> {
     client.put("accounts/ada", "100").await?;
     client.put("accounts/bob", "100").await?;

@@ -91,8 +91,8 @@ impl Client {
         self.unary(once!("AuthStatus"), pb::AuthStatusRequest {}).await
     }
 
-    /// Gets a token for a name and a password. With [`Config::user`](crate::Config::user) the client does this by
-    /// itself.
+    /// Gets a token for a name and a password. With [`Config::user`](crate::Config::user) the
+    /// client does this by itself.
     pub async fn authenticate(
         &self,
         name: impl Into<String>,

@@ -31,8 +31,8 @@ pub(crate) struct Balancer {
     wait: ReconnectWait,
 }
 
-/// The state that the connecting tasks write and calls read. Behind a lock, since both run on any thread; it is held
-/// only briefly.
+/// The state that the connecting tasks write and calls read. Behind a lock, since both run on any
+/// thread; it is held only briefly.
 #[derive(Debug)]
 struct Shared {
     table: Mutex<Table>,
@@ -159,8 +159,8 @@ impl Balancer {
         self.shared.connectivity.borrow().connections > 0
     }
 
-    /// Waits until no server can be used by this client, or until `timeout` is over, and returns the reason.
-    /// Never returns if an endpoint was connected before that.
+    /// Waits until no server can be used by this client, or until `timeout` is over, and returns
+    /// the reason. Never returns if an endpoint was connected before that.
     pub(crate) async fn never_connected(&self, timeout: Duration) -> Unconnected {
         let mut connectivity = self.shared.connectivity.subscribe();
         let first = connectivity.wait_for(|now| now.connections > 0 || now.is_refused);
@@ -253,8 +253,8 @@ async fn keep_connected(
                 });
             }
         }
-        // Reconnect at once if the connection lasted. If it was closed right after it was made, that counts as a
-        // failure.
+        // Reconnect at once if the connection lasted. If it was closed right after it was made,
+        // that counts as a failure.
         if begun.elapsed() >= reconnect_wait.first {
             wait = reconnect_wait.first;
             continue;

@@ -3,7 +3,8 @@
 //! A read is retried while the cluster is unavailable, and so is an idempotent write. Any other
 //! write is retried only if it is certain that no server has begun to process it.
 //!
-//! When a call times out, the error says why: its [`Progress`] keeps the reason for which the last attempt failed.
+//! When a call times out, the error says why: its [`Progress`] keeps the reason for which the last
+//! attempt failed.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -148,8 +149,8 @@ pub(crate) struct Caller {
     config: Config,
     identity: Arc<Identity>,
     security: Security,
-    /// The failure to connect behind the last call that timed out or found no endpoint. Callers that are made from this
-    /// one share it. Behind a lock, since calls end on any thread.
+    /// The failure to connect behind the last call that timed out or found no endpoint. Callers
+    /// that are made from this one share it. Behind a lock, since calls end on any thread.
     last_connect_error: Arc<Mutex<Option<ConnectError>>>,
 }
 
@@ -187,7 +188,8 @@ impl Caller {
         self.for_endpoints(&[endpoint.to_owned()])
     }
 
-    /// Returns a caller with the same settings, identity and endpoints, but with connections of its own.
+    /// Returns a caller with the same settings, identity and endpoints, but with connections of its
+    /// own.
     pub(crate) fn with_own_connections(&self) -> Result<Self> {
         self.for_endpoints(&self.balancer.endpoints())
     }
@@ -240,8 +242,9 @@ impl Caller {
         self.within(options, &progress, self.attempts(options, &progress, method, request)).await
     }
 
-    /// As [`Self::unary`], but a server's status is returned as it was sent. The client's own errors lose the code:
-    /// the services for locks and elections send etcd's messages with other codes.
+    /// As [`Self::unary`], but a server's status is returned as it was sent. The client's own
+    /// errors lose the code: the services for locks and elections send etcd's messages with other
+    /// codes.
     pub(crate) async fn relay_unary<Q: RequestMessage, A: ResponseMessage>(
         &self,
         options: &CallOptions,
@@ -290,7 +293,8 @@ impl Caller {
         }
     }
 
-    /// Sends the request until there is a response, or a failure after which it must not be sent again.
+    /// Sends the request until there is a response, or a failure after which it must not be sent
+    /// again.
     async fn attempts<Q: RequestMessage, A: ResponseMessage>(
         &self,
         options: &CallOptions,
@@ -329,14 +333,16 @@ impl Caller {
         progress.known().status = Some(failure.status.clone());
         let error = Error::from(failure);
         progress.on_failure(&error);
-        // Only its owner can replace the token that a relay sends, and learns from the error that it must.
+        // Only its owner can replace the token that a relay sends, and learns from the error that
+        // it must.
         let is_own_token = options.token.is_none();
         if is_own_token && attempts < self.config.attempts_max && self.wants_login(&error) {
             self.log_in(metadata.token.as_ref()).await?;
             if attempts == 1 {
                 return Ok(());
             }
-            // Wait before the next attempt: a member that lags behind may not know the new token yet.
+            // Wait before the next attempt: a member that lags behind may not know the new token
+            // yet.
         } else if !self.may_retry(method, attempts, code, &error) {
             return Err(error);
         }

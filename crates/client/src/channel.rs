@@ -1,12 +1,12 @@
 //! A connection to an endpoint. No other module knows how gRPC works.
 //!
-//! A connection has a single socket and never reconnects: once it is broken, it stays broken. A call that fails says
-//! whether its request may have reached the server. What to do next is up to the balancer, which keeps the connections,
-//! and to the caller.
+//! A connection has a single socket and never reconnects: once it is broken, it stays broken. A
+//! call that fails says whether its request may have reached the server. What to do next is up to
+//! the balancer, which keeps the connections, and to the caller.
 //!
-//! Calls queue their messages in the state that they share with the connection's task (`driver`), which owns the
-//! socket. The task reads all available data, wakes the calls that this concerns, and then writes everything that was
-//! queued meanwhile together.
+//! Calls queue their messages in the state that they share with the connection's task (`driver`),
+//! which owns the socket. The task reads all available data, wakes the calls that this concerns,
+//! and then writes everything that was queued meanwhile together.
 
 mod driver;
 mod fields;
@@ -74,8 +74,8 @@ pub(crate) struct Channel {
 #[derive(Debug)]
 struct Handle(Arc<Shared>);
 
-/// The state that calls share with the connection's task. Behind a lock, since both run on any thread. The lock is
-/// never held while the socket is read or written.
+/// The state that calls share with the connection's task. Behind a lock, since both run on any
+/// thread. The lock is never held while the socket is read or written.
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
@@ -141,7 +141,8 @@ impl Drop for Handle {
 }
 
 impl Channel {
-    /// Connects, with TLS if there is a connector. Waits until the server has shown that it uses HTTP/2.
+    /// Connects, with TLS if there is a connector. Waits until the server has shown that it uses
+    /// HTTP/2.
     ///
     /// # Errors
     /// The reason why there is no connection.
@@ -365,8 +366,8 @@ pub(crate) struct ResponseStream<A> {
 }
 
 impl<A: ResponseMessage> ResponseStream<A> {
-    /// Returns the next message, or `None` after the last if the status is OK. If the future is dropped, no message is
-    /// lost.
+    /// Returns the next message, or `None` after the last if the status is OK. If the future is
+    /// dropped, no message is lost.
     pub(crate) async fn next(&mut self) -> Result<Option<A>, Status> {
         poll_fn(|context| self.poll_next(context)).await.transpose()
     }
@@ -379,7 +380,8 @@ impl<A: ResponseMessage> ResponseStream<A> {
         })
     }
 
-    /// As [`ResponseStream::next`], for a stream that is still being opened: never returns while it is `None`.
+    /// As [`ResponseStream::next`], for a stream that is still being opened: never returns while it
+    /// is `None`.
     pub(crate) async fn next_when_open(stream: &mut Option<Self>) -> Result<Option<A>, Status> {
         match stream {
             Some(stream) => stream.next().await,

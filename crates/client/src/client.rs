@@ -25,8 +25,8 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// The oldest release that [`Config::reject_old_cluster`] accepts.
 const OLDEST: (u64, u64) = (3, 6);
 
-/// A client of a cluster. Clones share connections, which are closed when all clones, and the watchers and other
-/// streams made from them, are gone.
+/// A client of a cluster. Clones share connections, which are closed when all clones, and the
+/// watchers and other streams made from them, are gone.
 ///
 /// ```no_run
 /// # async fn example() -> client::Result<()> {
@@ -41,11 +41,13 @@ const OLDEST: (u64, u64) = (3, 6);
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
-    /// The watch streams: the first for watchers that do not require a leader, the second for those that do.
+    /// The watch streams: the first for watchers that do not require a leader, the second for those
+    /// that do.
     watches: Arc<[watch::WatchStream; 2]>,
     options: CallOptions,
     prefix: Bytes,
-    /// The highest revision that was read so far; `None` unless the handle was made by [`Client::with_ordering`].
+    /// The highest revision that was read so far; `None` unless the handle was made by
+    /// [`Client::with_ordering`].
     order: Option<Arc<AtomicI64>>,
 }
 
@@ -57,7 +59,8 @@ struct Shared {
     unread_bytes: Arc<AtomicUsize>,
     pending_changes: PendingChanges,
     session_keys: SessionKeysByLease,
-    /// The task that updates the endpoints periodically. Behind a lock, since it is started after the client was made.
+    /// The task that updates the endpoints periodically. Behind a lock, since it is started after
+    /// the client was made.
     sync: Mutex<Option<AbortHandle>>,
 }
 
@@ -121,25 +124,26 @@ impl Client {
         Self { options, ..self.clone() }
     }
 
-    /// Returns a handle whose calls fail at members that have no leader, and whose watches end there.
+    /// Returns a handle whose calls fail at members that have no leader, and whose watches end
+    /// there.
     #[must_use]
     pub fn with_require_leader(&self) -> Self {
         let options = CallOptions { require_leader: true, ..self.options.clone() };
         Self { options, ..self.clone() }
     }
 
-    /// Returns a handle whose watchers share a stream of their own, over the same connections. With very many watchers,
-    /// a server can make use of several streams.
+    /// Returns a handle whose watchers share a stream of their own, over the same connections. With
+    /// very many watchers, a server can make use of several streams.
     #[must_use]
     pub fn with_watch_stream(&self) -> Self {
         Self { watches: Arc::default(), ..self.clone() }
     }
 
-    /// Returns a handle that sees only the keys with this prefix, and sees them without it: the prefix is added to the
-    /// keys in requests, and removed from those in responses.
+    /// Returns a handle that sees only the keys with this prefix, and sees them without it: the
+    /// prefix is added to the keys in requests, and removed from those in responses.
     ///
-    /// This applies to operations, watches, the keys of leases, and everything that is built on them. It does not apply
-    /// to [`Client::lock`], which the server carries out.
+    /// This applies to operations, watches, the keys of leases, and everything that is built on
+    /// them. It does not apply to [`Client::lock`], which the server carries out.
     ///
     /// ```
     /// # async fn example(client: client::Client) -> client::Result<()> {
@@ -183,9 +187,9 @@ impl Client {
         self.shared.caller.balancer.endpoints()
     }
 
-    /// The failure to connect behind the last [`Error::Unreachable`] or [`Error::DeadlineExceeded`] of this client, or of a
-    /// handle that was made from it. `None` if there was no such error, or the last one had another cause, such as a slow
-    /// server.
+    /// The failure to connect behind the last [`Error::Unreachable`] or [`Error::DeadlineExceeded`]
+    /// of this client, or of a handle that was made from it. `None` if there was no such error, or
+    /// the last one had another cause, such as a slow server.
     ///
     /// ```
     /// # async fn example(client: client::Client) {
@@ -207,7 +211,8 @@ impl Client {
     /// Replaces the endpoints, for all clones.
     ///
     /// # Errors
-    /// If `endpoints` is empty, or one of them can never be used. The client then keeps its old endpoints.
+    /// If `endpoints` is empty, or one of them can never be used. The client then keeps its old
+    /// endpoints.
     pub fn set_endpoints<E: Into<String>>(
         &self,
         endpoints: impl IntoIterator<Item = E>,
@@ -324,8 +329,8 @@ impl Client {
         self.order.as_deref()
     }
 
-    /// Records the revision of a response. Returns whether the response may be shown: it must not be older than
-    /// `asked`, the highest revision that was known when the request was sent.
+    /// Records the revision of a response. Returns whether the response may be shown: it must not
+    /// be older than `asked`, the highest revision that was known when the request was sent.
     pub(crate) fn is_in_order(order: &AtomicI64, asked: i64, revision: i64) -> bool {
         order.fetch_max(revision, Ordering::Relaxed);
         revision >= asked

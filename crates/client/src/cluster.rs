@@ -84,7 +84,8 @@ impl Client {
         self.unary(REMOVE, MemberRemoveRequest { id }).await
     }
 
-    /// Like [`Client::member_remove`], and keeps the member from adding itself again with `--join`. Only `etcdctl` calls this.
+    /// Like [`Client::member_remove`], and keeps the member from adding itself again with `--join`.
+    /// Only `etcdctl` calls this.
     ///
     /// # Errors
     /// If the cluster rejects it, or the request fails.

@@ -5,8 +5,9 @@
 //! applications in Go and in Rust can share a lock or a queue. What belongs to a [`Session`], such
 //! as a lock, ends with it, since the keys are attached to its lease.
 //!
-//! Futures of this module can be dropped, for example by a `select!` or a timeout. A task then completes or undoes what
-//! they have begun, and later operations of the same client on the same keys wait for that.
+//! Futures of this module can be dropped, for example by a `select!` or a timeout. A task then
+//! completes or undoes what they have begun, and later operations of the same client on the same
+//! keys wait for that.
 
 mod attempt;
 mod barrier;

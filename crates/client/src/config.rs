@@ -7,8 +7,8 @@ use crate::error::{Error, Result};
 use crate::login::Credentials;
 use crate::security::Tls;
 
-/// The default limit for requests, in bytes: the 1.5 MiB that a server accepts by default, plus the 0.5 MiB that it
-/// allows for the rest of the message.
+/// The default limit for requests, in bytes: the 1.5 MiB that a server accepts by default, plus the
+/// 0.5 MiB that it allows for the rest of the message.
 pub const SEND_BYTES_MAX: usize = 2 << 20;
 
 /// The default limit for responses, in bytes. It is 2 GiB, since a range may be large.
@@ -76,8 +76,9 @@ pub struct Config {
 }
 
 impl Config {
-    /// Configures a client for the members at these endpoints: `https://host:port`, `http://host:port`, `host:port`,
-    /// `unixs://path` or `unix://path`. Different kinds can be mixed.
+    /// Configures a client for the members at these endpoints: `https://host:port`,
+    /// `http://host:port`, `host:port`, `unixs://path` or `unix://path`. Different kinds can be
+    /// mixed.
     #[must_use]
     pub fn new<E: Into<String>>(endpoints: impl IntoIterator<Item = E>) -> Self {
         Self {
@@ -106,24 +107,26 @@ impl Config {
     /// first keep-alive of a lease whose TTL is not known may take a second longer, and at least
     /// five seconds.
     ///
-    /// As in etcd's own client, this is not a limit for connecting: calls wait until an endpoint is connected, for at
-    /// most [`Config::timeout`].
+    /// As in etcd's own client, this is not a limit for connecting: calls wait until an endpoint is
+    /// connected, for at most [`Config::timeout`].
     #[must_use]
     pub fn dial_timeout(mut self, timeout: Duration) -> Self {
         self.dial_timeout = Some(timeout);
         self
     }
 
-    /// Sets how long one attempt to connect to an endpoint may take, from the lookup of its name to the server's first
-    /// message; 20 seconds by default. After a failed attempt the client tries again, and calls keep waiting.
+    /// Sets how long one attempt to connect to an endpoint may take, from the lookup of its name to
+    /// the server's first message; 20 seconds by default. After a failed attempt the client tries
+    /// again, and calls keep waiting.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// Sets how long a call may take, including all retries. For watches and other streams this is the time until the
-    /// server begins to respond. [`Client::with_timeout`](crate::Client::with_timeout) sets it for some calls only.
+    /// Sets how long a call may take, including all retries. For watches and other streams this is
+    /// the time until the server begins to respond.
+    /// [`Client::with_timeout`](crate::Client::with_timeout) sets it for some calls only.
     ///
     /// By default a call takes as long as it needs, also if it must wait for a server to start.
     #[must_use]
@@ -144,8 +147,9 @@ impl Config {
         self
     }
 
-    /// Sends a ping when a server has been silent for `time`, and closes the connection if the server stays silent for
-    /// another `timeout`. Servers disconnect clients that ping too often (etcd: more often than every five seconds).
+    /// Sends a ping when a server has been silent for `time`, and closes the connection if the
+    /// server stays silent for another `timeout`. Servers disconnect clients that ping too often
+    /// (etcd: more often than every five seconds).
     #[must_use]
     pub fn keep_alive(mut self, time: Duration, timeout: Duration) -> Self {
         self.keep_alive = Some(KeepAlive { time, timeout });
@@ -161,8 +165,8 @@ impl Config {
 
     /// Sets how TLS is used. This applies to all endpoints that don't begin with `http://`.
     ///
-    /// Without this, connections to `https://` and `unixs:` endpoints use the settings of [`Tls::new`], and all others
-    /// are not encrypted.
+    /// Without this, connections to `https://` and `unixs:` endpoints use the settings of
+    /// [`Tls::new`], and all others are not encrypted.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
@@ -192,8 +196,8 @@ impl Config {
         self
     }
 
-    /// Sets the maximum size of a response, in bytes; [`RECEIVE_BYTES_MAX`] by default. It must not be lower than that
-    /// of a request.
+    /// Sets the maximum size of a response, in bytes; [`RECEIVE_BYTES_MAX`] by default. It must not
+    /// be lower than that of a request.
     #[must_use]
     pub fn receive_bytes_max(mut self, bytes: usize) -> Self {
         self.receive_bytes_max = bytes;
@@ -217,7 +221,8 @@ impl Config {
         self
     }
 
-    /// Makes [`Client::connect`](crate::Client::connect) fail if a member is older than the last minor release, 3.6.
+    /// Makes [`Client::connect`](crate::Client::connect) fail if a member is older than the last
+    /// minor release, 3.6.
     #[must_use]
     pub fn reject_old_cluster(mut self) -> Self {
         self.reject_old_cluster = true;

@@ -4,7 +4,8 @@ use std::{fmt, io};
 
 use crate::endpoint::Target;
 
-/// Why an attempt to connect to an endpoint failed; see [`Client::last_connect_error`](crate::Client::last_connect_error).
+/// Why an attempt to connect to an endpoint failed; see
+/// [`Client::last_connect_error`](crate::Client::last_connect_error).
 #[derive(Clone, Debug)]
 pub struct ConnectError {
     target: Target,
@@ -26,7 +27,8 @@ pub enum ConnectErrorKind {
     /// The server's first message could not be read. With TLS 1.3, a server rejects a client's
     /// certificate at this step.
     Preface,
-    /// The server closed a connection without TLS before it sent anything. Servers that want TLS do that.
+    /// The server closed a connection without TLS before it sent anything. Servers that want TLS do
+    /// that.
     ClosedAtOnce,
     /// The server responded with TLS on a plaintext connection.
     WantsTls,
@@ -45,8 +47,8 @@ pub(crate) struct ConnectFailure {
     cause: String,
     #[cfg(feature = "tls")]
     tls: Option<tls::Failure>,
-    /// Whether there is a server that this client can't work with, such as one that wants TLS, so that waiting does not
-    /// help.
+    /// Whether there is a server that this client can't work with, such as one that wants TLS, so
+    /// that waiting does not help.
     is_permanent: bool,
 }
 
@@ -95,7 +97,8 @@ impl ConnectFailure {
             cause: error.to_string(),
             #[cfg(feature = "tls")]
             tls: tls::Failure::of(error),
-            // A broken connection says nothing about the next one. A problem with a certificate remains.
+            // A broken connection says nothing about the next one. A problem with a certificate
+            // remains.
             is_permanent: matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other),
         }
     }

@@ -7,11 +7,11 @@ use crate::error::{Error, Result};
 pub(crate) enum Target {
     /// `host:port`, which is also the authority.
     Tcp(String),
-    /// The path of a Unix socket. The authority is the name of the file, or `localhost` if that name is not valid in an
-    /// authority.
+    /// The path of a Unix socket. The authority is the name of the file, or `localhost` if that
+    /// name is not valid in an authority.
     Unix(String),
-    /// An address that can't be connected to, and the reason. As in clientv3, this is an error only when the client
-    /// tries to connect, since other endpoints may work.
+    /// An address that can't be connected to, and the reason. As in clientv3, this is an error only
+    /// when the client tries to connect, since other endpoints may work.
     Nowhere(String, &'static str),
 }
 
@@ -29,7 +29,8 @@ pub(crate) enum Scheme {
 }
 
 impl Scheme {
-    /// Reads the scheme at the beginning of an endpoint. As in Go, `http` and `https` may be in any letter case.
+    /// Reads the scheme at the beginning of an endpoint. As in Go, `http` and `https` may be in any
+    /// letter case.
     pub(crate) fn of(endpoint: &str) -> Self {
         match endpoint.split_once("://") {
             Some((scheme, _)) if scheme.eq_ignore_ascii_case("http") => Self::Plain,
@@ -41,8 +42,8 @@ impl Scheme {
 }
 
 impl Target {
-    /// Parses `http://host:port`, `https://host:port`, `host:port`, `unix:path`, `unix://path` or `unix:///path`, or
-    /// the last three with `unixs`.
+    /// Parses `http://host:port`, `https://host:port`, `host:port`, `unix:path`, `unix://path` or
+    /// `unix:///path`, or the last three with `unixs`.
     pub(crate) fn parse(endpoint: &str) -> Result<Self> {
         let path = ["unix:", "unixs:"].iter().find_map(|scheme| endpoint.strip_prefix(scheme));
         if let Some(path) = path {
@@ -81,7 +82,8 @@ impl Target {
         }
     }
 
-    /// The name that the server's certificate must be valid for: the authority up to its last colon.
+    /// The name that the server's certificate must be valid for: the authority up to its last
+    /// colon.
     #[cfg(any(feature = "tls", test))]
     pub(crate) fn host(&self) -> &str {
         let authority = self.authority();

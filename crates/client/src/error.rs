@@ -34,8 +34,8 @@ pub enum Error {
     /// The call timed out. A write may have taken effect.
     #[error("context deadline exceeded{}", after_colon(.connection.as_deref()))]
     DeadlineExceeded {
-        /// Why no endpoint is connected, or how the last attempt failed. `None` if the first request was sent and not
-        /// answered.
+        /// Why no endpoint is connected, or how the last attempt failed. `None` if the first
+        /// request was sent and not answered.
         connection: Option<String>,
     },
     /// The client has reached no endpoint within
@@ -95,7 +95,8 @@ pub enum Error {
     /// The received snapshot is incomplete or corrupted.
     #[error("{0}")]
     Snapshot(String),
-    /// A request of [`Client::http`](crate::Client::http) was sent, but the response is missing, invalid or too large.
+    /// A request of [`Client::http`](crate::Client::http) was sent, but the response is missing,
+    /// invalid or too large.
     #[error("no valid HTTP response: {0}")]
     Http(String),
     /// Another session holds the lock.
@@ -125,7 +126,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns the gRPC code: that of the server, or the most suitable one for an error of the client.
+    /// Returns the gRPC code: that of the server, or the most suitable one for an error of the
+    /// client.
     #[must_use]
     pub fn code(&self) -> Code {
         match self {
@@ -218,14 +220,15 @@ impl Error {
         }
     }
 
-    /// The error of a call that timed out, for this reason. `is_open` says whether the call may have taken effect.
+    /// The error of a call that timed out, for this reason. `is_open` says whether the call may
+    /// have taken effect.
     pub(crate) fn timed_out(reason: Option<String>, is_open: bool) -> Self {
         let end = if is_open { IS_OPEN } else { "" };
         Self::DeadlineExceeded { connection: reason.map(|reason| reason + end) }
     }
 
-    /// The error of a call while no endpoint was ever connected. The advice is part of the field, since a `main` that
-    /// returns an error prints its fields.
+    /// The error of a call while no endpoint was ever connected. The advice is part of the field,
+    /// since a `main` that returns an error prints its fields.
     pub(crate) fn unreachable(why: &Unconnected) -> Self {
         let advice = why.failure().map_or(GENERAL_ADVICE, ConnectError::advice);
         Self::Unreachable { reason: format!("{why}. {advice}") }
@@ -260,8 +263,8 @@ fn after_colon(reason: Option<&str>) -> String {
     reason.map_or_else(String::new, |reason| format!(": {reason}"))
 }
 
-/// The message that clientv3 has for an error. It does not know some of the server's errors, and shows them as gRPC
-/// statuses.
+/// The message that clientv3 has for an error. It does not know some of the server's errors, and
+/// shows them as gRPC statuses.
 fn in_go(error: api::Error) -> String {
     use api::Error as E;
     match error {

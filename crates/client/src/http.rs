@@ -189,14 +189,16 @@ async fn exchange(
         response = &mut response => return response,
         end = connection => end,
     };
-    // The response may be complete although the connection has ended badly. If not, the connection knows the cause.
+    // The response may be complete although the connection has ended badly. If not, the connection
+    // knows the cause.
     response.await.map_err(|error| match end {
         Ok(()) => error,
         Err(cause) => cause.into(),
     })
 }
 
-/// Describes a failed exchange. hyper keeps the details, such as a TLS alert, in the error's sources.
+/// Describes a failed exchange. hyper keeps the details, such as a TLS alert, in the error's
+/// sources.
 fn failure(error: &(dyn StdError + 'static)) -> Error {
     if error.is::<LengthLimitError>() {
         return Error::Http(format!("the body is larger than {} MiB", BODY_BYTES_MAX >> 20));

@@ -67,8 +67,8 @@ impl Client {
         Txn::with_client(self.clone())
     }
 
-    /// Compacts the history: earlier revisions than `revision` can no longer be read or watched. With `physical`, the
-    /// call returns only when their data was removed from the database.
+    /// Compacts the history: earlier revisions than `revision` can no longer be read or watched.
+    /// With `physical`, the call returns only when their data was removed from the database.
     ///
     /// If the future is dropped, the request may or may not take effect.
     ///
@@ -85,8 +85,8 @@ impl Client {
         Watch::new(self.clone(), key)
     }
 
-    /// Asks the server to send a progress notification to all watchers on this handle's stream. The server does so once
-    /// all of them have caught up.
+    /// Asks the server to send a progress notification to all watchers on this handle's stream. The
+    /// server does so once all of them have caught up.
     pub fn request_progress(&self) {
         // Sending fails only if the runtime is shutting down.
         let _ = self.watch_stream().send(Command::Progress);
@@ -163,8 +163,8 @@ impl Client {
         Ok(response)
     }
 
-    /// Waits until no key that `is_meant` selects is pending. Returns a handle whose timeout is what remains of this
-    /// one's.
+    /// Waits until no key that `is_meant` selects is pending. Returns a handle whose timeout is
+    /// what remains of this one's.
     pub(crate) async fn after_pending_changes(
         &self,
         is_meant: impl Fn(&Bytes) -> bool,

@@ -129,8 +129,8 @@ impl Client {
         self.unary(LEASES, LeaseLeasesRequest {}).await
     }
 
-    /// Keeps a lease alive until the returned value is dropped. The lease is renewed each time that a third of its TTL
-    /// has passed.
+    /// Keeps a lease alive until the returned value is dropped. The lease is renewed each time that
+    /// a third of its TTL has passed.
     #[must_use = "the lease is kept alive as long as this lives"]
     pub fn lease_keep_alive(&self, id: i64) -> LeaseKeepAlive {
         self.keep_alive(id, None)

@@ -168,7 +168,8 @@ impl Leasing {
         if request.serializable || !keys.cache.may_acquire(&request.key) {
             return keys.fetch(get).await;
         }
-        // A task does this, since a lease that was taken must be watched even if this future is dropped.
+        // A task does this, since a lease that was taken must be watched even if this future is
+        // dropped.
         let acquired = tokio::spawn(Arc::clone(keys).acquire(get.request, session.lease())).await;
         acquired.map_err(|_| Error::Unexpected("the runtime is shutting down"))?
     }
@@ -202,7 +203,8 @@ impl Kv for Leasing {
     }
 }
 
-/// Keeps a session open. When one ends, its leases are gone, so the cache is cleared and a new session begins.
+/// Keeps a session open. When one ends, its leases are gone, so the cache is cleared and a new
+/// session begins.
 async fn keep_session(keys: Arc<Keys>, sender: watch::Sender<SessionState>) {
     loop {
         match keys.client.session().ttl(TTL_S).await {
@@ -353,7 +355,8 @@ impl Keys {
         let known = if end.is_empty() {
             held.iter().find(|held| held.key == *key).map_or(0, |held| held.revision)
         } else {
-            // A single revision is compared with all leases in the range. So the condition is a range without leases.
+            // A single revision is compared with all leases in the range. So the condition is a
+            // range without leases.
             0
         };
         let condition = Compare::create_revision(start, Comparison::Less, known.saturating_add(1));
@@ -427,7 +430,8 @@ async fn monitor(keys: Arc<Keys>, key: Bytes, mut known: Option<i64>) {
                 }
             }
         }
-        // Events may have been missed, so the cached value can't be used until the key is read again.
+        // Events may have been missed, so the cached value can't be used until the key is read
+        // again.
         keys.cache.evict_older(&key, i64::MAX);
         match keys.client.get(lease_key.clone()).await {
             Ok(answer) => {

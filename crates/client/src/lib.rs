@@ -50,8 +50,9 @@
 //! }
 //! ```
 //!
-//! Requests are builders: their methods set options, and `.await` sends them. Builders made with `new`, such as
-//! [`Put::new`], are not sent but added to a transaction. Responses are the protobuf messages of etcd's API.
+//! Requests are builders: their methods set options, and `.await` sends them. Builders made with
+//! `new`, such as [`Put::new`], are not sent but added to a transaction. Responses are the protobuf
+//! messages of etcd's API.
 //!
 //! # What is where
 //!
@@ -88,9 +89,9 @@
 //!
 //! # Streams
 //!
-//! Each type with a method `next`, such as [`Watcher`], [`LeaseKeepAlive`] and [`Observer`](concurrency::Observer), is also
-//! a [`Stream`](futures_core::Stream) of the same items, each in a `Result`. So the combinators of `futures` and
-//! `tokio-stream` work with it.
+//! Each type with a method `next`, such as [`Watcher`], [`LeaseKeepAlive`] and
+//! [`Observer`](concurrency::Observer), is also a [`Stream`](futures_core::Stream) of the same
+//! items, each in a `Result`. So the combinators of `futures` and `tokio-stream` work with it.
 //!
 //! # Features
 //!
@@ -103,10 +104,11 @@
 //!
 //! # Dropped futures
 //!
-//! Any future of this crate can be dropped before it is ready, for example by a `select!` or a timeout. The
-//! documentation of each call says what that means for it. In short: a dropped read, or a dropped `next` of a stream,
-//! loses nothing. A dropped write may or may not take effect, as after an error for which
-//! [`Error::may_have_taken_effect`] is true. The futures of [`concurrency`] clean up after themselves.
+//! Any future of this crate can be dropped before it is ready, for example by a `select!` or a
+//! timeout. The documentation of each call says what that means for it. In short: a dropped read,
+//! or a dropped `next` of a stream, loses nothing. A dropped write may or may not take effect, as
+//! after an error for which [`Error::may_have_taken_effect`] is true. The futures of
+//! [`concurrency`] clean up after themselves.
 
 pub mod auth;
 mod balancer;
@@ -147,7 +149,8 @@ pub use api::Status;
 pub use api::etcdserverpb::ResponseHeader;
 pub use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 
-/// The responses that a [`ResponseOp`] can contain. A `ResponseOp` also converts into an [`OpResponse`].
+/// The responses that a [`ResponseOp`] can contain. A `ResponseOp` also converts into an
+/// [`OpResponse`].
 pub use api::etcdserverpb::response_op;
 
 pub use client::Client;

@@ -50,8 +50,8 @@ impl Client {
         self.unary(ALARM, AlarmRequest { action, member_id, alarm }).await
     }
 
-    /// Disarms an alarm of a member, and returns what was disarmed. Member 0 with [`AlarmType::None`] means all active
-    /// alarms.
+    /// Disarms an alarm of a member, and returns what was disarmed. Member 0 with
+    /// [`AlarmType::None`] means all active alarms.
     ///
     /// If the future is dropped, some of the alarms may be disarmed.
     ///
@@ -93,7 +93,8 @@ impl Client {
         self.unary_at(endpoint, DEFRAGMENT, DefragmentRequest {}).await
     }
 
-    /// Returns a hash of the keys up to a revision (0: the current one), from the member at this endpoint.
+    /// Returns a hash of the keys up to a revision (0: the current one), from the member at this
+    /// endpoint.
     ///
     /// The future can be dropped at any time.
     ///
@@ -113,7 +114,8 @@ impl Client {
         self.unary_at(endpoint, HASH, HashRequest {}).await
     }
 
-    /// Transfers the leadership to another member. The leader must be the only endpoint of the client.
+    /// Transfers the leadership to another member. The leader must be the only endpoint of the
+    /// client.
     ///
     /// If the future is dropped, the request may or may not take effect.
     ///

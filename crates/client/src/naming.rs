@@ -1,5 +1,5 @@
-//! Service discovery: endpoints that are stored below the name of a service, in the format of etcd's `naming/endpoints`
-//! package.
+//! Service discovery: endpoints that are stored below the name of a service, in the format of
+//! etcd's `naming/endpoints` package.
 //!
 //! ```
 //! # async fn example(client: client::Client) -> client::Result<()> {
@@ -60,8 +60,8 @@ pub enum Update {
         key: String,
         /// The endpoint itself.
         endpoint: Endpoint,
-        /// The lease that the endpoint is attached to; 0 for none. [`EndpointWatcher`] does not report it, and always
-        /// has 0 here.
+        /// The lease that the endpoint is attached to; 0 for none. [`EndpointWatcher`] does not
+        /// report it, and always has 0 here.
         lease: i64,
     },
     /// Removes an endpoint.
@@ -231,7 +231,8 @@ enum State {
 }
 
 impl State {
-    /// Begins to follow a new watch. The initial updates lead from the `known` endpoints to those at its start.
+    /// Begins to follow a new watch. The initial updates lead from the `known` endpoints to those
+    /// at its start.
     fn watching(known: &BTreeSet<String>, Start { existing, watcher }: Start) -> Self {
         let gone = known.iter().filter(|key| !existing.contains_key(*key));
         let mut initial_updates: Vec<Update> =
@@ -253,8 +254,9 @@ impl RefUnwindSafe for EndpointWatcher {}
 pub type Endpoints = EndpointWatcher;
 
 impl EndpointWatcher {
-    /// Returns the next changes. The first ones add the endpoints that exist already. If the history that this follows
-    /// is compacted, it reads the endpoints again and continues. An error is the last item.
+    /// Returns the next changes. The first ones add the endpoints that exist already. If the
+    /// history that this follows is compacted, it reads the endpoints again and continues. An error
+    /// is the last item.
     ///
     /// If the future is dropped, nothing is lost: the next call continues where it stopped.
     pub async fn next(&mut self) -> Option<Result<Vec<Update>>> {

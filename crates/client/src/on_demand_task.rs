@@ -15,7 +15,8 @@ impl<Command> Default for OnDemandTask<Command> {
 }
 
 impl<Command: Send + 'static> OnDemandTask<Command> {
-    /// Returns the channel to the task. Starts the task with `run` if it has not been started yet, or has ended.
+    /// Returns the channel to the task. Starts the task with `run` if it has not been started yet,
+    /// or has ended.
     pub(crate) fn commands<Task>(
         &self,
         run: impl FnOnce(mpsc::UnboundedReceiver<Command>) -> Task,

@@ -1,8 +1,10 @@
-//! Keys that are still being changed for a call that was dropped, and how later calls wait for them.
+//! Keys that are still being changed for a call that was dropped, and how later calls wait for
+//! them.
 //!
-//! A future of [`concurrency`](crate::concurrency) can be dropped while the cluster changes a key for it. A task then
-//! completes the change, and undoes it if it is no longer needed. Until that is done, the key is marked as pending:
-//! operations of the same client that concern it wait. So they see the same state as if the call had not been dropped.
+//! A future of [`concurrency`](crate::concurrency) can be dropped while the cluster changes a key
+//! for it. A task then completes the change, and undoes it if it is no longer needed. Until that is
+//! done, the key is marked as pending: operations of the same client that concern it wait. So they
+//! see the same state as if the call had not been dropped.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -59,8 +61,8 @@ impl PendingChanges {
         let _ = keys.wait_for(|keys| !keys.values().any(&is_meant)).await;
     }
 
-    /// Starts a change of this key in a task, which completes it even if the returned future is dropped. The result of
-    /// the change is then dropped before the key is settled.
+    /// Starts a change of this key in a task, which completes it even if the returned future is
+    /// dropped. The result of the change is then dropped before the key is settled.
     ///
     /// # Errors
     /// If the runtime shuts down.
@@ -86,7 +88,8 @@ impl PendingChanges {
     }
 }
 
-/// Waits for a change. If this is dropped before the change has ended, the key is marked as pending.
+/// Waits for a change. If this is dropped before the change has ended, the key is marked as
+/// pending.
 struct Waiter<'a> {
     pending_changes: &'a PendingChanges,
     key: &'a Bytes,

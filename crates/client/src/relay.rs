@@ -1,7 +1,7 @@
 //! Makes calls on behalf of other clients, for proxies.
 //!
-//! A [`Relay`] uses the connections of a [`Client`] and its rules for retries, but sends the token of the client that
-//! it stands for. It passes messages on as bytes, without decoding them.
+//! A [`Relay`] uses the connections of a [`Client`] and its rules for retries, but sends the token
+//! of the client that it stands for. It passes messages on as bytes, without decoding them.
 
 #[cfg(feature = "tls")]
 use std::io;
@@ -38,8 +38,8 @@ pub enum Retry {
 pub struct Relay(Client);
 
 impl Relay {
-    /// Makes a relay for the owner of `token`. `client` should have no credentials, since calls without a token would
-    /// use them.
+    /// Makes a relay for the owner of `token`. `client` should have no credentials, since calls
+    /// without a token would use them.
     #[must_use]
     pub fn new(client: &Client, token: Option<Arc<str>>, require_leader: bool) -> Self {
         let token = token.map(Into::into);
@@ -61,9 +61,11 @@ impl Relay {
         self.0.execute(op).await.map_err(status)
     }
 
-    /// Opens a stream, sends `first` on it, and returns when the member has begun to respond. It is not retried.
+    /// Opens a stream, sends `first` on it, and returns when the member has begun to respond. It is
+    /// not retried.
     ///
-    /// Responses that are not read use up the flow-control window, which all calls to that member share.
+    /// Responses that are not read use up the flow-control window, which all calls to that member
+    /// share.
     pub async fn stream(
         &self,
         rpc: Rpc,
@@ -108,7 +110,8 @@ impl Stream {
         }
     }
 
-    /// Returns the next response, or `None` after the last. If the future is dropped, no response is lost.
+    /// Returns the next response, or `None` after the last. If the future is dropped, no response
+    /// is lost.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         Ok(self.responses.next().await?.map(|Encoded(bytes)| bytes))
     }
@@ -138,8 +141,8 @@ pub fn connection_error(client: &Client) -> Option<String> {
     client.caller().balancer.unconnected().map(|why| why.to_string())
 }
 
-/// Connects to an endpoint for a protocol other than gRPC, with `tls` if the client would encrypt the connection.
-/// Returns the socket and the endpoint's authority.
+/// Connects to an endpoint for a protocol other than gRPC, with `tls` if the client would encrypt
+/// the connection. Returns the socket and the endpoint's authority.
 #[cfg(feature = "tls")]
 #[deprecated(note = "use `Client::http` for a member's pages")]
 pub async fn connect(

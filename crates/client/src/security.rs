@@ -50,7 +50,8 @@ impl Tls {
         Self::default()
     }
 
-    /// Checks whether TLS can be used with these settings. [`Client::connect`](crate::Client::connect) checks the same.
+    /// Checks whether TLS can be used with these settings.
+    /// [`Client::connect`](crate::Client::connect) checks the same.
     ///
     /// # Errors
     /// If a file can't be used, or the settings contradict each other.
@@ -104,14 +105,15 @@ impl Tls {
         Self(self.0.with_cert_pem(cert, key))
     }
 
-    /// Sets the name that the servers' certificates must be valid for. By default this is the host of the endpoint.
+    /// Sets the name that the servers' certificates must be valid for. By default this is the host
+    /// of the endpoint.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.0.server_name = Some(name.into());
         self
     }
 
-    /// Trusts any server. This is for tests only: anyone between the client and the server can then read and change all
-    /// data.
+    /// Trusts any server. This is for tests only: anyone between the client and the server can then
+    /// read and change all data.
     pub fn skip_verification(mut self) -> Self {
         self.0.insecure_skip_verify = true;
         self
@@ -142,13 +144,14 @@ impl Security {
     /// Those of [`Tls::check`].
     pub(crate) fn new(tls: Option<&Tls>) -> Result<Self> {
         let security = Self { settings: tls.cloned(), ..Self::default() };
-        // Reads the user's files now, so that a wrong one is reported even if no endpoint uses TLS yet.
+        // Reads the user's files now, so that a wrong one is reported even if no endpoint uses TLS
+        // yet.
         security.connector(Scheme::Any)?;
         Ok(security)
     }
 
-    /// Returns the connector for gRPC calls to endpoints with this scheme; `None` if connections to them are not
-    /// encrypted.
+    /// Returns the connector for gRPC calls to endpoints with this scheme; `None` if connections to
+    /// them are not encrypted.
     ///
     /// # Errors
     /// If the settings can't be used.

@@ -1,4 +1,5 @@
-//! SHA-256 from AWS-LC if TLS links that anyway. On a CPU without SHA instructions, it is twice as fast as the crate `sha2`.
+//! SHA-256 from AWS-LC if TLS links that anyway. On a CPU without SHA instructions, it is twice as
+//! fast as the crate `sha2`.
 
 #[cfg(feature = "tls")]
 use aws_lc_rs::digest::{Context, SHA256};

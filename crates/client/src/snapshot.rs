@@ -57,7 +57,8 @@ impl Client {
         })
     }
 
-    /// Saves the database of the member that responds. With a single endpoint it is certain which member that is.
+    /// Saves the database of the member that responds. With a single endpoint it is certain which
+    /// member that is.
     ///
     /// The data is first written to a file that is named like `path`, with `.part` appended. When
     /// it is complete, it is checked against its trailer, fsynced, and renamed to `path`. If the

@@ -53,15 +53,17 @@ static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
 pub struct WatchResponse {
     /// The header of the server's response, with the member and its revision.
     pub header: pb::ResponseHeader,
-    /// The events, in the order of their revisions. All events of a revision are in the same response.
+    /// The events, in the order of their revisions. All events of a revision are in the same
+    /// response.
     pub events: Vec<Event>,
-    /// Whether this is the notification that the watcher was created. Only with [`Watch::created_notify`].
+    /// Whether this is the notification that the watcher was created. Only with
+    /// [`Watch::created_notify`].
     pub created: bool,
 }
 
 impl WatchResponse {
-    /// Whether this is a progress notification, which says that there were no further events up to the revision in the
-    /// header.
+    /// Whether this is a progress notification, which says that there were no further events up to
+    /// the revision in the header.
     #[must_use]
     pub fn is_progress_notify(&self) -> bool {
         self.events.is_empty() && !self.created
@@ -191,8 +193,8 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Returns the next response. An error is the last item. If the future is dropped, nothing is lost: the next call
-    /// continues where it stopped.
+    /// Returns the next response. An error is the last item. If the future is dropped, nothing is
+    /// lost: the next call continues where it stopped.
     pub async fn next(&mut self) -> Option<Result<WatchResponse>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }

@@ -49,8 +49,8 @@ pub struct Command<A: 'static> {
     pub bare_usage: bool,
     /// Whether the command is omitted from lists and suggestions.
     pub hidden: bool,
-    /// Whether etcd's tool lacks this command. It is then listed apart and found only by its full name, so that
-    /// abbreviations have the same meaning as in etcd's tool.
+    /// Whether etcd's tool lacks this command. It is then listed apart and found only by its full
+    /// name, so that abbreviations have the same meaning as in etcd's tool.
     pub extra: bool,
     /// Whether long flags may also have one dash, as in Go's `flag`.
     pub single_dash: bool,
@@ -275,8 +275,8 @@ impl<A: Copy> Node<A> {
         matches!(self.command.action, Some(Step::Help))
     }
 
-    /// Whether the command is offered to users: it is not hidden, and it or a subcommand has an action. False for
-    /// `help`.
+    /// Whether the command is offered to users: it is not hidden, and it or a subcommand has an
+    /// action. False for `help`.
     pub(crate) fn is_available(&self) -> bool {
         let runs = self.command.action.is_some() || self.children.iter().any(Self::is_available);
         !self.command.hidden && !self.is_help() && runs
@@ -291,7 +291,8 @@ impl<A: Copy> Node<A> {
 }
 
 impl<A: Copy> Program<A> {
-    /// Builds the tree with the command `help` and, only if this line calls it, the completion command.
+    /// Builds the tree with the command `help` and, only if this line calls it, the completion
+    /// command.
     fn tree(&self, words: &[Vec<u8>]) -> Node<A> {
         let mut root = Node::new(&self.root);
         let help = Command {
@@ -337,7 +338,8 @@ impl<A: Copy> Program<A> {
             if found.path.iter().any(|node| node.command.extra) {
                 *text = Text::unknown_command(format!("{unknown}; {advice}"), &line);
             } else {
-                // DIFF(etcd): cobra prints only the help, and succeeds. The exit code stays, because scripts read it.
+                // DIFF(etcd): cobra prints only the help, and succeeds. The exit code stays,
+                // because scripts read it.
                 text.stderr += &format!("Warning: {unknown}, so nothing was done; {advice}\n");
             }
         }
@@ -387,7 +389,8 @@ impl<A: Copy> Program<A> {
         }
     }
 
-    /// Parses words as the flags and arguments of one command, for programs that read commands from their input.
+    /// Parses words as the flags and arguments of one command, for programs that read commands from
+    /// their input.
     ///
     /// # Errors
     /// In pflag's words.

@@ -1,5 +1,6 @@
-//! Lists the candidates for completing a command line, in the protocol of cobra's scripts. Each candidate has a line,
-//! with a tab and a description. The last line tells the shell how to use them.
+//! Lists the candidates for completing a command line, in the protocol of cobra's scripts. Each
+//! candidate has a line, with a tab and a description. The last line tells the shell how to use
+//! them.
 
 use crate::command::{Node, Program, Text};
 use crate::flag::{Flag, Input, Kind, Origin};
@@ -67,7 +68,8 @@ fn candidates<A: Copy>(
     let node = found.last();
     let mut input = program.input(&found.path);
     let position = position(&input, &found.words, last);
-    // After `--`, no word is a flag. If there was a `--` already, the one added here counts as an argument.
+    // After `--`, no word is a flag. If there was a `--` already, the one added here counts as an
+    // argument.
     let count = |input: &mut Input, words: &[Vec<u8>]| {
         let failed = input.parse(words);
         failed.map(|()| input.args.len())

@@ -1,5 +1,5 @@
-//! Finds the command that a command line names. Flags may come before and between the names of commands, so the search
-//! must know which flags take the next word as their value.
+//! Finds the command that a command line names. Flags may come before and between the names of
+//! commands, so the search must know which flags take the next word as their value.
 
 use crate::command::{COMPLETE, COMPLETE_BARE, Found, Node};
 use crate::flag::{Flag, Kind};
@@ -44,8 +44,8 @@ pub(crate) fn called_as_bare(words: &[Vec<u8>]) -> bool {
     words.iter().find(is_call).is_some_and(|word| word == COMPLETE_BARE.as_bytes())
 }
 
-/// The flags that the search knows. `--help` is known only at the root, since cobra adds it to a command after finding
-/// it.
+/// The flags that the search knows. `--help` is known only at the root, since cobra adds it to a
+/// command after finding it.
 fn known_flags<A>(path: &[&Node<A>]) -> Vec<Flag> {
     let mut known: Vec<Flag> = Vec::new();
     let (last, above) = path.split_last().expect("a path has its root");
@@ -60,7 +60,8 @@ fn known_flags<A>(path: &[&Node<A>]) -> Vec<Flag> {
     known
 }
 
-/// Whether the word is a flag that takes the next word as its value. Unknown flags are assumed to do so.
+/// Whether the word is a flag that takes the next word as its value. Unknown flags are assumed to
+/// do so.
 fn takes_next(word: &[u8], known: &[Flag]) -> bool {
     if !word.starts_with(b"-") || word.contains(&b'=') {
         return false;

@@ -183,7 +183,8 @@ impl fmt::Display for Value {
     }
 }
 
-/// Parses one line of comma-separated values. A value in quotes may contain commas, and quotes if they are doubled.
+/// Parses one line of comma-separated values. A value in quotes may contain commas, and quotes if
+/// they are doubled.
 fn words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let line = text.lines().next().unwrap_or_default();
@@ -351,7 +352,8 @@ impl Input {
         words: &mut impl Iterator<Item = &'w Vec<u8>>,
     ) -> Result<(), FlagError> {
         while let [letter, behind @ ..] = letters {
-            // Go converts the byte to a character, and prints only the first byte of its UTF-8 form.
+            // Go converts the byte to a character, and prints only the first byte of its UTF-8
+            // form.
             let shown = char::from(char::from(*letter).to_string().as_bytes()[0]);
             let context =
                 || format!("{} in -{}", go::quote_char(shown), String::from_utf8_lossy(letters));

@@ -47,7 +47,8 @@ pub enum UsageError {
     Message(String),
 }
 
-/// Parses the arguments after the program's name, and checks the values. `find` looks up a flag by its name.
+/// Parses the arguments after the program's name, and checks the values. `find` looks up a flag by
+/// its name.
 ///
 /// # Errors
 /// In Go's words.

@@ -1,5 +1,5 @@
-//! Shell scripts for completing a program's command lines. They call the program itself, with the hidden command
-//! `__complete`, so that they do not have to change when the program does.
+//! Shell scripts for completing a program's command lines. They call the program itself, with the
+//! hidden command `__complete`, so that they do not have to change when the program does.
 
 /// A shell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,8 @@ pub fn script(shell: Shell, name: &str) -> String {
 
 // DIFF(etcd): etcd's tools print the scripts of the cobra library.
 
-/// Bash also splits words at `=`. So the script splits the line itself, and offers only the part after the `=`.
+/// Bash also splits words at `=`. So the script splits the line itself, and offers only the part
+/// after the `=`.
 const BASH: &str = r#"
 # bash completion for NAME: source <(NAME completion bash)
 

@@ -2,11 +2,12 @@
 
 /// The maximum edit distance at which a name is still suggested.
 const MISTAKES_MAX: usize = 3;
-/// A name may have one mistake for each so many bytes. With more, short names would resemble each other.
+/// A name may have one mistake for each so many bytes. With more, short names would resemble each
+/// other.
 const BYTES_PER_MISTAKE: usize = 4;
 
-/// The candidate whose name is closest to `typed`, if it is close enough to be meant. Of equally close ones, it is the
-/// first.
+/// The candidate whose name is closest to `typed`, if it is close enough to be meant. Of equally
+/// close ones, it is the first.
 pub fn closest<N: AsRef<str>, T>(
     typed: &str,
     candidates: impl IntoIterator<Item = (N, T)>,

@@ -50,7 +50,8 @@ const PROGRAM: Program<&str> = Program {
     hides_descriptions: false,
 };
 
-/// The action with its flags and arguments, or the exit code and the output, with `|` for line ends.
+/// The action with its flags and arguments, or the exit code and the output, with `|` for line
+/// ends.
 fn say(line: &str) -> String {
     let words: Vec<Vec<u8>> =
         line.split_whitespace().map(|word| word.replace("''", "").into_bytes()).collect();

@@ -38,7 +38,8 @@ impl BindError {
     }
 }
 
-/// Binds the address of a URL. With `reuse_port`, other processes may bind it too (`--socket-reuse-port`).
+/// Binds the address of a URL. With `reuse_port`, other processes may bind it too
+/// (`--socket-reuse-port`).
 ///
 /// # Errors
 /// With Go's error message, if the address can't be resolved or bound.
@@ -55,8 +56,8 @@ pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, BindError> {
     bind(*address, reuse_port).map_err(|error| failed("tcp", url.address(), &error))
 }
 
-/// Binds the path of a Unix socket. A socket file that no process listens on is left over from a killed process, and is
-/// replaced.
+/// Binds the path of a Unix socket. A socket file that no process listens on is left over from a
+/// killed process, and is replaced.
 ///
 /// DIFF(etcd): etcd removes any file at the path, even a socket that is in use.
 ///
@@ -85,7 +86,8 @@ fn failed(network: &str, address: &str, error: &io::Error) -> BindError {
     BindError { kind: Some(error.kind()), text: format!("listen {network} {address}: {reason}") }
 }
 
-/// Binds an address. `0.0.0.0` and `::` both mean all addresses of IPv4 and IPv6, unless this machine has no IPv6.
+/// Binds an address. `0.0.0.0` and `::` both mean all addresses of IPv4 and IPv6, unless this
+/// machine has no IPv6.
 fn bind(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     if address.ip().is_unspecified() {
         let result = listen((Ipv6Addr::UNSPECIFIED, address.port()).into(), reuse_port);

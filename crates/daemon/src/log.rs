@@ -1,6 +1,7 @@
 //! The process log: lines with zap's keys, as etcd writes them.
 //!
-//! `{"level":"info","ts":"2026-11-21T11:35:00.123456Z","caller":"server/member.rs:10","msg":"…", …}`
+//! `{"level":"info","ts":"2026-11-21T11:35:00.123456Z","caller":"server/member.rs:10","msg":"…",
+//! …}`
 //!
 //! Times are in the time zone of `TZ`, or of the system.
 //!
@@ -59,8 +60,8 @@ pub struct LogOptions {
     pub format: Format,
     /// The places to which every line is written.
     pub outputs: Vec<Output>,
-    /// Also write the header fields that clients send. They go to standard error in the format of Go's own log, as in
-    /// etcd under `GODEBUG=http2debug=2`.
+    /// Also write the header fields that clients send. They go to standard error in the format of
+    /// Go's own log, as in etcd under `GODEBUG=http2debug=2`.
     pub http2_debug: bool,
 }
 
@@ -165,8 +166,8 @@ pub fn print_error(text: &str) {
     }
 }
 
-/// The counter of lines that were dropped, or that an output has refused. A line counts once for each output that lacks it.
-/// It stays 0 unless the log is that of [`init`].
+/// The counter of lines that were dropped, or that an output has refused. A line counts once for
+/// each output that lacks it. It stays 0 unless the log is that of [`init`].
 #[must_use]
 pub fn dropped_lines() -> Arc<AtomicU64> {
     with_log(|log| Arc::clone(&log.writers.dropped)).unwrap_or_default()

@@ -44,7 +44,8 @@ pub enum Delivery {
     Optional,
 }
 
-/// The service manager that has started this process: the path of its socket, or `@` and an abstract name.
+/// The service manager that has started this process: the path of its socket, or `@` and an
+/// abstract name.
 #[derive(Debug)]
 pub struct Manager(OsString);
 

@@ -71,7 +71,8 @@ where
             loop {
                 outlet.closed().await;
                 sleep(GRACE).await;
-                // Callers join under this lock, so none can join a lookup that is about to be dropped.
+                // Callers join under this lock, so none can join a lookup that is about to be
+                // dropped.
                 let mut running = self.0.lock();
                 if outlet.is_closed() {
                     return running.retain(is_other);
@@ -88,7 +89,8 @@ where
     }
 }
 
-/// The runtime of the lookups. It lasts as long as the process. If it can't be started, the next lookup tries again.
+/// The runtime of the lookups. It lasts as long as the process. If it can't be started, the next
+/// lookup tries again.
 fn runtime() -> io::Result<Handle> {
     static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
     let mut started = RUNTIME.lock();
@@ -112,7 +114,8 @@ fn runtime() -> io::Result<Handle> {
     Ok(started.insert(receiver.recv().map_err(io::Error::other)??).clone())
 }
 
-/// Blocks this thread until a lookup of this crate has ended. It needs no runtime, and also works within one.
+/// Blocks this thread until a lookup of this crate has ended. It needs no runtime, and also works
+/// within one.
 pub fn wait<T>(lookup: impl Future<Output = T>) -> T {
     struct Unpark(Thread);
 

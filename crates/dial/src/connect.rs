@@ -17,8 +17,8 @@ const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
 /// Connects to `host:port` within `limit`, which includes the lookup. Sets `TCP_NODELAY`.
 ///
-/// The addresses of each family are tried in turn, and share the time. The second family starts when the first has
-/// failed, or after 300 ms.
+/// The addresses of each family are tried in turn, and share the time. The second family starts
+/// when the first has failed, or after 300 ms.
 ///
 /// # Errors
 /// That of the first address, or one for which [`Error::within`] gives the failed lookup.
@@ -26,7 +26,8 @@ pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
     connect_from(None, address, limit).await
 }
 
-/// Like [`connect`]. With a `source`, the connection comes from that address, and only its family is tried.
+/// Like [`connect`]. With a `source`, the connection comes from that address, and only its family
+/// is tried.
 ///
 /// # Errors
 /// Those of [`connect`], or if the host has no address of that family.
@@ -120,7 +121,8 @@ async fn attempt(source: Option<IpAddr>, mut target: SocketAddr) -> io::Result<T
         socket.bind(SocketAddr::new(source, 0))?;
     }
     let stream = socket.connect(target).await?;
-    // If nothing listens at a local port, the system may choose that port as the source, and connect it to itself.
+    // If nothing listens at a local port, the system may choose that port as the source, and
+    // connect it to itself.
     if stream.local_addr()? == target {
         return Err(ErrorKind::ConnectionRefused.into());
     }
@@ -137,8 +139,8 @@ mod tests {
 
     use super::*;
 
-    /// Races targets such as `6s`: the family, and whether it accepts, accepts late, refuses or is silent. Returns when
-    /// each attempt began, and the result with its time, in milliseconds.
+    /// Races targets such as `6s`: the family, and whether it accepts, accepts late, refuses or is
+    /// silent. Returns when each attempt began, and the result with its time, in milliseconds.
     async fn story(targets: &str, limit: Duration) -> String {
         let words: Vec<&str> = targets.split(' ').collect();
         let targets = (0..).zip(&words).map(|(port, word)| match &word[..1] {

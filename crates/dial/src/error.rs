@@ -70,8 +70,8 @@ impl Error {
 }
 
 impl From<Error> for io::Error {
-    /// The kind is never `ConnectionRefused`, even if a name server refused: callers take that kind as proof that the
-    /// host itself has answered.
+    /// The kind is never `ConnectionRefused`, even if a name server refused: callers take that kind
+    /// as proof that the host itself has answered.
     fn from(error: Error) -> Self {
         match error {
             Error::Lookup { reason: Reason::Timeout, .. } => {

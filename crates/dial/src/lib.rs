@@ -1,4 +1,5 @@
-//! Looks up names and opens TCP connections as Go does, and finds the members of an etcd cluster in DNS.
+//! Looks up names and opens TCP connections as Go does, and finds the members of an etcd cluster in
+//! DNS.
 //!
 //! [`connect`] is the dialer of all binaries. [`resolve`] finds addresses, [`names_of`] names, and
 //! [`srv`] members. Each takes a timeout, for which [`Duration::MAX`] means none. An IP address
@@ -13,7 +14,8 @@
 //! # Ok::<(), dial::Error>(())
 //! ```
 //!
-//! Without the feature `resolver`, the system looks up addresses, and [`names_of`], [`srv`] and [`wait`] are left out.
+//! Without the feature `resolver`, the system looks up addresses, and [`names_of`], [`srv`] and
+//! [`wait`] are left out.
 
 #![cfg_attr(
     not(feature = "resolver"),
@@ -58,7 +60,8 @@ pub use error::{Error, Reason};
 #[cfg(feature = "resolver")]
 use resolver::Resolver;
 
-/// Returns the addresses of `host:port`, the best one first. There is at least one. An empty host means `0.0.0.0`.
+/// Returns the addresses of `host:port`, the best one first. There is at least one. An empty host
+/// means `0.0.0.0`.
 ///
 /// # Errors
 /// If the text has no port, or no address of the host is found within `limit`.

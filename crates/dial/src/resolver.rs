@@ -1,4 +1,5 @@
-//! Looks for a name in the hosts file, at the name servers and with the C library, in the order that the machine sets.
+//! Looks for a name in the hosts file, at the name servers and with the C library, in the order
+//! that the machine sets.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
@@ -19,7 +20,8 @@ static POINTERS: Lookups<(IpAddr, Settings), Result<Vec<RData>, Error>> = Lookup
 /// Limits the threads that wait for the C library, whose calls can't be cancelled.
 static LIBRARY_PERMITS: Semaphore = Semaphore::const_new(16);
 
-/// What a machine offers for lookups. Its files are read for each lookup, so a change has effect at once.
+/// What a machine offers for lookups. Its files are read for each lookup, so a change has effect at
+/// once.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
     /// The directory of `hosts`, `nsswitch.conf` and `resolv.conf`.
@@ -155,7 +157,8 @@ impl Resolver {
 }
 
 impl Question {
-    /// Takes the first source that knows the host. Of the errors, that of the name servers says the most.
+    /// Takes the first source that knows the host. Of the errors, that of the name servers says the
+    /// most.
     async fn answer(self) -> Result<Vec<SocketAddr>, Error> {
         let Self { host, sources, settings, resolver } = self;
         let mut error = Error::lookup(&host, Reason::NotFound);

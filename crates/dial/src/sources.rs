@@ -18,7 +18,8 @@ pub(crate) enum Library {
     Plain,
     /// The names of the modules in `nsswitch.conf`, as with glibc.
     Modular,
-    /// Names from settings that only the library knows, such as the servers of a VPN on macOS and Windows.
+    /// Names from settings that only the library knows, such as the servers of a VPN on macOS and
+    /// Windows.
     Opaque,
 }
 

@@ -12,8 +12,8 @@ use crate::resolver::Resolver;
 use crate::settings::Settings;
 use crate::{Error, Reason, dns};
 
-/// The environment variable that replaces `/etc/resolv.conf` for SRV records: name servers as `ip` or `ip:port`,
-/// separated by commas.
+/// The environment variable that replaces `/etc/resolv.conf` for SRV records: name servers as `ip`
+/// or `ip:port`, separated by commas.
 ///
 /// DIFF(etcd): etcd can only query the servers of `/etc/resolv.conf`, at port 53.
 pub const SERVERS_VARIABLE: &str = "QUORATE_DNS_SERVERS";
@@ -49,8 +49,8 @@ impl Endpoint {
         if self.is_secure { "https" } else { "http" }
     }
 
-    /// `host.:port`. The final dot keeps search domains from being tried. `localhost` and IP addresses have none,
-    /// because they are not looked up in DNS.
+    /// `host.:port`. The final dot keeps search domains from being tried. `localhost` and IP
+    /// addresses have none, because they are not looked up in DNS.
     #[must_use]
     pub fn address(&self) -> String {
         let Record { target, port, .. } = &self.record;
@@ -65,8 +65,9 @@ impl Endpoint {
     }
 }
 
-/// Looks up `_etcd-client-ssl._tcp.DOMAIN` and `_etcd-client._tcp.DOMAIN`, and returns their records in the order in
-/// which a client should try them. `suffix` is the value of `--discovery-srv-name`, and may be empty.
+/// Looks up `_etcd-client-ssl._tcp.DOMAIN` and `_etcd-client._tcp.DOMAIN`, and returns their
+/// records in the order in which a client should try them. `suffix` is the value of
+/// `--discovery-srv-name`, and may be empty.
 ///
 /// # Errors
 /// If neither has records within `limit`, or [`SERVERS_VARIABLE`] is invalid.
@@ -140,10 +141,12 @@ fn record(data: &SRV) -> Result<Record, Reason> {
     Ok(Record { target: without_root(&target).to_owned(), port, priority, weight })
 }
 
-/// Sorts by priority. Within a priority, the chance of a record to come first is proportional to its weight (RFC 2782).
+/// Sorts by priority. Within a priority, the chance of a record to come first is proportional to
+/// its weight (RFC 2782).
 fn by_preference(mut records: Vec<Record>) -> Vec<Record> {
     records.sort_by_cached_key(|record| {
-        // The smallest of exponentially distributed numbers has that chance. Weight 0 gives infinity, and comes last.
+        // The smallest of exponentially distributed numbers has that chance. Weight 0 gives
+        // infinity, and comes last.
         (record.priority, (-fastrand::f64().ln() / f64::from(record.weight)).to_bits())
     });
     records

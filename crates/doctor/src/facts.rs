@@ -54,7 +54,8 @@ pub(crate) struct Endpoint {
 pub(crate) const LAG_SECONDS: &str = "etcd_server_standby_lag_seconds";
 pub(crate) const LAG_BOUND: &str = "etcd_server_standby_max_staleness_seconds";
 
-/// Whether the member with these metrics has learned that another cluster has taken over from its own.
+/// Whether the member with these metrics has learned that another cluster has taken over from its
+/// own.
 pub(crate) fn knows_successor(metrics: &Readings) -> bool {
     metrics.number("etcd_server_standby_successor_known") == Some(1)
 }

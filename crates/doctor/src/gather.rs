@@ -19,7 +19,8 @@ use crate::facts::{
     ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, knows_successor,
 };
 
-/// The most members and URLs of each that are contacted, so that a list cannot cause any number of connections.
+/// The most members and URLs of each that are contacted, so that a list cannot cause any number of
+/// connections.
 const MEMBERS_MAX: usize = 64;
 const URLS_MAX: usize = 8;
 
@@ -170,7 +171,8 @@ struct LocatedMember {
     url: Result<String, Failure>,
 }
 
-/// Chooses the URL of a member. An advertised one comes first, because a given endpoint may be a load balancer.
+/// Chooses the URL of a member. An advertised one comes first, because a given endpoint may be a
+/// load balancer.
 fn find(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> LocatedMember {
     let given = client.endpoints();
     let own = Identity { cluster_id, member_id: entry.id };

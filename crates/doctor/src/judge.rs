@@ -1,4 +1,5 @@
-//! Evaluates the collected facts. Each check is a function that records its results in a [`CheckResults`].
+//! Evaluates the collected facts. Each check is a function that records its results in a
+//! [`CheckResults`].
 
 mod availability;
 mod certificates;
@@ -122,8 +123,9 @@ impl<'a> Cluster<'a> {
         other.map_or_else(|| self.command(words), |seen| seen.command(words))
     }
 
-    /// The steps that give a member the data of the others. There are none among different releases: then the others may
-    /// all have applied a write wrongly, and this member may have the only good copy.
+    /// The steps that give a member the data of the others. There are none among different
+    /// releases: then the others may all have applied a write wrongly, and this member may have the
+    /// only good copy.
     fn replacement(&self, member: &Member) -> Vec<String> {
         let own = self.seen.iter().find(|seen| seen.member.entry.id == member.entry.id);
         let save = own.map(|seen| seen.command(&format!("snapshot save {:x}.db", member.entry.id)));

@@ -33,8 +33,8 @@ pub use v2::v2_keys;
 pub struct Options {
     /// The checks to leave out.
     pub skip: BTreeSet<Check>,
-    /// Hashes are compared only if no database has more bytes in use. To compute one, a member reads all its keys, and
-    /// etcd applies no writes meanwhile.
+    /// Hashes are compared only if no database has more bytes in use. To compute one, a member
+    /// reads all its keys, and etcd applies no writes meanwhile.
     pub hash_bytes_max: u64,
     /// The interval between the two samples of each member, from which growth and lag are computed.
     pub observation: Duration,

@@ -78,7 +78,8 @@ pub fn alarm_cause(
 fn prefix_causes(name: &str, metrics: &Readings) -> Vec<String> {
     let mut prefixes = Quotas::read(metrics.samples()).unwrap_or_default().prefixes;
     prefixes.retain(|quota| quota.enforced && quota.refused > 0);
-    // A prefix below its limits can refuse a large transaction, but more likely it was full earlier.
+    // A prefix below its limits can refuse a large transaction, but more likely it was full
+    // earlier.
     if prefixes.iter().any(|quota| quota.percent() >= 100) {
         prefixes.retain(|quota| quota.percent() >= 100);
     }

@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 
-/// What the doctor found. Each check is in `passed`, or else in `findings`, in `not_checked` or in both.
+/// What the doctor found. Each check is in `passed`, or else in `findings`, in `not_checked` or in
+/// both.
 ///
 /// Strings contain names and messages from the members, with control characters escaped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -49,6 +50,7 @@ pub struct NotChecked {
     pub check: &'static str,
     /// Why not.
     pub reason: String,
-    /// Whether the check was left out, by the options or because it does not apply. Otherwise it was tried and has failed.
+    /// Whether the check was left out, by the options or because it does not apply. Otherwise it
+    /// was tried and has failed.
     pub skipped: bool,
 }

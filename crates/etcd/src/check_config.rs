@@ -53,7 +53,8 @@ impl Problem {
     }
 }
 
-/// Exits with 0 if the member would start, with 1 if not, and with 2 if the source of the settings cannot be read.
+/// Exits with 0 if the member would start, with 1 if not, and with 2 if the source of the settings
+/// cannot be read.
 pub(crate) fn main(arguments: &[String], own_environment: Environment) -> ExitCode {
     let sources: Vec<_> = arguments.iter().map_while(|it| Source::parse(it)).collect();
     let flags = &arguments[sources.len()..];

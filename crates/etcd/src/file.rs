@@ -70,8 +70,8 @@ fn parse(bytes: &[u8]) -> Result<Contents, String> {
     if contents.errors.is_empty() { Ok(contents) } else { Err(contents.errors.join("; ")) }
 }
 
-/// Sorts the entries so that the ones that take effect come last. Of keys that differ only in letter case, that is the
-/// lowercase one. Of equal keys, only the last is kept.
+/// Sorts the entries so that the ones that take effect come last. Of keys that differ only in
+/// letter case, that is the lowercase one. Of equal keys, only the last is kept.
 fn in_order(entries: &[(String, Rc<Node>)]) -> Vec<&(String, Rc<Node>)> {
     let is_last = |at: usize| entries[at + 1..].iter().all(|(key, _)| *key != entries[at].0);
     let mut last: Vec<_> =
@@ -80,7 +80,8 @@ fn in_order(entries: &[(String, Rc<Node>)]) -> Vec<&(String, Rc<Node>)> {
     last
 }
 
-/// The form in which Go compares keys: in lowercase, where the long s and the Kelvin sign count as `s` and `k`.
+/// The form in which Go compares keys: in lowercase, where the long s and the Kelvin sign count as
+/// `s` and `k`.
 fn fold(key: &str) -> String {
     key.replace('\u{17f}', "s").replace('\u{212a}', "k").to_ascii_lowercase()
 }

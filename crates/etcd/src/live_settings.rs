@@ -110,7 +110,8 @@ impl LiveSettings {
         }
     }
 
-    /// Takes the changeable settings from the configuration file, and names the others that differ, and unknown keys.
+    /// Takes the changeable settings from the configuration file, and names the others that differ,
+    /// and unknown keys.
     fn reload(&mut self, force: bool) -> Result<SettingsReply, SettingsRefusal> {
         let without_file = || "this member was started without --config-file".to_owned();
         let path = self.file.as_ref().ok_or_else(without_file)?;
@@ -146,7 +147,8 @@ impl LiveSettings {
             .into());
         }
         let differs = |setting: &&Declaration| {
-            // Feature gates have one entry each. For other settings, a default that is written out is no change.
+            // Feature gates have one entry each. For other settings, a default that is written out
+            // is no change.
             if setting.is(&table::FEATURE_GATES) {
                 in_file.all(setting).ne(self.values.all(setting))
             } else {

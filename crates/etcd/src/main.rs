@@ -1,4 +1,5 @@
-//! The `etcd` binary: reads flags, environment and configuration file, and runs a member until a signal arrives.
+//! The `etcd` binary: reads flags, environment and configuration file, and runs a member until a
+//! signal arrives.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -36,8 +37,8 @@ use crate::options::{Note, Options, Refusal, Request};
 use crate::restart::Restarter;
 use crate::signals::{ImmediateExit, Signals};
 
-/// Most buffers here are freed by another thread. The allocators of musl and glibc take a lock for that, and glibc holds it
-/// for milliseconds while it copies or tidies up.
+/// Most buffers here are freed by another thread. The allocators of musl and glibc take a lock for
+/// that, and glibc holds it for milliseconds while it copies or tidies up.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -49,8 +50,8 @@ const RETURNED_BUFFER_KIB: u64 = 8 << 10;
 /// MiB. With large values, retained memory would otherwise add 50 % to the member's usage.
 const LIMIT_BYTES_PER_RETURNED_KIB: u64 = 2 << 20;
 
-/// How often freed memory is returned to the system. mimalloc does that only while threads free more, so an idle member
-/// or proxy would keep what its last burst has needed.
+/// How often freed memory is returned to the system. mimalloc does that only while threads free
+/// more, so an idle member or proxy would keep what its last burst has needed.
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Go's exit code for an invalid command line.
@@ -120,7 +121,8 @@ fn tune_allocator() {
     mimalloc::option_set(option, kib as std::ffi::c_long);
 }
 
-/// Returns a proxy's freed memory to the system. It runs on the proxy's thread, because each thread collects its own pages.
+/// Returns a proxy's freed memory to the system. It runs on the proxy's thread, because each thread
+/// collects its own pages.
 async fn purge_regularly() {
     loop {
         tokio::time::sleep(PURGE_INTERVAL).await;
@@ -128,10 +130,12 @@ async fn purge_regularly() {
     }
 }
 
-/// While it exists, freed memory returns to the system without the usual delay. That lasts until the member is ready.
+/// While it exists, freed memory returns to the system without the usual delay. That lasts until
+/// the member is ready.
 ///
-/// The member's new threads would otherwise take over the buffers in which the key index was sorted, and keep them however little
-/// of them they use. And a member that catches up would hold the entries of the last seconds, which can be all that it has missed.
+/// The member's new threads would otherwise take over the buffers in which the key index was
+/// sorted, and keep them however little of them they use. And a member that catches up would hold
+/// the entries of the last seconds, which can be all that it has missed.
 struct ImmediatePurge {
     usual_delay: std::ffi::c_long,
 }
@@ -301,7 +305,8 @@ fn forward_signals(
         if immediate_exit.is_starting() {
             signal.raise();
         }
-        // The main thread receives the first signal and stops the member. Later ones have no effect.
+        // The main thread receives the first signal and stops the member. Later ones have no
+        // effect.
         let _ = events.send(Event::Signal(signal));
     }
 }

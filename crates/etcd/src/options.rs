@@ -145,7 +145,8 @@ pub(crate) fn read(
     Ok(Request::Run(Box::new(options)))
 }
 
-/// `--max-cluster-version` or its variable. Ignoring it would let the cluster's version rise, which cannot be undone.
+/// `--max-cluster-version` or its variable. Ignoring it would let the cluster's version rise, which
+/// cannot be undone.
 fn held_version(flags: &Values, environment: &[(String, String)]) -> Option<Given> {
     let setting: &'static Declaration = &table::MAX_CLUSTER_VERSION;
     let flag = flags.non_empty(setting).map(|text| (text, Source::CommandLine));

@@ -57,7 +57,8 @@ impl ImmediateExit {
         self.is_starting.load(Ordering::SeqCst)
     }
 
-    /// Called before a restart, which would forget a signal that has been caught. Returns one that has arrived already.
+    /// Called before a restart, which would forget a signal that has been caught. Returns one that
+    /// has arrived already.
     pub(crate) fn enable(&self) -> Option<Signal> {
         self.is_restarting.store(true, Ordering::SeqCst);
         let received = self.received.load(Ordering::SeqCst);

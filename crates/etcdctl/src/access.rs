@@ -62,7 +62,8 @@ impl SecurityConfig {
         Ok(Self { tls: tls(input, target), credentials: credentials(input, target)? })
     }
 
-    /// Reads the flags of `make-mirror`'s destination. They may name the same pipes as those of this cluster.
+    /// Reads the flags of `make-mirror`'s destination. They may name the same pipes as those of
+    /// this cluster.
     pub(crate) fn destination(&self, input: &Input) -> Result<Self, Exit> {
         let mut destination = Self::read(input, Target::Destination)?;
         if let (Some(other), Some(own)) = (&mut destination.tls, &self.tls) {
@@ -187,7 +188,8 @@ mod tests {
         SecurityConfig::read(&input, target)
     }
 
-    /// The credentials that result from a command line, and whether TLS is used for an endpoint without a scheme.
+    /// The credentials that result from a command line, and whether TLS is used for an endpoint
+    /// without a scheme.
     fn access(line: &str, target: Target) -> String {
         match read(line, target) {
             Ok(access) => {
@@ -225,7 +227,8 @@ mod tests {
 
     #[test]
     fn a_login_or_a_token_names_the_user() {
-        // The middle parts of the tokens are {"exp":1,"username":"bob"}, {"username":7} and ["bob"].
+        // The middle parts of the tokens are {"exp":1,"username":"bob"}, {"username":7} and
+        // ["bob"].
         for (flags, expected) in [
             ("--user=ann:a:b", Some("ann")),
             ("--user=ann:x --password=y", Some("ann:x")),

@@ -34,7 +34,8 @@ pub(crate) fn complete(input: &Input, advice: &str) -> String {
     advice.replace("`etcdctl ", &format!("`{} ", words.join(" ")))
 }
 
-/// An assignment for each of these flags that is on the command line. The operator's shell has the others already.
+/// An assignment for each of these flags that is on the command line. The operator's shell has the
+/// others already.
 fn assignments(input: &Input, flags: &[&str]) -> Vec<String> {
     let mut assignments = Vec::new();
     for (flag, value, is_given) in input.inherited() {

@@ -1,4 +1,5 @@
-//! Finds the endpoints of the cluster: in the SRV records of `--discovery-srv`, or else in `--endpoints`.
+//! Finds the endpoints of the cluster: in the SRV records of `--discovery-srv`, or else in
+//! `--endpoints`.
 
 use std::time::Duration;
 

@@ -7,7 +7,8 @@ pub(crate) use stdio::exit_code::{
     BAD_ARGUMENTS, BAD_CONNECTION, BAD_FEATURE, ERROR, GIVEN_UP, INTERRUPTED, INVALID_INPUT,
 };
 
-/// A command's failure: the exit code, and a line for standard error unless everything was printed already.
+/// A command's failure: the exit code, and a line for standard error unless everything was printed
+/// already.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Exit {
     pub(crate) code: u8,

@@ -43,7 +43,8 @@ pub(crate) fn record<'a>(
     Record(Line { level, time, logger, caller, message, fields: Vec::new() })
 }
 
-/// Writes a log line. It may quote a server, so a terminal gets it with more escapes than JSON requires.
+/// Writes a log line. It may quote a server, so a terminal gets it with more escapes than JSON
+/// requires.
 pub(crate) fn write(record: Record<'_>) {
     let line = record.0.to_json();
     let line = if io::stderr().is_terminal() { printable::escape_json(&line) } else { line };

@@ -4,11 +4,13 @@
 //! running command. The tool works on one thread and reaches servers through the crate `client`.
 //! `cargo xtask conformance ctl` compares it with upstream etcdctl.
 //!
-//! A command is a function that takes a session and may return an [`exit::Exit`]. It reads its flags and arguments,
-//! calls the server through `client`, and passes the result as an [`answer::CommandOutput`] to one of five printers.
+//! A command is a function that takes a session and may return an [`exit::Exit`]. It reads its
+//! flags and arguments, calls the server through `client`, and passes the result as an
+//! [`answer::CommandOutput`] to one of five printers.
 //!
-//! etcd's commands print etcd's bytes, also on a terminal, where scripts read them under `kubectl exec -t`. Only the
-//! [`progress`] of a slow command is added. Colours and hints are for our own commands.
+//! etcd's commands print etcd's bytes, also on a terminal, where scripts read them under
+//! `kubectl exec -t`. Only the [`progress`] of a slow command is added. Colours and hints are for
+//! our own commands.
 
 mod access;
 mod advice;

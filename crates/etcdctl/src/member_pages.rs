@@ -1,5 +1,5 @@
-//! Reads the same [`DebugEndpoint`] from each endpoint of a command, and prints the responses in the
-//! simple, table or JSON format.
+//! Reads the same [`DebugEndpoint`] from each endpoint of a command, and prints the responses in
+//! the simple, table or JSON format.
 
 use gotext::json;
 use serde::Serialize;
@@ -76,7 +76,8 @@ pub(crate) fn query_each<T: DeserializeOwned>(
     Ok((answers, result))
 }
 
-/// The text of `answers` in JSON, or of `rows` in the other formats. The first column of `header` is the endpoint.
+/// The text of `answers` in JSON, or of `rows` in the other formats. The first column of `header`
+/// is the endpoint.
 pub(crate) fn print(
     answers: &[impl Serialize],
     header: &[&str],

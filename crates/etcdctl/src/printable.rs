@@ -1,7 +1,7 @@
 //! Makes text from a server safe for a terminal, and shortens it to a number of columns.
 //!
-//! A terminal obeys control characters, escape sequences and bidirectional overrides, so a key or a member's name that
-//! contains them could rewrite the screen.
+//! A terminal obeys control characters, escape sequences and bidirectional overrides, so a key or a
+//! member's name that contains them could rewrite the screen.
 
 use std::fmt::Write as _;
 
@@ -11,8 +11,8 @@ use gotext::is_print;
 /// Replaces the middle of a shortened string.
 const ELLIPSIS: char = '…';
 
-/// Escapes the characters of compact JSON that are not printable. JSON allows most of them in strings. The value does
-/// not change.
+/// Escapes the characters of compact JSON that are not printable. JSON allows most of them in
+/// strings. The value does not change.
 pub(crate) fn escape_json(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
@@ -27,7 +27,8 @@ pub(crate) fn escape_json(json: &str) -> String {
     out
 }
 
-/// The columns that a character takes: two in the blocks of East Asian scripts and emoji, otherwise at most one.
+/// The columns that a character takes: two in the blocks of East Asian scripts and emoji, otherwise
+/// at most one.
 pub(crate) fn char_width(c: char) -> usize {
     match u32::from(c) {
         0x1100..=0x115f
@@ -73,11 +74,13 @@ fn bytes_that_fit(chars: impl Iterator<Item = char>, max_width: usize) -> usize 
 pub(crate) mod tests {
     use super::{escape, escape_json, shorten, width};
 
-    /// Clears the screen, sets the title, begins a line, and reverses the text after it, each in several ways.
+    /// Clears the screen, sets the title, begins a line, and reverses the text after it, each in
+    /// several ways.
     pub(crate) const HOSTILE: &str =
         "\x1b[2J\x1b]0;x\x07\r\n\t\x08\x7f\u{9b}2J\u{85}\u{202e}\u{2066}\u{200f}\u{2028}\u{e0041}";
 
-    /// Checks output without colours: it may have line ends, printable ASCII and the few other characters of ours.
+    /// Checks output without colours: it may have line ends, printable ASCII and the few other
+    /// characters of ours.
     pub(crate) fn assert_harmless(output: &str) {
         let is_ours = |c: char| matches!(c, '\n' | ' '..='~' | 'µ' | '…' | '─'..='┼');
         assert!(output.chars().all(is_ours), "{output:?}");

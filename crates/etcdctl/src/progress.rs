@@ -54,7 +54,8 @@ impl Progress {
         self.bar.inc(1);
     }
 
-    /// Ends the line. If it were erased instead, a script would find escape sequences before the next line's text.
+    /// Ends the line. If it were erased instead, a script would find escape sequences before the
+    /// next line's text.
     pub(crate) fn finish(&self) {
         self.bar.abandon();
         if !self.bar.is_hidden() {

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, io};
 
-/// A command for the server that does not inherit etcd's variables. On a member's machine they may name that member's
-/// configuration file or data directory, and those of etcdctl may hold a password.
+/// A command for the server that does not inherit etcd's variables. On a member's machine they may
+/// name that member's configuration file or data directory, and those of etcdctl may hold a
+/// password.
 pub(crate) fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {

@@ -242,7 +242,8 @@ impl Session {
             .map_err(|error| Exit::new(BAD_CONNECTION, self.without_reason(error)))
     }
 
-    /// Like [`Connector::client`]. The session keeps the client, to explain its failures to connect.
+    /// Like [`Connector::client`]. The session keeps the client, to explain its failures to
+    /// connect.
     pub(crate) async fn enter(&self, connector: Connector) -> client::Result<Client> {
         let client = Client::connect(connector.config.clone()).await?;
         self.earlier_connect_error.replace(self.connect_error());

@@ -72,7 +72,8 @@ pub(crate) const GLOBAL: &[Flag] = &[
     text("discovery-srv-name", "service name to query when using DNS discovery").hidden(),
 ];
 
-/// The commands, in the order of the help text. Each has a row: usage, description and function, then what is special.
+/// The commands, in the order of the help text. Each has a row: usage, description and function,
+/// then what is special.
 #[rustfmt::skip]
 const COMMANDS: &[Command<Action>] = &[
     command("get [options] <key> [range_end]", "Gets the key or a range of keys", kv::get).flags(kv::GET).group(KV),

@@ -35,8 +35,9 @@ pub(crate) enum Style {
     Bad,
 }
 
-/// Whether colours are used: on a terminal that supports them, unless `NO_COLOR` is set. Only whole lines are coloured,
-/// since some programs run this tool in a terminal and search its output for text.
+/// Whether colours are used: on a terminal that supports them, unless `NO_COLOR` is set. Only whole
+/// lines are coloured, since some programs run this tool in a terminal and search its output for
+/// text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Paint(bool);
 
@@ -70,7 +71,8 @@ impl Paint {
     }
 }
 
-/// Prompts for a password. Canceling the prompt has its own exit code; `failed` converts other errors.
+/// Prompts for a password. Canceling the prompt has its own exit code; `failed` converts other
+/// errors.
 pub(crate) fn read_password(
     prompt: &str,
     failed: impl Fn(io::Error) -> Exit,
@@ -98,8 +100,8 @@ pub(crate) fn columns() -> Option<usize> {
     io::stdout().is_terminal().then(|| size().0)
 }
 
-/// The usable columns and lines of the terminal. The last column is not used: after a full line, erasing the rest of
-/// the line erases its last character.
+/// The usable columns and lines of the terminal. The last column is not used: after a full line,
+/// erasing the rest of the line erases its last character.
 fn size() -> (usize, usize) {
     let (columns, lines) = native::size().filter(|(columns, _)| *columns > 0).unwrap_or((80, 24));
     (usize::from(columns) - 1, usize::from(lines))
@@ -128,13 +130,15 @@ impl FullScreen {
         &mut self.keys
     }
 
-    /// Replaces the displayed text, cut to the size of the terminal. The footer follows it, and is always shown.
+    /// Replaces the displayed text, cut to the size of the terminal. The footer follows it, and is
+    /// always shown.
     pub(crate) fn show(&self, text: &str, footer: &str) {
         let (columns, lines) = size();
         let room = lines.saturating_sub(footer.lines().count() + 1);
         let shown = text.lines().take(room).chain([""]).chain(footer.lines()).take(lines);
         let cut: Vec<String> = shown.map(|line| cut(line, columns)).collect();
-        // Wrapping is off meanwhile, so that a character that is wider than expected does not scroll the screen.
+        // Wrapping is off meanwhile, so that a character that is wider than expected does not
+        // scroll the screen.
         let cut = cut.join("\x1b[K\r\n");
         output::stdout(format!("\x1b[?7l\x1b[H{cut}\x1b[K\x1b[J\x1b[?7h").as_bytes());
     }

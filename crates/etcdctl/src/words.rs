@@ -2,7 +2,8 @@
 
 use crate::exit::{Exit, INVALID_INPUT};
 
-/// Splits a line into words. Quoted words may contain spaces; text in double quotes is unescaped as in Go.
+/// Splits a line into words. Quoted words may contain spaces; text in double quotes is unescaped as
+/// in Go.
 ///
 /// # Errors
 /// If text in double quotes is invalid in Go.
@@ -140,8 +141,8 @@ pub(crate) fn condition(line: &[u8]) -> Result<Condition, String> {
     ))
 }
 
-/// Parses like Go's `Sscanf` with `%q) %s %q`: spaces are allowed before the key, and required before operator and
-/// value.
+/// Parses like Go's `Sscanf` with `%q) %s %q`: spaces are allowed before the key, and required
+/// before operator and value.
 fn scan(text: &[u8], condition: &mut Condition) -> Option<()> {
     let text = quoted(text, &mut condition.key)?;
     let text = text.strip_prefix(b")")?;

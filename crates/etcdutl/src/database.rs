@@ -1,4 +1,5 @@
-//! Opens database files: waits for their lock, and checks their pages before a command relies on them.
+//! Opens database files: waits for their lock, and checks their pages before a command relies on
+//! them.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -27,7 +28,8 @@ pub(crate) fn db_path(data_dir: &Path) -> PathBuf {
     snap_dir(data_dir).join("db")
 }
 
-/// Warns if a new database has not got the owner of the old one. The warning calls the new one `file`.
+/// Warns if a new database has not got the owner of the old one. The warning calls the new one
+/// `file`.
 pub(crate) fn warn_of_lost_owner(kept: io::Result<()>, file: &str) {
     let Err(error) = kept else { return };
     let message = "failed to keep the owner of the database; check that the member can open";

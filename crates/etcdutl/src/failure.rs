@@ -7,7 +7,8 @@ use stdio::{exit_code, output};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Failure>;
 
-/// A command's failure. The first line of the message is etcd's where etcd has one; further lines say what to do.
+/// A command's failure. The first line of the message is etcd's where etcd has one; further lines
+/// say what to do.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) code: u8,

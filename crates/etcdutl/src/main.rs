@@ -1,10 +1,10 @@
-//! etcd's offline tool `etcdutl`, with the same commands, flags and output. It also has etcd's tools for
-//! inspection as commands: `dump-logs`, `dump-db`, `dump-metrics` and `bbolt`. The commands under `backup` make and
-//! restore point-in-time backups.
+//! etcd's offline tool `etcdutl`, with the same commands, flags and output. It also has etcd's
+//! tools for inspection as commands: `dump-logs`, `dump-db`, `dump-metrics` and `bbolt`. The
+//! commands under `backup` make and restore point-in-time backups.
 //!
-//! The tool works on backups and on the data directories of stopped members, through the storage crates of the server.
-//! [`table::PROGRAM`] has the commands as data, and each command is a function in [`command`].
-//! `cargo xtask conformance utl` compares the tool with etcd's.
+//! The tool works on backups and on the data directories of stopped members, through the storage
+//! crates of the server. [`table::PROGRAM`] has the commands as data, and each command is a
+//! function in [`command`]. `cargo xtask conformance utl` compares the tool with etcd's.
 
 mod command;
 mod damage;

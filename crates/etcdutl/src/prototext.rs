@@ -6,7 +6,8 @@
 use api::schema::{Field, Kind, Message};
 use api::wire::{self, Reader, Value};
 
-/// How deep messages may be nested. Each transaction takes two levels. Deeper messages are written as `...`.
+/// How deep messages may be nested. Each transaction takes two levels. Deeper messages are written
+/// as `...`.
 const DEPTH_MAX: usize = 2 * api::txn::TXN_DEPTH_MAX + 2;
 
 /// Formats a message on one line; `None` if it is malformed.

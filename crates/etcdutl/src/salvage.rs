@@ -58,7 +58,8 @@ impl Schema for Etcd {
         revisions.into_iter().map(row).collect()
     }
 
-    /// A revision never changes, and an old lease only expires. An old user or role could give access that was taken away.
+    /// A revision never changes, and an old lease only expires. An old user or role could give
+    /// access that was taken away.
     fn bucket_of(&self, key: &[u8], value: &[u8]) -> Option<&'static [u8]> {
         if check_row(Bucket::Key, key, value).is_ok() {
             return Some(Bucket::Key.name());
@@ -107,7 +108,8 @@ pub(crate) fn describe(salvage: &Salvage<'_>, out: Out<'_>) -> Result {
     Ok(())
 }
 
-/// Whether authentication is on in the copy, although it has no user who can add users or turn it off.
+/// Whether authentication is on in the copy, although it has no user who can add users or turn it
+/// off.
 pub(crate) fn locks_out(salvage: &Salvage<'_>) -> bool {
     salvage.get(Bucket::Auth.name(), AUTH_ENABLED_KEY) == Some(&[1])
         && salvage.get(Bucket::AuthUsers.name(), b"root").is_none()

@@ -1,4 +1,5 @@
-//! Verifies and copies backups. A backup is a database file, followed by its SHA-256 if `snapshot save` wrote it.
+//! Verifies and copies backups. A backup is a database file, followed by its SHA-256 if
+//! `snapshot save` wrote it.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -11,7 +12,8 @@ use crate::failure::{Failure, Result};
 use crate::{log, progress};
 
 const HASH_BYTES: u64 = 32;
-/// The length of each database is a multiple of this, so the remainder shows whether a hash follows.
+/// The length of each database is a multiple of this, so the remainder shows whether a hash
+/// follows.
 const SECTOR_BYTES: u64 = 512;
 const CHUNK_BYTES: usize = 1 << 20;
 const SKIP_ADVICE: &str = "All rows can be read, but only the hash shows whether they have changed. If the file comes from a \
@@ -20,7 +22,8 @@ const SKIP_ADVICE: &str = "All rows can be read, but only the hash shows whether
 /// What the end of a database file says about its contents.
 #[derive(Debug)]
 pub(crate) enum Trailer {
-    /// The file is in a data directory. If it began as a snapshot, the member's writes have outdated its hash.
+    /// The file is in a data directory. If it began as a snapshot, the member's writes have
+    /// outdated its hash.
     Irrelevant,
     Missing,
     Matches,

@@ -83,7 +83,8 @@ const RESTORE: &[Flag] = &[
     member::PEER_URLS,
     member::NAME,
     Flag::switch("skip-hash-check", "Ignore snapshot integrity hash value (required if copied from data directory)"),
-    // DIFF(etcd): this flag is only logged. The database maps no more than it needs if address space is short.
+    // DIFF(etcd): this flag is only logged. The database maps no more than it needs if address
+    // space is short.
     Flag::new("initial-memory-map-size", Kind::Uint, "10737418240", "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0"),
     member::BUMP,
     member::MARK_COMPACTED,

@@ -1,4 +1,5 @@
-//! The runtime of gofail: named failpoints in the server, which tests set by environment variables or over HTTP.
+//! The runtime of gofail: named failpoints in the server, which tests set by environment variables
+//! or over HTTP.
 //!
 //! The server reaches a [`Point`], [`start`] serves the HTTP interface, and [`names`] lists all
 //! failpoints. As in gofail, failpoints are statics that any thread may reach or set. Normal builds

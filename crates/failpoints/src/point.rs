@@ -14,7 +14,8 @@ use crate::terms::{Act, Terms, Value};
 /// that the client that set the failpoint still gets its response.
 pub(crate) static ANSWERING: Mutex<()> = Mutex::new(());
 
-/// A failpoint: a named place in the code where a test can make a thread sleep, fail or end the process.
+/// A failpoint: a named place in the code where a test can make a thread sleep, fail or end the
+/// process.
 #[derive(Debug)]
 pub struct Point {
     name: &'static str,

@@ -1,4 +1,5 @@
-//! Tests of gofail's HTTP interface over a socket, of the points that it sets, and of a point that ends the process.
+//! Tests of gofail's HTTP interface over a socket, of the points that it sets, and of a point that
+//! ends the process.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,10 +8,12 @@ use std::process::{Command, Stdio};
 use failpoints::{Value, points};
 use testkit::Port;
 
-/// The environment variable that tells the child process of [`a_panic_ends_the_process`] that it is the child.
+/// The environment variable that tells the child process of [`a_panic_ends_the_process`] that it is
+/// the child.
 const CHILD: &str = "FAILPOINTS_TEST_CHILD";
 
-/// Sets the points of `list` and serves the HTTP interface; returns its address and the messages about invalid points.
+/// Sets the points of `list` and serves the HTTP interface; returns its address and the messages
+/// about invalid points.
 fn start(list: &str) -> (String, Vec<String>) {
     let port = Port::reserve();
     let address = port.address();

@@ -22,7 +22,8 @@ pub fn encode(bytes: &[u8], out: &mut String) {
 /// Padding is required or forbidden.
 ///
 /// # Errors
-/// The offset that Go reports as `illegal base64 data at input byte`. Some bytes may have been appended.
+/// The offset that Go reports as `illegal base64 data at input byte`. Some bytes may have been
+/// appended.
 pub fn decode(
     text: &[u8],
     alphabet: Alphabet,

@@ -56,7 +56,8 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-/// The part of `scale` that the digits after a decimal point mean. Like Go, it ignores digits beyond 63 bits.
+/// The part of `scale` that the digits after a decimal point mean. Like Go, it ignores digits
+/// beyond 63 bits.
 fn fraction_of(scale: u64, digits: &str) -> u64 {
     let mut value = 0_u64;
     let mut parts = 1.0;

@@ -11,14 +11,15 @@ use serde_json::ser::{CharEscape, Formatter};
 pub enum Style {
     /// `encoding/json`: also escapes what has a meaning in HTML or ends a line in JavaScript.
     Html,
-    /// `encoding/json` after `SetEscapeHTML(false)`, and `protojson`: escapes only what JSON requires.
+    /// `encoding/json` after `SetEscapeHTML(false)`, and `protojson`: escapes only what JSON
+    /// requires.
     Plain,
     /// zap's encoder: like `Plain`, but without the short forms `\b` and `\f`.
     Zap,
 }
 
-/// Appends a value as compact JSON. Values that JSON can't express, such as maps whose keys are not strings, become
-/// `null`.
+/// Appends a value as compact JSON. Values that JSON can't express, such as maps whose keys are not
+/// strings, become `null`.
 pub fn write(out: &mut String, value: &(impl Serialize + ?Sized), style: Style) {
     let start = out.len();
     if value.serialize(&mut Serializer::with_formatter(Writer(out), style)).is_err() {

@@ -94,8 +94,8 @@ fn magnitude(text: &str, base: u32) -> Result<u64, &'static str> {
     u64::from_str_radix(&digits, base).map_err(|_| RANGE)
 }
 
-/// Returns the digits without prefix and underscores, and their base. An underscore is allowed between two digits and
-/// after the prefix.
+/// Returns the digits without prefix and underscores, and their base. An underscore is allowed
+/// between two digits and after the prefix.
 fn prefixed(text: &str) -> Result<(String, u32), &'static str> {
     let lower = text.to_ascii_lowercase();
     let (digits, base) = if let Some(digits) = lower.strip_prefix("0x") {
@@ -116,7 +116,8 @@ fn prefixed(text: &str) -> Result<(String, u32), &'static str> {
     Ok((digits.replace('_', ""), base))
 }
 
-/// Formats a number of bytes as the library go-humanize does: with decimal units, and with one decimal place below ten.
+/// Formats a number of bytes as the library go-humanize does: with decimal units, and with one
+/// decimal place below ten.
 #[must_use]
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];

@@ -1,7 +1,7 @@
 //! Finds the blocks of a PEM file as Go's `encoding/pem` does.
 //!
-//! Text around the blocks is ignored, and so are blocks that are malformed or cut off. The time is linear in the length
-//! of the text.
+//! Text around the blocks is ignored, and so are blocks that are malformed or cut off. The time is
+//! linear in the length of the text.
 
 use crate::base64::{self, Alphabet};
 
@@ -23,7 +23,8 @@ pub struct Block {
 }
 
 /// Returns the well-formed blocks of a string, in their order.
-// DIFF(etcd): a UTF-8 byte order mark at the start is ignored. In Go it hides a block that begins on the first line.
+// DIFF(etcd): a UTF-8 byte order mark at the start is ignored. In Go it hides a block that begins
+// on the first line.
 pub fn blocks(text: &[u8]) -> impl Iterator<Item = Block> {
     let mut rest = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     std::iter::from_fn(move || {

@@ -40,7 +40,8 @@ pub fn escape(text: &str) -> String {
     out
 }
 
-/// `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space, in Rust's version of Unicode.
+/// `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space, in Rust's
+/// version of Unicode.
 #[must_use]
 pub fn is_print(c: char) -> bool {
     if c.is_ascii() {

@@ -1,6 +1,7 @@
 //! Tables for the terminal.
 
-/// Draws a table as the library tablewriter does for etcd's tools: titles in capitals, cells aligned to the right.
+/// Draws a table as the library tablewriter does for etcd's tools: titles in capitals, cells
+/// aligned to the right.
 #[must_use]
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let titles: Vec<String> =

@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// Formats a time as zap's `ISO8601TimeEncoder` does for etcd: with microseconds, and the zone as `Z` or `+0100`.
+/// Formats a time as zap's `ISO8601TimeEncoder` does for etcd: with microseconds, and the zone as
+/// `Z` or `+0100`.
 #[must_use]
 pub fn log_time(time: Timestamp, zone: &TimeZone) -> String {
     format(time, zone, "%Y-%m-%dT%H:%M:%S%.6f", "")

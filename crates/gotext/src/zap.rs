@@ -1,4 +1,5 @@
-//! Log lines as Go's zap writes them. The caller supplies the time, and writes the line to its output.
+//! Log lines as Go's zap writes them. The caller supplies the time, and writes the line to its
+//! output.
 
 use serde::Serialize;
 
@@ -67,8 +68,8 @@ impl Line<'_> {
         out
     }
 
-    /// The line as columns that are separated by tabs, as from zap's console encoder, without the line break. The fields
-    /// are a JSON object in the last column.
+    /// The line as columns that are separated by tabs, as from zap's console encoder, without the
+    /// line break. The fields are a JSON object in the last column.
     #[must_use]
     pub fn to_console(&self, spacing: Spacing) -> String {
         let mut out = format!("{}\t{}", self.time, self.level);

@@ -20,7 +20,8 @@ pub(crate) struct Assembly {
 }
 
 impl Assembly {
-    /// Takes bytes from the front of `data` until they complete a message. Returns `None` if more are needed.
+    /// Takes bytes from the front of `data` until they complete a message. Returns `None` if more
+    /// are needed.
     ///
     /// # Errors
     /// The status with which the call must end, because its messages can't be read.

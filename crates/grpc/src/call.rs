@@ -25,8 +25,9 @@ pub struct End {
     pub status: Status,
     /// Whether it is certain that the server has not begun to process the request.
     pub is_unsent: bool,
-    /// Details that the server has attached to an error, such as how long to wait before a retry. This is the undecoded
-    /// value of the trailer `grpc-status-details-bin` (a `google.rpc.Status` in base64), or empty without that trailer.
+    /// Details that the server has attached to an error, such as how long to wait before a retry.
+    /// This is the undecoded value of the trailer `grpc-status-details-bin` (a `google.rpc.Status`
+    /// in base64), or empty without that trailer.
     pub details: Box<[u8]>,
 }
 
@@ -101,7 +102,8 @@ impl Call {
         Ok(())
     }
 
-    /// Ends the call with the server's status, or with an error if that is OK but the response is incomplete.
+    /// Ends the call with the server's status, or with an error if that is OK but the response is
+    /// incomplete.
     pub(crate) fn take_status(&mut self, status: Status) {
         let status = match (status.code, self.kind) {
             (Code::Ok, _) if !self.assembly.is_between_messages() => assembly::cut_short(),
@@ -142,7 +144,8 @@ impl Call {
         self.kind == Kind::Streaming
     }
 
-    /// Takes the next message. The message of a unary call is available only once the call has ended with OK.
+    /// Takes the next message. The message of a unary call is available only once the call has
+    /// ended with OK.
     pub(crate) fn pop(&mut self) -> Option<Bytes> {
         let is_ok = self.end.as_ref().is_some_and(|end| end.status.code == Code::Ok);
         if self.kind == Kind::Unary && !is_ok {

@@ -12,8 +12,8 @@ use crate::call::{Call, End, Kind, Next};
 use crate::pacer::{self, Pacer};
 use crate::status;
 
-/// How many bytes of complete messages may wait to be taken from a call. Above that, its flow-control window is no
-/// longer refilled, so that the server stops sending.
+/// How many bytes of complete messages may wait to be taken from a call. Above that, its
+/// flow-control window is no longer refilled, so that the server stops sending.
 pub const UNTAKEN_MAX: usize = 1 << 20;
 
 /// The headers that gRPC servers require.
@@ -24,8 +24,8 @@ pub const REQUIRED_FIELDS: [Field<'static>; 2] =
 /// has read them.
 const FIRST_WINDOW_BYTES: u32 = 4 << 20;
 
-/// The window of a call that has used up its first one, and whose owner keeps up. One window arrives in each round trip,
-/// and grpc-go's grows to this size.
+/// The window of a call that has used up its first one, and whose owner keeps up. One window
+/// arrives in each round trip, and grpc-go's grows to this size.
 const WIDE_WINDOW_BYTES: u32 = 16 << 20;
 
 /// The connection-level window. Up to three unread streams cannot block the others.
@@ -37,8 +37,8 @@ const HEADER_LIST_MAX: u32 = 1 << 20;
 /// Messages up to this size are copied into the output, larger ones are not.
 const COPIED_MAX: usize = 16 << 10;
 
-/// After this many calls, a connection asks to be replaced. They take three quarters of its stream IDs, as in grpc-go, so no call
-/// finds the IDs used up.
+/// After this many calls, a connection asks to be replaced. They take three quarters of its stream
+/// IDs, as in grpc-go, so no call finds the IDs used up.
 const CALLS_MAX: u32 = 3 << 28;
 
 /// Identifies a call, by the number of its stream.
@@ -70,13 +70,15 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Makes a connection that sends this `:authority`. The HTTP/2 preface is already in the output.
+    /// Makes a connection that sends this `:authority`. The HTTP/2 preface is already in the
+    /// output.
     pub fn new(authority: &str) -> Self {
         Self::with(authority, FIRST_WINDOW_BYTES, None)
     }
 
-    /// As [`Self::new`], but only a few large responses of unary calls arrive at a time, and 64 KiB of each other one. That
-    /// costs a larger response one more round trip, and a stream begins with only 64 KiB in each.
+    /// As [`Self::new`], but only a few large responses of unary calls arrive at a time, and 64 KiB
+    /// of each other one. That costs a larger response one more round trip, and a stream begins
+    /// with only 64 KiB in each.
     pub fn paced(authority: &str) -> Self {
         Self::with(authority, pacer::WINDOW_BYTES, Some(Pacer::default()))
     }
@@ -99,8 +101,8 @@ impl Connection {
         }
     }
 
-    /// Begins a call. `metadata` must include the [`REQUIRED_FIELDS`]; adding them here would cost a copy for each call.
-    /// `length_max` limits the length of each response message.
+    /// Begins a call. `metadata` must include the [`REQUIRED_FIELDS`]; adding them here would cost
+    /// a copy for each call. `length_max` limits the length of each response message.
     ///
     /// # Errors
     /// The reason why the call can't begin. The connection is unchanged then.
@@ -141,7 +143,8 @@ impl Connection {
         self.http2.can_open()
     }
 
-    /// Queues a message; `end` marks the last one. A message that is too large for a gRPC frame ends the call.
+    /// Queues a message; `end` marks the last one. A message that is too large for a gRPC frame
+    /// ends the call.
     pub fn send(&mut self, call: CallId, message: &impl prost::Message, end: bool) {
         if !self.http2.is_open(call.0) {
             return;
@@ -178,8 +181,8 @@ impl Connection {
         self.calls.get(&call).is_none_or(|call| call.has_begun)
     }
 
-    /// Returns how the call ended, if that is an error status and there are no messages to take. The call is then
-    /// forgotten.
+    /// Returns how the call ended, if that is an error status and there are no messages to take.
+    /// The call is then forgotten.
     pub fn take_failure(&mut self, call: CallId) -> Option<End> {
         let known = self.calls.get(&call)?;
         let has_failed = known.end.as_ref().is_some_and(|end| end.status.code != Code::Ok);
@@ -189,8 +192,8 @@ impl Connection {
         self.calls.remove(&call)?.end
     }
 
-    /// Takes the next message or the end of a call. After its end a call is forgotten, and this returns
-    /// [`Next::Pending`].
+    /// Takes the next message or the end of a call. After its end a call is forgotten, and this
+    /// returns [`Next::Pending`].
     pub fn next(&mut self, call: CallId) -> Next {
         let Some(known) = self.calls.get_mut(&call) else { return Next::Pending };
         if let Some(message) = known.pop() {
@@ -208,11 +211,13 @@ impl Connection {
         }
     }
 
-    /// Processes `input` until something happens to a call, and returns that call. Returns `None` once all input is
-    /// used up. `now_ms` may count from any origin; it is for the limits on floods of frames.
+    /// Processes `input` until something happens to a call, and returns that call. Returns `None`
+    /// once all input is used up. `now_ms` may count from any origin; it is for the limits on
+    /// floods of frames.
     ///
     /// # Errors
-    /// If the server violated the protocol. Write the output, call [`Self::close`], and close the socket.
+    /// If the server violated the protocol. Write the output, call [`Self::close`], and close the
+    /// socket.
     pub fn receive(
         &mut self,
         now_ms: u64,
@@ -299,7 +304,8 @@ impl Connection {
         }
     }
 
-    /// Ends the connection: all calls fail with [`Code::Unavailable`] and this reason. Returns these calls.
+    /// Ends the connection: all calls fail with [`Code::Unavailable`] and this reason. Returns
+    /// these calls.
     pub fn close(&mut self, reason: &str) -> Vec<CallId> {
         let mut ended: Vec<CallId> = self.calls.keys().copied().collect();
         ended.sort_unstable();
@@ -339,8 +345,8 @@ impl Connection {
         self.http2.ping(*b"alive?\0\0");
     }
 
-    /// The output to write to the socket; `advance` it by the bytes taken. A request counts as sent once its first byte
-    /// was taken.
+    /// The output to write to the socket; `advance` it by the bytes taken. A request counts as sent
+    /// once its first byte was taken.
     pub fn output(&mut self) -> &mut Output {
         self.http2.output()
     }

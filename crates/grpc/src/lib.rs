@@ -1,9 +1,10 @@
 //! Sans-I/O gRPC on top of [`http2`]: no sockets, clocks, tasks or locks. The [`server`] module is
 //! the server side; the rest is the client.
 //!
-//! The client is a state machine that takes calls and returns messages and statuses. A [`Connection`] is plain data and
-//! belongs to the task that owns the socket. Its calls have [`CallId`]s; [`Next`] is the next item of a call, and [`End`]
-//! tells how the call ended. It does not retry calls or interpret messages.
+//! The client is a state machine that takes calls and returns messages and statuses. A
+//! [`Connection`] is plain data and belongs to the task that owns the socket. Its calls have
+//! [`CallId`]s; [`Next`] is the next item of a call, and [`End`] tells how the call ended. It does
+//! not retry calls or interpret messages.
 //!
 //! ```text
 //!   start, send, half_close --> frames --output()--> socket bytes
@@ -15,12 +16,12 @@
 //! it is certain that the server has not begun to process the request; if so, any request can be
 //! retried.
 //!
-//! The memory that a server can make the client use is bounded. Each message is limited by the length given when the
-//! call was started, and messages that were not taken yet by [`UNTAKEN_MAX`] plus one flow-control window. A unary call
-//! accepts only one message.
+//! The memory that a server can make the client use is bounded. Each message is limited by the
+//! length given when the call was started, and messages that were not taken yet by [`UNTAKEN_MAX`]
+//! plus one flow-control window. A unary call accepts only one message.
 //!
-//! The client supports neither compression (it does not offer it, so no server uses it) nor deadlines in requests (a caller
-//! cancels the call instead).
+//! The client supports neither compression (it does not offer it, so no server uses it) nor
+//! deadlines in requests (a caller cancels the call instead).
 
 mod assembly;
 mod call;

@@ -12,7 +12,8 @@ use http2::{Account, Client, StreamId};
 /// The bytes of a response that arrive without waiting.
 pub(crate) const WINDOW_BYTES: u32 = 65_535;
 
-/// No further large response begins while so many bytes are arriving. This keeps the connection's window filled.
+/// No further large response begins while so many bytes are arriving. This keeps the connection's
+/// window filled.
 const ARRIVING_BYTES_MAX: usize = 64 << 20;
 
 /// The most that one response counts, so that a huge one does not hold up all others.

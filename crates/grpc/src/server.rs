@@ -6,7 +6,8 @@
 //! begins with [`head_fields`] and ends with [`StatusFields`]. [`Keepalive`] enforces the PING
 //! policy.
 //!
-//! The caller keeps the state of its calls, because it decides how much memory they may take and which is served next.
+//! The caller keeps the state of its calls, because it decides how much memory they may take and
+//! which is served next.
 
 mod gzip;
 mod head;

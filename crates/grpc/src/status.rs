@@ -1,4 +1,5 @@
-//! Statuses: those that servers send, and those that the client makes from other responses, worded as in grpc-go.
+//! Statuses: those that servers send, and those that the client makes from other responses, worded
+//! as in grpc-go.
 
 use api::error::transport::quote;
 use api::{Code, Status};
@@ -23,7 +24,8 @@ pub(crate) fn without_trailers() -> Status {
     Status::fixed(Code::Internal, "server closed the stream without sending trailers")
 }
 
-/// The status for response headers that are not those of a regular gRPC response; `None` if they are.
+/// The status for response headers that are not those of a regular gRPC response; `None` if they
+/// are.
 pub(crate) fn of_foreign_head(head: &HeaderList) -> Option<Status> {
     let content_type = head.get(Name::ContentType);
     let is_grpc = content_type.is_some_and(|it| it.starts_with(b"application/grpc"));
@@ -31,7 +33,8 @@ pub(crate) fn of_foreign_head(head: &HeaderList) -> Option<Status> {
     if http_status == 200 && is_grpc {
         return None;
     }
-    // The HTTP status counts only if there is no `grpc-status`, or if that is OK, which can't describe a failure.
+    // The HTTP status counts only if there is no `grpc-status`, or if that is OK, which can't
+    // describe a failure.
     if head.get(Name::GrpcStatus).is_some() {
         let status = of_trailers(head);
         if status.code != Code::Ok {

@@ -28,7 +28,8 @@ impl Pair {
         pair
     }
 
-    /// Transfers bytes in both directions until neither side has output. Returns the server's events as text.
+    /// Transfers bytes in both directions until neither side has output. Returns the server's
+    /// events as text.
     fn settle(&mut self) -> Vec<String> {
         let mut heard = Vec::new();
         loop {

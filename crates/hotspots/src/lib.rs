@@ -1,5 +1,5 @@
-//! Finds the busiest keys, prefixes and clients of the last minute, and the slowest requests of the last hour, in bounded
-//! memory.
+//! Finds the busiest keys, prefixes and clients of the last minute, and the slowest requests of the
+//! last hour, in bounded memory.
 //!
 //! A thread that serves requests asks its [`Sampler`] whether to count a request, and adds those to
 //! its [`Window`]. A [`Summary`] merges the windows of all threads. [`Slowest`] keeps individual

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 /// Up to this many requests a second, all are counted.
 const EXACT_RATE: f64 = 500.0;
-/// The most samples a second. A minute of these is just enough to rank the ten busiest of a million keys reliably.
+/// The most samples a second. A minute of these is just enough to rank the ten busiest of a million
+/// keys reliably.
 const SAMPLE_RATE_MAX: f64 = 3600.0;
 /// The rate is measured again after this time, or after this many samples.
 const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_SAMPLES: u64 = 4096;
 
-/// How much CPU time a kind of request needs. Counting must stay a small part of it, so cheap requests are sampled less often.
+/// How much CPU time a kind of request needs. Counting must stay a small part of it, so cheap
+/// requests are sampled less often.
 #[derive(Clone, Copy, Debug)]
 pub enum Cost {
     /// As much as reading a key.
@@ -60,8 +62,8 @@ impl Sampler {
         is_skipped
     }
 
-    /// Decides about one request. If it is to be counted, returns how many requests it stands for. Only then is `now`
-    /// called.
+    /// Decides about one request. If it is to be counted, returns how many requests it stands for.
+    /// Only then is `now` called.
     #[inline]
     pub fn sample(&mut self, now: impl FnOnce() -> Duration) -> Option<u64> {
         self.left -= 1;
@@ -77,13 +79,15 @@ impl Sampler {
         weight
     }
 
-    /// Follows the rate of requests. Call it about once a second, so that all requests are counted again after a burst.
+    /// Follows the rate of requests. Call it about once a second, so that all requests are counted
+    /// again after a burst.
     pub fn adapt(&mut self, now: Duration) {
         let elapsed = now.saturating_sub(self.period_begin);
         if elapsed < PERIOD && self.requests < PERIOD_SAMPLES * self.interval {
             return;
         }
-        // A short burst must not look like a high rate, or too few of the following requests would be sampled.
+        // A short burst must not look like a high rate, or too few of the following requests would
+        // be sampled.
         let rate = self.requests as f64 / elapsed.max(PERIOD).as_secs_f64();
         let interval =
             (rate / EXACT_RATE).min(self.cost.usual_interval()).max(rate / SAMPLE_RATE_MAX);

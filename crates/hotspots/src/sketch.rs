@@ -15,11 +15,12 @@ const NAMES_MAX: usize = 1024;
 /// How many names stay then, for each measure.
 const KEPT: usize = 128;
 
-/// Adds up loads by name. A name that is dropped and returns begins again at zero, so a sum is never too high, and a
-/// name that stays among the busiest loses nothing.
+/// Adds up loads by name. A name that is dropped and returns begins again at zero, so a sum is
+/// never too high, and a name that stays among the busiest loses nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Sketch {
-    /// All names, one after another. An allocation for each would scatter the short-lived allocations of requests.
+    /// All names, one after another. An allocation for each would scatter the short-lived
+    /// allocations of requests.
     names: Vec<u8>,
     /// The place in `names` and the load, by the hash of the name.
     loads: FxHashMap<u64, (Range<usize>, Load)>,

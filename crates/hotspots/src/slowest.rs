@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::RANKS_MAX;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Each slice of this length has a ranking of its own, so that there are successors when old requests drop out.
+/// Each slice of this length has a ranking of its own, so that there are successors when old
+/// requests drop out.
 const SLICE_SECONDS: u64 = 300;
 
 /// Keeps descriptions of the slowest requests.
@@ -59,7 +60,8 @@ impl<T> Slowest<T> {
         }
     }
 
-    /// The slowest requests of all lists in the hour before `now`, the slowest first, with the time that each took.
+    /// The slowest requests of all lists in the hour before `now`, the slowest first, with the time
+    /// that each took.
     #[must_use]
     pub fn ranking(lists: &[Self], now: Duration) -> Vec<(Duration, &T)> {
         let requests = lists.iter().flat_map(|list| &list.requests);

@@ -6,8 +6,8 @@ use hotspots::{Cost, Load, Measure, Sampler, Summary, Window};
 
 const KEYS: usize = 1_000_000;
 
-/// Zipf's law: the key of rank n gets 1/n of the requests of the busiest. The tenth key gets 0.7 % of all requests, and
-/// only a tenth more than the eleventh.
+/// Zipf's law: the key of rank n gets 1/n of the requests of the busiest. The tenth key gets 0.7 %
+/// of all requests, and only a tenth more than the eleventh.
 struct Zipf {
     sums: Vec<f64>,
 }

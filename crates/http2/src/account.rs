@@ -1,8 +1,9 @@
 /// The class of a stream. A connection counts the unsent bytes of each class separately.
 ///
-/// A server stops producing responses while too many bytes are unsent. With one count for all streams, a few large responses
-/// would stop the small ones, too. So the server calls [`Connection::unsent_up_to`](crate::Connection::unsent_up_to) with the
-/// account of its next response, and gets the bytes of that account and of those that are declared before it.
+/// A server stops producing responses while too many bytes are unsent. With one count for all
+/// streams, a few large responses would stop the small ones, too. So the server calls
+/// [`Connection::unsent_up_to`](crate::Connection::unsent_up_to) with the account of its next
+/// response, and gets the bytes of that account and of those that are declared before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Account {
     /// Streams of events, which wait only for each other.

@@ -1,4 +1,5 @@
-//! The client's half: sends requests, receives responses, and reports which requests the server has not processed.
+//! The client's half: sends requests, receives responses, and reports which requests the server has
+//! not processed.
 
 mod repeated;
 
@@ -81,8 +82,9 @@ impl Connection<ClientHalf> {
         client
     }
 
-    /// Queues a request's headers. With `end`, it has no body. The response arrives as [`crate::Event`]s. A complete
-    /// response closes the stream, and what is still unsent of the request is dropped.
+    /// Queues a request's headers. With `end`, it has no body. The response arrives as
+    /// [`crate::Event`]s. A complete response closes the stream, and what is still unsent of the
+    /// request is dropped.
     ///
     /// # Errors
     /// Why no stream can be opened. Nothing is queued then.
@@ -125,7 +127,8 @@ impl Connection<ClientHalf> {
         self.inbound.has_settings()
     }
 
-    /// Whether no byte of the request was taken from the output yet, so that the server cannot have seen it.
+    /// Whether no byte of the request was taken from the output yet, so that the server cannot have
+    /// seen it.
     pub fn is_unsent(&self, stream: StreamId) -> bool {
         self.streams.get(stream.0).is_some_and(|stream| stream.opened_at >= self.output.taken())
     }

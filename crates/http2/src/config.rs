@@ -2,31 +2,34 @@
 /// up to 2 MiB.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// How long a server waits, in milliseconds, for the end of a request that it has already answered, before it
-    /// resets the stream. What arrives in this time is checked and dropped.
+    /// How long a server waits, in milliseconds, for the end of a request that it has already
+    /// answered, before it resets the stream. What arrives in this time is checked and dropped.
     pub linger_ms: u64,
     /// Streams that a client may have open at a time; `u32::MAX` (etcd's default) is not announced.
     pub max_concurrent_streams: u32,
     /// Receive window of a stream: bytes that the peer may send before they are released.
     pub initial_window: u32,
-    /// Receive window of the whole connection: bytes that the peer may send before they are released; at least 65,535.
+    /// Receive window of the whole connection: bytes that the peer may send before they are
+    /// released; at least 65,535.
     pub connection_window: u32,
     /// Largest accepted payload of a frame, 16,384 to 16,777,215.
     pub max_frame_size: u32,
     /// Largest accepted header list, measured as in RFC 9113 6.5.2 (name + value + 32 per field).
     pub max_header_list: u32,
-    /// Largest header list accepted from a block of any length. For a larger list, the block must have at least a
-    /// sixteenth of the list's size. All lists meet this except those that refer to the same table entries again and
-    /// again.
+    /// Largest header list accepted from a block of any length. For a larger list, the block must
+    /// have at least a sixteenth of the list's size. All lists meet this except those that refer to
+    /// the same table entries again and again.
     pub max_indexed_list: u32,
     /// Size of the dynamic table that the peer may fill in this side's memory.
     pub header_table_size: u32,
-    /// Bytes of memory that a server spends on the state of open streams; beyond that, new streams are refused.
+    /// Bytes of memory that a server spends on the state of open streams; beyond that, new streams
+    /// are refused.
     pub stream_memory_max: usize,
-    /// A stream whose send queue was above this many bytes reports [`crate::Event::Writable`] when it is at or below it
-    /// again.
+    /// A stream whose send queue was above this many bytes reports [`crate::Event::Writable`] when
+    /// it is at or below it again.
     pub writable_mark: usize,
-    /// [`crate::Connection::output`] frames queued data until this many bytes are waiting to be written.
+    /// [`crate::Connection::output`] frames queued data until this many bytes are waiting to be
+    /// written.
     pub output_mark: usize,
     /// The burst size of the rate limit on stream resets: those that the peer sends for open
     /// streams, and those that its errors cause.
@@ -66,7 +69,8 @@ impl Default for Config {
     }
 }
 
-/// How many times longer than its block a header list may be. A field sent as a literal is at most nine times longer.
+/// How many times longer than its block a header list may be. A field sent as a literal is at most
+/// nine times longer.
 const EXPANSION_MAX: usize = 16;
 
 impl Config {

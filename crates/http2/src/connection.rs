@@ -1,5 +1,5 @@
-//! The state and methods that both halves of a connection share. Sending on streams is in `send`, receiving in
-//! `receive`. The halves implement [`Half`] for what differs.
+//! The state and methods that both halves of a connection share. Sending on streams is in `send`,
+//! receiving in `receive`. The halves implement [`Half`] for what differs.
 
 mod receive;
 mod send;
@@ -22,8 +22,9 @@ pub(crate) use send::{encode_all, put_block};
 
 /// One side of a connection: a [`crate::Server`] or a [`crate::Client`].
 ///
-/// Methods that take a stream do nothing if it is closed (reset or complete), since the peer's reset can arrive just
-/// before the call. [`Connection::is_open`] tells whether a stream can still be sent on.
+/// Methods that take a stream do nothing if it is closed (reset or complete), since the peer's
+/// reset can arrive just before the call. [`Connection::is_open`] tells whether a stream can still
+/// be sent on.
 #[derive(Debug)]
 pub struct Connection<H> {
     pub(crate) half: H,
@@ -167,7 +168,8 @@ impl<H: Half> Connection<H> {
         }
     }
 
-    /// Resets the stream: queued data is dropped, and RST_STREAM is queued. No [`Event::Reset`] follows.
+    /// Resets the stream: queued data is dropped, and RST_STREAM is queued. No [`Event::Reset`]
+    /// follows.
     pub fn reset(&mut self, stream: StreamId, code: ErrorCode) {
         if self.streams.find(stream.0).is_some() {
             frame::put_reset(self.output.small(), stream.0, code);
@@ -184,7 +186,8 @@ impl<H: Half> Connection<H> {
         }
     }
 
-    /// Returns `bytes` of held window to the peer. What a stream still holds when it closes is returned automatically.
+    /// Returns `bytes` of held window to the peer. What a stream still holds when it closes is
+    /// returned automatically.
     pub fn release(&mut self, stream: StreamId, bytes: usize) {
         let Some(held) = self.streams.get_mut(stream.0) else { return };
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(held.held_bytes);
@@ -272,8 +275,8 @@ impl<H: Half> Connection<H> {
         frame::put_ping(self.output.small(), 0, opaque);
     }
 
-    /// Ends the connection: queues GOAWAY with `code` and `debug` (cut to 1 KiB) and drops all streams without events.
-    /// From then on, [`Connection::wants_close`] is true.
+    /// Ends the connection: queues GOAWAY with `code` and `debug` (cut to 1 KiB) and drops all
+    /// streams without events. From then on, [`Connection::wants_close`] is true.
     pub fn go_away(&mut self, code: ErrorCode, debug: &[u8]) {
         if self.is_closed {
             return;
@@ -292,8 +295,9 @@ impl<H: Half> Connection<H> {
         self.is_closed
     }
 
-    /// Returns the bytes to write. First it frames queued data, one stream after another, until [`Config::output_mark`]
-    /// bytes are waiting. `advance` the output by the number of bytes that the socket took.
+    /// Returns the bytes to write. First it frames queued data, one stream after another, until
+    /// [`Config::output_mark`] bytes are waiting. `advance` the output by the number of bytes that
+    /// the socket took.
     #[inline]
     pub fn output(&mut self) -> &mut Output {
         if !self.output.has_remaining() {
@@ -303,8 +307,9 @@ impl<H: Half> Connection<H> {
         &mut self.output
     }
 
-    /// Whether so much output is waiting that the owner should write it before it reads on. Bodies alone never cause this:
-    /// they fill the output to its mark for as long as they last, and new requests must not wait for that.
+    /// Whether so much output is waiting that the owner should write it before it reads on. Bodies
+    /// alone never cause this: they fill the output to its mark for as long as they last, and new
+    /// requests must not wait for that.
     pub fn is_congested(&self) -> bool {
         self.output.remaining() >= self.config.output_mark.saturating_add(4 * send::DATA_FRAME_MAX)
     }
@@ -325,8 +330,8 @@ impl<H: Half> Connection<H> {
             + self.pending.capacity() * size_of::<Pending>()
     }
 
-    /// The initial stream window that the peer may use. Until it acknowledges this side's SETTINGS, that is at least
-    /// the default.
+    /// The initial stream window that the peer may use. Until it acknowledges this side's SETTINGS,
+    /// that is at least the default.
     fn granted_initial_window(&self) -> u32 {
         if self.settings_acked {
             self.config.initial_window
@@ -373,7 +378,8 @@ impl<H: Half> Connection<H> {
         self.streams.get(id).is_some_and(|stream| stream.lingers)
     }
 
-    /// Returns `bytes` of a stream's window, unless the peer has ended its side or the window is fixed.
+    /// Returns `bytes` of a stream's window, unless the peer has ended its side or the window is
+    /// fixed.
     fn release_stream(&mut self, id: u32, bytes: u32) {
         let size = self.config.initial_window;
         let Some(stream) = self.streams.get_mut(id) else { return };

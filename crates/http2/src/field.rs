@@ -1,4 +1,5 @@
-//! Names and values of header fields: the known names, and the bytes that names and values may contain.
+//! Names and values of header fields: the known names, and the bytes that names and values may
+//! contain.
 
 /// The names of header fields that an etcd server looks up, so that it does not compare strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,7 +84,8 @@ impl Name {
 /// How a sent field uses the peer's dynamic table (RFC 7541 6.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Indexing {
-    /// Sent in full once, then in one or two bytes: for values that repeat, such as `grpc-status: 0`.
+    /// Sent in full once, then in one or two bytes: for values that repeat, such as
+    /// `grpc-status: 0`.
     Index,
     /// Sent in full each time: for values that differ, such as `grpc-message`.
     Literal,
@@ -91,7 +93,8 @@ pub enum Indexing {
     Never,
 }
 
-/// One header field to be sent. The name is lowercase; bytes that a value must not contain are sent as spaces.
+/// One header field to be sent. The name is lowercase; bytes that a value must not contain are sent
+/// as spaces.
 #[derive(Clone, Copy, Debug)]
 pub struct Field<'a> {
     /// The name's text, without a leading colon.
@@ -114,8 +117,8 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Whether a regular field may have this name: a lowercase token (RFC 9110 5.6.2, RFC 9113 8.2.1), and not a field
-/// about the connection (8.2.2).
+/// Whether a regular field may have this name: a lowercase token (RFC 9110 5.6.2, RFC 9113 8.2.1),
+/// and not a field about the connection (8.2.2).
 pub(crate) const fn is_name_allowed(text: &[u8]) -> bool {
     let mut rest = text;
     while let [byte, after @ ..] = rest {
@@ -136,8 +139,8 @@ const fn is_lowercase_token(byte: u8) -> bool {
         | b'\'' | b'*' | b'+' | b'^' | b'`' | b'|' | b'~')
 }
 
-/// Whether a field may have this value. As in Go, leading and trailing spaces are accepted, although RFC 9113 8.2.1
-/// forbids them.
+/// Whether a field may have this value. As in Go, leading and trailing spaces are accepted,
+/// although RFC 9113 8.2.1 forbids them.
 pub(crate) fn is_value_allowed(value: &[u8]) -> bool {
     // There is no early exit, so that the compiler can vectorize the loop.
     !value.iter().fold(false, |bad, &byte| bad | !is_value_byte(byte))

@@ -10,7 +10,8 @@ pub(crate) const WINDOW_DEFAULT: u32 = 65_535;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FlowError;
 
-/// The bytes that one side may still send. Negative if SETTINGS reduced the window after more was sent.
+/// The bytes that one side may still send. Negative if SETTINGS reduced the window after more was
+/// sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Window(i64);
 
@@ -64,14 +65,14 @@ impl Grant {
         self.window.consume(bytes)
     }
 
-    /// Applies a change of the initial window, once the peer has acknowledged the SETTINGS. This side's own sizes
-    /// cannot overflow.
+    /// Applies a change of the initial window, once the peer has acknowledged the SETTINGS. This
+    /// side's own sizes cannot overflow.
     pub(crate) fn adjust(&mut self, by: i64) {
         let _ = self.window.adjust(by);
     }
 
-    /// Makes the window `extra` bytes larger than its configured size. Returns the WINDOW_UPDATE to send, unless it is as
-    /// wide already.
+    /// Makes the window `extra` bytes larger than its configured size. Returns the WINDOW_UPDATE to
+    /// send, unless it is as wide already.
     pub(crate) fn widen(&mut self, extra: u32) -> Option<u32> {
         let update = extra.checked_sub(self.extra).filter(|update| *update > 0)?;
         self.window.adjust(i64::from(update)).ok()?;

@@ -1,4 +1,5 @@
-//! The frame layer (RFC 9113 4, 6), for either half: headers, payload layouts, and functions that write frames.
+//! The frame layer (RFC 9113 4, 6), for either half: headers, payload layouts, and functions that
+//! write frames.
 
 pub mod codes;
 

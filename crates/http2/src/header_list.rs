@@ -2,8 +2,9 @@
 
 use crate::{ErrorCode, Name, hpack::ENTRY_OVERHEAD, hpack::FieldRef};
 
-/// The decoded and checked headers of a request or response, or its trailers. A connection has one buffer for headers
-/// and one for trailers, which the next list overwrites, so that decoding allocates nothing.
+/// The decoded and checked headers of a request or response, or its trailers. A connection has one
+/// buffer for headers and one for trailers, which the next list overwrites, so that decoding
+/// allocates nothing.
 #[derive(Clone, Debug, Default)]
 pub struct HeaderList {
     /// The values, and the names that [`Name`] does not know, one after another.
@@ -137,8 +138,8 @@ pub(crate) enum Unusable {
     TooLarge,
 }
 
-/// Returns the stream error, if any, of a message with these headers. With `end` there is no body, so `announced` (its
-/// `content-length`) must not be above 0.
+/// Returns the stream error, if any, of a message with these headers. With `end` there is no body,
+/// so `announced` (its `content-length`) must not be above 0.
 pub(crate) fn fault_of_head(
     validity: Result<(), Unusable>,
     end: bool,
@@ -233,7 +234,8 @@ impl<'a> ListBuilder<'a> {
         Some(())
     }
 
-    /// Stores a pseudo-header. They come first, each at most once, and only those of this kind of list (RFC 9113 8.3).
+    /// Stores a pseudo-header. They come first, each at most once, and only those of this kind of
+    /// list (RFC 9113 8.3).
     fn accept_pseudo(&mut self, field: FieldRef<'_>) -> Option<()> {
         if self.saw_regular || self.kind == ListKind::Trailers {
             return None;

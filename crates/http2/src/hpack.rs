@@ -1,5 +1,5 @@
-//! HPACK (RFC 7541), for either half: a decoder for untrusted input, and an encoder that indexes the fields marked for
-//! it.
+//! HPACK (RFC 7541), for either half: a decoder for untrusted input, and an encoder that indexes
+//! the fields marked for it.
 
 mod decoder;
 mod encoder;
@@ -9,11 +9,13 @@ mod table;
 pub(crate) use decoder::{Decoder, FieldRef};
 pub(crate) use encoder::Encoder;
 
-/// What is wrong with a peer's header block. This is always a connection error, since the tables no longer agree.
+/// What is wrong with a peer's header block. This is always a connection error, since the tables no
+/// longer agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DecodeError(pub(crate) &'static str);
 
-/// Bytes that an entry counts in addition to its name and value (RFC 7541 4.1); fields of a header list count the same.
+/// Bytes that an entry counts in addition to its name and value (RFC 7541 4.1); fields of a header
+/// list count the same.
 pub(crate) const ENTRY_OVERHEAD: usize = 32;
 
 /// The dynamic table's size before any SETTINGS (RFC 9113 6.5.2).
@@ -50,7 +52,8 @@ fn decode_integer(input: &mut &[u8], prefix_bits: u32) -> Result<usize, DecodeEr
     usize::try_from(value).map_err(|_| DecodeError("integer too large"))
 }
 
-/// Appends `value` in the low `prefix_bits` bits of `first`, and in further bytes if it needs them (RFC 7541 5.1).
+/// Appends `value` in the low `prefix_bits` bits of `first`, and in further bytes if it needs them
+/// (RFC 7541 5.1).
 fn encode_integer(out: &mut Vec<u8>, first: u8, prefix_bits: u32, value: usize) {
     let mask = (1usize << prefix_bits) - 1;
     if value < mask {

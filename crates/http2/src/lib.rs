@@ -1,10 +1,11 @@
 //! HTTP/2 (RFC 9113) and HPACK (RFC 7541) for gRPC, as sans-I/O state machines: bytes go in, events
 //! come out.
 //!
-//! [`Server`] and [`Client`] are made from a [`Config`]. They return [`Event`]s and fill an [`Output`]. Both are plain
-//! data and belong to the code that owns the socket. They read no clock, start no tasks, take no locks, and know
-//! nothing of gRPC messages. The tests use the RFCs' examples, random input, and the `h2` crate as the other side;
-//! `http2-fuzz` compares the two libraries on random bytes.
+//! [`Server`] and [`Client`] are made from a [`Config`]. They return [`Event`]s and fill an
+//! [`Output`]. Both are plain data and belong to the code that owns the socket. They read no clock,
+//! start no tasks, take no locks, and know nothing of gRPC messages. The tests use the RFCs'
+//! examples, random input, and the `h2` crate as the other side; `http2-fuzz` compares the two
+//! libraries on random bytes.
 //!
 //! ```text
 //!   socket bytes --receive(now, &mut input)--> Event, Event, ...      (borrowed: no copy, no allocation)
@@ -55,13 +56,14 @@
 //! on two token buckets, one for resets and one for non-data frames; time and useful frames refill
 //! them. A flood ends in GOAWAY(ENHANCE_YOUR_CALM).
 //!
-//! Both halves are a [`Connection`], which has the frames, tables, windows, queues and budgets. The modules `server`
-//! and `client` contain the differences: who opens streams, how headers are handled, when a stream is closed, and how a
-//! connection ends.
+//! Both halves are a [`Connection`], which has the frames, tables, windows, queues and budgets. The
+//! modules `server` and `client` contain the differences: who opens streams, how headers are
+//! handled, when a stream is closed, and how a connection ends.
 //!
-//! A client [opens](Client::open) streams instead of answering them. Headers that equal the previous request's are not
-//! encoded again; the block, a few bytes, is copied. A server that sends GOAWAY or refuses a stream says which requests
-//! it has not processed, and [`Client::is_unsent`] says which were never sent. Both kinds can be retried elsewhere.
+//! A client [opens](Client::open) streams instead of answering them. Headers that equal the
+//! previous request's are not encoded again; the block, a few bytes, is copied. A server that sends
+//! GOAWAY or refuses a stream says which requests it has not processed, and [`Client::is_unsent`]
+//! says which were never sent. Both kinds can be retried elsewhere.
 //!
 //! ```
 //! # use bytes::Buf;
@@ -85,8 +87,9 @@
 //! # Ok::<(), http2::Error>(())
 //! ```
 //!
-//! Not supported: push, priorities (read and ignored), CONNECT with `:protocol`, sending 1xx responses, HEAD. The owner
-//! of a connection decides what to do about a peer that sends too many PINGs: it gets every [`Event::Ping`].
+//! Not supported: push, priorities (read and ignored), CONNECT with `:protocol`, sending 1xx
+//! responses, HEAD. The owner of a connection decides what to do about a peer that sends too many
+//! PINGs: it gets every [`Event::Ping`].
 
 mod account;
 mod budget;

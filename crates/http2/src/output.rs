@@ -67,7 +67,8 @@ impl Output {
         self.small.get(self.read..end).unwrap_or_default()
     }
 
-    /// Frees the space of written bytes: at once if nothing is left, otherwise once they outweigh the rest.
+    /// Frees the space of written bytes: at once if nothing is left, otherwise once they outweigh
+    /// the rest.
     fn reclaim(&mut self) {
         if self.read == self.small.len() && self.chunks.is_empty() {
             self.small.clear();

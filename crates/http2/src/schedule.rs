@@ -1,8 +1,9 @@
 //! Fair queueing: decides which stream sends the next DATA frame. One frame is a stream's
 //! *quantum*.
 //!
-//! Streams with a short body and streams with a long one are served round-robin in separate queues, and each queue gets half of the
-//! bytes. A small message therefore waits for about one frame of the long bodies, however many of them there are.
+//! Streams with a short body and streams with a long one are served round-robin in separate queues,
+//! and each queue gets half of the bytes. A small message therefore waits for about one frame of
+//! the long bodies, however many of them there are.
 
 use std::collections::VecDeque;
 

@@ -57,8 +57,9 @@ impl Connection<ServerHalf> {
         server
     }
 
-    /// Queues the response's headers: `:status` (three digits) and `fields`. With `end`, there is no body and there are
-    /// no trailers (a gRPC "trailers-only" response). Panics if the stream's headers were sent already.
+    /// Queues the response's headers: `:status` (three digits) and `fields`. With `end`, there is
+    /// no body and there are no trailers (a gRPC "trailers-only" response). Panics if the stream's
+    /// headers were sent already.
     pub fn send_headers(&mut self, stream: StreamId, status: u16, fields: &[Field<'_>], end: bool) {
         let Some(slot) = self.find_open(stream) else { return };
         let stream = self.streams.at(slot);
@@ -76,7 +77,8 @@ impl Connection<ServerHalf> {
         }
     }
 
-    /// Refuses new streams while `max` are open, whatever limit was announced; for an owner that runs short of memory.
+    /// Refuses new streams while `max` are open, whatever limit was announced; for an owner that
+    /// runs short of memory.
     pub fn limit_streams(&mut self, max: usize) {
         self.half.streams_max = max;
     }
@@ -93,7 +95,8 @@ impl Connection<ServerHalf> {
         }
     }
 
-    /// Sends the final GOAWAY of a drain now, for a peer that does not acknowledge the PING (grpc-go waits a minute).
+    /// Sends the final GOAWAY of a drain now, for a peer that does not acknowledge the PING
+    /// (grpc-go waits a minute).
     pub fn drain_now(&mut self) {
         if matches!(self.half.drain, Drain::No | Drain::Announced) && !self.is_closed() {
             let last = self.last_stream;
@@ -104,8 +107,8 @@ impl Connection<ServerHalf> {
         }
     }
 
-    /// Resets answered requests that are still unfinished, oldest first, while `is_due` returns true for the deadline
-    /// of the oldest and their number.
+    /// Resets answered requests that are still unfinished, oldest first, while `is_due` returns
+    /// true for the deadline of the oldest and their number.
     fn end_lingering(&mut self, is_due: impl Fn(u64, usize) -> bool) {
         while let Some(&(deadline, id)) = self.half.lingering.front()
             && is_due(deadline, self.half.lingering.len())
@@ -162,9 +165,9 @@ impl Half for ServerHalf {
         server.handle_trailers(id, end, block)
     }
 
-    /// Closes the stream if the request is complete. If not (DIFF(etcd)), the client has some time to finish it. After
-    /// an immediate reset, the frames in flight would have to be ignored (RFC 9113 5.1), and a client that breaks the
-    /// rules would not be told.
+    /// Closes the stream if the request is complete. If not (DIFF(etcd)), the client has some time
+    /// to finish it. After an immediate reset, the frames in flight would have to be ignored (RFC
+    /// 9113 5.1), and a client that breaks the rules would not be told.
     fn on_end_sent(server: &mut Server, slot: Slot) {
         server.resets.give_back(1);
         let stream = server.streams.at(slot);

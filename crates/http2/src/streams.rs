@@ -1,4 +1,5 @@
-//! The open streams of a connection, for either half: a slab, an index over it, and the data that they have to send.
+//! The open streams of a connection, for either half: a slab, an index over it, and the data that
+//! they have to send.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -27,7 +28,8 @@ pub(crate) struct Stream {
     pub(crate) head_received: bool,
     /// This side's headers are sent.
     pub(crate) head_sent: bool,
-    /// The request is completely answered but not complete itself; the rest of it is checked and dropped.
+    /// The request is completely answered but not complete itself; the rest of it is checked and
+    /// dropped.
     pub(crate) lingers: bool,
     /// Received data is returned to the peer's window only by [`crate::Connection::release`].
     pub(crate) held: bool,
@@ -37,7 +39,8 @@ pub(crate) struct Stream {
     pub(crate) held_bytes: u32,
     /// Bytes of `content-length` that have not arrived yet.
     pub(crate) length_left: Option<u64>,
-    /// Position in the output at which the stream's first frame begins, if this side opened the stream.
+    /// Position in the output at which the stream's first frame begins, if this side opened the
+    /// stream.
     pub(crate) opened_at: u64,
     pub(crate) grant: Grant,
     pub(crate) window: Window,
@@ -104,7 +107,8 @@ pub(crate) enum End {
     Open,
     /// END_STREAM on the last DATA frame.
     Data,
-    /// Trailers. They are not encoded yet, because header blocks must be encoded in the order in which they are sent.
+    /// Trailers. They are not encoded yet, because header blocks must be encoded in the order in
+    /// which they are sent.
     Trailers(Box<[OwnedField]>),
     /// Nothing; everything is sent.
     Sent,
@@ -182,7 +186,8 @@ pub(crate) type Slot = u32;
 /// How a recently closed stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
-    /// Ended by this side before the peer had finished, so frames that were in flight are not errors.
+    /// Ended by this side before the peer had finished, so frames that were in flight are not
+    /// errors.
     ByUs,
     /// Completed by both sides, or reset by the peer.
     ByPeer,

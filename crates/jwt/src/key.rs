@@ -80,7 +80,8 @@ enum Family {
 
 impl Method {
     fn family(self) -> Family {
-        // DIFF(etcd): etcd accepts `PS*` signatures with a salt of any length. The standard allows only one length.
+        // DIFF(etcd): etcd accepts `PS*` signatures with a salt of any length. The standard allows
+        // only one length.
         match self {
             Self::Hs256 => Family::Hmac(hmac::HMAC_SHA256),
             Self::Hs384 => Family::Hmac(hmac::HMAC_SHA384),
@@ -128,7 +129,8 @@ pub(crate) enum Signer {
 }
 
 impl Key {
-    // DIFF(etcd): etcd starts with an ECDSA key on another curve than its method's, and with a short RSA key.
+    // DIFF(etcd): etcd starts with an ECDSA key on another curve than its method's, and with a
+    // short RSA key.
     pub(crate) fn new(
         method: Method,
         private_key: Option<&[u8]>,
@@ -204,8 +206,8 @@ impl Key {
 }
 
 impl Signer {
-    /// Parses a private key in any form that Go accepts: PKCS #1 and #8 for RSA, SEC 1 and PKCS #8 for ECDSA, PKCS #8
-    /// for Ed25519.
+    /// Parses a private key in any form that Go accepts: PKCS #1 and #8 for RSA, SEC 1 and PKCS #8
+    /// for ECDSA, PKCS #8 for Ed25519.
     fn new(family: &Family, der: &[u8]) -> Option<Self> {
         match family {
             Family::Hmac(_) => None,

@@ -1,8 +1,8 @@
 //! The JSON web tokens of etcd's `--auth-token=jwt`: a user's name and a revision, signed.
 //!
-//! A [`Jwt`] is made from a [`Method`] and keys in PEM. It is immutable and can be used from any thread, to sign
-//! [`Claims`] and to verify tokens. It never accepts a token that was signed by another method than its own, and reads
-//! neither files nor the clock.
+//! A [`Jwt`] is made from a [`Method`] and keys in PEM. It is immutable and can be used from any
+//! thread, to sign [`Claims`] and to verify tokens. It never accepts a token that was signed by
+//! another method than its own, and reads neither files nor the clock.
 //!
 //! ```text
 //! {"alg":"RS256","typ":"JWT"} . {"exp":1700000000,"revision":7,"username":"alice"} . signature     each in base64url
@@ -12,8 +12,8 @@
 //! that has the key. Therefore this crate accepts and rejects the same tokens as golang-jwt, etcd's
 //! library: a token without `exp` does not expire, `nbf` is checked, and `iat` is not.
 //!
-//! [`Jwt::verify`] checks the signature before it parses the claims. So without the key, the only JSON that anyone can make a
-//! member parse is the header, from which it uses nothing but `alg`.
+//! [`Jwt::verify`] checks the signature before it parses the claims. So without the key, the only
+//! JSON that anyone can make a member parse is the header, from which it uses nothing but `alg`.
 
 mod claims;
 mod key;
@@ -100,12 +100,13 @@ impl fmt::Debug for Jwt {
 }
 
 impl Jwt {
-    /// Takes the keys in the same form as etcd. For `HS*`, the bytes of the private key are the secret. For the other
-    /// methods, the keys are in PEM, and one of them is enough; with only a public key, tokens can be verified but not
-    /// signed.
+    /// Takes the keys in the same form as etcd. For `HS*`, the bytes of the private key are the
+    /// secret. For the other methods, the keys are in PEM, and one of them is enough; with only a
+    /// public key, tokens can be verified but not signed.
     ///
     /// # Errors
-    /// [`KeyError`] if a key is missing or does not fit the method, or if the two keys do not belong together.
+    /// [`KeyError`] if a key is missing or does not fit the method, or if the two keys do not
+    /// belong together.
     pub fn new(
         method: Method,
         private_key: Option<&[u8]>,

@@ -3,8 +3,8 @@
 /// Declares [`Method`] from lines of the form `Name = text`.
 macro_rules! methods {
     ($($name:ident = $text:literal;)+) => {
-        /// A signing method of RFC 7518 or RFC 8037: HMAC (`HS`), RSA with PKCS #1 v1.5 (`RS`) or PSS (`PS`), and
-        /// ECDSA (`ES`), each with the bits of its SHA-2, and Ed25519 (`EdDSA`).
+        /// A signing method of RFC 7518 or RFC 8037: HMAC (`HS`), RSA with PKCS #1 v1.5 (`RS`) or
+        /// PSS (`PS`), and ECDSA (`ES`), each with the bits of its SHA-2, and Ed25519 (`EdDSA`).
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Method {
             $(#[doc = concat!("`", $text, "`")] $name,)+

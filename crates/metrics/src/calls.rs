@@ -21,7 +21,8 @@ fn row(rpc: Rpc) -> usize {
     rpc as usize
 }
 
-/// A counter that one thread writes and any thread reads, so that it needs no locked instruction to add.
+/// A counter that one thread writes and any thread reads, so that it needs no locked instruction to
+/// add.
 #[derive(Debug, Default)]
 struct SingleWriterCounter(AtomicU64);
 
@@ -157,8 +158,8 @@ fn is_shown(method: &Method, total: u64) -> bool {
     total > 0 || !is_late(method)
 }
 
-/// Whether the metrics of a method appear only with its first call. etcd registers locks and elections after it has
-/// created its counters, and reflection is not one of etcd's own services.
+/// Whether the metrics of a method appear only with its first call. etcd registers locks and
+/// elections after it has created its counters, and reflection is not one of etcd's own services.
 pub(crate) fn is_late(method: &Method) -> bool {
     const LATE: [&str; 3] =
         ["v3lockpb.Lock", "v3electionpb.Election", "grpc.reflection.v1.ServerReflection"];

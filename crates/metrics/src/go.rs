@@ -1,7 +1,7 @@
 //! `go_*`: metrics that dashboards and checks expect from every Go program.
 //!
-//! DIFF(etcd): in etcd they describe the Go runtime. Here a metric that has a meaning for any process has that value,
-//! and the others are 0.
+//! DIFF(etcd): in etcd they describe the Go runtime. Here a metric that has a meaning for any
+//! process has that value, and the others are 0.
 
 use prometheus::proto::{Metric, MetricFamily, MetricType, Quantile, Summary};
 

@@ -13,7 +13,8 @@ use prometheus::{
 use crate::calls::{self, CallCounters};
 use crate::{ProcessCollector, text};
 
-/// Declares [`Metrics`] with one row for each metric, whose name is the prefix of its group and the field's name.
+/// Declares [`Metrics`] with one row for each metric, whose name is the prefix of its group and the
+/// field's name.
 macro_rules! metrics {
     ($($prefix:literal { $($field:ident: $kind:ident $args:tt = $help:literal;)+ })+) => {
         /// Every registered collector. A field has the metric's name without the prefix `etcd_`;
@@ -207,7 +208,8 @@ metrics! {
 }
 
 impl Metrics {
-    /// Creates and registers all metrics. [`Metrics::describe`] sets those that never change while the member runs.
+    /// Creates and registers all metrics. [`Metrics::describe`] sets those that never change while
+    /// the member runs.
     ///
     /// # Panics
     /// If two rows of the table have the same name.
@@ -241,7 +243,8 @@ impl Metrics {
         }
     }
 
-    /// Adds the counter of lines that the access log has lost. A member without that log does not have the metric.
+    /// Adds the counter of lines that the access log has lost. A member without that log does not
+    /// have the metric.
     ///
     /// # Panics
     /// If it is called twice.

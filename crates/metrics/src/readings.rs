@@ -29,7 +29,8 @@ struct Bucket {
 }
 
 impl Tail {
-    /// The observations that were added since `earlier`. `None` if the member has restarted in between.
+    /// The observations that were added since `earlier`. `None` if the member has restarted in
+    /// between.
     #[must_use]
     pub fn since(self, earlier: Self) -> Option<Self> {
         let above = self.above.checked_sub(earlier.above)?;
@@ -97,23 +98,24 @@ impl Readings {
         current.filter_map(move |(series, _)| series.label(label))
     }
 
-    /// Whether the member is quorate. It reports etcd's version, but names its compiler where etcd names that of Go.
+    /// Whether the member is quorate. It reports etcd's version, but names its compiler where etcd
+    /// names that of Go.
     #[must_use]
     pub fn is_quorate(&self) -> Option<bool> {
         let compiler = self.texts("etcd_server_go_version", "server_go_version").next()?;
         Some(compiler.starts_with("rust"))
     }
 
-    /// How much the sum of a counter has grown each second since `before`, which was read `elapsed` earlier. `None` if it
-    /// has fallen, because the member has restarted.
+    /// How much the sum of a counter has grown each second since `before`, which was read `elapsed`
+    /// earlier. `None` if it has fallen, because the member has restarted.
     #[must_use]
     pub fn rate(&self, name: &str, before: &Self, elapsed: Duration) -> Option<f64> {
         let increase = self.sum(name)? - before.sum(name).unwrap_or_default();
         (increase >= 0.0 && !elapsed.is_zero()).then(|| increase / elapsed.as_secs_f64())
     }
 
-    /// The tail of a histogram above `bound`, which must be the bound of a bucket. Only the first series that are
-    /// `wanted` count.
+    /// The tail of a histogram above `bound`, which must be the bound of a bucket. Only the first
+    /// series that are `wanted` count.
     pub fn tail(
         &self,
         name: &str,
@@ -131,8 +133,9 @@ impl Readings {
         Some(Tail { above: all.saturating_sub(up_to(bound)?), all })
     }
 
-    /// The quantile `part` of the values that all series of a histogram have observed since `before`. As in Prometheus,
-    /// values are assumed to be evenly distributed within a bucket. `None` if there were no observations.
+    /// The quantile `part` of the values that all series of a histogram have observed since
+    /// `before`. As in Prometheus, values are assumed to be evenly distributed within a bucket.
+    /// `None` if there were no observations.
     #[must_use]
     pub fn quantile(&self, name: &str, before: Option<&Self>, part: f64) -> Option<f64> {
         let now = self.summed_buckets(name);
@@ -171,7 +174,8 @@ impl Readings {
         buckets.collect()
     }
 
-    /// One bucket for each bound of a histogram, with the observations of all its series. The lowest comes first.
+    /// One bucket for each bound of a histogram, with the observations of all its series. The
+    /// lowest comes first.
     fn summed_buckets(&self, name: &str) -> Vec<Bucket> {
         let mut buckets = self.buckets(name, |_| true);
         buckets.sort_by(|a, b| a.bound.total_cmp(&b.bound));

@@ -42,7 +42,8 @@ struct Directories {
 }
 
 impl Census {
-    /// Looks for directories with at least `bytes_min`. Keys that were created after the revision `since` count as new.
+    /// Looks for directories with at least `bytes_min`. Keys that were created after the revision
+    /// `since` count as new.
     #[must_use]
     pub fn new(since: i64, bytes_min: u64) -> Self {
         let open = vec![PrefixSize::default()];
@@ -50,7 +51,8 @@ impl Census {
         Self { keys: LiveKeys::below(b""), directories }
     }
 
-    /// Reads some more keys. The last step returns prefixes that cover all keys, with the most new bytes first.
+    /// Reads some more keys. The last step returns prefixes that cover all keys, with the most new
+    /// bytes first.
     ///
     /// # Errors
     /// If the backend fails or is corrupted.

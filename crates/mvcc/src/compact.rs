@@ -16,8 +16,8 @@ use crate::shared::{Grace, WALK_KEYS};
 use crate::store::{FINISHED_COMPACT_KEY, put_compact_mark};
 use crate::{Error, KvHash, Reader, Rev};
 
-/// How many chunks of [`WALK_KEYS`] keys one step prunes in the index: a fraction of a millisecond, in which
-/// no entry is applied.
+/// How many chunks of [`WALK_KEYS`] keys one step prunes in the index: a fraction of a millisecond,
+/// in which no entry is applied.
 const WALKS_PER_STEP: usize = 4;
 
 /// The most records that one step looks at. A larger batch takes several steps, and its records are
@@ -132,8 +132,8 @@ impl Compactor {
         }
     }
 
-    /// Queues a compaction whose revision readers already see. It replaces one that waits behind the first, because
-    /// each would walk the whole store, and neither has a valid hash.
+    /// Queues a compaction whose revision readers already see. It replaces one that waits behind
+    /// the first, because each would walk the whole store, and neither has a valid hash.
     // DIFF(etcd): etcd runs every compaction.
     pub(crate) fn schedule(&mut self, revision: i64, compact_before: i64) {
         let hash_counts = self.scheduled == self.finished;

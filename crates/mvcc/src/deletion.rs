@@ -1,8 +1,9 @@
 //! Incremental deletion of large ranges. The revision is assigned immediately, and the tombstones
 //! are written in steps.
 //!
-//! From the start, the index hides the keys from reads at that revision or later. Other transactions may run between the
-//! steps if they change none of these keys ([`Store::is_doomed`]). The result is that of [`WriteTxn::delete_range`].
+//! From the start, the index hides the keys from reads at that revision or later. Other
+//! transactions may run between the steps if they change none of these keys ([`Store::is_doomed`]).
+//! The result is that of [`WriteTxn::delete_range`].
 //!
 //! Until the last step the backend lacks records of the revision. So the caller must not commit,
 //! must not compact, and must buffer the events of later revisions. The hub and the hash look at
@@ -48,7 +49,8 @@ impl Store {
         Span::new(key, range_end).is_some_and(|span| index.is_doomed(&span))
     }
 
-    /// Begins to delete a range at the next revision. For the flags, see [`Store::begin`] and [`WriteTxn::delete_range`].
+    /// Begins to delete a range at the next revision. For the flags, see [`Store::begin`] and
+    /// [`WriteTxn::delete_range`].
     ///
     /// # Panics
     /// If the range has no keys, or another deletion is in progress.

@@ -35,7 +35,8 @@ pub(crate) struct Index {
     histories: Histories,
     /// A reusable buffer for encoding a history.
     packed: Vec<u8>,
-    /// The records that a deletion puts into a leaf, and the key that it is at. Their memory is reused, too.
+    /// The records that a deletion puts into a leaf, and the key that it is at. Their memory is
+    /// reused, too.
     records: Leaf,
     key: Vec<u8>,
     /// The keys of the deletion in progress.
@@ -94,8 +95,8 @@ impl Cursor {
         self.done
     }
 
-    /// Gives `visit` the rest of `span`, in [parts](Tree::parts). `visit` ends the chunk by returning the first key that it
-    /// has left out.
+    /// Gives `visit` the rest of `span`, in [parts](Tree::parts). `visit` ends the chunk by
+    /// returning the first key that it has left out.
     fn resume<'t>(
         &mut self,
         tree: &'t Tree,
@@ -125,8 +126,9 @@ impl Cursor {
         self.done = self.next.is_none();
     }
 
-    /// Moves past the next `keys_max` keys of `span`. Calls `visit` for each leaf that has some of them, with their positions.
-    /// The keys of a node do not count if the node's tally says that it `is_skipped`.
+    /// Moves past the next `keys_max` keys of `span`. Calls `visit` for each leaf that has some of
+    /// them, with their positions. The keys of a node do not count if the node's tally says that it
+    /// `is_skipped`.
     fn advance<'t>(
         &mut self,
         tree: &'t Tree,
@@ -153,7 +155,8 @@ impl Cursor {
         });
     }
 
-    /// Like [`Cursor::advance`], for callers that change the leaves: returns a key of each, and the positions.
+    /// Like [`Cursor::advance`], for callers that change the leaves: returns a key of each, and the
+    /// positions.
     fn take(
         &mut self,
         tree: &Tree,
@@ -234,8 +237,9 @@ impl Index {
         replaced
     }
 
-    /// Calls `visit` for the keys of `span` that exist at revision `at`, starting at `cursor` and in its direction.
-    /// Looks at no more than `keys_max` keys, and not into nodes whose keys were all deleted up to `at`.
+    /// Calls `visit` for the keys of `span` that exist at revision `at`, starting at `cursor` and
+    /// in its direction. Looks at no more than `keys_max` keys, and not into nodes whose keys were
+    /// all deleted up to `at`.
     pub(crate) fn walk(
         &self,
         span: &Span<'_>,
@@ -268,8 +272,9 @@ impl Index {
         });
     }
 
-    /// Counts the keys of `span` that exist at revision `at`, in chunks like [`Index::walk`]. It looks only into the leaves at the
-    /// ends of the span, and those in which a key was created or deleted after `at`. It begins no leaf after `keys_max` such keys.
+    /// Counts the keys of `span` that exist at revision `at`, in chunks like [`Index::walk`]. It
+    /// looks only into the leaves at the ends of the span, and those in which a key was created or
+    /// deleted after `at`. It begins no leaf after `keys_max` such keys.
     pub(crate) fn count(
         &self,
         span: &Span<'_>,
@@ -306,8 +311,9 @@ impl Index {
         count
     }
 
-    /// Deletes the existing keys of `span`, in ascending chunks like [`Index::walk`], at `rev` and the sub revisions after it. `deleted`
-    /// gets each key, its last state, and the revision of its deletion.
+    /// Deletes the existing keys of `span`, in ascending chunks like [`Index::walk`], at `rev` and
+    /// the sub revisions after it. `deleted` gets each key, its last state, and the revision of its
+    /// deletion.
     pub(crate) fn delete(
         &mut self,
         span: &Span<'_>,

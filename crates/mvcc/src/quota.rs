@@ -128,7 +128,8 @@ impl Reader {
         self.shared.quotas.has_rules()
     }
 
-    /// Whether any prefix has reached a quota that is enforced. Otherwise [`Reader::admits`] is true for all keys.
+    /// Whether any prefix has reached a quota that is enforced. Otherwise [`Reader::admits`] is
+    /// true for all keys.
     #[inline]
     #[must_use]
     pub fn has_full_prefix(&self) -> bool {
@@ -178,7 +179,8 @@ impl Store {
     /// Replaces the quotas. Prefixes that stay keep their usage; the keys of new ones are counted
     /// in [`Store::tick_quotas`].
     ///
-    /// The first call on a store counts before it returns. Otherwise each restart would let a full tenant write during the count.
+    /// The first call on a store counts before it returns. Otherwise each restart would let a full
+    /// tenant write during the count.
     pub fn set_quotas(&mut self, rules: &Rules, now: Duration) {
         let quotas = &self.reader.shared.quotas;
         let upkeep = &mut self.quota_upkeep;

@@ -18,7 +18,8 @@ use crate::{Error, KvHash, RangeArgs, RangeChunk, RangeResult, hash};
 pub struct Reader {
     pub(crate) shared: Arc<Shared>,
     pub(crate) backend: backend::Reader,
-    /// Set before the index is freed. So a read that finds it unset at its end has seen the whole index.
+    /// Set before the index is freed. So a read that finds it unset at its end has seen the whole
+    /// index.
     pub(crate) retired: Arc<AtomicBool>,
 }
 
@@ -183,7 +184,8 @@ impl Reader {
 
     /// The view of a read that holds a `ReadGuard`.
     pub(crate) fn view(&self) -> View<'_> {
-        // In this order, the current revision is not below the compact one, so a read at it does not fail as compacted.
+        // In this order, the current revision is not below the compact one, so a read at it does
+        // not fail as compacted.
         let compact = self.shared.compact();
         let current = self.shared.current();
         View { shared: &self.shared, backend: &self.backend, current, compact, is_over: None }
@@ -221,7 +223,8 @@ impl Pinned {
         self.compact_revision
     }
 
-    /// Like [`Reader::range`] at that moment. Calls `pause` after every few keys, while it holds no lock.
+    /// Like [`Reader::range`] at that moment. Calls `pause` after every few keys, while it holds no
+    /// lock.
     ///
     /// # Errors
     /// As [`Reader::range`].

@@ -14,14 +14,16 @@ use crate::rev::REV_KEY_BYTES;
 use crate::view::{decode, index_row, missing, rev_of};
 use crate::{Error, RangeArgs, Rev, SortOrder, SortTarget};
 
-/// Takes keys in ascending order, and keeps those that can still be among the first ones of the sort.
+/// Takes keys in ascending order, and keeps those that can still be among the first ones of the
+/// sort.
 pub(crate) struct Sorter<'a> {
     args: &'a RangeArgs<'a>,
     /// The number of keys that were pushed.
     pushed: usize,
     /// Invariant: items that compare equal are in key order.
     items: Vec<Item>,
-    /// Whether items were dropped. Then `items` begins with as many sorted ones as the limit allows.
+    /// Whether items were dropped. Then `items` begins with as many sorted ones as the limit
+    /// allows.
     is_cut: bool,
     /// In a sort by value, the records of the keys that were pushed since the last
     /// [`Sorter::settle`].
@@ -67,7 +69,8 @@ impl<'a> Sorter<'a> {
         }
     }
 
-    /// Does the slow part of the work for the keys that were pushed. It must follow each chunk of them, without the index lock.
+    /// Does the slow part of the work for the keys that were pushed. It must follow each chunk of
+    /// them, without the index lock.
     pub(crate) fn settle(&mut self, backend: &backend::Reader) -> Result<(), Error> {
         if !self.unread.is_empty() {
             self.read_values(backend)?;
@@ -104,7 +107,8 @@ impl<'a> Sorter<'a> {
         Ok(())
     }
 
-    /// Whether the next key can be within the limit. It loses a tie, because it is greater than all keys before it.
+    /// Whether the next key can be within the limit. It loses a tie, because it is greater than all
+    /// keys before it.
     fn admits(&self, rank: i64, value: &[u8]) -> bool {
         if !self.is_cut {
             return true;

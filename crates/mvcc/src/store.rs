@@ -75,8 +75,9 @@ impl Store {
         Ok(Self { reader, compactor, quota_upkeep: Upkeep::default() })
     }
 
-    /// Prepares the store for being replaced by a snapshot; it must not be written any more. A large index is freed at
-    /// once, so that the member never holds two of them, and reads then fail with [`Error::Retired`].
+    /// Prepares the store for being replaced by a snapshot; it must not be written any more. A
+    /// large index is freed at once, so that the member never holds two of them, and reads then
+    /// fail with [`Error::Retired`].
     ///
     /// DIFF(etcd): etcd lets reads wait until the new index is built.
     pub fn retire(&mut self) {
@@ -148,13 +149,15 @@ impl Store {
         self.compactor.step(&self.reader, backend, batch_limit)
     }
 
-    /// Whether the last step of a compaction has ended in the index or in the middle of a batch, and so has written nothing.
+    /// Whether the last step of a compaction has ended in the index or in the middle of a batch,
+    /// and so has written nothing.
     #[must_use]
     pub fn is_within_compaction_batch(&self) -> bool {
         self.compactor.is_within_batch()
     }
 
-    /// Whether the last step of a compaction has found reads that began before it, and so could do nothing.
+    /// Whether the last step of a compaction has found reads that began before it, and so could do
+    /// nothing.
     #[must_use]
     pub fn compaction_awaits_reads(&self) -> bool {
         self.compactor.awaits_reads()

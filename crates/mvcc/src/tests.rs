@@ -1,4 +1,5 @@
-//! Tests that the cost of a request grows no faster than its job. Most compare a store with one of ten times the size.
+//! Tests that the cost of a request grows no faster than its job. Most compare a store with one of
+//! ten times the size.
 
 use std::path::Path;
 
@@ -65,7 +66,8 @@ impl Member {
     }
 }
 
-/// The tree is deeper at ten times the size, and the leaves at the ends of a range are more or less full.
+/// The tree is deeper at ten times the size, and the leaves at the ends of a range are more or less
+/// full.
 #[track_caller]
 fn assert_similar_steps([small, large]: [Cost; 2]) {
     assert!(large.steps < 2 * small.steps, "{} steps, then {}", small.steps, large.steps);

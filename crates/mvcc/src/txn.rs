@@ -22,7 +22,8 @@ pub struct WriteTxn<'a> {
     /// The revision before this transaction.
     before: i64,
     events: Vec<Event>,
-    /// The `KeyValue`s of the keys that are being deleted. It is a field so that its memory is reused.
+    /// The `KeyValue`s of the keys that are being deleted. It is a field so that its memory is
+    /// reused.
     encoded: Vec<u8>,
 }
 
@@ -74,7 +75,8 @@ impl<'a> WriteTxn<'a> {
         Self { reader, backend, want_prev, before, events: Vec::new(), encoded: Vec::new() }
     }
 
-    /// Continues the revision of a [`Deletion`](crate::Deletion), which has these events so far. It must be suspended again.
+    /// Continues the revision of a [`Deletion`](crate::Deletion), which has these events so far. It
+    /// must be suspended again.
     pub(crate) fn resume(
         reader: &'a Reader,
         backend: &'a mut Backend,
@@ -233,7 +235,8 @@ impl<'a> WriteTxn<'a> {
         })
     }
 
-    /// Makes the changes visible. A transaction without changes returns `None`, and the revision stays.
+    /// Makes the changes visible. A transaction without changes returns `None`, and the revision
+    /// stays.
     #[must_use]
     pub fn finish(mut self) -> Option<EventBatch> {
         let events = std::mem::take(&mut self.events);
@@ -298,7 +301,8 @@ impl<'a> WriteTxn<'a> {
         let mut writer = self.backend.write();
         deleted.count += changes.len();
         for Tombstone { rev, found, key, kv, prev_kv } in changes.drain(..) {
-            // The stored tombstone is the event's `KeyValue` without the revision, which follows the key.
+            // The stored tombstone is the event's `KeyValue` without the revision, which follows
+            // the key.
             let row = encoded.slice(kv.start..key.end);
             writer.put_ascending(Bucket::Key, &rev.to_tombstone_key(), row);
             if found.leased {

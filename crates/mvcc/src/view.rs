@@ -27,7 +27,8 @@ pub(crate) struct View<'a> {
     pub(crate) backend: &'a backend::Reader,
     /// The current revision.
     pub(crate) current: i64,
-    /// The lowest revision that can be read. It was loaded after the read had begun, so no compaction removes that revision.
+    /// The lowest revision that can be read. It was loaded after the read had begun, so no
+    /// compaction removes that revision.
     pub(crate) compact: i64,
     /// Returns whether the range was cancelled. It is never called while a lock is held.
     pub(crate) is_over: Option<&'a dyn Fn() -> bool>,

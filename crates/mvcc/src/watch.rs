@@ -64,12 +64,13 @@ pub struct Options {
     pub seed: u64,
     /// The number of unacknowledged responses at which a stream has used up its allowance.
     pub outstanding_max: usize,
-    /// Raises that limit to this many responses for each watcher of the stream, if that is more, since one change may concern
-    /// all of them.
+    /// Raises that limit to this many responses for each watcher of the stream, if that is more,
+    /// since one change may concern all of them.
     pub outstanding_per_watcher: usize,
     /// The number of unacknowledged bytes of events at which a stream has used up its allowance.
     pub outstanding_bytes_max: usize,
-    /// With this many unacknowledged bytes on all streams together, each has only a small allowance, and must borrow the rest.
+    /// With this many unacknowledged bytes on all streams together, each has only a small
+    /// allowance, and must borrow the rest.
     pub crowded_bytes: usize,
     /// The memory that all streams together may borrow beyond their allowances; none by default.
     pub reserve_bytes: usize,
@@ -167,7 +168,8 @@ pub struct Response {
     pub revision: i64,
     /// The content.
     pub kind: Kind,
-    /// Whether the stream has no allowance left, so that the acknowledgement must not wait for others.
+    /// Whether the stream has no allowance left, so that the acknowledgement must not wait for
+    /// others.
     pub is_ack_urgent: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Delays termination by SIGBUS, so that the process can log the cause.
 //!
-//! The system sends that signal to a thread that reads a page of a [`Map`](crate::Map) which the file no longer has, or
-//! which the disk cannot deliver. A signal handler may neither allocate nor take a lock, so this one only wakes an
-//! ordinary thread and waits for it.
+//! The system sends that signal to a thread that reads a page of a [`Map`](crate::Map) which the
+//! file no longer has, or which the disk cannot deliver. A signal handler may neither allocate nor
+//! take a lock, so this one only wakes an ordinary thread and waits for it.
 
 use std::ffi::{c_int, c_void};
 use std::io::{self, Read as _};
@@ -46,8 +46,8 @@ impl BusErrors {
         if HANDLER_SOCKET.set(handlers).is_err() {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, "SIGBUS is caught already"));
         }
-        // SAFETY: zeros are a valid `sigaction` with an empty mask. `handle` has the signature for `SA_SIGINFO`, and is
-        // async-signal-safe.
+        // SAFETY: zeros are a valid `sigaction` with an empty mask. `handle` has the signature for
+        // `SA_SIGINFO`, and is async-signal-safe.
         let failed = unsafe {
             let mut action: libc::sigaction = mem::zeroed();
             action.sa_sigaction = handle as *const () as libc::sighandler_t;
@@ -69,10 +69,12 @@ impl BusErrors {
     }
 }
 
-/// Never returns: if the file has grown again meanwhile, the interrupted read would succeed with wrong bytes.
+/// Never returns: if the file has grown again meanwhile, the interrupted read would succeed with
+/// wrong bytes.
 extern "C" fn handle(_signal: c_int, info: *mut libc::siginfo_t, _context: *mut c_void) {
-    // SAFETY: the system passes a valid `info`, and the other pointers are to local variables. POSIX lists all functions
-    // of `libc` here as async-signal-safe, and `OnceLock::get` is an atomic load.
+    // SAFETY: the system passes a valid `info`, and the other pointers are to local variables.
+    // POSIX lists all functions of `libc` here as async-signal-safe, and `OnceLock::get` is an
+    // atomic load.
     unsafe {
         if let Some(fd) = HANDLER_SOCKET.get().map(AsRawFd::as_raw_fd) {
             let is_of_file =

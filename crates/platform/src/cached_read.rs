@@ -2,7 +2,8 @@
 
 use std::{fmt, io};
 
-/// Why the bytes of [`File::read_from_disk_at`](crate::File::read_from_disk_at) may have come from a cache.
+/// Why the bytes of [`File::read_from_disk_at`](crate::File::read_from_disk_at) may have come from
+/// a cache.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum CachedRead {

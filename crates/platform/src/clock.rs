@@ -5,8 +5,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// A clock, from which `server` and the simulator read the time to pass it to the core
 /// as an argument.
 ///
-/// A clock must implement [`Clock::monotonic`] and [`Clock::unix_time`], or their former names. The compiler does not check
-/// this: each name calls the other by default, so that clocks and callers may use either.
+/// A clock must implement [`Clock::monotonic`] and [`Clock::unix_time`], or their former names. The
+/// compiler does not check this: each name calls the other by default, so that clocks and callers
+/// may use either.
 pub trait Clock: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// Time since an origin of the clock's choice; never goes back.
     #[expect(deprecated, reason = "a clock may implement only the former name")]
@@ -63,7 +64,8 @@ impl Clock for OsClock {
     }
 }
 
-/// The time since the machine was started. Unlike [`Instant`], it includes the time in which the machine was suspended.
+/// The time since the machine was started. Unlike [`Instant`], it includes the time in which the
+/// machine was suspended.
 #[cfg(unix)]
 #[must_use]
 pub fn uptime() -> Duration {

@@ -1,7 +1,7 @@
 //! The copies behind [`Map::slice`](crate::Map::slice).
 //!
-//! That method is safe and returns a borrow, so the bytes must not change when the file is written. It therefore lends
-//! copies, which the map keeps until it is dropped.
+//! That method is safe and returns a borrow, so the bytes must not change when the file is written.
+//! It therefore lends copies, which the map keeps until it is dropped.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,14 +10,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Each content that a range has had when it was asked for, by the range's offset and length.
 type Contents = BTreeMap<(u64, usize), Vec<Arc<[u8]>>>;
 
-/// Copies of parts of a file. None is changed or freed before all are. With `parking_lot`'s lock, the released maps would
-/// no longer be `RefUnwindSafe`.
+/// Copies of parts of a file. None is changed or freed before all are. With `parking_lot`'s lock,
+/// the released maps would no longer be `RefUnwindSafe`.
 #[derive(Default)]
 pub(crate) struct Copies(Mutex<Contents>);
 
 impl Copies {
-    /// Copies the `len` bytes at `offset` of the memory that begins at `base`. If that range has had the same content
-    /// before, the earlier copy is returned, so that reading it again takes no more memory.
+    /// Copies the `len` bytes at `offset` of the memory that begins at `base`. If that range has
+    /// had the same content before, the earlier copy is returned, so that reading it again takes no
+    /// more memory.
     ///
     /// # Safety
     /// The range is mapped, and no thread of this process stores into it during the call.
@@ -31,7 +32,8 @@ impl Copies {
             known.push(bytes.into());
             known.len() - 1
         });
-        // SAFETY: the content of an `Arc` never moves, and this one is neither changed nor freed while `self` lives.
+        // SAFETY: the content of an `Arc` never moves, and this one is neither changed nor freed
+        // while `self` lives.
         unsafe { &*Arc::as_ptr(&known[index]) }
     }
 }

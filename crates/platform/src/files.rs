@@ -6,8 +6,8 @@ use std::path::Path;
 
 use crate::os::native;
 
-/// Sets the permission bits of what is about to be created. Windows has no such bits: as with etcd, a new file or directory
-/// inherits the access rights of its parent there.
+/// Sets the permission bits of what is about to be created. Windows has no such bits: as with etcd,
+/// a new file or directory inherits the access rights of its parent there.
 pub trait CreateMode {
     /// Sets the bits, such as `0o600`.
     fn mode(&mut self, mode: u32) -> &mut Self;
@@ -31,7 +31,8 @@ pub fn keep_new_files_private() {
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }
 
-/// Gives a file the owner and group of the file that it has replaced. On Windows both inherit their rights from the directory.
+/// Gives a file the owner and group of the file that it has replaced. On Windows both inherit their
+/// rights from the directory.
 pub fn keep_owner(path: &Path, replaced: &Metadata) -> io::Result<()> {
     native::keep_owner(path, replaced)
 }
@@ -65,7 +66,8 @@ pub fn open_without_waiting(path: &Path) -> io::Result<fs::File> {
 pub struct Inode {
     /// The device and inode numbers.
     pub id: (u64, u64),
-    /// When the content or the metadata last changed, in seconds and nanoseconds since 1970. Programs cannot set this time.
+    /// When the content or the metadata last changed, in seconds and nanoseconds since 1970.
+    /// Programs cannot set this time.
     pub changed: (i64, i64),
 }
 

@@ -53,7 +53,8 @@ pub enum Call<'a> {
     Map(u64),
 }
 
-/// The code that runs before or around each call. For a call of a file, `path` is the one with which the file was opened.
+/// The code that runs before or around each call. For a call of a file, `path` is the one with
+/// which the file was opened.
 pub trait Layer: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// Runs before a call. An error fails the call.
     fn before(&self, _path: &Path, _call: Call<'_>) -> io::Result<()> {

@@ -1,15 +1,17 @@
-//! The interface between the deterministic core and the operating system: [`Disk`], [`File`], [`Map`] and [`Clock`].
+//! The interface between the deterministic core and the operating system: [`Disk`], [`File`],
+//! [`Map`] and [`Clock`].
 //!
-//! Production uses [`OsDisk`] and [`OsClock`], tests and the simulator use [`MemDisk`], and [`Layered`] wraps either.
-//! Handles are cheap to clone and may be used from any thread. The crate makes no decisions: it has no retries, no
-//! cache and no paths of its own, and returns every error.
+//! Production uses [`OsDisk`] and [`OsClock`], tests and the simulator use [`MemDisk`], and
+//! [`Layered`] wraps either. Handles are cheap to clone and may be used from any thread. The crate
+//! makes no decisions: it has no retries, no cache and no paths of its own, and returns every
+//! error.
 //!
 //! This is the only crate that uses `std::fs` and `Instant::now`. Storage crates are generic over
 //! `D: Disk`, which is chosen once in `server`, so that the same code runs on a simulated disk
 //! and in production.
 //!
-//! The crate also holds whatever else differs between Linux, macOS and Windows, so that no other crate names a call or a file
-//! that only Linux has.
+//! The crate also holds whatever else differs between Linux, macOS and Windows, so that no other
+//! crate names a call or a file that only Linux has.
 #![expect(
     unsafe_code,
     reason = "memory maps and calls that `std` lacks, allowed only here and in bolt"
@@ -97,7 +99,8 @@ pub trait Disk: Clone + Send + Sync + 'static {
 
     /// Opens `path` as `how` says.
     fn open(&self, path: &Path, how: Open) -> io::Result<Self::File>;
-    /// Renames a file or directory, replacing a file at `to`. Durable only after [`Disk::sync_dir`].
+    /// Renames a file or directory, replacing a file at `to`. Durable only after
+    /// [`Disk::sync_dir`].
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
@@ -146,7 +149,8 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// Takes the file's exclusive lock without waiting; `false` if another open file holds it. The
     /// lock is released when the file is closed and its last map is dropped.
     fn try_lock(&self) -> io::Result<bool>;
-    /// Like [`File::try_lock`], for a reader: other readers may hold the lock too, if the disk supports that.
+    /// Like [`File::try_lock`], for a reader: other readers may hold the lock too, if the disk
+    /// supports that.
     fn try_lock_shared(&self) -> io::Result<bool> {
         self.try_lock()
     }
@@ -154,18 +158,20 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// closed, [`File::is_read_elsewhere`] reports this to the next owner of the lock.
     ///
     /// # Errors
-    /// If the disk has no means to tell the next owner, which is the default. The lock is then released as described at
-    /// [`File::try_lock`].
+    /// If the disk has no means to tell the next owner, which is the default. The lock is then
+    /// released as described at [`File::try_lock`].
     fn unlock(&self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Whether another open file has released the lock with [`File::unlock`] and is still being read. The bytes that it may
-    /// read must not be overwritten. A disk that implements `unlock` must implement this, too.
+    /// Whether another open file has released the lock with [`File::unlock`] and is still being
+    /// read. The bytes that it may read must not be overwritten. A disk that implements `unlock`
+    /// must implement this, too.
     fn is_read_elsewhere(&self) -> io::Result<bool> {
         Ok(false)
     }
     /// Maps the first `len` bytes, which may be more than the file has now. Later writes through
-    /// [`File::write_all_at`] show in the map. On Windows the map ends where the file ends now, as [`Map::len`] tells.
+    /// [`File::write_all_at`] show in the map. On Windows the map ends where the file ends now, as
+    /// [`Map::len`] tells.
     fn map(&self, len: u64) -> io::Result<Self::Map>;
 
     /// Like [`File::write_all_at`], for the WAL: the file has only zeros from `offset` on, nothing
@@ -181,7 +187,8 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
         self.read_exact_at(buf, offset)
     }
 
-    /// Like [`File::read_uncached_at`], and returns the reason if the bytes may have come from a cache all the same.
+    /// Like [`File::read_uncached_at`], and returns the reason if the bytes may have come from a
+    /// cache all the same.
     fn read_from_disk_at(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
         self.read_uncached_at(buf, offset).map(|()| None)
     }
@@ -208,8 +215,8 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// The bytes that are at `offset` now, which must lie inside the file. Later writes do not change them: the maps of this
-    /// crate return a copy, and keep it until they are dropped.
+    /// The bytes that are at `offset` now, which must lie inside the file. Later writes do not
+    /// change them: the maps of this crate return a copy, and keep it until they are dropped.
     ///
     /// # Panics
     /// If the range is outside the map.
@@ -228,7 +235,8 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     }
     /// Begins to read these bytes from the disk, without waiting for them. This is only a hint.
     fn prefetch(&self, _range: Range<u64>) {}
-    /// Takes the pages that were read out of the process's resident memory. Slices stay valid. This is only a hint.
+    /// Takes the pages that were read out of the process's resident memory. Slices stay valid. This
+    /// is only a hint.
     fn release(&self) {}
     /// Whether the page cache can hold this many bytes of the file, and as many of other files.
     /// `true` if unknown.
@@ -245,7 +253,8 @@ pub trait Map: Send + Sync + std::fmt::Debug + 'static {
     fn evict(&self, _range: Range<u64>) {}
 }
 
-/// Panics unless these bytes lie inside the map. The safety of each slice of a map depends on this check.
+/// Panics unless these bytes lie inside the map. The safety of each slice of a map depends on this
+/// check.
 #[inline]
 fn assert_in_map(map: &impl Map, offset: u64, len: usize) {
     let end = offset.checked_add(len as u64).expect("map range overflows");

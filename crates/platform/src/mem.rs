@@ -48,8 +48,8 @@ pub enum Operation {
     Name,
 }
 
-/// A whole path, compared by its bytes. Comparing paths part by part takes several times as long, and a simulated member
-/// spends much of its time on names.
+/// A whole path, compared by its bytes. Comparing paths part by part takes several times as long,
+/// and a simulated member spends much of its time on names.
 type Name = OsString;
 
 #[derive(Debug, Default)]
@@ -62,7 +62,8 @@ struct State {
     name_changes: Vec<(u64, Name, Option<Node>)>,
     fault: Option<Fault>,
     failing: Option<(Operation, io::ErrorKind)>,
-    /// The part of a failing write that is still done, in percent, rounded down to the end of a page.
+    /// The part of a failing write that is still done, in percent, rounded down to the end of a
+    /// page.
     short: u64,
     /// The limit for the bytes of all files together.
     capacity: Option<u64>,
@@ -107,13 +108,14 @@ impl MemDisk {
         self.state.lock().failures
     }
 
-    /// Makes a write that fails, or that finds the disk full, still write a part of its data: this percentage of it, rounded
-    /// down to the end of a page.
+    /// Makes a write that fails, or that finds the disk full, still write a part of its data: this
+    /// percentage of it, rounded down to the end of a page.
     pub fn set_short(&self, percent: u64) {
         self.state.lock().short = percent;
     }
 
-    /// Limits the bytes of all files together. An operation that needs more fails with [`io::ErrorKind::StorageFull`].
+    /// Limits the bytes of all files together. An operation that needs more fails with
+    /// [`io::ErrorKind::StorageFull`].
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state.lock().capacity = bytes;
     }
@@ -153,8 +155,9 @@ impl MemDisk {
         files.collect()
     }
 
-    /// Flips the bits of `mask` in a byte of a file, in its current and in its durable content. Does nothing and returns
-    /// `false` if the byte is zero, as most of a file may be reserved space. The file must not be open.
+    /// Flips the bits of `mask` in a byte of a file, in its current and in its durable content.
+    /// Does nothing and returns `false` if the byte is zero, as most of a file may be reserved
+    /// space. The file must not be open.
     #[must_use]
     pub fn flip(&self, path: &Path, offset: u64, mask: u8) -> bool {
         let state = self.state.lock();

@@ -125,8 +125,8 @@ impl OsDisk {
     }
 }
 
-/// Replaces an empty path by `.`: the parent of a relative path with one part is empty, which the system does not accept as
-/// the working directory.
+/// Replaces an empty path by `.`: the parent of a relative path with one part is empty, which the
+/// system does not accept as the working directory.
 fn dir_or_current(path: &Path) -> &Path {
     if path.as_os_str().is_empty() { Path::new(".") } else { path }
 }

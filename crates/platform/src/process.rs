@@ -49,7 +49,8 @@ pub fn end_with_parent(command: &mut Command) -> &mut Command {
             // The parent may have exited before that call.
             if getppid() == Some(parent) { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
         };
-        // SAFETY: between fork and exec, `arm` only makes two system calls. It neither allocates nor takes a lock.
+        // SAFETY: between fork and exec, `arm` only makes two system calls. It neither allocates
+        // nor takes a lock.
         unsafe { command.pre_exec(arm) };
     }
     command
@@ -105,7 +106,8 @@ pub fn process_scope() -> Option<String> {
     Some(format!("{} {} {}", boot.trim(), ids.display(), times.display()))
 }
 
-/// Whether a process in [`process_scope`] is neither stopped nor dead, and when it was started, in ticks since the boot.
+/// Whether a process in [`process_scope`] is neither stopped nor dead, and when it was started, in
+/// ticks since the boot.
 #[must_use]
 pub fn process_state(process: u32) -> Option<(bool, u64)> {
     let stat = stat_after_name(process)?;
@@ -152,7 +154,8 @@ pub fn adopt_orphans() {
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
 }
 
-/// A path that starts this process's binary. On Linux it does so even after the file was removed or replaced.
+/// A path that starts this process's binary. On Linux it does so even after the file was removed or
+/// replaced.
 #[must_use]
 pub fn own_binary() -> PathBuf {
     let running = PathBuf::from("/proc/self/exe");
@@ -173,7 +176,8 @@ fn parent_of(process: u32) -> Option<u32> {
     stat_after_name(process)?.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// The fields that Linux shows for a process after the name of its program. That name is in parentheses, and may be any bytes.
+/// The fields that Linux shows for a process after the name of its program. That name is in
+/// parentheses, and may be any bytes.
 fn stat_after_name(process: u32) -> Option<String> {
     let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
     Some(String::from_utf8_lossy(&stat).rsplit_once(')')?.1.to_owned())

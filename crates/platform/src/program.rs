@@ -73,8 +73,8 @@ impl Program {
         command.exec()
     }
 
-    /// Returns the bytes of [`Program::restart`], and gives the process its name back. `None` after any other start, and in all
-    /// calls but the first. The main thread must call this.
+    /// Returns the bytes of [`Program::restart`], and gives the process its name back. `None` after
+    /// any other start, and in all calls but the first. The main thread must call this.
     ///
     /// # Errors
     /// If the bytes cannot be read.
@@ -89,8 +89,8 @@ impl Program {
     }
 }
 
-/// Reads and closes the sockets that `handover` names. Their numbers may belong to other files afterwards, so only the call that
-/// sets `is_taken` touches them.
+/// Reads and closes the sockets that `handover` names. Their numbers may belong to other files
+/// afterwards, so only the call that sets `is_taken` touches them.
 fn take_once(handover: &str, is_taken: &AtomicBool) -> io::Result<Option<Vec<u8>>> {
     let Some(numbers) = handover.strip_prefix(&format!("{} ", process::id())) else {
         return Ok(None);
@@ -130,7 +130,8 @@ fn inherited(descriptor: RawFd) -> io::Result<UnixStream> {
     if descriptor <= libc::STDERR_FILENO || unsafe { libc::fcntl(descriptor, libc::F_GETFD) } != 0 {
         return Err(io::Error::other(format!("descriptor {descriptor} was not inherited")));
     }
-    // SAFETY: the descriptor is open, and has no other owner, since all that this program opens itself have the flag FD_CLOEXEC.
+    // SAFETY: the descriptor is open, and has no other owner, since all that this program opens
+    // itself have the flag FD_CLOEXEC.
     Ok(unsafe { UnixStream::from_raw_fd(descriptor) })
 }
 
@@ -151,7 +152,8 @@ fn name() -> Name {
     name
 }
 
-/// Linux names a process after the path that was executed, which may be `exe` or the target of a link.
+/// Linux names a process after the path that was executed, which may be `exe` or the target of a
+/// link.
 #[cfg(target_os = "linux")]
 fn set_name(name: &Name) {
     if name[0] != 0 {

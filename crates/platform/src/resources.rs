@@ -20,7 +20,8 @@ pub struct Resources {
     pub available_processors: usize,
     /// `GOMAXPROCS` if it is set, otherwise the available CPUs.
     pub processors: usize,
-    /// `QUORATE_MEMORY_LIMIT`, or else the lowest limit of the process's cgroups, in bytes; `None` if there is no limit.
+    /// `QUORATE_MEMORY_LIMIT`, or else the lowest limit of the process's cgroups, in bytes; `None`
+    /// if there is no limit.
     pub memory_bytes: Option<u64>,
 }
 
@@ -31,10 +32,12 @@ impl Resources {
         Self { available_processors: processors, processors, memory_bytes }
     }
 
-    /// Reads the limits as they are now. It honours `GOMAXPROCS`, because deployments of etcd set it.
+    /// Reads the limits as they are now. It honours `GOMAXPROCS`, because deployments of etcd set
+    /// it.
     #[must_use]
     pub fn read() -> Self {
-        // The standard library follows the affinity mask and the CPU quotas of both versions of cgroups.
+        // The standard library follows the affinity mask and the CPU quotas of both versions of
+        // cgroups.
         let available = std::thread::available_parallelism().map_or(1, NonZero::get);
         let memory = crate::is_linux().then(|| cgroup::memory_limit(Path::new("/"))).flatten();
         Self::combine(available, memory, |name| std::env::var(name).ok())

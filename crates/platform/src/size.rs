@@ -1,9 +1,11 @@
-//! Parses sizes with a unit, such as `8GiB`, `8GB` or `512Mi`, for the memory limit and the settings.
+//! Parses sizes with a unit, such as `8GiB`, `8GB` or `512Mi`, for the memory limit and the
+//! settings.
 
 /// The first letters of the units, in ascending order.
 const PREFIXES: [&str; 5] = ["k", "m", "g", "t", "p"];
 
-/// The bytes of a size with a unit, rounded down. Units with an `i` are powers of 1,024, the others powers of 1,000.
+/// The bytes of a size with a unit, rounded down. Units with an `i` are powers of 1,024, the others
+/// powers of 1,000.
 #[must_use]
 pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();

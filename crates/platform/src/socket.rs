@@ -19,7 +19,8 @@ pub fn limit_unsent(socket: &impl AsFd) {
     let limit = UNSENT_MAX;
     let length = size_of_val(&limit) as libc::socklen_t;
     let descriptor = socket.as_fd().as_raw_fd();
-    // SAFETY: the descriptor is open while `socket` is borrowed, and the call reads `length` bytes of `limit`.
+    // SAFETY: the descriptor is open while `socket` is borrowed, and the call reads `length` bytes
+    // of `limit`.
     unsafe {
         let limit = (&raw const limit).cast();
         libc::setsockopt(descriptor, libc::IPPROTO_TCP, TCP_NOTSENT_LOWAT, limit, length);

@@ -1,7 +1,8 @@
 //! Operating system detection.
 //!
-//! Tests run on Linux only. So that they reach the code for other systems, a debug build behaves like the least capable system
-//! if the environment variable `QUORATE_PORTABLE` is set. Release builds ignore the variable.
+//! Tests run on Linux only. So that they reach the code for other systems, a debug build behaves
+//! like the least capable system if the environment variable `QUORATE_PORTABLE` is set. Release
+//! builds ignore the variable.
 
 use std::env::{self, consts};
 use std::sync::LazyLock;
@@ -12,7 +13,8 @@ pub fn is_linux() -> bool {
     cfg!(target_os = "linux") && !is_pretending()
 }
 
-/// Whether files behave as on Unix: a map may be longer than its file, and a file can be replaced while it is mapped.
+/// Whether files behave as on Unix: a map may be longer than its file, and a file can be replaced
+/// while it is mapped.
 #[must_use]
 pub fn is_unix() -> bool {
     cfg!(unix) && !is_pretending()
@@ -23,7 +25,8 @@ fn is_pretending() -> bool {
     cfg!(debug_assertions) && *IS_SET
 }
 
-/// Go's names for this system and this architecture, which etcd uses in messages and in the names of its releases.
+/// Go's names for this system and this architecture, which etcd uses in messages and in the names
+/// of its releases.
 #[must_use]
 pub fn go_target() -> (&'static str, &'static str) {
     let system = if cfg!(target_os = "macos") { "darwin" } else { consts::OS };

@@ -82,7 +82,8 @@ mod linux {
         })
     }
 
-    /// The received and the sent bytes in the text of `netstat`, where each protocol has a line of names and a line of numbers.
+    /// The received and the sent bytes in the text of `netstat`, where each protocol has a line of
+    /// names and a line of numbers.
     fn network_bytes(netstat: &str) -> (u64, u64) {
         let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
         let (Some(names), Some(numbers)) = (lines.next(), lines.next()) else { return (0, 0) };

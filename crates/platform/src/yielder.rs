@@ -11,8 +11,9 @@ const PAUSE: Duration = Duration::from_micros(1);
 /// Yields the CPU to waiting threads at short intervals. The scheduler would otherwise let a thread
 /// that has just woken wait for some milliseconds.
 ///
-/// It sleeps, because Linux returns from `sched_yield` at once if the waiting threads have lately had more than their share.
-/// A lower priority does not help either, and a thread with one could be interrupted for long while it holds a lock.
+/// It sleeps, because Linux returns from `sched_yield` at once if the waiting threads have lately
+/// had more than their share. A lower priority does not help either, and a thread with one could be
+/// interrupted for long while it holds a lock.
 #[derive(Debug)]
 pub struct Yielder {
     next: Cell<Instant>,
@@ -30,7 +31,8 @@ impl Yielder {
         let begin = Instant::now();
         if begin >= self.next.get() {
             std::thread::sleep(PAUSE);
-            // After a long wait the computation runs longer, so that it keeps a share of a busy machine.
+            // After a long wait the computation runs longer, so that it keeps a share of a busy
+            // machine.
             let end = Instant::now();
             self.next.set(end + RUN_TIME.max((end - begin) / 2));
         }

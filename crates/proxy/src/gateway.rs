@@ -195,7 +195,8 @@ impl Gateway {
 /// Chooses among the active endpoints of the best priority: by weight, or round robin if they have
 /// none. Slow ones come after the others.
 ///
-/// DIFF(etcd): if none is active, the inactive ones are tried. etcd turns clients away until `--retry-delay` is over.
+/// DIFF(etcd): if none is active, the inactive ones are tried. etcd turns clients away until
+/// `--retry-delay` is over.
 fn pick<R: Deref<Target = Remote>>(remotes: &[R], number: usize) -> Option<&R> {
     let rank = |remote: &R| (!remote.is_active.get(), remote.is_slow.get(), remote.priority);
     let best = remotes.iter().map(rank).min()?;

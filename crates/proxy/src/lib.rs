@@ -21,8 +21,8 @@ use tracing::Level;
 
 use flags::Mode;
 
-/// Runs a proxy until a signal ends it. `arguments` begin with `grpc-proxy` or `gateway`. `background` runs on the
-/// proxy's thread meanwhile.
+/// Runs a proxy until a signal ends it. `arguments` begin with `grpc-proxy` or `gateway`.
+/// `background` runs on the proxy's thread meanwhile.
 pub fn main(arguments: &[String], background: impl Future<Output = ()> + 'static) -> ExitCode {
     match flags::interpret(arguments) {
         Outcome::Run(mode, input) => match run(mode, &input, background) {
@@ -45,7 +45,8 @@ pub fn main(arguments: &[String], background: impl Future<Output = ()> + 'static
     }
 }
 
-/// Starts a proxy with the same arguments as [`main`], and returns its address. It runs as long as the runtime.
+/// Starts a proxy with the same arguments as [`main`], and returns its address. It runs as long as
+/// the runtime.
 ///
 /// # Errors
 /// A message for the user, if an argument is invalid or a port or file can't be opened.

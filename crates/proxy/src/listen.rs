@@ -20,7 +20,8 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Binds `host:port`. As in Go, an empty or unspecified host means all addresses of IPv4 and IPv6.
+    /// Binds `host:port`. As in Go, an empty or unspecified host means all addresses of IPv4 and
+    /// IPv6.
     pub(crate) fn bind(address: &str) -> Result<Self, String> {
         let url = Url::parse(&format!("http://{address}"));
         let url = url.map_err(|_| format!("listen tcp {address}: expected host:port"))?;

@@ -1,6 +1,6 @@
-//! A key-value store on three members, all in memory and on one thread. It shows everything from the bootstrap of the
-//! cluster to the restart of a member that needs a snapshot. There is no randomness and no clock, so the output is the
-//! same each time.
+//! A key-value store on three members, all in memory and on one thread. It shows everything from
+//! the bootstrap of the cluster to the restart of a member that needs a snapshot. There is no
+//! randomness and no clock, so the output is the same each time.
 //!
 //! `cargo run -p raft --example kv`
 
@@ -81,7 +81,8 @@ impl Member {
         Self { node, store, conf_state, reads: Vec::new() }
     }
 
-    /// Does all pending work, in the only order that is safe. Returns the messages to other members.
+    /// Does all pending work, in the only order that is safe. Returns the messages to other
+    /// members.
     fn handle_ready(&mut self, log: &mut Log) -> Vec<Message> {
         let mut outgoing = Vec::new();
         while self.node.has_ready() {
@@ -107,10 +108,12 @@ impl Member {
                 disk.set_hard_state(hard_state);
             }
 
-            // 2. Send messages. This must come after the write, because they contain promises about the written data.
+            // 2. Send messages. This must come after the write, because they contain promises about
+            //    the written data.
             outgoing.append(&mut ready.messages);
 
-            // 3. Replace the state machine's state with the snapshot, and apply the committed entries.
+            // 3. Replace the state machine's state with the snapshot, and apply the committed
+            //    entries.
             if let Some(snapshot) = &ready.snapshot {
                 self.install(snapshot, log);
             }
@@ -181,7 +184,8 @@ impl Cluster {
         self.up.get_mut(&id).expect("it is up")
     }
 
-    /// Handles work and delivers messages until there is nothing left to do. Messages to a crashed member are lost.
+    /// Handles work and delivers messages until there is nothing left to do. Messages to a crashed
+    /// member are lost.
     fn settle(&mut self) {
         loop {
             for member in self.up.values_mut() {
@@ -211,8 +215,8 @@ impl Cluster {
     fn set(&mut self, at: u64, key: &str, value: &str) {
         let command = format!("set {key} {value}");
         self.log.line(format!("member {at} is asked to {command}"));
-        // A follower forwards the proposal to the leader. It is committed when it is applied, which is when a real
-        // server would respond to its client.
+        // A follower forwards the proposal to the leader. It is committed when it is applied, which
+        // is when a real server would respond to its client.
         self.member(at).node.propose(command.into()).expect("there is a leader");
         self.settle();
     }
@@ -260,8 +264,8 @@ pub(crate) fn story() -> String {
     };
     cluster.settle();
 
-    // There is no leader yet. The first member whose election timeout expires asks for votes; this call does not wait
-    // for the timeout.
+    // There is no leader yet. The first member whose election timeout expires asks for votes; this
+    // call does not wait for the timeout.
     cluster.member(1).node.campaign().expect("a voter");
     cluster.settle();
     cluster.set(1, "colour", "red");

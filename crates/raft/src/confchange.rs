@@ -6,7 +6,8 @@ use crate::tracker::{Config, Progress, ProgressMap, ProgressTracker};
 /// Why a configuration change is rejected. The current configuration stays as it is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfChangeError {
-    /// The configuration is joint already. It must be left before another joint configuration is entered.
+    /// The configuration is joint already. It must be left before another joint configuration is
+    /// entered.
     #[error("config is already joint")]
     AlreadyJoint,
     /// The current configuration has no voters that could form the outgoing half.
@@ -18,7 +19,8 @@ pub enum ConfChangeError {
     /// In a joint configuration the only possible change is to leave it.
     #[error("can't apply simple config change in joint config")]
     SimpleInJoint,
-    /// The change adds or removes more than one voter, so the old and the new majority might not overlap.
+    /// The change adds or removes more than one voter, so the old and the new majority might not
+    /// overlap.
     #[error("more than one voter changed without entering joint config")]
     MoreThanOneVoter,
     /// The change would leave no voter.
@@ -71,8 +73,8 @@ impl Changer<'_> {
         draft.finish()
     }
 
-    /// Leaves a joint configuration: the voters change from `(new)&&(old)` to `(new)`, and the members in
-    /// `learners_next` become learners.
+    /// Leaves a joint configuration: the voters change from `(new)&&(old)` to `(new)`, and the
+    /// members in `learners_next` become learners.
     pub fn leave_joint(&self) -> Changed {
         let mut draft = self.draft()?;
         if !draft.config.voters.is_joint() {
@@ -184,7 +186,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes a member from the incoming half. Returns its progress unless the outgoing half still needs it.
+    /// Removes a member from the incoming half. Returns its progress unless the outgoing half still
+    /// needs it.
     fn remove(&mut self, id: u64) -> Option<Progress> {
         self.config.voters.incoming.remove(id);
         self.config.learners.remove(id);
@@ -196,7 +199,8 @@ impl Draft<'_> {
         let next_index = self.changer.last_index.max(1);
         let inflights = self.changer.tracker.new_inflights();
         let mut progress = Progress::new(next_index, inflights, is_learner);
-        // Otherwise CheckQuorum could depose the leader before the new member had a chance to respond.
+        // Otherwise CheckQuorum could depose the leader before the new member had a chance to
+        // respond.
         progress.recent_active = true;
         self.progress.insert(id, progress);
     }
@@ -245,8 +249,9 @@ fn check_invariants(config: &Config, progress: &ProgressMap) -> Result<(), ConfC
 
 /// Builds the configuration that `conf_state` describes, with the limits of `tracker`.
 ///
-/// A joint configuration is built in two steps: its outgoing half, then the transition to the joint configuration. If
-/// `conf_state` contradicts itself, the result differs from it; check this with [`ConfState::is_equivalent`].
+/// A joint configuration is built in two steps: its outgoing half, then the transition to the joint
+/// configuration. If `conf_state` contradicts itself, the result differs from it; check this with
+/// [`ConfState::is_equivalent`].
 pub fn restore(
     tracker: &ProgressTracker,
     last_index: u64,

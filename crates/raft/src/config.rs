@@ -28,16 +28,16 @@ pub enum ReadOnlyOption {
     LeaseBased,
 }
 
-/// The parameters of a member. Times are in ticks, which are calls of [`RawNode::tick`](crate::RawNode::tick), and
-/// sizes are in bytes.
+/// The parameters of a member. Times are in ticks, which are calls of
+/// [`RawNode::tick`](crate::RawNode::tick), and sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The member's ID, unique in the cluster and never reused. It must not be 0,
     /// [`LOCAL_APPEND_THREAD`] or [`LOCAL_APPLY_THREAD`].
     pub id: u64,
-    /// Election timeout: ticks without a message from the leader until a follower starts an election. The actual
-    /// timeout is chosen at random from `election_tick..2 * election_tick` each time. Must be greater than
-    /// `heartbeat_tick`; ten times as much is recommended.
+    /// Election timeout: ticks without a message from the leader until a follower starts an
+    /// election. The actual timeout is chosen at random from `election_tick..2 * election_tick`
+    /// each time. Must be greater than `heartbeat_tick`; ten times as much is recommended.
     pub election_tick: u32,
     /// Heartbeat interval of a leader.
     pub heartbeat_tick: u32,
@@ -46,24 +46,25 @@ pub struct Config {
     pub applied: u64,
     /// Deliver storage work as messages instead of through `Ready` and `advance`.
     ///
-    /// `Ready::messages` then contains `StorageAppend` messages for [`LOCAL_APPEND_THREAD`] and `StorageApply` messages
-    /// for [`LOCAL_APPLY_THREAD`]. Each recipient must handle its messages in order and drop none. The content of an
-    /// append message must be durable before its `responses` are delivered, whether to other members or to this one.
+    /// `Ready::messages` then contains `StorageAppend` messages for [`LOCAL_APPEND_THREAD`] and
+    /// `StorageApply` messages for [`LOCAL_APPLY_THREAD`]. Each recipient must handle its messages
+    /// in order and drop none. The content of an append message must be durable before its
+    /// `responses` are delivered, whether to other members or to this one.
     pub async_storage_writes: bool,
     /// Maximum size of the encoded entries in one append message; 0 means one entry per message.
     pub max_size_per_msg: u64,
     /// Maximum size of the encoded committed entries that are passed to the application but not yet
     /// acknowledged as applied; 0 means `max_size_per_msg`.
     pub max_committed_size_per_ready: u64,
-    /// Maximum payload of the uncommitted entries in a leader's log, above which the leader drops proposals; 0 means no
-    /// limit. Entries count until they are applied.
+    /// Maximum payload of the uncommitted entries in a leader's log, above which the leader drops
+    /// proposals; 0 means no limit. Entries count until they are applied.
     pub max_uncommitted_entries_size: u64,
     /// Maximum number of append messages in flight to one follower.
     pub max_inflight_msgs: usize,
     /// Maximum payload in flight to one follower; 0 means no limit.
     pub max_inflight_bytes: u64,
-    /// A leader steps down when it has not heard from a quorum for an election timeout, and a member that has heard
-    /// from its leader within an election timeout ignores vote requests.
+    /// A leader steps down when it has not heard from a quorum for an election timeout, and a
+    /// member that has heard from its leader within an election timeout ignores vote requests.
     pub check_quorum: bool,
     /// Before an election, ask the other members whether it could be won. This keeps a member that
     /// was partitioned from disrupting the cluster when it returns: thesis §9.6.
@@ -72,16 +73,18 @@ pub struct Config {
     pub read_only_option: ReadOnlyOption,
     /// Followers drop proposals instead of forwarding them to the leader.
     pub disable_proposal_forwarding: bool,
-    /// A leader appends configuration changes without checking them against the current configuration. This is for
-    /// applications that check changes themselves; an impossible change fails when it is applied.
+    /// A leader appends configuration changes without checking them against the current
+    /// configuration. This is for applications that check changes themselves; an impossible change
+    /// fails when it is applied.
     pub disable_conf_change_validation: bool,
     /// A leader that is removed or demoted to a learner becomes a follower.
     pub step_down_on_removal: bool,
-    /// Seed of the randomized election timeouts. It is combined with `id`, so that members with equal seeds have
-    /// different timeouts.
+    /// Seed of the randomized election timeouts. It is combined with `id`, so that members with
+    /// equal seeds have different timeouts.
     pub seed: u64,
-    /// Lowest level of the log lines that are kept for [`RawNode::take_log_lines`](crate::RawNode::take_log_lines);
-    /// with `None` no lines are formatted.
+    /// Lowest level of the log lines that are kept for
+    /// [`RawNode::take_log_lines`](crate::RawNode::take_log_lines); with `None` no lines are
+    /// formatted.
     pub log_level: Option<Level>,
 }
 
@@ -165,7 +168,8 @@ pub enum ConfigError {
     /// `max_inflight_bytes` is smaller than `max_size_per_msg`.
     #[error("max inflight bytes must be >= max message size")]
     MaxInflightBytes,
-    /// `read_only_option` is `LeaseBased` but `check_quorum` is off: without it a leader's lease never ends.
+    /// `read_only_option` is `LeaseBased` but `check_quorum` is off: without it a leader's lease
+    /// never ends.
     #[error("CheckQuorum must be enabled when ReadOnlyOption is ReadOnlyLeaseBased")]
     LeaseWithoutCheckQuorum,
     /// The storage failed to return its initial state.
@@ -174,7 +178,8 @@ pub enum ConfigError {
     /// The stored configuration is invalid, for example because it has no voters.
     #[error("unable to restore config: {0}")]
     ConfState(#[from] crate::ConfChangeError),
-    /// The stored configuration contradicts itself, for example because a member is both voter and learner.
+    /// The stored configuration contradicts itself, for example because a member is both voter and
+    /// learner.
     #[error("stored config contradicts itself: {0}")]
     ConfStateNotEquivalent(String),
     /// The stored commit index or `applied` is outside the stored log.

@@ -50,9 +50,9 @@ fn push_quoted(text: &mut String, c: char) {
     }
 }
 
-/// Does what Go's `unicode.IsPrint` does, for characters beyond ASCII. The standard library's `escape_debug` escapes
-/// characters that are not printable, but also a combining mark at the beginning of a text. So the character is put
-/// after an `a`.
+/// Does what Go's `unicode.IsPrint` does, for characters beyond ASCII. The standard library's
+/// `escape_debug` escapes characters that are not printable, but also a combining mark at the
+/// beginning of a text. So the character is put after an `a`.
 fn is_print(c: char) -> bool {
     let text: [u8; 5] = {
         let mut text = [b'a'; 5];
@@ -63,7 +63,8 @@ fn is_print(c: char) -> bool {
     text.escape_debug().count() == 2
 }
 
-/// Formats a hard state like `Term:1 Vote:2 Commit:3`; `Vote` is omitted if the member has not voted.
+/// Formats a hard state like `Term:1 Vote:2 Commit:3`; `Vote` is omitted if the member has not
+/// voted.
 pub fn describe_hard_state(hard_state: &HardState) -> String {
     let HardState { term, vote, commit } = hard_state;
     if *vote == NONE {
@@ -78,7 +79,8 @@ pub fn describe_soft_state(soft_state: &SoftState) -> String {
     format!("Lead:{} State:{}", soft_state.lead, soft_state.raft_state)
 }
 
-/// Formats a configuration like `Voters:[1 2] VotersOutgoing:[] Learners:[] LearnersNext:[] AutoLeave:false`.
+/// Formats a configuration like
+/// `Voters:[1 2] VotersOutgoing:[] Learners:[] LearnersNext:[] AutoLeave:false`.
 pub fn describe_conf_state(conf_state: &ConfState) -> String {
     let ids = |ids: &[u64]| {
         let ids: Vec<_> = ids.iter().map(u64::to_string).collect();
@@ -201,7 +203,8 @@ fn describe_target(id: u64) -> String {
     }
 }
 
-/// Formats an entry like `1/2 EntryNormal "data"`, or like `1/3 EntryConfChangeV2 v4 r5` for a configuration change.
+/// Formats an entry like `1/2 EntryNormal "data"`, or like `1/3 EntryConfChangeV2 v4 r5` for a
+/// configuration change.
 pub fn describe_entry(entry: &Entry, format: &EntryFormatter) -> String {
     let changes = |change: Result<ConfChangeV2, crate::DecodeError>| match change {
         Ok(change) => conf_changes_to_string(&change.changes),
@@ -236,7 +239,8 @@ pub fn describe_conf_change(change: &ConfChangeV2) -> String {
     text
 }
 
-/// Formats changes in the short form `v1 l2 r3 u4`: make 1 a voter and 2 a learner, remove 3, update 4.
+/// Formats changes in the short form `v1 l2 r3 u4`: make 1 a voter and 2 a learner, remove 3,
+/// update 4.
 pub fn conf_changes_to_string(changes: &[ConfChangeSingle]) -> String {
     let mut text = String::new();
     for (i, ConfChangeSingle { change_type, node_id }) in changes.iter().enumerate() {

@@ -5,8 +5,9 @@ use crate::pb::MessageType;
 /// Why a proposal or a message was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The proposal was dropped: there is no leader, leadership is being transferred, the leader was removed from the
-    /// configuration, forwarding is disabled, or too much is uncommitted. The caller may retry.
+    /// The proposal was dropped: there is no leader, leadership is being transferred, the leader
+    /// was removed from the configuration, forwarding is disabled, or too much is uncommitted. The
+    /// caller may retry.
     #[error("raft proposal dropped")]
     ProposalDropped,
     /// A peer sent a message that a member may only send to itself.
@@ -15,7 +16,8 @@ pub enum Error {
     /// A response came from a sender that is not in the configuration.
     #[error("raft: cannot step as peer not found")]
     StepPeerNotFound,
-    /// No correct peer sends this message. It has changed neither the log nor the commit index nor the configuration.
+    /// No correct peer sends this message. It has changed neither the log nor the commit index nor
+    /// the configuration.
     #[error("raft: invalid {msg_type} from {from:x}: {reason}")]
     InvalidMessage {
         /// The message's type.

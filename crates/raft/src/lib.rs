@@ -1,9 +1,10 @@
 //! The Raft consensus algorithm as etcd implements it, compatible with etcd-io/raft v3.7 on the
 //! wire and on disk.
 //!
-//! Start with [`RawNode`], [`Ready`], [`Config`], [`Storage`] and [`Message`]. The library is a state machine that its
-//! caller owns. It reads no clock, uses no random numbers of the system, no disks and no sockets, and starts no
-//! threads. The tests run etcd's scripts (`tests/raft/scripts.rs`) and random schedules (`tests/raft/random_schedules.rs`).
+//! Start with [`RawNode`], [`Ready`], [`Config`], [`Storage`] and [`Message`]. The library is a
+//! state machine that its caller owns. It reads no clock, uses no random numbers of the system, no
+//! disks and no sockets, and starts no threads. The tests run etcd's scripts
+//! (`tests/raft/scripts.rs`) and random schedules (`tests/raft/random_schedules.rs`).
 //!
 //! ```text
 //!  tick, propose, read_index ──┐                ┌── hard state, entries, snapshot ──> stable storage ─┐
@@ -20,13 +21,13 @@
 //! Your application provides:
 //!
 //! - *time*: call [`RawNode::tick`] at a regular interval, for example every 100 ms;
-//! - *the network*: deliver each of the [`Ready::messages`] to [`RawNode::step`] of the member in its `to` field.
-//!   Messages may be lost, duplicated, delayed and reordered, but not forged or altered. [`Message::encode_to_vec`]
-//!   encodes them as etcd does;
+//! - *the network*: deliver each of the [`Ready::messages`] to [`RawNode::step`] of the member in
+//!   its `to` field. Messages may be lost, duplicated, delayed and reordered, but not forged or
+//!   altered. [`Message::encode_to_vec`] encodes them as etcd does;
 //! - *the disk*: persist what a [`Ready`] contains and make it readable through [`Storage`]. Data
 //!   that was reported as written must survive a crash: all of Raft's guarantees depend on it;
-//! - *the state machine*: apply the committed entries in order, take snapshots, and compact the log up to them
-//!   ([`MemoryStorage`] shows how);
+//! - *the state machine*: apply the committed entries in order, take snapshots, and compact the log
+//!   up to them ([`MemoryStorage`] shows how);
 //! - *identity*: never reuse the ID of a member that was removed or whose disk was lost.
 //!
 //! A `RawNode` is a plain value for an application with a single event loop. For several threads or
@@ -34,14 +35,15 @@
 //!
 //! # How to handle a Ready
 //!
-//! After each call that may have changed something, check [`RawNode::has_ready`]. If there is work, take it with
-//! [`RawNode::ready`] and handle it in this order:
+//! After each call that may have changed something, check [`RawNode::has_ready`]. If there is work,
+//! take it with [`RawNode::ready`] and handle it in this order:
 //!
 //! 1. Write `snapshot`, `entries` and `hard_state` to the disk and make them readable through the
 //!    storage. Call fsync once if `must_sync` is set or there is a snapshot. A crash before the end
 //!    of this step loses only data that no other member and no client has been told about.
-//! 2. Send `messages`. Votes and acknowledgements among them are promises about the data written in step 1. (A leader's
-//!    appends to its followers promise nothing, so a leader may send while it is still writing: thesis §10.2.1.)
+//! 2. Send `messages`. Votes and acknowledgements among them are promises about the data written in
+//!    step 1. (A leader's appends to its followers promise nothing, so a leader may send while it
+//!    is still writing: thesis §10.2.1.)
 //! 3. Replace the state machine's state with `snapshot`, then apply `committed_entries`. Pass
 //!    configuration changes to [`RawNode::apply_conf_change`] as well. Then respond to the clients
 //!    and reads whose index is applied.
@@ -52,8 +54,8 @@
 //!
 //! # Synchronous and asynchronous storage writes
 //!
-//! *Synchronous*, as above: `ready` returns no new work before step 4. This is simple, and sufficient if the disk is
-//! fast.
+//! *Synchronous*, as above: `ready` returns no new work before step 4. This is simple, and
+//! sufficient if the disk is fast.
 //!
 //! *Asynchronous*, with [`Config::async_storage_writes`]: the work comes as messages. Those to
 //! [`LOCAL_APPEND_THREAD`] contain what to write, those to [`LOCAL_APPLY_THREAD`] what to apply.
@@ -66,9 +68,9 @@
 //!
 //! # Examples
 //!
-//! `examples/kv.rs` is a key-value store on three members. It shows everything from the bootstrap of the cluster to a
-//! member that has missed so much that it needs a snapshot, in one file to be read from top to bottom. Run it with
-//! `cargo run -p raft --example kv`.
+//! `examples/kv.rs` is a key-value store on three members. It shows everything from the bootstrap
+//! of the cluster to a member that has missed so much that it needs a snapshot, in one file to be
+//! read from top to bottom. Run it with `cargo run -p raft --example kv`.
 //!
 //! One node on its own:
 //!
@@ -127,8 +129,9 @@
 //! `advance` without a `Ready`) cause a panic whose message names the broken rule.
 //! `tests/raft/bad_input.rs` has an example of each.
 //!
-//! Differences from etcd's library are marked `DIFF(etcd)` in the source. None changes the output of a replayed script.
-//! Most make the library more robust; for example, a message that no correct peer sends is an error here, not a panic.
+//! Differences from etcd's library are marked `DIFF(etcd)` in the source. None changes the output
+//! of a replayed script. Most make the library more robust; for example, a message that no correct
+//! peer sends is an error here, not a panic.
 
 pub mod confchange;
 mod config;

@@ -10,8 +10,8 @@ use crate::logger::{Logger, log_line};
 use crate::pb::{Entry, Snapshot};
 use crate::storage::{Storage, StorageError, limit_size};
 
-/// The position of an entry in the log. It identifies the entry, because a leader appends only one entry at each index
-/// in its term.
+/// The position of an entry in the log. It identifies the entry, because a leader appends only one
+/// entry at each index in its term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EntryId {
     /// The term of the leader that appended the entry.
@@ -118,19 +118,19 @@ impl<S: Storage> RaftLog<S> {
         term == Ok(id.term)
     }
 
-    /// Whether a log that ends with `theirs` is at least as up-to-date as this one, which a voter demands of a
-    /// candidate: thesis §3.6.1.
+    /// Whether a log that ends with `theirs` is at least as up-to-date as this one, which a voter
+    /// demands of a candidate: thesis §3.6.1.
     pub(crate) fn is_up_to_date(&self, theirs: EntryId) -> bool {
         let ours = self.last_entry_id();
         theirs.term > ours.term || (theirs.term == ours.term && theirs.index >= ours.index)
     }
 
-    /// Returns the highest position at or before `theirs.index` where this log's term is at most `theirs.term` or
-    /// unknown. An unknown term is returned as 0.
+    /// Returns the highest position at or before `theirs.index` where this log's term is at most
+    /// `theirs.term` or unknown. An unknown term is returned as 0.
     ///
-    /// `theirs` is a position in another log. Terms never decrease within a log, so the logs must differ wherever this
-    /// one has a higher term. Leader and follower use this to skip a whole term after a rejected append, instead of one
-    /// entry.
+    /// `theirs` is a position in another log. Terms never decrease within a log, so the logs must
+    /// differ wherever this one has a higher term. Leader and follower use this to skip a whole
+    /// term after a rejected append, instead of one entry.
     pub(crate) fn find_conflict_by_term(&self, theirs: EntryId) -> EntryId {
         for index in (1..=theirs.index).rev() {
             match self.term(index) {
@@ -144,8 +144,8 @@ impl<S: Storage> RaftLog<S> {
 
     // ---- appending ----
 
-    /// Appends the entries that a leader sent to follow `prev`; their indexes must be consecutive. Returns `None` if
-    /// the log does not contain `prev`, else the index of the last entry sent.
+    /// Appends the entries that a leader sent to follow `prev`; their indexes must be consecutive.
+    /// Returns `None` if the log does not contain `prev`, else the index of the last entry sent.
     pub(crate) fn maybe_append(
         &mut self,
         prev: EntryId,
@@ -228,8 +228,8 @@ impl<S: Storage> RaftLog<S> {
         }
     }
 
-    /// Commits up to `at` if the log contains this entry. A leader passes its own term, because it commits only entries
-    /// of its own term by counting replicas (thesis §3.6.2).
+    /// Commits up to `at` if the log contains this entry. A leader passes its own term, because it
+    /// commits only entries of its own term by counting replicas (thesis §3.6.2).
     pub(crate) fn maybe_commit(&mut self, at: EntryId) -> bool {
         // no leader has term 0, but the entry before the first may have it
         if at.term != 0 && at.index > self.committed && self.matches(at) {
@@ -360,7 +360,8 @@ impl<S: Storage> RaftLog<S> {
         }
     }
 
-    /// Returns the entries from `index` on that fit into `max_size` encoded bytes, but at least one if there is any.
+    /// Returns the entries from `index` on that fit into `max_size` encoded bytes, but at least one
+    /// if there is any.
     pub(crate) fn entries(&self, index: u64, max_size: u64) -> Result<Vec<Entry>, OutOfLog> {
         let last = self.last_index();
         if index > last {

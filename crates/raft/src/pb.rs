@@ -1,4 +1,5 @@
-//! The messages of etcd's protobuf package `raftpb`, which are sent between members and stored on disk.
+//! The messages of etcd's protobuf package `raftpb`, which are sent between members and stored on
+//! disk.
 //!
 //! They are hand-written structs, not generated ones, for two reasons. An [`Entry`] is encoded or
 //! decoded several times for each proposal, and proto2 *field presence* is visible on the wire and
@@ -55,8 +56,8 @@ impl fmt::Display for EntryType {
 
 /// One entry of the log.
 ///
-/// The encoding omits `Type` if it is normal, `Term` and `Index` if they are zero (in a proposal that has not reached
-/// the leader), and `Data` if it is empty.
+/// The encoding omits `Type` if it is normal, `Term` and `Index` if they are zero (in a proposal
+/// that has not reached the leader), and `Data` if it is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
     /// Term of the leader that appended it.
@@ -105,10 +106,11 @@ pub struct ConfState {
     pub learners: Vec<u64>,
     /// Voters of the outgoing configuration while joint.
     pub voters_outgoing: Vec<u64>,
-    /// Voters of the outgoing configuration that become learners when the joint configuration is left.
+    /// Voters of the outgoing configuration that become learners when the joint configuration is
+    /// left.
     pub learners_next: Vec<u64>,
-    /// Whether the leader leaves the joint configuration automatically. `None` means false and is omitted from the
-    /// encoding; the library itself always sets the field.
+    /// Whether the leader leaves the joint configuration automatically. `None` means false and is
+    /// omitted from the encoding; the library itself always sets the field.
     pub auto_leave: Option<bool>,
 }
 
@@ -154,7 +156,8 @@ impl ConfState {
     }
 }
 
-/// The position of a [`Snapshot`] in the log, and the configuration there. The encoding always contains all fields.
+/// The position of a [`Snapshot`] in the log, and the configuration there. The encoding always
+/// contains all fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMetadata {
     /// Configuration as of `index`.
@@ -297,7 +300,8 @@ impl MessageType {
         )
     }
 
-    /// Whether the message is a response, which is accepted only from a member of the configuration.
+    /// Whether the message is a response, which is accepted only from a member of the
+    /// configuration.
     pub const fn is_response(self) -> bool {
         matches!(
             self,
@@ -368,10 +372,11 @@ pub struct Message {
     pub term: u64,
     /// Term of the entry at `index`; in a rejecting `AppResp`, of the entry at `reject_hint`.
     pub log_term: u64,
-    /// `App`: index of the entry before `entries`. `Vote` and `PreVote`: last index of the candidate's log. Responses:
-    /// the index that is acknowledged, rejected or safe to read at.
+    /// `App`: index of the entry before `entries`. `Vote` and `PreVote`: last index of the
+    /// candidate's log. Responses: the index that is acknowledged, rejected or safe to read at.
     pub index: u64,
-    /// Entries to append, propose or apply. In `ReadIndex` and its response, one entry with the context of the read.
+    /// Entries to append, propose or apply. In `ReadIndex` and its response, one entry with the
+    /// context of the read.
     pub entries: Vec<Entry>,
     /// The sender's commit index.
     pub commit: u64,
@@ -383,8 +388,8 @@ pub struct Message {
     pub reject: bool,
     /// Rejecting `AppResp`: the highest index at which the follower's log may match.
     pub reject_hint: u64,
-    /// `Heartbeat` and its response: the number of read requests to confirm. `Vote`: `CampaignTransfer` for a
-    /// leadership transfer.
+    /// `Heartbeat` and its response: the number of read requests to confirm. `Vote`:
+    /// `CampaignTransfer` for a leadership transfer.
     pub context: Bytes,
     /// `StorageAppend` and `StorageApply`: the messages to deliver when the work is done.
     pub responses: Vec<Self>,
@@ -434,7 +439,8 @@ impl fmt::Display for ConfChangeType {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ConfChangeTransition {
-    /// A simple change if at most one member changes, else a joint configuration that is left automatically.
+    /// A simple change if at most one member changes, else a joint configuration that is left
+    /// automatically.
     #[default]
     Auto = 0,
     /// A joint configuration that is left automatically.
@@ -460,7 +466,8 @@ impl fmt::Display for ConfChangeTransition {
     }
 }
 
-/// A configuration change of one member, in the older format. The encoding always contains `type` and `node_id`.
+/// A configuration change of one member, in the older format. The encoding always contains `type`
+/// and `node_id`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfChange {
     /// What happens to `node_id`.
@@ -496,8 +503,9 @@ pub struct ConfChangeSingle {
     pub node_id: u64,
 }
 
-/// A configuration change of any number of members, through a joint configuration where needed: thesis §4.3. The
-/// encoding omits `transition` if it is `Auto`, so the change that leaves a joint configuration is empty.
+/// A configuration change of any number of members, through a joint configuration where needed:
+/// thesis §4.3. The encoding omits `transition` if it is `Auto`, so the change that leaves a joint
+/// configuration is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfChangeV2 {
     /// Whether a joint configuration is used, and how it ends.
@@ -509,8 +517,8 @@ pub struct ConfChangeV2 {
 }
 
 impl ConfChangeV2 {
-    /// Returns `Some(auto_leave)` if the change goes through a joint configuration, because this is requested or
-    /// because more than one member changes.
+    /// Returns `Some(auto_leave)` if the change goes through a joint configuration, because this is
+    /// requested or because more than one member changes.
     pub fn enter_joint(&self) -> Option<bool> {
         match self.transition {
             ConfChangeTransition::Auto if self.changes.len() <= 1 => None,

@@ -71,8 +71,8 @@ impl MajorityConfig {
         }
     }
 
-    /// Returns the highest index that a majority has acknowledged, or `u64::MAX` for the empty configuration. `acked`
-    /// returns the index that a member has acknowledged, if any.
+    /// Returns the highest index that a majority has acknowledged, or `u64::MAX` for the empty
+    /// configuration. `acked` returns the index that a member has acknowledged, if any.
     pub fn committed_index(&self, acked: impl Fn(u64) -> Option<u64>) -> u64 {
         const STACK: usize = 15;
         let n = self.ids.len();
@@ -94,7 +94,8 @@ impl MajorityConfig {
         *indexes.select_nth_unstable(majority_at).1
     }
 
-    /// Returns the result of the votes cast so far; `vote` returns `None` for a member that has not voted.
+    /// Returns the result of the votes cast so far; `vote` returns `None` for a member that has not
+    /// voted.
     pub fn vote_result(&self, vote: impl Fn(u64) -> Option<bool>) -> VoteResult {
         if self.is_empty() {
             return VoteResult::Won;
@@ -118,8 +119,8 @@ impl MajorityConfig {
         }
     }
 
-    /// Draws the acknowledged indexes as a text chart. It has one line for each member, with a longer bar for a higher
-    /// rank.
+    /// Draws the acknowledged indexes as a text chart. It has one line for each member, with a
+    /// longer bar for a higher rank.
     pub fn describe(&self, acked: impl Fn(u64) -> Option<u64>) -> String {
         if self.is_empty() {
             return "<empty majority quorum>".to_owned();
@@ -180,7 +181,8 @@ impl JointConfig {
         self.incoming.committed_index(&acked).min(self.outgoing.committed_index(&acked))
     }
 
-    /// Returns the result of the votes cast so far: won if both majorities are won, lost if either is lost.
+    /// Returns the result of the votes cast so far: won if both majorities are won, lost if either
+    /// is lost.
     pub fn vote_result(&self, vote: impl Fn(u64) -> Option<bool>) -> VoteResult {
         match (self.incoming.vote_result(&vote), self.outgoing.vote_result(&vote)) {
             (a, b) if a == b => a,

@@ -35,13 +35,14 @@ use timers::Timers;
 /// The state of a leader, except the progress of its followers.
 #[derive(Debug, Default)]
 struct LeaderState {
-    /// The member to which leadership is being transferred, 0 if there is no transfer: thesis §3.10.
+    /// The member to which leadership is being transferred, 0 if there is no transfer: thesis
+    /// §3.10.
     transferee: u64,
-    /// The log may contain an unapplied configuration change up to this index. The leader appends no other change until
-    /// this index is applied.
+    /// The log may contain an unapplied configuration change up to this index. The leader appends
+    /// no other change until this index is applied.
     pending_conf_index: u64,
-    /// Payload of the entries that this leader has appended and that are not applied yet. It may be too low, because
-    /// entries of earlier terms are subtracted as well when they are applied.
+    /// Payload of the entries that this leader has appended and that are not applied yet. It may be
+    /// too low, because entries of earlier terms are subtracted as well when they are applied.
     uncommitted_size: u64,
 }
 
@@ -134,9 +135,9 @@ impl<S: Storage> Raft<S> {
             Err(ConfigError::OutOfRange { id, name, index, low, high })
         };
         if !hard_state.is_empty() {
-            // If the member crashed after it installed a snapshot and before it saved the hard state, the stored hard
-            // state is older than the snapshot. The content of the snapshot is committed, and the member has not voted
-            // in the snapshot's term.
+            // If the member crashed after it installed a snapshot and before it saved the hard
+            // state, the stored hard state is older than the snapshot. The content of the snapshot
+            // is committed, and the member has not voted in the snapshot's term.
             //
             // DIFF(etcd): etcd panics here.
             let HardState { mut term, mut vote, mut commit } = hard_state;
@@ -263,7 +264,8 @@ impl<S: Storage> Raft<S> {
             // A pre-vote request contains the term of a possible election, which no member has
             // entered yet.
             MessageType::PreVote => {}
-            // A granted pre-vote contains that same term. A rejection has the term of the rejecting member.
+            // A granted pre-vote contains that same term. A rejection has the term of the rejecting
+            // member.
             MessageType::PreVoteResp if !m.reject => {}
             _ => {
                 log_line!(
@@ -288,9 +290,10 @@ impl<S: Storage> Raft<S> {
     fn handle_lower_term(&mut self, m: Message) {
         let id = self.config.id;
         match m.msg_type {
-            // The sender is the leader of an old term. With `check_quorum` or `pre_vote` members may ignore vote
-            // requests, so this member may have raised its term unnoticed. The response tells the leader about the
-            // higher term. Without it, the leader would stay in its term, and this member could never follow it.
+            // The sender is the leader of an old term. With `check_quorum` or `pre_vote` members
+            // may ignore vote requests, so this member may have raised its term unnoticed. The
+            // response tells the leader about the higher term. Without it, the leader would stay in
+            // its term, and this member could never follow it.
             MessageType::Heartbeat | MessageType::App
                 if self.config.check_quorum || self.config.pre_vote =>
             {
@@ -300,14 +303,15 @@ impl<S: Storage> Raft<S> {
                     ..Message::default()
                 });
             }
-            // While pre-vote is being enabled one member at a time, two members could wait for each other for ever if
-            // the one with the lower term got no response.
+            // While pre-vote is being enabled one member at a time, two members could wait for each
+            // other for ever if the one with the lower term got no response.
             MessageType::PreVote => self.reject_vote(&m),
             MessageType::StorageAppendResp => {
                 if m.index != 0 {
                     self.ignore_stable_entries(m.term);
                 }
-                // A snapshot contains only committed state, so its acknowledgement is valid in any term.
+                // A snapshot contains only committed state, so its acknowledgement is valid in any
+                // term.
                 self.applied_snapshot(m.snapshot.as_deref());
             }
             _ => log_line!(

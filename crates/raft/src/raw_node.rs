@@ -1,4 +1,5 @@
-//! The interface of the library: events go in through the methods of [`RawNode`], and work comes out as a [`Ready`].
+//! The interface of the library: events go in through the methods of [`RawNode`], and work comes
+//! out as a [`Ready`].
 
 mod ready;
 mod storage_messages;
@@ -45,8 +46,9 @@ pub enum SnapshotStatus {
 
 /// One member of a Raft cluster, without a clock, disk or network of its own.
 ///
-/// Call [`tick`](Self::tick) at a regular interval and [`step`](Self::step) with each message from a peer. After each
-/// call check [`has_ready`](Self::has_ready), and handle the [`Ready`] if there is one.
+/// Call [`tick`](Self::tick) at a regular interval and [`step`](Self::step) with each message from
+/// a peer. After each call check [`has_ready`](Self::has_ready), and handle the [`Ready`] if there
+/// is one.
 #[derive(Debug)]
 pub struct RawNode<S> {
     pub(crate) raft: Raft<S>,
@@ -61,13 +63,14 @@ pub struct RawNode<S> {
 }
 
 impl<S: Storage> RawNode<S> {
-    /// Starts a member with the state in `storage`. For a new member, this is an empty storage or one with a snapshot
-    /// that contains just the configuration.
+    /// Starts a member with the state in `storage`. For a new member, this is an empty storage or
+    /// one with a snapshot that contains just the configuration.
     pub fn new(config: Config, storage: S) -> Result<Self, ConfigError> {
         Self::start(config, storage, None)
     }
 
-    /// Like [`new`](Self::new), with a [trace](crate::trace) of everything that the member does from its start.
+    /// Like [`new`](Self::new), with a [trace](crate::trace) of everything that the member does
+    /// from its start.
     pub fn with_tracer(
         config: Config,
         storage: S,
@@ -94,9 +97,9 @@ impl<S: Storage> RawNode<S> {
         })
     }
 
-    /// Bootstraps a new cluster: appends one configuration change for each peer to the log, all committed in term 1.
-    /// Each initial member must do this with the same peers in the same order. The application gets the changes as
-    /// committed entries and applies them.
+    /// Bootstraps a new cluster: appends one configuration change for each peer to the log, all
+    /// committed in term 1. Each initial member must do this with the same peers in the same order.
+    /// The application gets the changes as committed entries and applies them.
     pub fn bootstrap(&mut self, peers: &[Peer]) -> Result<(), BootstrapError> {
         if peers.is_empty() {
             return Err(BootstrapError::NoPeers);
@@ -126,7 +129,8 @@ impl<S: Storage> RawNode<S> {
         let raft = &mut self.raft;
         raft.log.append(entries, 1, &mut raft.logger);
         raft.log.commit_to(peers.len() as u64);
-        // Apply the changes now, so that the member can campaign at once. Applying the entries later changes nothing.
+        // Apply the changes now, so that the member can campaign at once. Applying the entries
+        // later changes nothing.
         for peer in peers {
             let added = raft.apply_conf_change(&change_of(peer).to_v2());
             assert!(added.is_ok(), "one more voter is always possible: {added:?}");
@@ -136,8 +140,8 @@ impl<S: Storage> RawNode<S> {
 
     // ---- events ----
 
-    /// Advances the clock by one tick. A follower may start an election (thesis §3.4). A leader may send heartbeats
-    /// and, with `check_quorum`, step down.
+    /// Advances the clock by one tick. A follower may start an election (thesis §3.4). A leader may
+    /// send heartbeats and, with `check_quorum`, step down.
     pub fn tick(&mut self) {
         self.raft.tick();
     }
@@ -163,8 +167,9 @@ impl<S: Storage> RawNode<S> {
     /// while.
     ///
     /// # Errors
-    /// [`Error::ProposalDropped`] if there is no leader, during a leadership transfer, on a leader that was removed
-    /// from the configuration, on a follower that must not forward, and if too much is uncommitted.
+    /// [`Error::ProposalDropped`] if there is no leader, during a leadership transfer, on a leader
+    /// that was removed from the configuration, on a follower that must not forward, and if too
+    /// much is uncommitted.
     pub fn propose(&mut self, data: Bytes) -> Result<(), Error> {
         let entries = vec![Entry { data, ..Entry::default() }];
         // the usual case avoids building a message, which is ten times as large as an entry
@@ -174,11 +179,12 @@ impl<S: Storage> RawNode<S> {
         self.propose_entries(entries)
     }
 
-    /// Proposes several entries, which are appended together or dropped together. Only their type and data are used.
+    /// Proposes several entries, which are appended together or dropped together. Only their type
+    /// and data are used.
     ///
     /// # Errors
-    /// As for [`propose`](Self::propose), and [`Error::InvalidMessage`] if `entries` is empty or contains a malformed
-    /// configuration change.
+    /// As for [`propose`](Self::propose), and [`Error::InvalidMessage`] if `entries` is empty or
+    /// contains a malformed configuration change.
     pub fn propose_entries(&mut self, entries: Vec<Entry>) -> Result<(), Error> {
         let m = Message {
             msg_type: MessageType::Prop,
@@ -194,9 +200,9 @@ impl<S: Storage> RawNode<S> {
         self.step_own(m)
     }
 
-    /// Proposes a configuration change of one member. While an earlier change is not applied, the leader appends an
-    /// empty entry instead, so the proposal has no effect. Two changes at a time could produce two majorities that do
-    /// not overlap (thesis §4.1).
+    /// Proposes a configuration change of one member. While an earlier change is not applied, the
+    /// leader appends an empty entry instead, so the proposal has no effect. Two changes at a time
+    /// could produce two majorities that do not overlap (thesis §4.1).
     ///
     /// # Errors
     /// As for [`propose`](Self::propose).
@@ -204,9 +210,9 @@ impl<S: Storage> RawNode<S> {
         self.propose_change(EntryType::ConfChange, change.encode_to_vec())
     }
 
-    /// Proposes a configuration change of any number of members. More than one is changed through a joint configuration
-    /// (thesis §4.3); an empty change leaves a joint configuration. The rules of
-    /// [`propose_conf_change`](Self::propose_conf_change) apply.
+    /// Proposes a configuration change of any number of members. More than one is changed through a
+    /// joint configuration (thesis §4.3); an empty change leaves a joint configuration. The rules
+    /// of [`propose_conf_change`](Self::propose_conf_change) apply.
     ///
     /// # Errors
     /// As for [`propose`](Self::propose).
@@ -223,8 +229,9 @@ impl<S: Storage> RawNode<S> {
         })
     }
 
-    /// Applies a committed configuration change. The application must call this for each such entry when it applies the
-    /// entry, unless it rejects the change. Returns the configuration to store with the next snapshot.
+    /// Applies a committed configuration change. The application must call this for each such entry
+    /// when it applies the entry, unless it rejects the change. Returns the configuration to store
+    /// with the next snapshot.
     ///
     /// The error `Superseded` can occur with `async_storage_writes` and may be ignored. Any other
     /// error means that the change is impossible and has no effect. The leader rejects only some
@@ -248,8 +255,9 @@ impl<S: Storage> RawNode<S> {
         self.raft.step(m)
     }
 
-    /// Handles one of the `responses` of a storage message that is addressed to this member. Call this once the work of
-    /// the storage message is done. Never pass a peer's message: its content is not checked.
+    /// Handles one of the `responses` of a storage message that is addressed to this member. Call
+    /// this once the work of the storage message is done. Never pass a peer's message: its content
+    /// is not checked.
     ///
     /// # Errors
     /// [`Error::StepPeerNotFound`] if this member was removed in the meantime.
@@ -269,35 +277,38 @@ impl<S: Storage> RawNode<S> {
         self.raft.step(m)
     }
 
-    /// Reports that a message to `id` could not be sent. The leader then sends that member one append at a time until
-    /// it responds. On a follower, or for an unknown member, the call has no effect.
+    /// Reports that a message to `id` could not be sent. The leader then sends that member one
+    /// append at a time until it responds. On a follower, or for an unknown member, the call has no
+    /// effect.
     pub fn report_unreachable(&mut self, id: u64) {
         self.report(MessageType::Unreachable, id, false);
     }
 
-    /// Reports how sending a snapshot to `id` ended. A failure must be reported, or the leader never sends that member
-    /// entries again. Reporting a success is optional, because the member's own response shows it too.
+    /// Reports how sending a snapshot to `id` ended. A failure must be reported, or the leader
+    /// never sends that member entries again. Reporting a success is optional, because the member's
+    /// own response shows it too.
     pub fn report_snapshot(&mut self, id: u64, status: SnapshotStatus) {
         self.report(MessageType::SnapStatus, id, status == SnapshotStatus::Failure);
     }
 
-    /// Asks the leader to transfer leadership to `transferee`, which starts an election as soon as its log is up to
-    /// date (thesis §3.10). The leader drops proposals meanwhile, and gives up after an election timeout. A follower
-    /// forwards the request to the leader.
+    /// Asks the leader to transfer leadership to `transferee`, which starts an election as soon as
+    /// its log is up to date (thesis §3.10). The leader drops proposals meanwhile, and gives up
+    /// after an election timeout. A follower forwards the request to the leader.
     pub fn transfer_leader(&mut self, transferee: u64) {
         self.report(MessageType::TransferLeader, transferee, false);
     }
 
-    /// Makes a follower forget its leader. It may then vote for another candidate at once, although it has heard from
-    /// the leader recently. This is for applications that know by other means that the leader is gone. Ignored by a
-    /// leader and with lease-based reads.
+    /// Makes a follower forget its leader. It may then vote for another candidate at once, although
+    /// it has heard from the leader recently. This is for applications that know by other means
+    /// that the leader is gone. Ignored by a leader and with lease-based reads.
     pub fn forget_leader(&mut self) -> Result<(), Error> {
         self.step_own(Message { msg_type: MessageType::ForgetLeader, ..Message::default() })
     }
 
-    /// Requests an index at which a read is linearizable: thesis §6.4. The result is a [`ReadState`](crate::ReadState) with the same
-    /// `request_ctx` in a later [`Ready`]. It never comes if there is no leader or a message is lost, so retry after a
-    /// while. [`Config::read_only_option`] determines how the leader confirms the index.
+    /// Requests an index at which a read is linearizable: thesis §6.4. The result is a
+    /// [`ReadState`](crate::ReadState) with the same `request_ctx` in a later [`Ready`]. It never
+    /// comes if there is no leader or a message is lost, so retry after a while.
+    /// [`Config::read_only_option`] determines how the leader confirms the index.
     pub fn read_index(&mut self, request_ctx: Bytes) {
         let entry = Entry { data: request_ctx, ..Entry::default() };
         // without a leader the request is dropped, which is not an error
@@ -308,7 +319,8 @@ impl<S: Storage> RawNode<S> {
         });
     }
 
-    /// Tells a leader that its storage has loaded the entries that follower `id` needs; see [`Storage::is_loaded`].
+    /// Tells a leader that its storage has loaded the entries that follower `id` needs; see
+    /// [`Storage::is_loaded`].
     pub fn resume_appends(&mut self, id: u64) {
         self.raft.resume_appends(id);
     }
@@ -320,13 +332,14 @@ impl<S: Storage> RawNode<S> {
 
     // ---- looking inside ----
 
-    /// Returns the indexes of the log's entries, including those that are not on stable storage yet.
+    /// Returns the indexes of the log's entries, including those that are not on stable storage
+    /// yet.
     pub fn log_indexes(&self) -> RangeInclusive<u64> {
         self.raft.log.first_index()..=self.raft.log.last_index()
     }
 
-    /// Returns the term of the entry at `index`, which may not be on stable storage yet. Also works for the entry before
-    /// the first. `None` outside of the log.
+    /// Returns the term of the entry at `index`, which may not be on stable storage yet. Also works
+    /// for the entry before the first. `None` outside of the log.
     pub fn log_term(&self, index: u64) -> Option<u64> {
         self.raft.log.term(index).ok()
     }
@@ -375,13 +388,14 @@ impl<S: Storage> RawNode<S> {
         self.raft.logger.take()
     }
 
-    /// Lets this member win an election without its own vote, as in etcd, because the replayed scripts show the moment
-    /// of the election. This is not safe with `async_storage_writes`.
+    /// Lets this member win an election without its own vote, as in etcd, because the replayed
+    /// scripts show the moment of the election. This is not safe with `async_storage_writes`.
     pub(crate) const fn win_by_any_quorum(&mut self) {
         self.raft.needs_own_vote = false;
     }
 
-    /// Sets the election timeout until the next change of role, for tests in which a certain member must win.
+    /// Sets the election timeout until the next change of role, for tests in which a certain member
+    /// must win.
     pub const fn set_randomized_election_timeout(&mut self, ticks: u32) {
         self.raft.set_randomized_election_timeout(ticks);
     }

@@ -11,7 +11,8 @@ use crate::quorum::JointConfig;
 /// The response to a `ReadIndex` request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadState {
-    /// Once the entry at this index is applied, the state machine reflects all writes that finished before the request.
+    /// Once the entry at this index is applied, the state machine reflects all writes that finished
+    /// before the request.
     pub index: u64,
     /// The context given with the request, which identifies it.
     pub request_ctx: Bytes,
@@ -53,7 +54,8 @@ impl ReadOnly {
         self.confirmed + self.unconfirmed.len() as u64
     }
 
-    /// Returns the heartbeat context that confirms all requests when a quorum echoes it; empty if no request waits.
+    /// Returns the heartbeat context that confirms all requests when a quorum echoes it; empty if
+    /// no request waits.
     pub(crate) fn heartbeat_context(&self) -> Bytes {
         if self.unconfirmed.is_empty() {
             return Bytes::new();

@@ -1,4 +1,5 @@
-//! The random numbers for election timeouts. They come from SplitMix64, so a run can be repeated with the same seed.
+//! The random numbers for election timeouts. They come from SplitMix64, so a run can be repeated
+//! with the same seed.
 
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);

@@ -1,8 +1,9 @@
 //! Replays etcd's data-driven test scripts. This is a test harness and not meant for production.
 //!
-//! A script contains commands, each followed by `----` and the expected output. There are three kinds, recognized by
-//! their commands: scripts for whole clusters (`interaction`), and those for the small packages `quorum` and
-//! `confchange`. Commands, options and output are those of etcd-io/raft's package rafttest and of its tests.
+//! A script contains commands, each followed by `----` and the expected output. There are three
+//! kinds, recognized by their commands: scripts for whole clusters (`interaction`), and those for
+//! the small packages `quorum` and `confchange`. Commands, options and output are those of
+//! etcd-io/raft's package rafttest and of its tests.
 
 mod changes;
 mod cluster;
@@ -73,8 +74,8 @@ pub fn replay(text: &str) -> Result<(), Box<Mismatch>> {
     }
 }
 
-/// Replays a script for a whole cluster and returns the [trace](crate::trace) of all members, with one event in each
-/// string.
+/// Replays a script for a whole cluster and returns the [trace](crate::trace) of all members, with
+/// one event in each string.
 pub fn trace(text: &str) -> Result<Vec<String>, Box<Mismatch>> {
     let directives = directive::parse(text)?;
     let mut env = cluster::Cluster::traced();

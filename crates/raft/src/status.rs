@@ -21,8 +21,8 @@ pub struct BasicStatus {
     pub lead_transferee: u64,
 }
 
-/// The state of a member with its view of the cluster. It borrows from the member, so creating it does not allocate.
-/// [`to_owned`](Self::to_owned) makes a copy to keep.
+/// The state of a member with its view of the cluster. It borrows from the member, so creating it
+/// does not allocate. [`to_owned`](Self::to_owned) makes a copy to keep.
 #[derive(Clone, Copy, Debug)]
 pub struct Status<'a> {
     /// The member's own state.

@@ -27,21 +27,23 @@ pub enum StorageError {
     Other(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// The stable part of a member's log and state. Raft only reads it; the application writes to it what each
-/// [`Ready`](crate::Ready) contains. Raft panics if a method returns something that contradicts its description.
+/// The stable part of a member's log and state. Raft only reads it; the application writes to it
+/// what each [`Ready`](crate::Ready) contains. Raft panics if a method returns something that
+/// contradicts its description.
 pub trait Storage {
     /// Returns the hard state and the configuration saved before the last stop, or defaults at the
     /// first startup. Called once, at startup.
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError>;
 
-    /// Returns the entries of `[lo, hi)` from `lo` on: as many as fit into `max_size` encoded bytes, but at least one.
+    /// Returns the entries of `[lo, hi)` from `lo` on: as many as fit into `max_size` encoded
+    /// bytes, but at least one.
     ///
-    /// The error is `Compacted` if `lo` is before the first index, and `Unavailable` if the storage does not have all
-    /// of `[lo, hi)`.
+    /// The error is `Compacted` if `lo` is before the first index, and `Unavailable` if the storage
+    /// does not have all of `[lo, hi)`.
     fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError>;
 
-    /// Returns the term of the entry at `index`. This must work from `first_index() - 1` (the term of the entry before
-    /// the first is kept) to `last_index()`.
+    /// Returns the term of the entry at `index`. This must work from `first_index() - 1` (the term
+    /// of the entry before the first is kept) to `last_index()`.
     fn term(&self, index: u64) -> Result<u64, StorageError>;
 
     /// Returns the index of the first entry, or the index after the snapshot's if the log is empty.
@@ -53,15 +55,17 @@ pub trait Storage {
     /// Returns the newest snapshot, or the error `SnapshotTemporarilyUnavailable`.
     fn snapshot(&self) -> Result<Snapshot, StorageError>;
 
-    /// Whether [`Storage::entries`] can return the entry at `index` now. A storage may keep applied entries only on a slow
-    /// medium. A leader sends no entries to a follower that needs such an entry. The application sees that in the follower's
-    /// [`Progress`](crate::tracker::Progress), loads the entry, and calls [`RawNode::resume_appends`](crate::RawNode::resume_appends).
+    /// Whether [`Storage::entries`] can return the entry at `index` now. A storage may keep applied
+    /// entries only on a slow medium. A leader sends no entries to a follower that needs such an
+    /// entry. The application sees that in the follower's [`Progress`](crate::tracker::Progress),
+    /// loads the entry, and calls [`RawNode::resume_appends`](crate::RawNode::resume_appends).
     fn is_loaded(&self, _index: u64) -> bool {
         true
     }
 }
 
-/// Returns the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least one entry.
+/// Returns the longest prefix of `entries` that fits into `max_size` encoded bytes, but at least
+/// one entry.
 pub(crate) fn limit_size<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     max_size: u64,
@@ -107,9 +111,9 @@ impl MemoryStorage {
         self.hard_state = hard_state;
     }
 
-    /// Replaces the log and the current snapshot with `snapshot`; the hard state stays. The error is `SnapOutOfDate`
-    /// unless `snapshot` is newer than the current one. A storage without a snapshot also accepts one at index 0, which
-    /// sets just the configuration.
+    /// Replaces the log and the current snapshot with `snapshot`; the hard state stays. The error
+    /// is `SnapOutOfDate` unless `snapshot` is newer than the current one. A storage without a
+    /// snapshot also accepts one at index 0, which sets just the configuration.
     pub fn apply_snapshot(&mut self, snapshot: Snapshot) -> Result<(), StorageError> {
         let index = self.snapshot.metadata.index;
         if index != 0 && index >= snapshot.metadata.index {
@@ -122,9 +126,9 @@ impl MemoryStorage {
         Ok(())
     }
 
-    /// Creates a snapshot at `index`, which must be in the log. `conf_state` is the last result of `apply_conf_change`,
-    /// or `None` if the configuration has not changed since the last snapshot. The error is `SnapOutOfDate` unless
-    /// `index` is after the current snapshot's.
+    /// Creates a snapshot at `index`, which must be in the log. `conf_state` is the last result of
+    /// `apply_conf_change`, or `None` if the configuration has not changed since the last snapshot.
+    /// The error is `SnapOutOfDate` unless `index` is after the current snapshot's.
     pub fn create_snapshot(
         &mut self,
         index: u64,
@@ -145,8 +149,8 @@ impl MemoryStorage {
         Ok(&self.snapshot)
     }
 
-    /// Discards the entries up to and including `index`, which must be applied. The error is `Compacted` if they are
-    /// already gone.
+    /// Discards the entries up to and including `index`, which must be applied. The error is
+    /// `Compacted` if they are already gone.
     pub fn compact(&mut self, index: u64) -> Result<(), StorageError> {
         if index <= self.before_first.index {
             return Err(StorageError::Compacted);
@@ -159,8 +163,9 @@ impl MemoryStorage {
         Ok(())
     }
 
-    /// Appends consecutive entries. They replace stored entries with the same or a higher index; those that are already
-    /// compacted are skipped. Panics if there is a gap between the last stored entry and the first new one.
+    /// Appends consecutive entries. They replace stored entries with the same or a higher index;
+    /// those that are already compacted are skipped. Panics if there is a gap between the last
+    /// stored entry and the first new one.
     pub fn append(&mut self, entries: &[Entry]) {
         let first = self.first_index();
         let skip = entries.iter().take_while(|entry| entry.index < first).count();

@@ -1,10 +1,10 @@
 //! A trace of state transitions, to check a run against the TLA+ model of Raft.
 //!
-//! The events, their fields and their JSON format are those of etcd-io/raft built with the tag `with_tla` (its
-//! `state_trace.go`). So its `Traceetcdraft.tla` can check traces of this library too. Pass a [`Tracer`] to
-//! [`RawNode::with_tracer`](crate::RawNode::with_tracer) and write each [`TraceEvent`] as a line, wrapped in whatever
-//! the checker's preprocessor expects. Without a tracer no events are created, and the only cost is a check for its
-//! presence.
+//! The events, their fields and their JSON format are those of etcd-io/raft built with the tag
+//! `with_tla` (its `state_trace.go`). So its `Traceetcdraft.tla` can check traces of this library
+//! too. Pass a [`Tracer`] to [`RawNode::with_tracer`](crate::RawNode::with_tracer) and write each
+//! [`TraceEvent`] as a line, wrapped in whatever the checker's preprocessor expects. Without a
+//! tracer no events are created, and the only cost is a check for its presence.
 
 use std::any::Any;
 use std::fmt;
@@ -15,10 +15,11 @@ use crate::raft::StateType;
 
 /// Receives the events of one member in the order in which they happen.
 ///
-/// [`RawNode::tracer_mut`](crate::RawNode::tracer_mut) returns the tracer. It can be cast to `dyn Any` and then to its
-/// own type.
+/// [`RawNode::tracer_mut`](crate::RawNode::tracer_mut) returns the tracer. It can be cast to
+/// `dyn Any` and then to its own type.
 pub trait Tracer: Any + fmt::Debug + Send {
-    /// Handles an event. This is called in the middle of a state transition, so it must not call the member.
+    /// Handles an event. This is called in the middle of a state transition, so it must not call
+    /// the member.
     fn trace(&mut self, event: &TraceEvent);
 }
 
@@ -27,7 +28,8 @@ pub trait Tracer: Any + fmt::Debug + Send {
 pub enum TraceEventType {
     /// The member starts. Its stored state is not loaded yet.
     InitState,
-    /// The member becomes a candidate. Becoming a pre-candidate is no event, because term and vote do not change.
+    /// The member becomes a candidate. Becoming a pre-candidate is no event, because term and vote
+    /// do not change.
     BecomeCandidate,
     /// The member becomes a follower.
     BecomeFollower,
@@ -121,7 +123,8 @@ pub struct TraceMessage {
     pub from: u64,
     /// Its recipient.
     pub to: u64,
-    /// Number of entries. For a snapshot this is its index, because it replaces all entries up to there.
+    /// Number of entries. For a snapshot this is its index, because it replaces all entries up to
+    /// there.
     pub entries: u64,
     /// Term of the entry before the first, 0 for a snapshot.
     pub log_term: u64,
@@ -180,8 +183,8 @@ pub enum TraceProperties {
 }
 
 impl TraceProperties {
-    /// Returns the details of a configuration change, or `None` if it adds and removes no member, because the model
-    /// does not have such changes.
+    /// Returns the details of a configuration change, or `None` if it adds and removes no member,
+    /// because the model does not have such changes.
     pub(crate) fn of_change(change: &ConfChangeV2) -> Option<Self> {
         let is_known =
             |change: &&ConfChangeSingle| change.change_type != ConfChangeType::UpdateNode;

@@ -17,12 +17,14 @@ use crate::quorum::{JointConfig, MajorityConfig, VoteResult};
 pub struct Config {
     /// The voters.
     pub voters: JointConfig,
-    /// Whether the leader leaves the joint configuration automatically. Invariant: false when not joint.
+    /// Whether the leader leaves the joint configuration automatically. Invariant: false when not
+    /// joint.
     pub auto_leave: bool,
-    /// Members that receive the log but have no vote. Invariant: disjoint from the voters of both halves.
+    /// Members that receive the log but have no vote. Invariant: disjoint from the voters of both
+    /// halves.
     pub learners: MajorityConfig,
-    /// Outgoing voters that become learners when the joint configuration is left. Until then they are voters, and a
-    /// voter cannot be a learner. Invariant: a subset of the outgoing voters.
+    /// Outgoing voters that become learners when the joint configuration is left. Until then they
+    /// are voters, and a voter cannot be a learner. Invariant: a subset of the outgoing voters.
     pub learners_next: MajorityConfig,
 }
 

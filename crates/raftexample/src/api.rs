@@ -1,4 +1,5 @@
-//! The key-value API over HTTP. A key is the request target exactly as it was sent, including the slash.
+//! The key-value API over HTTP. A key is the request target exactly as it was sent, including the
+//! slash.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -117,8 +118,8 @@ impl Api {
         }
     }
 
-    /// Passes a proposal to the member, and responds before it is committed. A read right after that may still return
-    /// the old value.
+    /// Passes a proposal to the member, and responds before it is committed. A read right after
+    /// that may still return the old value.
     async fn propose(&self, proposal: Proposal) -> Page {
         match self.proposals.send(proposal).await {
             Ok(()) => {

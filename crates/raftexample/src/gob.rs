@@ -1,11 +1,13 @@
 //! Go's gob encoding of the type `struct { Key, Val string }`, which etcd's raftexample proposes.
 //!
-//! Each proposal is a complete stream: one message that describes the type, and one with the value. A number below 128
-//! is one byte; a larger one is the negated count of the bytes that follow, and then these bytes, big-endian. Signed
-//! numbers have the sign in the lowest bit. A struct is a list of fields that ends with a zero. Each field has the
-//! difference between its number and the previous field's, and its value; empty fields are omitted.
+//! Each proposal is a complete stream: one message that describes the type, and one with the value.
+//! A number below 128 is one byte; a larger one is the negated count of the bytes that follow, and
+//! then these bytes, big-endian. Signed numbers have the sign in the lowest bit. A struct is a list
+//! of fields that ends with a zero. Each field has the difference between its number and the
+//! previous field's, and its value; empty fields are omitted.
 
-/// The description of the type as Go 1.26 sends it: its name `kv`, its number 64, and two fields of type string.
+/// The description of the type as Go 1.26 sends it: its name `kv`, its number 64, and two fields of
+/// type string.
 const TYPE: &[u8] = b"\x1f\x7f\x03\x01\x01\x02kv\x01\xff\x80\x00\x01\x02\x01\x03Key\x01\x0c\x00\x01\x03Val\x01\x0c\x00\x00\x00";
 /// The number that [`TYPE`] gives to the type.
 const TYPE_ID: i64 = 64;

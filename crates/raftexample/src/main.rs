@@ -1,4 +1,5 @@
-//! etcd's raftexample: a key-value store over HTTP, replicated by the crates `raft`, `wal` and `transport`.
+//! etcd's raftexample: a key-value store over HTTP, replicated by the crates `raft`, `wal` and
+//! `transport`.
 //!
 //! It shows how these three crates fit together, and does nothing else. `Member` is one member,
 //! `Api` is the HTTP interface, and `Pair` is a proposal in the Raft log. The thread `raft` owns
@@ -192,7 +193,8 @@ impl Owner for Mailbox {
         }
     }
 
-    /// Peers make these requests of an etcd server. They are not supported, so the peer gets an error.
+    /// Peers make these requests of an etcd server. They are not supported, so the peer gets an
+    /// error.
     fn request(&self, request: Request) {
         drop(request);
     }

@@ -155,7 +155,8 @@ impl Member {
                     self.node.propose_conf_change(&ConfChange { id: self.changes, ..change })
                 }
             };
-            // The API does not promise that a proposal succeeds. A client can read the key to find out.
+            // The API does not promise that a proposal succeeds. A client can read the key to find
+            // out.
             if let Err(err) = proposed {
                 log(&format!("a proposal was dropped ({err})"));
             }
@@ -178,8 +179,9 @@ impl Member {
                 }
                 Event::Unreachable(id) => self.node.report_unreachable(id),
                 Event::Snapshot { to, status } => self.node.report_snapshot(to, status),
-                // The others send nothing more once they have applied the removal, so a member that is behind never
-                // learns that the entry is committed. DIFF(etcd): there, such a member runs on forever.
+                // The others send nothing more once they have applied the removal, so a member that
+                // is behind never learns that the entry is committed. DIFF(etcd): there, such a
+                // member runs on forever.
                 Event::Removed => return Err(Ended::Removed),
                 Event::Gone(_) => {}
             }
@@ -188,7 +190,8 @@ impl Member {
         Ok(())
     }
 
-    /// Handles all pending work: first writes to disk, then sends messages, then applies entries to the store.
+    /// Handles all pending work: first writes to disk, then sends messages, then applies entries to
+    /// the store.
     fn handle_ready(&mut self) -> Result<(), Ended> {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
@@ -208,7 +211,8 @@ impl Member {
             }
             let mut messages = std::mem::take(&mut ready.messages);
             for message in &mut messages {
-                // The configuration may have changed since the snapshot was made, so send the current one.
+                // The configuration may have changed since the snapshot was made, so send the
+                // current one.
                 if message.msg_type == MessageType::Snap
                     && let Some(snapshot) = &mut message.snapshot
                 {

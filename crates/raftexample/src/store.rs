@@ -23,7 +23,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the whole store as a JSON object. As in Go, this replaces bytes that are not valid UTF-8.
+    /// Returns the whole store as a JSON object. As in Go, this replaces bytes that are not valid
+    /// UTF-8.
     pub(crate) fn snapshot(&self) -> Bytes {
         let rows = self.0.read();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -101,8 +101,8 @@ impl Member {
     }
 }
 
-/// Sends a request until it has had its effect. A proposal is answered before it is committed, and is silently lost if
-/// the leader changes or has crashed.
+/// Sends a request until it has had its effect. A proposal is answered before it is committed, and
+/// is silently lost if the leader changes or has crashed.
 fn propose(member: &Member, [method, target, body]: [&str; 3], is_done: impl Fn() -> bool) {
     let mut checks = 0_usize;
     eventually(&format!("the effect of {method} {target}"), || {
@@ -135,7 +135,8 @@ enum Standing {
     Removed,
 }
 
-/// Asks a member for a stream in the name of `other`. The request names no receiver, so it never gets one.
+/// Asks a member for a stream in the name of `other`. The request names no receiver, so it never
+/// gets one.
 fn standing(cluster: &Cluster, number: usize, other: usize) -> Standing {
     let address = cluster.host.address(cluster.place(number).peer_port());
     let request = format!("GET /raft/stream/message/{}", other + 1);
@@ -212,9 +213,9 @@ fn fill(member: &Member, numbers: std::ops::Range<usize>) {
     assert_eq!(answers.matches("204 No Content").count(), numbers.len());
 }
 
-/// Puts keys until the member has compacted its log twice. A member that missed everything then needs a snapshot,
-/// because a leader no longer has the entries. Only some keys are put at a time, because a follower drops proposals
-/// that it cannot forward fast enough.
+/// Puts keys until the member has compacted its log twice. A member that missed everything then
+/// needs a snapshot, because a leader no longer has the entries. Only some keys are put at a time,
+/// because a follower drops proposals that it cannot forward fast enough.
 fn fill_two_snapshots(cluster: &mut Cluster) {
     const AT_A_TIME: usize = 1000;
     for round in 0.. {

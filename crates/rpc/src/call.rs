@@ -15,7 +15,8 @@ use users::CredentialsId;
 /// The status of an RPC whose client has cancelled it or disconnected.
 pub(crate) const CANCELED: Status = Status::fixed(Code::Canceled, "");
 
-/// Identifies a connection of this reactor. The generation tells it apart from later connections with the same index.
+/// Identifies a connection of this reactor. The generation tells it apart from later connections
+/// with the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ConnectionKey {
     pub(crate) index: u32,

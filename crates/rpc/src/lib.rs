@@ -50,9 +50,10 @@
 //!   the iteration's read index (`reactor_state/pending/reads.rs`), and continues at
 //!   `on_read_index` in `reactor/messages.rs`. `service::kv::serve` reads the key-value pairs and
 //!   writes the response.
-//! - **A watch event:** `service::watch::request` has passed the client's request to the hub (`reactor_state/pending/watches.rs`).
-//!   The hub's responses arrive at `on_message` in `reactor/messages.rs`, and `reactor/connection/http2/watch_streams.rs` sends them
-//!   as fast as the client reads.
+//! - **A watch event:** `service::watch::request` has passed the client's request to the hub
+//!   (`reactor_state/pending/watches.rs`). The hub's responses arrive at `on_message` in
+//!   `reactor/messages.rs`, and `reactor/connection/http2/watch_streams.rs` sends them as fast as
+//!   the client reads.
 //!
 //! # HTTP/1.1 and internal calls
 //!

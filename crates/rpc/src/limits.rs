@@ -17,13 +17,14 @@ pub struct Limits {
     pub max_concurrent_streams: u32,
     /// `--grpc-keepalive-min-time`: a client that sends PINGs more often than this is disconnected.
     pub keepalive_min_time: Duration,
-    /// `--grpc-keepalive-interval`: a client that is silent for this long gets a PING; zero means never.
+    /// `--grpc-keepalive-interval`: a client that is silent for this long gets a PING; zero means
+    /// never.
     pub keepalive_interval: Duration,
     /// `--grpc-keepalive-timeout`: a client that does not acknowledge that PING in this time is
     /// disconnected.
     pub keepalive_timeout: Duration,
-    /// How long a client may take until its protocol is known and, with HTTP/2, its first SETTINGS have arrived;
-    /// grpc-go's `ConnectionTimeout`.
+    /// How long a client may take until its protocol is known and, with HTTP/2, its first SETTINGS
+    /// have arrived; grpc-go's `ConnectionTimeout`.
     pub handshake_timeout: Duration,
     /// How long a client may take to send the headers of an HTTP/1 request; etcd's
     /// `ReadHeaderTimeout`.
@@ -31,13 +32,15 @@ pub struct Limits {
     /// The most open calls on all connections of the member. Beyond it, a connection may not open
     /// more calls than its fair share.
     pub calls_max: usize,
-    /// The most bytes of incomplete requests on all connections of the member. Beyond it, the oldest of them are ended.
+    /// The most bytes of incomplete requests on all connections of the member. Beyond it, the
+    /// oldest of them are ended.
     pub incomplete_bytes_max: usize,
     /// The most bytes of unwritten responses on all connections of the member. Beyond it, a client
     /// for which more than its fair share waits gets no further responses, and is disconnected if
     /// it reads nothing for [`Limits::stall_timeout`].
     pub unwritten_bytes_max: usize,
-    /// The most bytes of changes that wait in the queue or for their outcome, and as many of waiting reads. Further ones are refused.
+    /// The most bytes of changes that wait in the queue or for their outcome, and as many of
+    /// waiting reads. Further ones are refused.
     pub proposal_bytes_max: usize,
     /// How long a client may read none of its responses when memory for them is short.
     pub stall_timeout: Duration,
@@ -59,15 +62,18 @@ pub struct Limits {
     pub strict_reconfig_check: bool,
     /// `--cors`: origins whose scripts may send HTTP requests. An empty list or `*` allows all.
     pub cors: Vec<String>,
-    /// `--host-whitelist`: host names that HTTP requests may be for. An empty list or `*` allows all.
+    /// `--host-whitelist`: host names that HTTP requests may be for. An empty list or `*` allows
+    /// all.
     pub host_whitelist: Vec<String>,
     /// `--enable-grpc-gateway`: serve JSON under `/v3/`.
     pub enable_gateway: bool,
-    /// `--enable-grpc-reflection`: describe services and messages with `grpc.reflection.v1` and `v1alpha`.
+    /// `--enable-grpc-reflection`: describe services and messages with `grpc.reflection.v1` and
+    /// `v1alpha`.
     pub enable_reflection: bool,
     /// Feature gate `StopGRPCServiceOnDefrag`: health is `NOT_SERVING` during a defragmentation.
     pub stop_grpc_service_on_defrag: bool,
-    /// Feature gate `PriorityRequest`: `LeaseRevoke` does not wait with other writes under overload.
+    /// Feature gate `PriorityRequest`: `LeaseRevoke` does not wait with other writes under
+    /// overload.
     pub priority_request: bool,
     /// How long a reactor that shuts down waits for open calls.
     pub drain_timeout: Duration,
@@ -75,7 +81,8 @@ pub struct Limits {
     pub extra: ExtraSettings,
 }
 
-/// How much larger than `max_request_bytes` a message may be before gRPC itself refuses it, as in etcd.
+/// How much larger than `max_request_bytes` a message may be before gRPC itself refuses it, as in
+/// etcd.
 const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 
 impl Limits {

@@ -12,7 +12,8 @@ use mvcc::Row;
 /// The capacity in bytes that a buffer may keep between messages.
 const SPARE_MAX: usize = 64 << 10;
 
-/// A buffer for one message or several of the same stream, in their frames. It is reused from response to response.
+/// A buffer for one message or several of the same stream, in their frames. It is reused from
+/// response to response.
 ///
 /// The header of a response contains a revision that is known only after the rest was read. So the
 /// rest is written first, after some headroom, and then the frame's prefix and the header are put
@@ -31,7 +32,8 @@ pub(crate) struct Frame {
     /// How long the reactor has read the store for this response, which the time of the iteration
     /// does not show.
     pub(crate) took: Duration,
-    /// The revision, if this is the response to a put. The access log need not decode the header for it.
+    /// The revision, if this is the response to a put. The access log need not decode the header
+    /// for it.
     pub(crate) put_revision: Option<i64>,
     /// The outcome of a transaction that a worker thread has run. The reactor writes its response.
     pub(crate) txn: Option<Box<apply::TxnOutcome>>,
@@ -115,10 +117,12 @@ impl Frame {
         self.splices.absorb(&full.into(), FRONT_BYTES);
     }
 
-    /// Puts the frame's prefix and the header in front of the appended fields. Returns the message's length.
+    /// Puts the frame's prefix and the header in front of the appended fields. Returns the
+    /// message's length.
     pub(crate) fn finish(&mut self, header: &ResponseHeader) -> Result<usize, TooLarge> {
         let end = self.bytes.len();
-        // The header is encoded at the end, because its length is not known before, and then moved to the front.
+        // The header is encoded at the end, because its length is not known before, and then moved
+        // to the front.
         self.bytes.push(1 << 3 | 2);
         self.bytes.push(u8::try_from(header.encoded_len()).unwrap_or(u8::MAX));
         header.encode(&mut self.bytes);
@@ -221,13 +225,14 @@ impl Frame {
         self.splices.wrap_runs(wrap(self.splices.bytes()));
     }
 
-    /// Whether the frame refers to memory that must be given back soon, because [`Row::lend`] has lent it.
+    /// Whether the frame refers to memory that must be given back soon, because [`Row::lend`] has
+    /// lent it.
     pub(crate) fn is_borrowed(&self) -> bool {
         self.is_borrowed
     }
 
-    /// Gives back memory that was lent for a response and not sent, because the call has ended or the response was too
-    /// large.
+    /// Gives back memory that was lent for a response and not sent, because the call has ended or
+    /// the response was too large.
     pub(crate) fn give_back(&mut self) {
         if self.is_borrowed {
             self.clear();

@@ -7,8 +7,9 @@
 //!                                                                    +-> hot spots, access log (`activity`)
 //! ```
 //!
-//! A call and a request are not the same: a stream has many requests, a call may be refused before its request arrives, and a
-//! write goes on when its call is cancelled. So `calls` has the reports of owners, and `requests` those of handlers.
+//! A call and a request are not the same: a stream has many requests, a call may be refused before
+//! its request arrives, and a write goes on when its call is cancelled. So `calls` has the reports
+//! of owners, and `requests` those of handlers.
 
 pub(crate) mod activity;
 mod calls;
@@ -44,8 +45,8 @@ use trace::Traces;
 pub(crate) use trace::operation;
 use versions::Versions;
 
-/// Takes the reports about the calls of one reactor, and passes them to the recorders. It reads no clock for a call that is
-/// neither traced nor logged.
+/// Takes the reports about the calls of one reactor, and passes them to the recorders. It reads no
+/// clock for a call that is neither traced nor logged.
 #[derive(Debug)]
 pub(crate) struct Observer {
     /// The time at which the iteration began.
@@ -60,7 +61,8 @@ pub(crate) struct Observer {
     versions: Versions,
     durations: Durations,
     traces: Traces,
-    /// A request that takes no longer is of no interest to `slow_requests` and `slow_steps`, except at the debug level.
+    /// A request that takes no longer is of no interest to `slow_requests` and `slow_steps`, except
+    /// at the debug level.
     quick: Duration,
     slow_requests: SlowRequests,
     slow_steps: SlowSteps,

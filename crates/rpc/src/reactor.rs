@@ -35,10 +35,11 @@ use ready::ReadyList;
 const TICK_SHORT: Duration = Duration::from_millis(100);
 /// How often deadlines are checked while proposals wait for a leader.
 const TICK_LEADERLESS: Duration = Duration::from_millis(10);
-/// How often held writes are looked at. The writes for which they wait may end on another reactor, which wakes none.
+/// How often held writes are looked at. The writes for which they wait may end on another reactor,
+/// which wakes none.
 const TICK_HELD: Duration = Duration::from_millis(1);
-/// How often deadlines are checked otherwise. Keep-alive and the deadlines of streams are always checked at this
-/// interval.
+/// How often deadlines are checked otherwise. Keep-alive and the deadlines of streams are always
+/// checked at this interval.
 const TICK_LONG: Duration = Duration::from_secs(1);
 /// The size of the buffer that all sockets are read into.
 const READ_BYTES: usize = 64 << 10;
@@ -60,8 +61,8 @@ impl Reactor {
         Self { link, ids, inbox }
     }
 
-    /// Serves connections until [`crate::ReactorMessage::Shutdown`] has come and the open calls are done. Blocks the
-    /// thread.
+    /// Serves connections until [`crate::ReactorMessage::Shutdown`] has come and the open calls are
+    /// done. Blocks the thread.
     ///
     /// # Errors
     /// If the runtime cannot be created.
@@ -189,11 +190,13 @@ impl EventLoop {
         self.for_all(Connection::tick);
     }
 
-    /// Handles the messages of other threads: replies, read indexes, watch responses, new connections.
+    /// Handles the messages of other threads: replies, read indexes, watch responses, new
+    /// connections.
     fn take_messages(&mut self, cx: &Context<'_>) {
         self.inbox.take(&mut self.messages, cx.waker());
-        // This comes after the inbox was emptied and before the messages are handled: a client that learns from one
-        // of them that a permission was revoked must find it revoked on this reactor.
+        // This comes after the inbox was emptied and before the messages are handled: a client that
+        // learns from one of them that a permission was revoked must find it revoked on this
+        // reactor.
         self.reactor.users.refresh(self.reactor.now);
         if self.reporter.has_updates() {
             self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
@@ -339,7 +342,8 @@ impl EventLoop {
         }
     }
 
-    /// Ends the calls that have failed. Only their failures still have their requests, so nothing else may end them first.
+    /// Ends the calls that have failed. Only their failures still have their requests, so nothing
+    /// else may end them first.
     fn end_failed_calls(&mut self) {
         for Failure { call, status, request } in self.reactor.pending.take_failures() {
             self.complete(call, Err(status), request);
@@ -358,7 +362,8 @@ impl EventLoop {
         }
     }
 
-    /// Ends incomplete requests as long as this reactor has the oldest of the member, and then wakes the reactor that has.
+    /// Ends incomplete requests as long as this reactor has the oldest of the member, and then
+    /// wakes the reactor that has.
     #[cold]
     fn end_oldest_incomplete(&mut self) {
         self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
@@ -405,7 +410,8 @@ impl EventLoop {
         }
     }
 
-    /// Ends the calls that are still open when the reactor ends, so that the access log has their writes.
+    /// Ends the calls that are still open when the reactor ends, so that the access log has their
+    /// writes.
     fn abandon_all(&mut self) {
         self.for_all(|_, _| NextAction::Close);
         self.internal_calls.abandon(&mut self.reactor);

@@ -1,4 +1,5 @@
-//! What all calls of one reactor share. Handlers work on it; it knows neither them nor the connections.
+//! What all calls of one reactor share. Handlers work on it; it knows neither them nor the
+//! connections.
 
 mod load;
 mod pending;
@@ -123,7 +124,8 @@ impl ReactorState {
         if !self.is_capable {
             self.is_capable = self.link.state.cluster_version.read().is_some();
             if !self.is_capable {
-                // An empty standby has opened its ports early. This error would end a watch that reconnects, and the gate's does not.
+                // An empty standby has opened its ports early. This error would end a watch that
+                // reconnects, and the gate's does not.
                 let is_starting = self.link.state.standby().is_some_and(|it| !it.has_started());
                 let is_gated = is_starting && Need::of(head.rpc, false) != Need::Nothing;
                 return if is_gated { Ok(()) } else { Err(Error::NotCapable) };

@@ -1,8 +1,9 @@
 //! The handlers of all services. Each turns the request of an RPC into a response, a proposal, a
 //! read, a command or a stream.
 //!
-//! A handler is a plain function. It makes the checks that need no state, in etcd's order, and returns in [`Next`]
-//! what its call waits for: another thread (`ask`), or a task or a worker (`spawn`).
+//! A handler is a plain function. It makes the checks that need no state, in etcd's order, and
+//! returns in [`Next`] what its call waits for: another thread (`ask`), or a task or a worker
+//! (`spawn`).
 
 mod access;
 mod ask;
@@ -170,7 +171,8 @@ pub(crate) fn refuse_learner(reactor: &ReactorState) -> Result<()> {
     Ok(())
 }
 
-/// Decodes a request into its generated type. Methods that are called very often use faster types instead.
+/// Decodes a request into its generated type. Methods that are called very often use faster types
+/// instead.
 fn decode<M: prost::Message + Default>(request: &[u8]) -> Result<M> {
     M::decode(request).map_err(|_| transport::error_unmarshalling_request())
 }
@@ -206,7 +208,8 @@ pub(crate) enum Direction {
     Send,
 }
 
-/// Counts and logs that a message of a stream could not be read or sent. Not for streams that the client has cancelled.
+/// Counts and logs that a message of a stream could not be read or sent. Not for streams that the
+/// client has cancelled.
 pub(crate) fn stream_failed(
     reactor: &ReactorState,
     rpc: Rpc,

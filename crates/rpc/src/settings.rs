@@ -8,7 +8,8 @@ use tokio::sync::oneshot;
 
 use crate::Requester;
 
-/// A request that has arrived at `/debug/settings`, with what its client may do. Its user was checked.
+/// A request that has arrived at `/debug/settings`, with what its client may do. Its user was
+/// checked.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SettingsCall {
@@ -18,8 +19,8 @@ pub struct SettingsCall {
     pub requester: Requester,
     /// Whether the client accepts a quota below the size of the database.
     pub force: bool,
-    /// The limits for [`SettingsAction::Set`], which the receiver must enforce. They do not apply to a reload, whose values
-    /// come from the operator's file.
+    /// The limits for [`SettingsAction::Set`], which the receiver must enforce. They do not apply
+    /// to a reload, whose values come from the operator's file.
     pub rights: SettingsRights,
     /// Takes the response, or the reason why nothing was changed. `None` if no client waits.
     pub answer: Option<oneshot::Sender<Result<SettingsReply, SettingsRefusal>>>,
@@ -39,7 +40,8 @@ impl SettingsCall {
     }
 }
 
-/// The changes that not every client of `/debug/settings` may make. The default allows none of them.
+/// The changes that not every client of `/debug/settings` may make. The default allows none of
+/// them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SettingsRights {
     pub(crate) may_change_tls_paths: bool,
@@ -50,7 +52,8 @@ impl SettingsRights {
     /// Checks that the client may change the setting with this name.
     ///
     /// # Errors
-    /// If it is the path of a TLS file. These paths decide who gets in at other ports, and make the member read files.
+    /// If it is the path of a TLS file. These paths decide who gets in at other ports, and make the
+    /// member read files.
     pub fn check_change(self, name: &str) -> Result<(), SettingsRefusal> {
         if self.may_change_tls_paths || !name.ends_with("-file") {
             return Ok(());
@@ -63,8 +66,8 @@ impl SettingsRights {
     /// Checks that the client may lower the quota.
     ///
     /// # Errors
-    /// If the member is a learner and the client is not root. A client cannot write there, but a quota that is reached
-    /// stops the writes of the whole cluster.
+    /// If the member is a learner and the client is not root. A client cannot write there, but a
+    /// quota that is reached stops the writes of the whole cluster.
     pub fn check_lower_quota(self) -> Result<(), SettingsRefusal> {
         let why = "only root may lower the quota of a learner, and authentication is off; change its configuration file and reload it, or promote the member first unless it is a standby";
         if self.may_lower_quota { Ok(()) } else { Err(SettingsRefusal::Forbidden(why.to_owned())) }
@@ -125,7 +128,8 @@ impl fmt::Display for SettingsRefusal {
 
 impl std::error::Error for SettingsRefusal {}
 
-/// A [`SettingsCall`] without `force` and rights. Its user was checked, and so was the right to name the paths of TLS files.
+/// A [`SettingsCall`] without `force` and rights. Its user was checked, and so was the right to
+/// name the paths of TLS files.
 #[derive(Debug)]
 pub struct SettingsRequest {
     /// What is requested.
@@ -162,7 +166,8 @@ pub enum SettingsAnswer {
     Changed {
         /// The settings that have another value now.
         changed: Vec<SettingChange>,
-        /// The settings that have another value in the configuration file, and keep theirs until a restart.
+        /// The settings that have another value in the configuration file, and keep theirs until a
+        /// restart.
         need_restart: Vec<&'static str>,
     },
 }

@@ -51,7 +51,8 @@ pub(crate) enum TaskMessage {
     HttpRead(oneshot::Sender<Result<(), Error>>),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
-    /// A range has proved too large for its [trial](Job::start_trial), or for the free memory. It has at least `bytes`.
+    /// A range has proved too large for its [trial](Job::start_trial), or for the free memory. It
+    /// has at least `bytes`.
     LargeRange { call: CallInfo, request: Bytes, bytes: usize },
     /// Another thread has hashed or compared a password.
     Password(Box<PasswordResult>),
@@ -107,7 +108,8 @@ impl Cancelled {
     }
 }
 
-/// Cancels work on another thread when its call ends: dropping this sets a flag that the work checks.
+/// Cancels work on another thread when its call ends: dropping this sets a flag that the work
+/// checks.
 #[derive(Debug, Default)]
 pub(crate) struct CancelFlag(Arc<Cancellation>);
 

@@ -20,7 +20,8 @@ use crate::{ConnectionPermit, Socket};
 #[derive(Clone, Debug)]
 pub(crate) struct Remote {
     texts: Arc<RemoteStrings>,
-    /// Inline, because following a pointer to it would be a cache miss for each request that the hot spots sample.
+    /// Inline, because following a pointer to it would be a cache miss for each request that the
+    /// hot spots sample.
     name: SmallVec<[u8; 40]>,
     flow: Flow,
 }
@@ -87,7 +88,8 @@ impl fmt::Display for Remote {
     }
 }
 
-/// A socket that is registered with this thread's runtime. It counts as a connection until it is dropped.
+/// A socket that is registered with this thread's runtime. It counts as a connection until it is
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct Transport {
     stream: Stream,
@@ -132,8 +134,8 @@ impl Transport {
         Ok(Self { stream, _permit: permit })
     }
 
-    /// Whether the client begins with a TLS handshake. A client that sends nothing for a long time counts as
-    /// one that does not.
+    /// Whether the client begins with a TLS handshake. A client that sends nothing for a long time
+    /// counts as one that does not.
     pub(crate) async fn begins_with_tls(&self) -> bool {
         match &self.stream {
             Stream::Tcp(stream) => tls::begins_handshake(stream).await,
@@ -175,8 +177,8 @@ impl Transport {
         matches!(self.stream, Stream::TcpTls(_) | Stream::UnixTls(_))
     }
 
-    /// The common name in the client's verified certificate; empty if the certificate has none. `None` if the client
-    /// has sent no certificate.
+    /// The common name in the client's verified certificate; empty if the certificate has none.
+    /// `None` if the client has sent no certificate.
     pub(crate) fn common_name(&self) -> Option<&str> {
         match &self.stream {
             Stream::TcpTls(stream) => stream.common_name(),
@@ -196,7 +198,8 @@ impl Transport {
         read.map_ok(|()| buffer.filled().len())
     }
 
-    /// Writes some of `slices`. With TLS, encrypted bytes may stay in a buffer until [`Transport::poll_flush`].
+    /// Writes some of `slices`. With TLS, encrypted bytes may stay in a buffer until
+    /// [`Transport::poll_flush`].
     pub(crate) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,

@@ -76,7 +76,8 @@ pub struct Config {
     pub advertise_client_urls: Vec<Url>,
     /// The members of the initial cluster, as `name=url,name=url`.
     pub initial_cluster: String,
-    /// Where the members of the initial cluster are found. If it is set, `initial_cluster` is not used.
+    /// Where the members of the initial cluster are found. If it is set, `initial_cluster` is not
+    /// used.
     pub discovery: Option<Discovery>,
     /// Mixed into the IDs of a new cluster.
     pub initial_cluster_token: String,
@@ -133,8 +134,9 @@ pub struct Config {
     pub bootstrap_defrag_threshold_bytes: u64,
     /// Defragment the backend's file whenever this share of it is free; the default is never.
     pub auto_defrag_ratio: DefragRatio,
-    /// The longest time that a write waits in memory before it is committed to the backend's file. Zero is the default, and
-    /// means 100 ms, or up to five seconds while the member gets only a trickle of small writes.
+    /// The longest time that a write waits in memory before it is committed to the backend's file.
+    /// Zero is the default, and means 100 ms, or up to five seconds while the member gets only a
+    /// trickle of small writes.
     pub backend_batch_interval: Duration,
     /// The most operations that wait in memory before they are committed to the backend's file.
     pub backend_batch_limit: usize,
@@ -172,9 +174,11 @@ pub struct Config {
     pub enable_hot_spots: bool,
     /// The interval of the periodic corruption check; zero disables it.
     pub corrupt_check_time: Duration,
-    /// The time between two comparisons of the hashes that compactions computed, if the gate `CompactHashCheck` is on.
+    /// The time between two comparisons of the hashes that compactions computed, if the gate
+    /// `CompactHashCheck` is on.
     pub compact_hash_check_time: Duration,
-    /// `--downgrade-check-time`: how often the leader checks whether a downgrade is complete; never if 0.
+    /// `--downgrade-check-time`: how often the leader checks whether a downgrade is complete; never
+    /// if 0.
     pub downgrade_check_time: Duration,
     /// Whether RPC latency histograms are exported.
     pub extensive_metrics: bool,
@@ -203,7 +207,8 @@ impl Config {
     // Higher reactor numbers are reserved for the server's own requests.
     pub const FRONT_DOOR_THREADS_MAX: usize = rpc::PEER_REACTOR as usize;
 
-    /// Replaces 0 by the default where 0 means the default. [`Config::backend_batch_interval`] stays 0, since no other value means the same.
+    /// Replaces 0 by the default where 0 means the default. [`Config::backend_batch_interval`]
+    /// stays 0, since no other value means the same.
     #[must_use]
     pub fn with_defaults(mut self) -> Self {
         /// The default of gRPC for Go.

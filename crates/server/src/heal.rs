@@ -2,8 +2,8 @@
 //!
 //! Startup recovery ([`clearance`]) runs before the member starts, and [`monitor`] while it runs. A
 //! member that detects corruption cannot shut down gracefully, because that would write to the
-//! corrupted database. It records the corruption and exits ([`CorruptionExit`]), and the next startup
-//! repairs or replaces it. In a dry run only the monitor runs.
+//! corrupted database. It records the corruption and exits ([`CorruptionExit`]), and the next
+//! startup repairs or replaces it. In a dry run only the monitor runs.
 
 mod audit;
 mod clearance;
@@ -52,7 +52,8 @@ pub(crate) fn launch<T>(
         let admitted = clearance::admit(config, extra, tls, &files, report)?;
         let record = HealRecord::new(files.history().map_err(failed)?, false);
         match start(&admitted, Some(Arc::new(record))) {
-            // The operator has declared the data of a forced start to be the right one, so there is no other.
+            // The operator has declared the data of a forced start to be the right one, so there is
+            // no other.
             Err(error) if is_corruption(&error) && !matches!(admitted, Start::Forced) => {
                 error!(%error, "self-heal: found damaged data at the start");
                 files.record_loss(Loss::Damage, &error.to_string()).map_err(failed)?;

@@ -12,8 +12,8 @@
 //! members <--> peers <--raft messages-->   disk                       watch   commit
 //! ```
 //!
-//! Each of these threads has a file in `threads/` with a function `start`, and `member` calls them all. A module
-//! imports only those below it in this table; `cargo xtask tidy` checks that.
+//! Each of these threads has a file in `threads/` with a function `start`, and `member` calls them
+//! all. A module imports only those below it in this table; `cargo xtask tidy` checks that.
 //!
 //! | module | what it is for |
 //! |---|---|
@@ -53,8 +53,9 @@ mod start;
 mod storage;
 mod threads;
 
-/// Changing the settings of a running member: directly with a [`Reconfigurer`](settings::Reconfigurer), and at the request
-/// of clients with [`Member::launch_with_options`].
+/// Changing the settings of a running member: directly with a
+/// [`Reconfigurer`](settings::Reconfigurer), and at the request of clients with
+/// [`Member::launch_with_options`].
 pub mod settings {
     pub use ::settings::ExtraSettings;
     pub use rpc::{
@@ -94,6 +95,6 @@ pub const VERSION: cluster::Version = cluster::Version::new(3, 7, 5);
 /// built from.
 pub const GIT_SHA: &str = "quorate";
 
-/// The compiler of this build, like `rust1.90.0`. It stands where etcd's metrics and `--version` have the version of
-/// Go, and has the same form, because tools parse it.
+/// The compiler of this build, like `rust1.90.0`. It stands where etcd's metrics and `--version`
+/// have the version of Go, and has the same form, because tools parse it.
 pub const GO_VERSION: &str = env!("COMPILER");

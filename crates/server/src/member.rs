@@ -43,7 +43,8 @@ pub struct Member {
     start_report: StartReport,
 }
 
-/// What a launch has prepared before it opens the data directory. Self-healing may try several starts with it.
+/// What a launch has prepared before it opens the data directory. Self-healing may try several
+/// starts with it.
 struct Launch<'a> {
     /// The configuration with its defaults filled in.
     config: Config,
@@ -152,9 +153,9 @@ impl Member {
         config.front_door_threads = options::front_door_threads(&config, resources);
         config.self_heal &= !options.extra.self_heal_dry_run();
         if config.name == cluster::SHADOW_NAME {
-            // DIFF(etcd): a name means nothing to etcd.
-            // Without client URLs, no client finds a member, and no leader promotes it by itself. The flag cannot say that:
-            // an empty one means the default.
+            // DIFF(etcd): a name means nothing to etcd. Without client URLs, no client finds a
+            // member, and no leader promotes it by itself. The flag cannot say that: an empty one
+            // means the default.
             config.advertise_client_urls.clear();
         }
         config.check_join(&options.extra)?;
@@ -210,8 +211,8 @@ impl Member {
         }
     }
 
-    /// Binds the ports, opens the data directory, and starts the threads. `start` is what self-healing has decided, and
-    /// `record` is set if it runs.
+    /// Binds the ports, opens the data directory, and starts the threads. `start` is what
+    /// self-healing has decided, and `record` is set if it runs.
     fn assemble(
         launch: &Launch<'_>,
         start: &Start,
@@ -290,8 +291,8 @@ impl Member {
         Ok(Self { reconfigurer, client_addresses, state, acceptors, threads, start_report })
     }
 
-    /// The addresses for clients: `host:port`, or the path of a Unix socket. First come those of `listen_client_urls`,
-    /// then those for HTTP alone, and last those for metrics.
+    /// The addresses for clients: `host:port`, or the path of a Unix socket. First come those of
+    /// `listen_client_urls`, then those for HTTP alone, and last those for metrics.
     #[must_use]
     pub fn client_addresses(&self) -> &[String] {
         &self.client_addresses

@@ -1,4 +1,5 @@
-//! Tasks on the thread `peers` that compare this member with the others at intervals, and act on what they find.
+//! Tasks on the thread `peers` that compare this member with the others at intervals, and act on
+//! what they find.
 
 pub(crate) mod cluster_version;
 pub(crate) mod corruption;

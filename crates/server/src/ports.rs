@@ -47,7 +47,8 @@ impl Ports {
         self.clients.addresses()
     }
 
-    /// Starts the acceptors. Clients are served once `became_ready`, the other end of `ready`, says so.
+    /// Starts the acceptors. Clients are served once `became_ready`, the other end of `ready`, says
+    /// so.
     pub(crate) fn start(
         self,
         shared: &Shared<'_>,

@@ -1,8 +1,10 @@
 //! The parts of `daemon` that are available to an application that embeds a member.
 
-/// The process log: lines with zap's keys, as etcd writes them. Times are in the time zone of `TZ`, or of the system.
+/// The process log: lines with zap's keys, as etcd writes them. Times are in the time zone of `TZ`,
+/// or of the system.
 ///
-/// `{"level":"info","ts":"2026-11-21T11:35:00.123456Z","caller":"server/member.rs:10","msg":"…", …}`
+/// `{"level":"info","ts":"2026-11-21T11:35:00.123456Z","caller":"server/member.rs:10","msg":"…",
+/// …}`
 pub mod log {
     pub use daemon::log::{
         Format, Journal, List, LogOptions, Output, Rotation, flush, init, init_with_journal, level,
@@ -22,7 +24,8 @@ pub mod bind {
 
     use crate::{LaunchError, StartError, Url};
 
-    /// Binds the address of a URL. With `reuse_port`, other processes may bind it too (`--socket-reuse-port`).
+    /// Binds the address of a URL. With `reuse_port`, other processes may bind it too
+    /// (`--socket-reuse-port`).
     ///
     /// # Errors
     /// With Go's error message, if the address can't be resolved or bound.

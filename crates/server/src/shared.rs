@@ -1,4 +1,5 @@
-//! What all threads of a member have in common: their queues, the member's state, and the ways to start and to fail.
+//! What all threads of a member have in common: their queues, the member's state, and the ways to
+//! start and to fail.
 
 pub(crate) mod applied_index;
 pub(crate) mod failpoint;
@@ -53,8 +54,8 @@ pub(crate) struct Shared<'a> {
 }
 
 impl<'a> Shared<'a> {
-    /// Also returns the receiving ends of the queues of consensus and the apply thread. These queues exist
-    /// before any thread does, because the other threads send to them.
+    /// Also returns the receiving ends of the queues of consensus and the apply thread. These
+    /// queues exist before any thread does, because the other threads send to them.
     pub(crate) fn new(
         config: &'a Config,
         extra: &'a ExtraSettings,

@@ -1,6 +1,8 @@
-//! The threads of a member. Each has a module with a function `start`, and [`Threads`] stops them in order.
+//! The threads of a member. Each has a module with a function `start`, and [`Threads`] stops them
+//! in order.
 //!
-//! Consensus is a task on the thread `peers`. The acceptors are in [`crate::ports`], and the thread `self-heal` is in [`crate::heal`].
+//! Consensus is a task on the thread `peers`. The acceptors are in [`crate::ports`], and the thread
+//! `self-heal` is in [`crate::heal`].
 
 pub(crate) mod access_log;
 pub(crate) mod apply;

@@ -71,7 +71,8 @@ pub enum Kind {
     Uint,
     /// An unsigned number of 32 bits.
     Uint32,
-    /// A duration in Go's form, `1h2m3.5s`; in a configuration file also a whole number of nanoseconds.
+    /// A duration in Go's form, `1h2m3.5s`; in a configuration file also a whole number of
+    /// nanoseconds.
     Duration,
     /// Comma-separated strings.
     List,
@@ -96,7 +97,8 @@ pub enum Destination {
     Program(&'static str),
     /// Nowhere. A warning gives this reason.
     Nowhere(&'static str),
-    /// Nowhere, as in etcd, which accepts the flag so that old scripts keep working. The help leaves it out.
+    /// Nowhere, as in etcd, which accepts the flag so that old scripts keep working. The help
+    /// leaves it out.
     Ignored,
 }
 
@@ -105,7 +107,8 @@ pub enum Destination {
 pub enum Sources {
     /// As a flag, as a variable, and in the configuration file.
     All,
-    /// Not in the file. etcd does not read it there, so the file may have a value that would keep a member from starting.
+    /// Not in the file. etcd does not read it there, so the file may have a value that would keep a
+    /// member from starting.
     NotInFile,
     /// Only in the file. The name is the one that a flag would have.
     FileOnly,
@@ -209,7 +212,8 @@ impl Declaration {
         self.sources == Sources::All && !needs_section
     }
 
-    /// The key that gives the setting in a configuration file, after the keys of its sections and dots.
+    /// The key that gives the setting in a configuration file, after the keys of its sections and
+    /// dots.
     #[must_use]
     pub fn file_key(&self) -> Option<String> {
         match (self.section_key, self.go_field) {

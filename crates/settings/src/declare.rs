@@ -81,8 +81,8 @@ macro_rules! declare {
             }
         }
 
-        /// Calls a macro with the settings that go to `server::Config`, each with its field. This crate cannot name that
-        /// struct, so `server` writes the conversions.
+        /// Calls a macro with the settings that go to `server::Config`, each with its field. This
+        /// crate cannot name that struct, so `server` writes the conversions.
         #[macro_export]
         macro_rules! with_config_fields {
             ($callback:ident) => {

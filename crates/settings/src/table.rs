@@ -5,8 +5,9 @@
 //! ITEM: Type = flag("name", "default").option(..) => destination;
 //! ```
 //!
-//! The types are in [`types`](crate::types). The options are the constant functions of [`Declaration`]: `changeable`,
-//! `not_in_etcd`, `one_of`, and those for the configuration file. These are the destinations:
+//! The types are in [`types`](crate::types). The options are the constant functions of
+//! [`Declaration`]: `changeable`, `not_in_etcd`, `one_of`, and those for the configuration file.
+//! These are the destinations:
 //!
 //! | destination | the value |
 //! |---|---|
@@ -44,7 +45,8 @@ const ACCESS_ROTATION: &str = r#"{"maxsize": 100, "maxbackups": 10}"#;
 
 declare! {
     "General" {
-        /// Path to the server configuration file; all other flags and environment variables are then ignored.
+        /// Path to the server configuration file; all other flags and environment variables are
+        /// then ignored.
         CONFIG_FILE: Optional = flag("config-file", "").not_in_file() => program(start);
 
         /// Print the version and exit.
@@ -93,21 +95,25 @@ declare! {
         /// Enable to enforce etcd pages to stay in RAM.
         MEMORY_MLOCK: Bool = flag("memory-mlock", "false") => config(memory_mlock);
 
-        /// Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, negative disables).
+        /// Raise alarms when backend size exceeds the given quota (0 defaults to 2 GiB, negative
+        /// disables).
         QUOTA_BACKEND_BYTES: Int<i64> = flag("quota-backend-bytes", "0").changeable(5) => config(quota_backend_bytes);
 
-        /// When the backend nears its quota or the disk is nearly full, compact history older than this, defragment, and disarm the NOSPACE alarm (0 to disable).
+        /// When the backend nears its quota or the disk is nearly full, compact history older than
+        /// this, defragment, and disarm the NOSPACE alarm (0 to disable).
         AUTO_FREE_RETENTION: Duration = flag("auto-free-retention", "0s").changeable(23).not_in_etcd()
             => extra(auto_free_retention, with_auto_free_retention);
 
-        /// Comma-separated per-prefix quotas and write rate limits, such as '/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only'.
+        /// Comma-separated per-prefix quotas and write rate limits, such as '/tenants/* bytes=1GiB
+        /// keys=100000 written=50MiB/1m report-only'.
         PREFIX_QUOTAS: List = flag("prefix-quotas", "").changeable(24).not_in_etcd()
             => extra(prefix_quotas, with_prefix_quotas);
 
         /// Type of the free list of the backend ('array' or 'map').
         BACKEND_BBOLT_FREELIST_TYPE: Text = flag("backend-bbolt-freelist-type", "map") => nowhere(ONE_FREELIST);
 
-        /// Maximum time before the backend transaction is committed (0 is 100ms, or up to 5s under a light load of small writes).
+        /// Maximum time before the backend transaction is committed (0 is 100ms, or up to 5s under
+        /// a light load of small writes).
         BACKEND_BATCH_INTERVAL: Duration = flag("backend-batch-interval", "0s") => config(backend_batch_interval);
 
         /// Maximum operations before the backend transaction is committed (0 is 10000).
@@ -122,13 +128,15 @@ declare! {
         /// Maximum concurrent streams that each client can open at a time.
         MAX_CONCURRENT_STREAMS: Uint32 = flag("max-concurrent-streams", "4294967295") => config(max_concurrent_streams);
 
-        /// Number of client I/O threads, at most 62 (0 is half of the CPUs that the cgroup or GOMAXPROCS allows, at most 16).
+        /// Number of client I/O threads, at most 62 (0 is half of the CPUs that the cgroup or
+        /// GOMAXPROCS allows, at most 16).
         FRONT_DOOR_THREADS: Uint<usize> = flag("front-door-threads", "0").not_in_etcd() => config(front_door_threads);
 
         /// Minimum duration interval that a client should wait before pinging server.
         GRPC_KEEPALIVE_MIN_TIME: Duration = flag("grpc-keepalive-min-time", "5s") => config(keepalive_min_time);
 
-        /// Frequency duration of server-to-client ping to check if a connection is alive (0 to disable).
+        /// Frequency duration of server-to-client ping to check if a connection is alive (0 to
+        /// disable).
         GRPC_KEEPALIVE_INTERVAL: Duration = flag("grpc-keepalive-interval", "2h") => config(keepalive_interval);
 
         /// Additional duration of wait before closing a non-responsive connection (0 to disable).
@@ -145,7 +153,8 @@ declare! {
         /// Enable GRPC gateway.
         ENABLE_GRPC_GATEWAY: Bool = flag("enable-grpc-gateway", "true") => config(enable_grpc_gateway);
 
-        /// Enable gRPC server reflection, which lets tools like grpcurl discover services and messages.
+        /// Enable gRPC server reflection, which lets tools like grpcurl discover services and
+        /// messages.
         ENABLE_GRPC_REFLECTION: Bool = flag("enable-grpc-reflection", "false").not_in_etcd()
             => config(enable_grpc_reflection);
 
@@ -167,7 +176,8 @@ declare! {
         /// Initial cluster configuration for bootstrapping.
         INITIAL_CLUSTER: Text = flag("initial-cluster", "default=http://localhost:2380") => config(initial_cluster);
 
-        /// Initial cluster state ('new' when bootstrapping a new cluster or 'existing' when adding new members).
+        /// Initial cluster state ('new' when bootstrapping a new cluster or 'existing' when adding
+        /// new members).
         INITIAL_CLUSTER_STATE: Text = flag("initial-cluster-state", "new").one_of(&["new", "existing"])
             => derived(initial_cluster_existing);
 
@@ -247,32 +257,40 @@ declare! {
         /// Reject reconfiguration requests that would cause quorum loss.
         STRICT_RECONFIG_CHECK: Bool = flag("strict-reconfig-check", "true") => config(strict_reconfig_check);
 
-        /// Automatically repair or replace this member from its peers when its data is corrupted or lost.
+        /// Automatically repair or replace this member from its peers when its data is corrupted or
+        /// lost.
         SELF_HEAL: Bool = flag("self-heal", "false").not_in_etcd() => config(self_heal);
 
         /// Run the periodic hash check and report what --self-heal would do, without doing it.
         SELF_HEAL_DRY_RUN: Bool = flag("self-heal-dry-run", "false").not_in_etcd()
             => extra(self_heal_dry_run, with_self_heal_dry_run);
 
-        /// Run as a disaster recovery standby: while a learner, this member serves clients and is never promoted automatically. Enables `etcdctl standby`. A failover restarts the process; an application that embeds the member exits and must be restarted.
+        /// Run as a disaster recovery standby: while a learner, this member serves clients and is
+        /// never promoted automatically. Enables `etcdctl standby`. A failover restarts the
+        /// process; an application that embeds the member exits and must be restarted.
         STANDBY: Bool = flag("standby", "false").not_in_etcd() => extra(standby, with_standby);
 
-        /// With --standby: reject serializable reads, new watches and snapshots while this learner's replication lag may exceed this duration.
+        /// With --standby: reject serializable reads, new watches and snapshots while this
+        /// learner's replication lag may exceed this duration.
         STANDBY_MAX_STALENESS: Duration = flag("standby-max-staleness", "5s").not_in_etcd()
             => extra(standby_max_staleness, with_standby_max_staleness);
 
-        /// With --self-heal: add this member to the running cluster of --initial-cluster if it has no data and is not a member.
+        /// With --self-heal: add this member to the running cluster of --initial-cluster if it has
+        /// no data and is not a member.
         JOIN: Bool = flag("join", "false").not_in_etcd() => extra(join, with_join);
 
-        /// With --join: an identifier of this instance, such as its pod UID. A removed member rejoins only if the value has changed since its removal.
+        /// With --join: an identifier of this instance, such as its pod UID. A removed member
+        /// rejoins only if the value has changed since its removal.
         JOIN_INCARNATION: Text = flag("join-incarnation", "").not_in_etcd()
             => extra(join_incarnation, with_join_incarnation);
 
-        /// Pin the cluster version at or below this version, such as 3.5, to keep rollback possible (empty is no limit).
+        /// Pin the cluster version at or below this version, such as 3.5, to keep rollback possible
+        /// (empty is no limit).
         MAX_CLUSTER_VERSION: Text = flag("max-cluster-version", "").not_in_etcd()
             => extra(max_cluster_version, with_max_cluster_version);
 
-        /// Leadership priority of this member. A leader transfers leadership to a healthy voter with a higher priority.
+        /// Leadership priority of this member. A leader transfers leadership to a healthy voter
+        /// with a higher priority.
         LEADER_PRIORITY: Uint<u64> = flag("leader-priority", "0").not_in_etcd()
             => extra(leader_priority, with_leader_priority);
 
@@ -393,8 +411,8 @@ declare! {
         /// Acceptable hostnames from HTTP client requests, if server is not secure.
         HOST_WHITELIST: List = flag("host-whitelist", "*") => config(host_whitelist);
 
-        /// Let clients of /debug/settings change the paths of certificates, keys, CAs and revocation lists while
-        /// authentication is disabled.
+        /// Let clients of /debug/settings change the paths of certificates, keys, CAs and
+        /// revocation lists while authentication is disabled.
         ALLOW_TLS_PATH_CHANGES: Bool = flag("allow-tls-path-changes", "false").not_in_etcd() => program(debug_pages);
 
         /// Minimum TLS version supported by etcd. Possible values: TLS1.2, TLS1.3.
@@ -424,10 +442,12 @@ declare! {
         /// Track hot keys, prefixes and clients, and the slowest requests, for /debug/busy.
         ENABLE_HOT_SPOTS: Bool = flag("enable-hot-spots", "true").not_in_etcd() => config(enable_hot_spots);
 
-        /// Serve the /debug/busy, /debug/settings and /debug/self-heal HTTP endpoints to clients that can access all keys on the same port.
+        /// Serve the /debug/busy, /debug/settings and /debug/self-heal HTTP endpoints to clients
+        /// that can access all keys on the same port.
         ENABLE_DEBUG_PAGES: Bool = flag("enable-debug-pages", "true").not_in_etcd() => program(debug_pages);
 
-        /// Set level of detail for exported metrics, specify 'extensive' to include server side grpc histogram metrics.
+        /// Set level of detail for exported metrics, specify 'extensive' to include server side
+        /// grpc histogram metrics.
         METRICS: Text = flag("metrics", "basic") => derived(extensive_metrics);
 
         /// List of URLs to listen on for the /metrics and /health endpoints.
@@ -453,7 +473,8 @@ declare! {
         /// Configures log rotation if enabled with a JSON logger config.
         LOG_ROTATION_CONFIG_JSON: Text = flag("log-rotation-config-json", ROTATION) => program(log);
 
-        /// Path to the access log (audit log), which records every write and every change to membership, users and settings. Values are never logged.
+        /// Path to the access log (audit log), which records every write and every change to
+        /// membership, users and settings. Values are never logged.
         ACCESS_LOG: Optional<PathBuf> = flag("access-log", "").not_in_etcd() => derived(access_log);
 
         /// Also record reads in the access log.
@@ -511,16 +532,18 @@ declare! {
         WARNING_APPLY_DURATION: Duration = flag("warning-apply-duration", "100ms").changeable(3)
             => config(warning_apply_duration);
 
-        /// Defragment the backend incrementally whenever this fraction of it is free space, for example 0.5 (0 to disable).
+        /// Defragment the backend incrementally whenever this fraction of it is free space, for
+        /// example 0.5 (0 to disable).
         AUTO_DEFRAG_RATIO: Text = flag("auto-defrag-ratio", "0").changeable(10).not_in_etcd()
             => derived(auto_defrag_ratio);
 
-        /// Interval between background scrubs, which read the whole database from disk at a limited rate to detect corruption (0 to disable).
+        /// Interval between background scrubs, which read the whole database from disk at a limited
+        /// rate to detect corruption (0 to disable).
         SCRUB_INTERVAL: Duration = flag("scrub-interval", "24h").not_in_etcd()
             => extra(scrub_interval, with_scrub_interval);
 
-        /// Enable the defrag during etcd server bootstrap on condition that it will free at least the provided
-        /// threshold of disk space.
+        /// Enable the defrag during etcd server bootstrap on condition that it will free at least
+        /// the provided threshold of disk space.
         BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES: Uint<u64> = flag("bootstrap-defrag-threshold-megabytes", "0")
             => derived(bootstrap_defrag_threshold_bytes);
 
@@ -534,7 +557,8 @@ declare! {
         /// Duration of time between two downgrade status checks.
         DOWNGRADE_CHECK_TIME: Duration = flag("downgrade-check-time", "5s") => config(downgrade_check_time);
 
-        /// Number of entries for a slow follower to catch up after compacting the raft storage entries.
+        /// Number of entries for a slow follower to catch up after compacting the raft storage
+        /// entries.
         SNAPSHOT_CATCHUP_ENTRIES: Uint<u64> = flag("snapshot-catchup-entries", "5000")
             => config(snapshot_catchup_entries);
     }
@@ -554,7 +578,8 @@ declare! {
             .file_only().in_section(ClientTls, "allowed-cn")
             => derived(client_tls.allowed_common_names);
 
-        /// Skip verification of the client's address against its certificate's SAN field on the metrics listeners.
+        /// Skip verification of the client's address against its certificate's SAN field on the
+        /// metrics listeners.
         CLIENT_SKIP_CLIENT_SAN_VERIFICATION: Bool = flag("client-skip-client-san-verification", "false")
             .file_only().in_section(ClientTls, "skip-client-san-verification")
             => tls(client_tls.skip_client_san_verification);

@@ -1,7 +1,7 @@
 //! Writes commands that an operator can paste into a POSIX shell.
 //!
-//! [`word`] and [`path`] quote a value. [`Placeholders`] completes advice whose author does not know the values, such as a constant
-//! or the text of an error in a lower crate.
+//! [`word`] and [`path`] quote a value. [`Placeholders`] completes advice whose author does not
+//! know the values, such as a constant or the text of an error in a lower crate.
 
 use std::path::Path;
 
@@ -40,7 +40,8 @@ impl Placeholders {
         self
     }
 
-    /// Puts the values into the commands of `advice`, which stand between backticks. Unknown placeholders stay.
+    /// Puts the values into the commands of `advice`, which stand between backticks. Unknown
+    /// placeholders stay.
     #[must_use]
     pub fn fill(&self, advice: &str) -> String {
         let mut parts: Vec<String> = advice.split('`').map(str::to_owned).collect();
@@ -52,7 +53,8 @@ impl Placeholders {
         parts.join("`")
     }
 
-    /// A placeholder is a whole word, or follows `=`. A suffix that begins with `.` or `/` may follow it.
+    /// A placeholder is a whole word, or follows `=`. A suffix that begins with `.` or `/` may
+    /// follow it.
     fn fill_word(&self, word: &str) -> Option<String> {
         let value_start = word.find('=').map_or(0, |at| at + 1);
         for (before, rest) in [word.split_at(0), word.split_at(value_start)] {

@@ -1,4 +1,5 @@
-//! Saves backups from any member during the faults, restores each on a spare disk, and checks what a member serves from it.
+//! Saves backups from any member during the faults, restores each on a spare disk, and checks what
+//! a member serves from it.
 
 use std::error::Error;
 use std::time::Duration;

@@ -61,7 +61,8 @@ pub struct Lease {
     pub is_given_up: bool,
 }
 
-/// What the clients know of a cluster that is not in focus. [`Clients`] has the same fields for the one that is.
+/// What the clients know of a cluster that is not in focus. [`Clients`] has the same fields for the
+/// one that is.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterView {
     histories: BTreeMap<u64, Vec<Call>>,
@@ -173,7 +174,8 @@ impl Clients {
         std::mem::swap(&mut self.floor, &mut other.floor);
     }
 
-    /// What the clients expect of a cluster that takes over from the one in focus: the keys of its observer, and the leases that it keeps.
+    /// What the clients expect of a cluster that takes over from the one in focus: the keys of its
+    /// observer, and the leases that it keeps.
     pub(crate) fn expect_of(
         &self,
         successor: &Observer,

@@ -9,7 +9,8 @@ use crate::nemesis::KINDS;
 use crate::run::Options;
 use crate::{backups, healing, housekeeping, mistakes, space, standby};
 
-/// The number of seeds from which on everything must have happened; `None` if the features are not left to the seeds.
+/// The number of seeds from which on everything must have happened; `None` if the features are not
+/// left to the seeds.
 #[must_use]
 pub fn seeds_needed(options: &Options) -> Option<u64> {
     if options.features.is_some() || options.forced != Features::default() {

@@ -2,7 +2,8 @@
 //! pause, all disks are slow, and the leader changes more often than the retention of automatic
 //! compaction.
 //!
-//! It has a world of its own, because no deadline holds among faults that stop members for any time.
+//! It has a world of its own, because no deadline holds among faults that stop members for any
+//! time.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -40,7 +41,8 @@ const REVISION_INTERVAL: u64 = 300 * SECOND;
 const WORK_TIME: u64 = 4 * SECOND;
 /// No less than the simulator's intervals of purges and of hash checks.
 const TIMER_INTERVAL: u64 = 5 * SECOND;
-/// A leader that lasts for this long has time to checkpoint the long lease, and to revoke the short one.
+/// A leader that lasts for this long has time to checkpoint the long lease, and to revoke the short
+/// one.
 const LEASE_TENURE: u64 = 7 * SECOND / 2;
 const LONG_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 1, ttl: 1000 };
 const SHORT_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 2, ttl: 1 };
@@ -177,7 +179,8 @@ impl Story {
         });
     }
 
-    /// The age at which a revision must be gone. A sample and a repeated proposal may each add a tenth of the interval.
+    /// The age at which a revision must be gone. A sample and a repeated proposal may each add a
+    /// tenth of the interval.
     fn compaction_deadline(&self) -> u64 {
         match self.mode {
             AutoCompaction::Periodic(_) => RETENTION + RETENTION * 12 / 10 + WORK_TIME,

@@ -79,7 +79,8 @@ impl World {
                 (ConfChangeType::AddNode, id, promote_context(id))
             }
             Change::Remove => {
-                // The same can happen if an earlier removal takes effect that this member has not applied yet.
+                // The same can happen if an earlier removal takes effect that this member has not
+                // applied yet.
                 let id = *self.rng.pick(&ids);
                 let stays = |it: &&Member| it.id != id && !self.removals_requested.contains(&it.id);
                 if voters > 2 && cluster.voters().filter(stays).count() < 2 {
@@ -227,8 +228,8 @@ impl World {
         (member << 48) | (1 << 44) | self.rng.below(1 << 40)
     }
 
-    /// The nodes of the members of the cluster in focus, as known to the one that has applied the most
-    /// entries.
+    /// The nodes of the members of the cluster in focus, as known to the one that has applied the
+    /// most entries.
     #[must_use]
     pub fn members(&self) -> Vec<usize> {
         let applier = self

@@ -403,7 +403,8 @@ impl World {
         }
     }
 
-    /// Breaks a member's connection to its leader or to another member, or the one back, or both. Often writes are on it.
+    /// Breaks a member's connection to its leader or to another member, or the one back, or both.
+    /// Often writes are on it.
     fn break_connection(&mut self, node: usize) {
         let any =
             (node + self.rng.between(1, self.nodes.len() as u64 - 1) as usize) % self.nodes.len();

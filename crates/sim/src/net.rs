@@ -46,7 +46,8 @@ struct Link {
     is_blocked: bool,
     /// Whether the same is so because its connection has broken.
     is_broken: bool,
-    /// Whether the same is so because the link between two sites is down. That outlasts the other faults.
+    /// Whether the same is so because the link between two sites is down. That outlasts the other
+    /// faults.
     is_severed: bool,
     /// Whether all messages are held back, in `waiting`.
     is_clogged: bool,
@@ -125,7 +126,8 @@ impl Network {
         self.way(from, to).is_blocked = true;
     }
 
-    /// Breaks the connection from one member to another, which loses what is on it, or opens it again.
+    /// Breaks the connection from one member to another, which loses what is on it, or opens it
+    /// again.
     pub fn set_broken(&mut self, from: usize, to: usize, is_broken: bool) {
         self.way(from, to).is_broken = is_broken;
     }

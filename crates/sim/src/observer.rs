@@ -100,7 +100,8 @@ pub struct Observer {
     pub waiting_batches: u64,
     /// How many replies were finished after apply had gone on.
     pub deferred_scans: u64,
-    /// The revisions that a member has deleted in steps, and whether later ones were written meanwhile.
+    /// The revisions that a member has deleted in steps, and whether later ones were written
+    /// meanwhile.
     pub stepped_deletions: BTreeMap<i64, bool>,
     /// How often a leader has read entries from its WAL for a follower.
     pub log_reads: u64,
@@ -205,7 +206,8 @@ impl Observer {
         self.requests.contains(&id)
     }
 
-    /// Counts a transfer of leadership by the reason in the leader's log. Members log nothing else here.
+    /// Counts a transfer of leadership by the reason in the leader's log. Members log nothing else
+    /// here.
     pub fn on_transfer(&mut self, line: &str) {
         self.gave_way += u64::from(line.contains("has stalled"));
         self.slow_leaders += u64::from(line.contains("slow leader"));

@@ -97,7 +97,8 @@ impl Distance {
 /// The position of a read of one key in [`Plan::calls`].
 const READ: usize = 1;
 
-/// So many keys that a range over all of them becomes long, and is read after its transaction is applied.
+/// So many keys that a range over all of them becomes long, and is read after its transaction is
+/// applied.
 const LONG_RANGE_KEYS: u64 = 200;
 
 /// The plan of a run.
@@ -340,7 +341,8 @@ impl Plan {
         }
     }
 
-    /// Adds what follows from the seed without a draw. It leaves the runs of the seeds in `known-bugs.txt` as they are.
+    /// Adds what follows from the seed without a draw. It leaves the runs of the seeds in
+    /// `known-bugs.txt` as they are.
     #[must_use]
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
         self.settings.small_batches_wait = seed > 100 && seed % 4 == 1;

@@ -184,7 +184,8 @@ pub struct Process {
     commits: VecDeque<CommitInput>,
     watch: VecDeque<WatchInput>,
     untold: Untold,
-    /// The applied index that the apply stage has published without an event, as in the server's `AppliedIndex`.
+    /// The applied index that the apply stage has published without an event, as in the server's
+    /// `AppliedIndex`.
     published: u64,
     /// Whether the consensus stage wants to be woken for the next one.
     awaits_applied: bool,
@@ -298,7 +299,8 @@ impl Process {
         (!is_same).then(|| format!("{id:x} lists {listed:x?}, but votes {voters:x?} {learners:x?}"))
     }
 
-    /// Queues a tick for the consensus stage, unless that needs none. It also stands for the timer of the leases.
+    /// Queues a tick for the consensus stage, unless that needs none. It also stands for the timer
+    /// of the leases.
     pub fn tick(&mut self, now: Duration) {
         let are_leases_due = self.replica.leases_due().is_some_and(|due| due <= now);
         if self.replica.needs_ticks() || are_leases_due || !self.events.is_empty() {

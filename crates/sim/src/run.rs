@@ -24,7 +24,8 @@ const QUIET_WITHIN: u64 = 60 * SECOND;
 
 /// How long the leader gets little CPU time afterwards, in runs whose clients go on for longer.
 const STARVED_FOR: u64 = 15 * SECOND;
-/// How long the member with the highest priority may take to lead in the end. It may have to rest first.
+/// How long the member with the highest priority may take to lead in the end. It may have to rest
+/// first.
 const PLACED_WITHIN: u64 = 2400 * SECOND;
 
 /// The results of a run.
@@ -435,8 +436,8 @@ impl World {
         text
     }
 
-    /// Whether all members have applied everything and have no writes left, watchers have received it, and no lease has
-    /// outlived its time.
+    /// Whether all members have applied everything and have no writes left, watchers have received
+    /// it, and no lease has outlived its time.
     pub(crate) fn is_quiet(&self) -> bool {
         let committed = self.observer.committed_index();
         let revision = self.observer.revision();

@@ -1,4 +1,5 @@
-//! Auto-free and prefix quotas: databases fill up and free themselves, and tenants meet their quotas, among the other faults.
+//! Auto-free and prefix quotas: databases fill up and free themselves, and tenants meet their
+//! quotas, among the other faults.
 //!
 //! The operator changes settings on some members and not on others, sets quotas below what is
 //! stored, fills disks, and clears alarms too early. When the faults end, the operator corrects the
@@ -151,7 +152,8 @@ impl World {
         self.after(STEP, Action::Space);
     }
 
-    /// Gives a node its settings and the state of its disk. A member of etcd takes none, and has a large quota.
+    /// Gives a node its settings and the state of its disk. A member of etcd takes none, and has a
+    /// large quota.
     pub(crate) fn set_space(&mut self, node: usize, settings: Settings, looks_full: bool) {
         let place = &mut self.nodes[node];
         if place.runs_etcd {
@@ -172,7 +174,8 @@ impl World {
         leader.is_some_and(|leader| !leader.space_alarms().is_empty())
     }
 
-    /// Checks that the members serve and end their alarms by themselves after the faults, and that they have counted the tenants' keys.
+    /// Checks that the members serve and end their alarms by themselves after the faults, and that
+    /// they have counted the tenants' keys.
     pub(crate) fn await_space(&mut self, healed: u64) {
         if self.space.is_none() {
             return;

@@ -58,7 +58,8 @@ impl Summary {
         }
     }
 
-    /// Counts each expected event that has never happened as a failure, if the run had enough seeds.
+    /// Counts each expected event that has never happened as a failure, if the run had enough
+    /// seeds.
     pub(crate) fn expect_all_kinds(&mut self, options: &Options) {
         if coverage::seeds_needed(options).is_none_or(|needed| self.passed + self.failed < needed) {
             return;
@@ -69,7 +70,8 @@ impl Summary {
         }
     }
 
-    /// Prints how many seeds have had each pair of features. The diagonal has the seeds of each feature.
+    /// Prints how many seeds have had each pair of features. The diagonal has the seeds of each
+    /// feature.
     fn print_pairs(&self) {
         println!(
             "{:14}{}",

@@ -290,7 +290,8 @@ impl World {
         self.schedule(stream.node);
     }
 
-    /// Passes the commands of a stream to the hub if they are due. Now and then the hub's queue is full.
+    /// Passes the commands of a stream to the hub if they are due. Now and then the hub's queue is
+    /// full.
     fn submit_commands(&mut self, number: usize) {
         let Watchers { list, rng, .. } = &mut self.watchers;
         let Some(stream) = list[number].stream.as_mut().filter(|it| it.commands.is_due()) else {

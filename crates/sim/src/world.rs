@@ -51,7 +51,8 @@ pub enum Action {
     DoorTick(usize, u64),
     /// A member learns something about keep-alives: node, incarnation, step.
     Relay(usize, u64, Box<relay::Step>),
-    /// A member finds that connections to another one are refused: node, incarnation, the other's ID.
+    /// A member finds that connections to another one are refused: node, incarnation, the other's
+    /// ID.
     Gone(usize, u64, u64),
     /// A client takes its turn.
     Client(usize),
@@ -83,7 +84,8 @@ pub enum Action {
     Heal(usize, u64),
     /// An act of the schedule is due: its number, and how often it may still be repeated.
     Scheduled(usize, u64),
-    /// A member of a run with standbys checks for a failover, and measures its lag: node, incarnation.
+    /// A member of a run with standbys checks for a failover, and measures its lag: node,
+    /// incarnation.
     Standby(usize, u64),
     /// A failover detection query completes or times out: node, incarnation, query and response.
     Sighted(usize, u64, Box<(Question, Option<Sighting>)>),
@@ -155,7 +157,8 @@ pub struct World {
     pub is_hostile: bool,
     /// The plan's latencies, once the high-latency phase has begun.
     pub distance: Option<Distance>,
-    /// The latest time at which a suspended stage goes on. One that has begun to wait does so even after the faults have ended.
+    /// The latest time at which a suspended stage goes on. One that has begun to wait does so even
+    /// after the faults have ended.
     pub stages_resume_at: u64,
     /// The generator from which each fault gets its own.
     pub fault_rng: Rng,
@@ -261,7 +264,8 @@ impl World {
         self.nodes.push(node);
     }
 
-    /// Whether an operator chooses the flags and the data directories of the members, and a supervisor restarts them.
+    /// Whether an operator chooses the flags and the data directories of the members, and a
+    /// supervisor restarts them.
     pub(crate) fn has_operator(&self) -> bool {
         self.has_mistakes() || self.has_standbys()
     }
@@ -358,7 +362,8 @@ impl World {
         self.in_focus().filter(|node| self.nodes[*node].serves()).collect()
     }
 
-    /// The node of the member that leads the cluster in focus, as far as it knows, in the highest term.
+    /// The node of the member that leads the cluster in focus, as far as it knows, in the highest
+    /// term.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         let leadership =

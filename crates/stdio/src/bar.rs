@@ -1,4 +1,5 @@
-//! The progress bar of `benchmark` and `etcdctl check`, with the bytes that etcd's tools print on standard error.
+//! The progress bar of `benchmark` and `etcdctl check`, with the bytes that etcd's tools print on
+//! standard error.
 //!
 //! They print it to a pipe or a file, too, but without carriage returns and the final newline.
 

@@ -1,6 +1,7 @@
 //! Asks for a password at the terminal, without showing what is typed.
 //!
-//! [`ask`] blocks its thread until the user has answered, and always switches the terminal's echo on again.
+//! [`ask`] blocks its thread until the user has answered, and always switches the terminal's echo
+//! on again.
 
 #[cfg(unix)]
 mod unix;
@@ -25,14 +26,15 @@ enum Key {
     GiveUp,
 }
 
-/// Writes `prompt` to standard output, and reads a line from standard input. A terminal does not show the line while it
-/// is typed. Surrounding whitespace is removed, as in etcd's tools.
+/// Writes `prompt` to standard output, and reads a line from standard input. A terminal does not
+/// show the line while it is typed. Surrounding whitespace is removed, as in etcd's tools.
 ///
 /// # Errors
-/// If reading or writing fails. The kind is [`ErrorKind::Interrupted`] if the user gave up with Ctrl-C; etcd's tools
-/// then exit with code 255.
+/// If reading or writing fails. The kind is [`ErrorKind::Interrupted`] if the user gave up with
+/// Ctrl-C; etcd's tools then exit with code 255.
 pub fn ask(prompt: &str) -> io::Result<String> {
-    // Not `io::stdin`, which reads ahead: the input after this line must remain for the next reader.
+    // Not `io::stdin`, which reads ahead: the input after this line must remain for the next
+    // reader.
     ask_at(&unbuffered_stdin()?, &mut io::stdout(), prompt)
 }
 

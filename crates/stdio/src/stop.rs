@@ -11,7 +11,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 #[cfg(windows)]
 use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
 
-/// Whether no [`Stop`] has been made yet. Like the handlers of signals, this belongs to the whole process.
+/// Whether no [`Stop`] has been made yet. Like the handlers of signals, this belongs to the whole
+/// process.
 #[cfg(unix)]
 static IS_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
@@ -36,7 +37,8 @@ pub fn end_first_process_on_signal() {
     }
 }
 
-/// Catches Ctrl-C and SIGTERM. On Windows it catches Ctrl-C, Ctrl-Break, the closing of the console and a shutdown.
+/// Catches Ctrl-C and SIGTERM. On Windows it catches Ctrl-C, Ctrl-Break, the closing of the console
+/// and a shutdown.
 #[derive(Debug)]
 pub struct Stop(
     #[cfg(unix)] (Signal, Signal),

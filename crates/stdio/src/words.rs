@@ -1,6 +1,8 @@
-//! Converts between the system's strings, such as arguments and paths, and the bytes that the tools work with.
+//! Converts between the system's strings, such as arguments and paths, and the bytes that the tools
+//! work with.
 //!
-//! On Unix these strings are any bytes. On Windows they are text, so bytes that are not UTF-8 are replaced, as in Go.
+//! On Unix these strings are any bytes. On Windows they are text, so bytes that are not UTF-8 are
+//! replaced, as in Go.
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};

@@ -227,8 +227,8 @@ impl Acceptor {
         Self { timeout, ..self }
     }
 
-    /// Performs the handshake with a client that has just connected. Until the client sends something, this takes no
-    /// memory.
+    /// Performs the handshake with a client that has just connected. Until the client sends
+    /// something, this takes no memory.
     ///
     /// # Errors
     /// If the client is rejected.
@@ -246,7 +246,8 @@ impl Acceptor {
             Ok(Err(error)) => return Err(refused(error)),
             Err(_) => return Err(refused(timed_out())),
         }
-        // The state of a handshake takes memory, so it is allocated only now that the client has sent something.
+        // The state of a handshake takes memory, so it is allocated only now that the client has
+        // sent something.
         Box::pin(self.accept_handshake(socket, deadline)).await
     }
 
@@ -310,8 +311,8 @@ impl Acceptor {
         hello.into_stream(config).await
     }
 
-    /// Checks a client's certificate on every connection. This includes resumed sessions, for which rustls does not
-    /// verify the certificate again.
+    /// Checks a client's certificate on every connection. This includes resumed sessions, for which
+    /// rustls does not verify the certificate again.
     async fn check(
         &self,
         shared: &Shared,
@@ -342,8 +343,8 @@ impl Shared {
         self.current.lock().authorities = None;
     }
 
-    /// The configuration for the current CAs. When they change, or a verified certificate expires, the sessions from before
-    /// cannot be resumed.
+    /// The configuration for the current CAs. When they change, or a verified certificate expires,
+    /// the sessions from before cannot be resumed.
     fn config(&self, now: UnixTime, offered: &[NamedGroup]) -> Result<Arc<ServerConfig>, Error> {
         let Some(authorities) = &self.authorities else {
             return Ok(self.current.lock().config(offered));
@@ -358,7 +359,8 @@ impl Shared {
         Ok(current.config(offered))
     }
 
-    /// A configuration for one handshake of [`hello::accept_odd_name`]. Its session cannot be resumed.
+    /// A configuration for one handshake of [`hello::accept_odd_name`]. Its session cannot be
+    /// resumed.
     fn config_for_odd_name(&self) -> Result<Arc<ServerConfig>, Error> {
         let Self { options, protocols, identity, .. } = self;
         let verifier =

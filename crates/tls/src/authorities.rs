@@ -18,8 +18,8 @@ const WARNINGS_MAX: usize = 10;
 #[derive(Debug)]
 pub(crate) struct Authorities {
     pub(crate) roots: Roots,
-    /// The names that a server sends to clients, so that they can choose a certificate. Empty if there are too many:
-    /// clients then send the certificate that they have.
+    /// The names that a server sends to clients, so that they can choose a certificate. Empty if
+    /// there are too many: clients then send the certificate that they have.
     pub(crate) subjects: Vec<DistinguishedName>,
     /// `None` for those of the system.
     pub(crate) file: Option<PathBuf>,

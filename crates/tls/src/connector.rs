@@ -35,9 +35,10 @@ struct Inner {
     config: Mutex<Option<Current>>,
 }
 
-/// A configuration, and the CAs and certificate for which it was made. When those change, a new one is made, so that
-/// old sessions are not resumed: the server's CA may not be trusted any more, and the server would still use the client
-/// certificate of the first handshake. The same happens when a server's certificate expires.
+/// A configuration, and the CAs and certificate for which it was made. When those change, a new one
+/// is made, so that old sessions are not resumed: the server's CA may not be trusted any more, and
+/// the server would still use the client certificate of the first handshake. The same happens when
+/// a server's certificate expires.
 struct Current {
     authorities: Option<Arc<Authorities>>,
     own: Option<Arc<CertifiedKey>>,
@@ -193,7 +194,8 @@ impl Inner {
         Ok(config)
     }
 
-    /// A configuration for one connection, which verifies the server for `name`. It shares no sessions with others.
+    /// A configuration for one connection, which verifies the server for `name`. It shares no
+    /// sessions with others.
     fn config_for(&self, name: &str) -> Result<Arc<ClientConfig>, Error> {
         let identity = self.identity.clone();
         let authorities = self.trust.authorities();

@@ -24,9 +24,11 @@ const REPORTED_MAX: usize = 200;
 pub struct Expiry {
     /// The file with the certificate.
     pub file: PathBuf,
-    /// Its place among the certificates of the file, from 1. In a CA bundle, repeated ones do not count.
+    /// Its place among the certificates of the file, from 1. In a CA bundle, repeated ones do not
+    /// count.
     pub position: usize,
-    /// `own` for this side's certificate, `intermediate` for those that follow it, `authority` for those of the CA bundle.
+    /// `own` for this side's certificate, `intermediate` for those that follow it, `authority` for
+    /// those of the CA bundle.
     pub kind: &'static str,
     /// Its common name, which may be empty.
     pub common_name: String,

@@ -27,8 +27,9 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The cause of an error of [`Connector::connect`](crate::Connector::connect) or of a [`Stream`](crate::Stream).
-    /// Returns `None` if no variant describes the cause, as for a timeout or a reset connection.
+    /// The cause of an error of [`Connector::connect`](crate::Connector::connect) or of a
+    /// [`Stream`](crate::Stream). Returns `None` if no variant describes the cause, as for a
+    /// timeout or a reset connection.
     #[must_use]
     pub fn of(error: &io::Error) -> Option<Self> {
         error.get_ref()?.downcast_ref::<Explained>()?.failure

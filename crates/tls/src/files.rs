@@ -18,8 +18,8 @@ pub(crate) const CRL_BYTES_MAX: u64 = 64 << 20;
 /// The contents of a file.
 pub(crate) type Contents = Arc<Vec<u8>>;
 
-/// The contents of the pipes and devices that were read, since a second read would find nothing or wait forever. Clones
-/// share them.
+/// The contents of the pipes and devices that were read, since a second read would find nothing or
+/// wait forever. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Pipes(Arc<Mutex<Vec<Pipe>>>);
 
@@ -49,8 +49,8 @@ impl PartialEq for Pipes {
 impl Eq for Pipes {}
 
 impl Pipes {
-    /// Returns the contents of a pipe or device, and waits for them if they were not read before. `None` for any other
-    /// path.
+    /// Returns the contents of a pipe or device, and waits for them if they were not read before.
+    /// `None` for any other path.
     pub(crate) fn read(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
         let id = match fs::metadata(path) {
             Ok(file) if file.is_file() || file.is_dir() => return None,
@@ -94,15 +94,16 @@ impl Options {
         pipes.iter().filter_map(file).collect()
     }
 
-    /// Takes one of the [`Options::piped_files`] of an earlier run, so that the pipe is not read again.
+    /// Takes one of the [`Options::piped_files`] of an earlier run, so that the pipe is not read
+    /// again.
     pub fn add_piped_file(&mut self, path: PathBuf, contents: Vec<u8>) {
         let id = fs::metadata(&path).ok().and_then(|file| Inode::of(&file)).map(|inode| inode.id);
         let mut pipes = self.pipes.0.lock().unwrap_or_else(PoisonError::into_inner);
         pipes.push(Pipe { path, id, contents: Some(Arc::new(contents)) });
     }
 
-    /// Reads a file with certificates or a key as [`Acceptor`](crate::Acceptor) and [`Connector`](crate::Connector) do. If
-    /// it is a pipe, they still get its contents afterwards.
+    /// Reads a file with certificates or a key as [`Acceptor`](crate::Acceptor) and
+    /// [`Connector`](crate::Connector) do. If it is a pipe, they still get its contents afterwards.
     ///
     /// # Errors
     /// If the file cannot be read or is too large.
@@ -111,7 +112,8 @@ impl Options {
         fixed.unwrap_or_else(|| read_regular(path, PEM_BYTES_MAX)).map(Arc::unwrap_or_clone)
     }
 
-    /// Returns contents that never change: those in memory, or of a pipe or device. `None` for any other path.
+    /// Returns contents that never change: those in memory, or of a pipe or device. `None` for any
+    /// other path.
     pub(crate) fn read_fixed(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
         self.memory.get(path).map(Ok).or_else(|| self.pipes.read(path, max))
     }
@@ -120,8 +122,8 @@ impl Options {
 /// Reads a regular file. Anything else is rejected without waiting for it.
 pub(crate) fn read_regular(path: &Path, max: u64) -> Result<Contents, Error> {
     let failed = |error| Error::Open(path.to_owned(), error);
-    // Opening a device can have effects, so the path is checked first. It may be replaced before it is opened, so the
-    // open file is checked too.
+    // Opening a device can have effects, so the path is checked first. It may be replaced before it
+    // is opened, so the open file is checked too.
     check(path, &fs::metadata(path).map_err(failed)?, max)?;
     let file = platform::open_without_waiting(path).map_err(failed)?;
     check(path, &file.metadata().map_err(failed)?, max)?;
@@ -158,7 +160,8 @@ fn too_large(path: &Path, max: u64) -> Error {
 /// The error for a file that should be PEM, if it is in another format that tools often write.
 pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
     match contents {
-        // A sequence of ASN.1, whose first element is a sequence or a number if its length takes one byte.
+        // A sequence of ASN.1, whose first element is a sequence or a number if its length takes
+        // one byte.
         [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02 | 0x30, ..] => Some(needs_conversion(
             path,
             "tls: the file is binary (DER, PKCS #7 or PKCS #12), not PEM; convert it with `openssl x509 -inform DER -in FILE -out FILE.pem`, \

@@ -57,7 +57,8 @@ pub(crate) fn refuse_server(error: &Distrust, authorities: &Authorities) -> Erro
     }
 }
 
-/// Says what to do about short keys and insecure signatures, and names the bundle if the key is there.
+/// Says what to do about short keys and insecure signatures, and names the bundle if the key is
+/// there.
 fn refuse_with_advice(error: &Distrust, authorities: &Authorities) -> Error {
     let is_trusted = || {
         let mut roots = authorities.roots.certificates().iter();

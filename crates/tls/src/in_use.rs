@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::{Acceptor, Connector, Expiry};
 
-/// The certificates of some acceptors and connectors. It follows them when their files or options are replaced.
+/// The certificates of some acceptors and connectors. It follows them when their files or options
+/// are replaced.
 #[derive(Clone, Debug, Default)]
 pub struct InUse {
     acceptors: Vec<Acceptor>,
@@ -40,8 +41,8 @@ impl InUse {
         all
     }
 
-    /// Renews the certificates of [`Options::self_signed`](crate::Options::self_signed) that expire within 30 days, and
-    /// logs a warning for each other one that does.
+    /// Renews the certificates of [`Options::self_signed`](crate::Options::self_signed) that expire
+    /// within 30 days, and logs a warning for each other one that does.
     pub fn check(&self) {
         self.acceptors.iter().for_each(Acceptor::renew);
         self.expiries().iter().for_each(Expiry::warn_if_soon);

@@ -12,7 +12,8 @@ use rustls::{Error, NamedGroup, ProtocolVersion};
 
 type Group = &'static dyn SupportedKxGroup;
 
-/// The groups of this process. As in Go, `GODEBUG` can turn the hybrids off, because some firewalls drop their long hello.
+/// The groups of this process. As in Go, `GODEBUG` can turn the hybrids off, because some firewalls
+/// drop their long hello.
 pub(crate) fn groups() -> Vec<Group> {
     groups_under(&std::env::var("GODEBUG").unwrap_or_default())
 }
@@ -32,8 +33,8 @@ fn groups_under(godebug: &str) -> Vec<Group> {
 
 /// The same provider, with only its hybrids for TLS 1.3.
 ///
-/// Go's server takes a hybrid wherever the client lists it, and rustls takes the first of the client's groups that it has.
-/// So a server uses this provider for the clients that offer a hybrid.
+/// Go's server takes a hybrid wherever the client lists it, and rustls takes the first of the
+/// client's groups that it has. So a server uses this provider for the clients that offer a hybrid.
 pub(crate) fn requiring_hybrids(mut provider: CryptoProvider) -> CryptoProvider {
     static CURVES: [OnlyTls12; 3] = [OnlyTls12(X25519), OnlyTls12(SECP256R1), OnlyTls12(SECP384R1)];
     provider.kx_groups.retain(|group| !group.usable_for_version(ProtocolVersion::TLSv1_2));

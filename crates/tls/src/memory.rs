@@ -1,6 +1,7 @@
 //! Certificates and keys that an application passes as bytes instead of files.
 //!
-//! Each gets a name in place of a path. So it is checked as a file is, and errors can say which one is wrong.
+//! Each gets a name in place of a path. So it is checked as a file is, and errors can say which one
+//! is wrong.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,8 +33,8 @@ impl Memory {
 }
 
 impl Options {
-    /// Takes this side's certificate and its key from memory, in PEM. This sets [`Options::cert`] and [`Options::key`] to
-    /// names that stand for them.
+    /// Takes this side's certificate and its key from memory, in PEM. This sets [`Options::cert`]
+    /// and [`Options::key`] to names that stand for them.
     #[must_use]
     pub fn with_cert_pem(mut self, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         self.cert = Some(self.memory.add("<certificate in memory>", cert.into()));

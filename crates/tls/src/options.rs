@@ -10,7 +10,8 @@ use crate::files::Pipes;
 use crate::memory::Memory;
 use crate::{Error, key_exchange, suites};
 
-/// The options of a client or a server. With [`Options::default`], a client trusts the system's CAs.
+/// The options of a client or a server. With [`Options::default`], a client trusts the system's
+/// CAs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
@@ -18,7 +19,8 @@ pub struct Options {
     pub cert: Option<PathBuf>,
     /// The key of `cert`.
     pub key: Option<PathBuf>,
-    /// The certificate that a server presents, instead of `cert`, when it connects to other servers.
+    /// The certificate that a server presents, instead of `cert`, when it connects to other
+    /// servers.
     pub client_cert: Option<PathBuf>,
     /// The key of `client_cert`.
     pub client_key: Option<PathBuf>,
@@ -35,15 +37,18 @@ pub struct Options {
     /// The remote peer's certificate must be valid for one of these names or addresses; if empty,
     /// for any. A client without `cert` ignores this.
     pub allowed_host_names: Vec<String>,
-    /// For servers: do not check that clients connect from an address for which their certificate is valid.
+    /// For servers: do not check that clients connect from an address for which their certificate
+    /// is valid.
     pub skip_client_san_verification: bool,
-    /// The TLS 1.2 suites to use; if empty, all secure ones. As in Go, those of TLS 1.3 cannot be chosen.
+    /// The TLS 1.2 suites to use; if empty, all secure ones. As in Go, those of TLS 1.3 cannot be
+    /// chosen.
     pub cipher_suites: Vec<CipherSuite>,
     /// The minimum TLS version; 1.2 if `None`.
     pub min_version: Option<Version>,
     /// The maximum TLS version; 1.3 if `None`.
     pub max_version: Option<Version>,
-    /// For clients: the name that the server's certificate must have, whatever host is connected to.
+    /// For clients: the name that the server's certificate must have, whatever host is connected
+    /// to.
     pub server_name: Option<String>,
     /// For clients: accept any certificate of a server.
     pub insecure_skip_verify: bool,
@@ -111,8 +116,9 @@ impl CipherSuite {
         WEAK.contains(&name) || Self::parse(name).is_ok()
     }
 
-    /// Parses a list of Go's names. Weak suites are left out, because the lists of hardening guides end with some; then a
-    /// warning for the log is returned too. The result is empty only if `names` is, since an empty list allows all suites.
+    /// Parses a list of Go's names. Weak suites are left out, because the lists of hardening guides
+    /// end with some; then a warning for the log is returned too. The result is empty only if
+    /// `names` is, since an empty list allows all suites.
     ///
     /// # Errors
     /// If Go does not know a name, or all suites are weak.
@@ -139,7 +145,8 @@ impl CipherSuite {
     ///
     /// # Errors
     /// If Go knows no such suite (the message is etcd's), or if this crate does not support it.
-    // DIFF(etcd): suites with CBC, RC4 or 3DES, and those without an ephemeral key exchange, are never used.
+    // DIFF(etcd): suites with CBC, RC4 or 3DES, and those without an ephemeral key exchange, are
+    // never used.
     pub fn parse(name: &str) -> Result<Self, Error> {
         let id = match name {
             "TLS_AES_128_GCM_SHA256" => Id::TLS13_AES_128_GCM_SHA256,

@@ -13,9 +13,11 @@ use tracing::warn;
 use crate::files::{Contents, read_regular};
 use crate::{Error, Options};
 
-/// A file that changed within this time before it was read may change again without getting a new time stamp.
+/// A file that changed within this time before it was read may change again without getting a new
+/// time stamp.
 const SETTLED_SECONDS: i64 = 2;
-/// Files up to this size are read for every handshake until they have settled. Larger ones are read once more afterwards.
+/// Files up to this size are read for every handshake until they have settled. Larger ones are read
+/// once more afterwards.
 const REREAD_BYTES_MAX: u64 = 1 << 20;
 
 /// Parses the contents of the files, which are in the order of their paths.
@@ -26,7 +28,8 @@ type Report = Box<dyn Fn(&Error) + Send + Sync>;
 /// The files of one value.
 #[derive(Default)]
 pub(crate) struct Sources {
-    /// Each path, with its contents if it is in memory, a pipe or a device. Those are never read again.
+    /// Each path, with its contents if it is in memory, a pipe or a device. Those are never read
+    /// again.
     files: Vec<(PathBuf, Option<Contents>)>,
     bytes_max: u64,
 }
@@ -54,7 +57,8 @@ struct State<T> {
 struct Stamp {
     size: u64,
     modified: Option<SystemTime>,
-    /// Without it, a copy that keeps size and time would go unnoticed, so the file never counts as settled.
+    /// Without it, a copy that keeps size and time would go unnoticed, so the file never counts as
+    /// settled.
     inode: Option<Inode>,
 }
 
@@ -66,7 +70,8 @@ impl<T> std::fmt::Debug for Reloaded<T> {
 }
 
 impl<T> Reloaded<T> {
-    /// Reads the files for the first time. Later, `report` is called when a changed file is invalid.
+    /// Reads the files for the first time. Later, `report` is called when a changed file is
+    /// invalid.
     pub(crate) fn read(
         sources: Sources,
         parse: impl Fn(&[&[u8]]) -> Result<T, Error> + Send + Sync + 'static,
@@ -75,8 +80,8 @@ impl<T> Reloaded<T> {
         Self::read_or(sources, parse, report, Err)
     }
 
-    /// Like [`Reloaded::read`], for files that may be created later: until they are valid, the value is the result of
-    /// `fallback`.
+    /// Like [`Reloaded::read`], for files that may be created later: until they are valid, the
+    /// value is the result of `fallback`.
     pub(crate) fn read_or(
         sources: Sources,
         parse: impl Fn(&[&[u8]]) -> Result<T, Error> + Send + Sync + 'static,
@@ -142,7 +147,8 @@ impl<T> Reloaded<T> {
 }
 
 impl Sources {
-    /// Reads those of the paths that are pipes or devices, unless the options have their contents already.
+    /// Reads those of the paths that are pipes or devices, unless the options have their contents
+    /// already.
     pub(crate) fn new(options: &Options, paths: &[&Path], bytes_max: u64) -> Result<Self, Error> {
         let file = |path: &&Path| {
             Ok((path.to_path_buf(), options.read_fixed(path, bytes_max).transpose()?))

@@ -27,8 +27,9 @@ impl Options {
     /// `hosts`, with a validity of `years`. Since no CA signs such certificates, this side accepts
     /// any server, as etcd does.
     ///
-    /// A certificate that expires within 30 days is renewed, here and by [`InUse::check`](crate::InUse::check). If that
-    /// fails, it is logged, and the old certificate stays in use.
+    /// A certificate that expires within 30 days is renewed, here and by
+    /// [`InUse::check`](crate::InUse::check). If that fails, it is logged, and the old certificate
+    /// stays in use.
     ///
     /// # Errors
     /// If the certificate cannot be made or written.
@@ -60,7 +61,8 @@ impl Options {
         Ok(options)
     }
 
-    /// Renews the certificate of [`Options::self_signed`] if it expires soon, and adds `names` to it then.
+    /// Renews the certificate of [`Options::self_signed`] if it expires soon, and adds `names` to
+    /// it then.
     pub(crate) fn renew(&self, names: Vec<SanType>) {
         if let (Some(cert), Some(key), Some(years)) = (&self.cert, &self.key, self.renewal_years)
             && let Err(error) = renew_if_due(cert, key, names, years)
@@ -88,8 +90,8 @@ fn make(dir: &Path, cert: &Path, key: &Path, names: Vec<SanType>, years: u32) ->
     Ok(())
 }
 
-/// Replaces a certificate that expires soon. The key stays, so only one file changes, and clients that have pinned the
-/// key still connect. The old names stay too.
+/// Replaces a certificate that expires soon. The key stays, so only one file changes, and clients
+/// that have pinned the key still connect. The old names stay too.
 // DIFF(etcd): etcd goes on using an expired certificate.
 fn renew_if_due(cert: &Path, key: &Path, mut names: Vec<SanType>, years: u32) -> Result<(), Error> {
     let cert_pem = read_regular(cert, PEM_BYTES_MAX)?;
@@ -171,8 +173,8 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     replace().map_err(|error| Error::Open(path.to_owned(), error))
 }
 
-/// The name or address of a URL's host, which may have a port. `None` if it has neither, like `:2379`: a certificate must
-/// not list an empty name.
+/// The name or address of a URL's host, which may have a port. `None` if it has neither, like
+/// `:2379`: a certificate must not list an empty name.
 fn alternative_name(host: &str) -> Option<SanType> {
     let address = |text: &str| text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);

@@ -48,7 +48,8 @@ mod tests {
     use super::*;
     use crate::{Acceptor, Connector, Options};
 
-    /// Options with a root, an intermediate and a leaf, of which the one at `first` expires in the year 3000.
+    /// Options with a root, an intermediate and a leaf, of which the one at `first` expires in the
+    /// year 3000.
     fn options(dir: &std::path::Path, first: usize) -> Options {
         let mut issuer = None;
         let mut pems = Vec::new();

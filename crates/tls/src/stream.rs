@@ -22,8 +22,8 @@ impl<IO> Stream<IO> {
         Self { inner, common_name: common_name.map(Box::from) }
     }
 
-    /// For servers: the common name in the client's verified certificate. Empty if it has none; `None` if the client
-    /// sent no certificate.
+    /// For servers: the common name in the client's verified certificate. Empty if it has none;
+    /// `None` if the client sent no certificate.
     #[must_use]
     pub fn common_name(&self) -> Option<&str> {
         self.common_name.as_deref()

@@ -17,8 +17,9 @@ pub fn install_default_suites() {
     let _ = provider.install_default();
 }
 
-/// rustls lets one AES-GCM key protect 2^24 records. TLS 1.3 then updates the key. TLS 1.2 cannot, so rustls would close the
-/// connection in the middle of its requests. As in Go, only the sequence number limits it here. SECURITY.md gives the margin.
+/// rustls lets one AES-GCM key protect 2^24 records. TLS 1.3 then updates the key. TLS 1.2 cannot,
+/// so rustls would close the connection in the middle of its requests. As in Go, only the sequence
+/// number limits it here. SECURITY.md gives the margin.
 fn long_lived(suite: &SupportedCipherSuite) -> SupportedCipherSuite {
     let SupportedCipherSuite::Tls12(usual) = *suite else { return *suite };
     let common = CipherSuiteCommon { confidentiality_limit: u64::MAX, ..usual.common };

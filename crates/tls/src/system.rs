@@ -21,8 +21,8 @@ const FILES: &[&str] = &[
 /// Directories with certificates, for systems without a bundle.
 const DIRECTORIES: &[&str] = &["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
-/// Reads the CAs that the system trusts, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Invalid certificates are
-/// skipped, because the user of a client has not chosen them.
+/// Reads the CAs that the system trusts, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Invalid
+/// certificates are skipped, because the user of a client has not chosen them.
 pub(crate) fn authorities() -> Authorities {
     let mut roots = Roots::default();
     let files = match env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty()) {

@@ -25,7 +25,8 @@ impl Owner for Inbox {
         self.0.send(event).err().map(|unsent| unsent.0)
     }
 
-    /// Requests are about etcd's leases, members and versions. Dropping one answers it with an error.
+    /// Requests are about etcd's leases, members and versions. Dropping one answers it with an
+    /// error.
     fn request(&self, _: Request) {}
 }
 

@@ -22,8 +22,8 @@ pub enum Socket {
     Unix(UnixStream),
 }
 
-/// Prepares a socket that was accepted on the peer port, with a TLS handshake if `is_secure` is set or the socket needs
-/// it. If that fails, it is logged and `None` is returned.
+/// Prepares a socket that was accepted on the peer port, with a TLS handshake if `is_secure` is set
+/// or the socket needs it. If that fails, it is logged and `None` is returned.
 pub(crate) async fn open_socket(
     tls: Option<&Tls>,
     socket: Socket,

@@ -202,7 +202,8 @@ impl Call {
         within(timeout, self.exchange()).await
     }
 
-    /// Like [`Call::send`], but blocks a thread without a runtime. For use before the member's threads are started.
+    /// Like [`Call::send`], but blocks a thread without a runtime. For use before the member's
+    /// threads are started.
     ///
     /// # Errors
     /// Those of [`Call::send`], and if no runtime can be started.

@@ -1,7 +1,7 @@
 //! Encoders and decoders for the two stream formats, without I/O.
 //!
-//! A decoder is fed bytes as they arrive and holds no more than it was fed: a large length costs no memory until the
-//! bytes have arrived.
+//! A decoder is fed bytes as they arrive and holds no more than it was fed: a large length costs no
+//! memory until the bytes have arrived.
 
 mod append;
 mod message;
@@ -79,8 +79,8 @@ impl ReadBuffer {
         Some(byte)
     }
 
-    /// Takes a length and the bytes that it announces, if all of them are there. A length above `max` is an error as
-    /// soon as it is read.
+    /// Takes a length and the bytes that it announces, if all of them are there. A length above
+    /// `max` is an error as soon as it is read.
     fn sized(&mut self, max: u64) -> Result<Option<Bytes>, CodecError> {
         let Some(len) = self.peek_number() else { return Ok(None) };
         if len > max {

@@ -10,7 +10,8 @@ use crate::io::Connection;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
-/// How long a connection may be idle before the kernel probes the other side, and the time between probes.
+/// How long a connection may be idle before the kernel probes the other side, and the time between
+/// probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The minimum TLS handshake timeout, which is in addition to the dial timeout, as in etcd.
 const HANDSHAKE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
@@ -52,7 +53,8 @@ async fn open(
     if url.is_unix() {
         let stream = within(timeout, UnixStream::connect(address)).await?;
         if url.is_secure() {
-            // As in etcd, the socket of `unixs://name:port` needs a certificate for that name. A path has no name.
+            // As in etcd, the socket of `unixs://name:port` needs a certificate for that name. A
+            // path has no name.
             let host = match address.rsplit_once(':') {
                 Some((host, _)) if !address.contains('/') => host,
                 _ => "localhost",

@@ -25,8 +25,9 @@ const REQUESTS_MAX: usize = 32;
 const SPARES_MAX: usize = 4;
 /// The maximum RTT, unless the owner allows more: etcd's default election timeout.
 const ROUND_TRIP: Duration = Duration::from_secs(1);
-/// How often the connections are replaced. Both sides check certificates and revocation lists only in the handshake, and a name
-/// is resolved only for a new connection. DIFF(etcd): etcd uses a connection for as long as it works.
+/// How often the connections are replaced. Both sides check certificates and revocation lists only
+/// in the handshake, and a name is resolved only for a new connection. DIFF(etcd): etcd uses a
+/// connection for as long as it works.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(10);
 
 type Pools = Mutex<BTreeMap<PeerUrl, Arc<Pool>>>;
@@ -174,9 +175,11 @@ impl Connections {
     }
 }
 
-/// Replaces the connections to a URL at intervals, and removes its pool when that is not used any more.
+/// Replaces the connections to a URL at intervals, and removes its pool when that is not used any
+/// more.
 async fn maintain(pools: Weak<Pools>, url: PeerUrl) -> Option<()> {
-    // The time of a replacement does not delay the next, so pools that were made together keep waking the thread together.
+    // The time of a replacement does not delay the next, so pools that were made together keep
+    // waking the thread together.
     let mut ticks = interval_at(Instant::now() + REPLACEMENT_INTERVAL, REPLACEMENT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -12,7 +12,8 @@ use crate::Donor;
 /// A notification for the consensus layer.
 #[derive(Debug)]
 pub enum Event {
-    /// A message from another member to this one. It is not of a local type, and its sender was not removed.
+    /// A message from another member to this one. It is not of a local type, and its sender was not
+    /// removed.
     Message(Message),
     /// A message to this member may have been lost, and the next ones may be lost too.
     Unreachable(u64),
@@ -68,7 +69,8 @@ pub trait Owner: Send + Sync + 'static {
         true
     }
 
-    /// Takes the [`Owner::introduction`] of a member whose snapshot begins to arrive. It is empty if the member has none.
+    /// Takes the [`Owner::introduction`] of a member whose snapshot begins to arrive. It is empty
+    /// if the member has none.
     fn expect_snapshot(&self, _introduction: &[u8]) {}
 
     /// Called when there was not enough disk space for an incoming snapshot. The leader sends it
@@ -87,13 +89,14 @@ pub trait Owner: Send + Sync + 'static {
         None
     }
 
-    /// The member's `--max-learners`, for the header [`MAX_LEARNERS_HEADER`] of `/version`. With `None` there is no such header.
+    /// The member's `--max-learners`, for the header [`MAX_LEARNERS_HEADER`] of `/version`. With
+    /// `None` there is no such header.
     fn max_learners(&self) -> Option<usize> {
         None
     }
 
-    /// Whether the member reports that it is not ready until the cluster could lose another one. Then `/version` has the header
-    /// [`AWAITS_REDUNDANCY_HEADER`].
+    /// Whether the member reports that it is not ready until the cluster could lose another one.
+    /// Then `/version` has the header [`AWAITS_REDUNDANCY_HEADER`].
     fn awaits_redundancy(&self) -> bool {
         false
     }
@@ -176,7 +179,8 @@ pub enum Request {
         /// The response, or etcd's error message for why the read failed.
         reply: oneshot::Sender<Result<bool, String>>,
     },
-    /// `/leases`: renews a lease, once all entries that were committed when the request came are applied.
+    /// `/leases`: renews a lease, once all entries that were committed when the request came are
+    /// applied.
     LeaseRenew {
         /// The lease's ID.
         id: i64,

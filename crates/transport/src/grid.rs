@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// tokio keeps distant timers in slots of this many milliseconds. It wakes at the beginning of a slot, and again for each
-/// timer that is due later in the slot.
+/// tokio keeps distant timers in slots of this many milliseconds. It wakes at the beginning of a
+/// slot, and again for each timer that is due later in the slot.
 const SLOT_MILLIS: u128 = 64;
 /// The shortest period whose points are moved to the beginning of a slot.
 const SLOTTED_MILLIS_MIN: u128 = 16 * SLOT_MILLIS;
@@ -19,7 +19,8 @@ pub(crate) struct Grid {
 }
 
 impl Grid {
-    /// `origin` should be the time just before the runtime was built, because tokio counts its slots from there.
+    /// `origin` should be the time just before the runtime was built, because tokio counts its
+    /// slots from there.
     pub(crate) fn new(origin: Instant, period: Duration) -> Self {
         Self { origin, period_millis: period.as_millis().clamp(1, u32::MAX.into()) }
     }

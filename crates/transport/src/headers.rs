@@ -17,7 +17,8 @@ pub(crate) const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-mi
 pub(crate) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 pub(crate) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
-/// [`Owner::introduction`](crate::Owner::introduction) in a request with a message or a snapshot, in Base64.
+/// [`Owner::introduction`](crate::Owner::introduction) in a request with a message or a snapshot,
+/// in Base64.
 pub(crate) const INTRODUCTION: HeaderName = HeaderName::from_static("x-quorate-introduction");
 
 /// The version that is assumed for a member that sends none, as releases before 2.1 do.

@@ -15,9 +15,9 @@
 //! the peer's streams --Reader--> Owner::event    the peer port --handler--> Owner::event, Owner::request
 //! ```
 //!
-//! The *receiving* member opens a stream: it sends a `GET` whose response never ends. So there are four streams between
-//! two members. A member that accepts no connections can still receive on the streams that it opens, and send through
-//! the pipeline.
+//! The *receiving* member opens a stream: it sends a `GET` whose response never ends. So there are
+//! four streams between two members. A member that accepts no connections can still receive on the
+//! streams that it opens, and send through the pipeline.
 //!
 //! Other requests to members are [`Call`]s. [`Connections`] pools connections for them, and batches
 //! lease requests.

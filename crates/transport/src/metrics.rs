@@ -11,7 +11,8 @@ use prometheus::{
 /// How many former members keep their series in the metrics. DIFF(etcd): in etcd, all do.
 pub(crate) const FORMER_MEMBERS_MAX: usize = 8;
 
-/// The collectors; cheap to clone. A field has the metric's name without `etcd_`, and without `network_`.
+/// The collectors; cheap to clone. A field has the metric's name without `etcd_`, and without
+/// `network_`.
 ///
 /// Labels are the IDs of members in hexadecimal. An ID that is not a known member's is counted as
 /// `unknown`, so that requests cannot exhaust memory with new labels. DIFF(etcd): etcd takes any ID

@@ -1,4 +1,5 @@
-//! One other member: sends each message to it by a stream or by the pipeline, and runs the tasks that this needs.
+//! One other member: sends each message to it by a stream or by the pipeline, and runs the tasks
+//! that this needs.
 
 use std::fmt::Display;
 use std::io;
@@ -166,8 +167,8 @@ impl Peer {
         usize::from(self.appends.is_attached()) + usize::from(self.messages.is_attached())
     }
 
-    /// Queues a message for a stream or for the pipeline. If the queue is full, the message is dropped and the peer is
-    /// reported as unreachable. [`Peer::flush`] must follow.
+    /// Queues a message for a stream or for the pipeline. If the queue is full, the message is
+    /// dropped and the peer is reported as unreachable. [`Peer::flush`] must follow.
     pub(crate) fn send(&self, message: Message) {
         let msg_type = message.msg_type;
         let from = message.from;

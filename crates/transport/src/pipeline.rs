@@ -1,4 +1,5 @@
-//! Sends each message as a request of its own: when there is no stream, and to members that are not peers yet.
+//! Sends each message as a request of its own: when there is no stream, and to members that are not
+//! peers yet.
 
 use std::io;
 use std::sync::Arc;
@@ -184,7 +185,8 @@ pub(crate) fn check_response(
 ) -> Result<(), PostError> {
     match status {
         StatusCode::NO_CONTENT => Ok(()),
-        // DIFF(etcd): etcd takes any 403 as a sign that it was removed, even one from a wrong address.
+        // DIFF(etcd): etcd takes any 403 as a sign that it was removed, even one from a wrong
+        // address.
         StatusCode::FORBIDDEN if contains(text, b"removed member") => {
             Err(RefusedByPeer::Removed.into())
         }

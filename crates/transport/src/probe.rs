@@ -38,7 +38,8 @@ struct Health {
 }
 
 impl Health {
-    /// Records a successful probe. The round-trip time is smoothed as in TCP: a new value has a weight of one eighth.
+    /// Records a successful probe. The round-trip time is smoothed as in TCP: a new value has a
+    /// weight of one eighth.
     fn record(&mut self, rtt: Duration, theirs: Timestamp, ours: Timestamp) {
         let last = if self.smoothed_rtt.is_zero() { rtt } else { self.smoothed_rtt };
         self.smoothed_rtt = (last * 7 + rtt) / 8;
@@ -67,7 +68,8 @@ pub(crate) fn start(shared: &Arc<Shared>, id: u64, urls: &[PeerUrl]) -> Vec<Abor
     tasks
 }
 
-/// The time between two probes: as in etcd, one second less than the read timeout, but never without a pause.
+/// The time between two probes: as in etcd, one second less than the read timeout, but never
+/// without a pause.
 pub(crate) fn period(config: &Config) -> Duration {
     let second = Duration::from_secs(1);
     config.read_timeout.saturating_sub(second).max(second)

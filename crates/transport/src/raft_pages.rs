@@ -28,8 +28,8 @@ use crate::snapshot::receive;
 use crate::snapshot::resume::{self, Transfer, TransferState};
 use crate::stream_writer::{Requested, StreamType};
 
-/// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a sender that is not known yet.
-/// Returns the introduction.
+/// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a
+/// sender that is not known yet. Returns the introduction.
 fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, EarlyResponse> {
     headers::check(&shared.config, &shared.mismatches, headers)
         .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;

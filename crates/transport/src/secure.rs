@@ -107,8 +107,8 @@ impl Tls {
         Ok(Self { acceptor, connector: Connector::new(options, &[])?, source: None })
     }
 
-    /// Makes this value and its clones use the files of `other` for new connections. Open connections stay. A side without
-    /// a certificate still accepts no connections.
+    /// Makes this value and its clones use the files of `other` for new connections. Open
+    /// connections stay. A side without a certificate still accepts no connections.
     pub fn replace(&self, other: &Self) {
         if let (Some(acceptor), Some(other)) = (&self.acceptor, &other.acceptor) {
             acceptor.replace(other);
@@ -122,15 +122,15 @@ impl Tls {
         InUse::default().with_acceptor(self.acceptor.as_ref()).with_connector(Some(&self.connector))
     }
 
-    /// Opens TCP connections from this local address, also those without TLS. Peers compare it with the addresses in
-    /// this member's certificate. With `None`, the system chooses.
+    /// Opens TCP connections from this local address, also those without TLS. Peers compare it with
+    /// the addresses in this member's certificate. With `None`, the system chooses.
     #[must_use]
     pub fn connecting_from(self, source: Option<IpAddr>) -> Self {
         Self { source, ..self }
     }
 
-    /// Performs the server's half of a handshake. As in etcd, a client must connect from an address for which its
-    /// certificate is valid. Also returns the common name in that certificate.
+    /// Performs the server's half of a handshake. As in etcd, a client must connect from an address
+    /// for which its certificate is valid. Also returns the common name in that certificate.
     pub(crate) async fn accept<S: tls::Socket + 'static>(
         &self,
         socket: S,
@@ -144,7 +144,8 @@ impl Tls {
         Ok((Box::new(stream), common_name))
     }
 
-    /// Performs the client's half of a handshake. The server's certificate must be valid for `host`.
+    /// Performs the client's half of a handshake. The server's certificate must be valid for
+    /// `host`.
     pub(crate) async fn connect(
         &self,
         host: &str,

@@ -106,7 +106,8 @@ impl Shared {
             return MessageOutcome::Refused(Refused::Mismatch);
         }
         if message.msg_type.is_local() {
-            // Dropped without an error, as in etcd. Honest peers never send messages of local types.
+            // Dropped without an error, as in etcd. Honest peers never send messages of local
+            // types.
             return MessageOutcome::Delivered;
         }
         match self.owner.event(Event::Message(message)) {
@@ -144,8 +145,8 @@ impl Shared {
         self.members.read().peers.get(&id).cloned()
     }
 
-    /// Stops a peer that has left the cluster, and removes the series of those that left long before it. That includes series
-    /// which their last requests have created again.
+    /// Stops a peer that has left the cluster, and removes the series of those that left long
+    /// before it. That includes series which their last requests have created again.
     pub(crate) fn retire(&self, peer: &Peer) {
         peer.stop();
         let mut members = self.members.write();

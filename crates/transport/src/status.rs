@@ -57,7 +57,8 @@ impl Status {
         was_active
     }
 
-    /// Called when the peer is removed or this member stops. That counts as a disconnection, as in etcd.
+    /// Called when the peer is removed or this member stops. That counts as a disconnection, as in
+    /// etcd.
     pub(crate) fn forget(&self) {
         if self.since.lock().take().is_some() {
             let labels = [hex(self.local), hex(self.peer)];

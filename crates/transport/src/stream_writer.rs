@@ -1,10 +1,13 @@
-//! The sending side of a stream: the peer has requested it, and the body of the response carries the messages.
+//! The sending side of a stream: the peer has requested it, and the body of the response carries
+//! the messages.
 //!
-//! The thread that sends messages also writes them to the connection, so no other thread has to wake. The stream's task writes
-//! what that thread leaves, sends link heartbeats, and notices the end of the connection.
+//! The thread that sends messages also writes them to the connection, so no other thread has to
+//! wake. The stream's task writes what that thread leaves, sends link heartbeats, and notices the
+//! end of the connection.
 //!
-//! A thread that writes takes the [`Wire`] out of the stream's state, and gives it back afterwards. So no lock of the stream is
-//! held during a write or a call of the owner, and a thread that finds the wire gone just leaves its messages in the queue.
+//! A thread that writes takes the [`Wire`] out of the stream's state, and gives it back afterwards.
+//! So no lock of the stream is held during a write or a call of the owner, and a thread that finds
+//! the wire gone just leaves its messages in the queue.
 //!
 //! A proxy may half-close the connection after the request, and keep reading. Only a write
 //! distinguishes that from a fully closed connection, so the task then sends link heartbeats, at
@@ -158,7 +161,8 @@ impl Writer {
         slot.attached.as_ref().is_some_and(|stream| stream.0.lock().doubted_for().is_none())
     }
 
-    /// Ends the stream after the messages in its queue, and any later stream at once. Returns whether a stream was open.
+    /// Ends the stream after the messages in its queue, and any later stream at once. Returns
+    /// whether a stream was open.
     pub(crate) fn finish(&self) -> bool {
         let mut slot = self.slot.lock();
         slot.is_finished = true;
@@ -244,7 +248,8 @@ impl Stream {
     /// Builds a chunk from the first `count` messages, or as many of them as fit. It ends before a
     /// message that `takes` refuses.
     ///
-    /// The messages were counted before the introduction is read, so none travels with an introduction older than itself.
+    /// The messages were counted before the introduction is read, so none travels with an
+    /// introduction older than itself.
     fn fill(&self, wire: &mut Wire, shared: &Shared, count: usize, takes: fn(&Message) -> bool) {
         for at in 0..count {
             let Some(message) = self.pop_if(takes) else { break };

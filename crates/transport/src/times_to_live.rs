@@ -32,8 +32,9 @@ use crate::url::PeerUrl;
 /// The header that marks a batched request and its response.
 pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-times-to-live");
 
-/// A record begins with the position of the lease in the request in two bytes, and a length in four, both big-endian. Then etcd's
-/// `LeaseInternalResponse` follows, or nothing if the lease does not exist.
+/// A record begins with the position of the lease in the request in two bytes, and a length in
+/// four, both big-endian. Then etcd's `LeaseInternalResponse` follows, or nothing if the lease does
+/// not exist.
 const RECORD_HEADER_BYTES: usize = 6;
 /// The largest response about one lease, which may have all its keys.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;

@@ -37,7 +37,8 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(200);
 /// The maximum number of threads for work that blocks, like looking up host names.
 const BLOCKING_THREADS: usize = 64;
 
-/// Exchanges messages and snapshots with the other members, on a thread of its own. Stops when it is dropped.
+/// Exchanges messages and snapshots with the other members, on a thread of its own. Stops when it
+/// is dropped.
 #[derive(Debug)]
 pub struct Transport {
     shared: Arc<Shared>,
@@ -97,8 +98,9 @@ impl Transport {
     /// Sends messages, each to its receiver. Never blocks: a message that does not fit into its
     /// queue is dropped, and the peer is reported as unreachable.
     ///
-    /// Any thread may call this. It writes the messages for each stream with one system call, and leaves large amounts to the
-    /// thread `peers`. It may call [`Owner::introduction`] and [`Owner::event`], so the caller must hold no lock that they take.
+    /// Any thread may call this. It writes the messages for each stream with one system call, and
+    /// leaves large amounts to the thread `peers`. It may call [`Owner::introduction`] and
+    /// [`Owner::event`], so the caller must hold no lock that they take.
     pub fn send(&self, messages: impl IntoIterator<Item = Message>) {
         let members = self.shared.members.read();
         for message in messages {
@@ -125,8 +127,8 @@ impl Transport {
         self.start_sending(snapshot.into());
     }
 
-    /// Like [`Transport::send_snapshot`], but after a broken connection the transfer continues where it stopped, if the
-    /// receiver supports that. `message` is the `MsgSnap`.
+    /// Like [`Transport::send_snapshot`], but after a broken connection the transfer continues
+    /// where it stopped, if the receiver supports that. `message` is the `MsgSnap`.
     pub fn send_resumable_snapshot(&self, message: Message, db: impl SnapshotDb) {
         self.start_sending(Outgoing::resumable(message, Box::new(db)));
     }
@@ -148,7 +150,8 @@ impl Transport {
         });
     }
 
-    /// Serves a connection that was accepted on the peer port. `guard` is dropped when the connection ends.
+    /// Serves a connection that was accepted on the peer port. `guard` is dropped when the
+    /// connection ends.
     pub fn serve(&self, socket: Socket, guard: impl Send + 'static) {
         self.open_and_serve(socket, false, true, guard);
     }
@@ -184,7 +187,8 @@ impl Transport {
         });
     }
 
-    /// Like [`Transport::serve`], for a connection that the caller has already prepared, for example with TLS.
+    /// Like [`Transport::serve`], for a connection that the caller has already prepared, for
+    /// example with TLS.
     pub fn serve_connection(&self, connection: Box<dyn Connection>) {
         let served = self.served.clone();
         let serving = handler::serve(Arc::clone(&self.shared), connection, Caller::default(), true);
@@ -343,7 +347,8 @@ impl Transport {
         self.served = None;
         self.shared.stopped.send_replace(true);
         let Some(thread) = self.thread.take() else { return };
-        // The last handle may be dropped by a task on this very thread, which can't wait for itself.
+        // The last handle may be dropped by a task on this very thread, which can't wait for
+        // itself.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
             warn!("the thread of the peers has panicked");
         }

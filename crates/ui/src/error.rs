@@ -63,7 +63,8 @@ impl Error {
         error
     }
 
-    /// Like [`Error::of_write`], but asks the members for the cause if the write has found no space.
+    /// Like [`Error::of_write`], but asks the members for the cause if the write has found no
+    /// space.
     pub(crate) async fn of_put(client: &client::Client, error: client::Error) -> Self {
         let lacks_space = error.is(EtcdError::NoSpace);
         let mut error = Self::of_write(error);

@@ -1,9 +1,9 @@
 //! Copies, renames, deletes, exports and imports folders. A *folder* is how the web UI shows a key
 //! prefix that ends in a slash.
 //!
-//! A [`Plan`] says what to do. `walk` turns it into batches of keys with an action each. `preview` counts the actions at
-//! one revision, and `apply` walks the plan again to check and to write. A plan holds no keys of the cluster, so a
-//! folder can be of any size.
+//! A [`Plan`] says what to do. `walk` turns it into batches of keys with an action each. `preview`
+//! counts the actions at one revision, and `apply` walks the plan again to check and to write. A
+//! plan holds no keys of the cluster, so a folder can be of any size.
 
 mod apply;
 mod export;

@@ -1,8 +1,9 @@
 //! The web UI of `etcdctl ui`, and the loopback HTTP server that serves its requests through an
 //! etcd client.
 //!
-//! [`Server::bind`] opens the port, [`Server::link`] is the address to open in a browser, and [`Server::run`] serves
-//! it. The server uses only etcd's public API, so it works with any etcd. The README describes the requests.
+//! [`Server::bind`] opens the port, [`Server::link`] is the address to open in a browser, and
+//! [`Server::run`] serves it. The server uses only etcd's public API, so it works with any etcd.
+//! The README describes the requests.
 //!
 //! A request passes `http`, which checks it and picks its route, and is handled by `keys`,
 //! `folder`, [`usage`] or `cluster`. These read the cluster through `store`. `readable` turns

@@ -48,8 +48,8 @@ pub(crate) struct Readable {
 }
 
 impl Readable {
-    /// Removes the whole text of a secret. Masking only its fields would miss copies, such as the one that `kubectl
-    /// apply` keeps in an annotation.
+    /// Removes the whole text of a secret. Masking only its fields would miss copies, such as the
+    /// one that `kubectl apply` keeps in an annotation.
     pub(crate) fn hide_if_secret(&mut self, key: &[u8], value: &[u8]) {
         self.hidden = secret::reason(key, value, self);
         if self.hidden.is_some() {
@@ -95,7 +95,8 @@ fn head(text: &str, bytes: usize) -> &str {
     (0..=bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
-/// Whether a text is a mapping or a sequence in YAML. Without a line break, `error: no space` is taken for prose.
+/// Whether a text is a mapping or a sequence in YAML. Without a line break, `error: no space` is
+/// taken for prose.
 fn is_yaml(text: &str) -> bool {
     let start = head(text, YAML_BYTES_MAX);
     let Some(last_break) = start.rfind('\n') else { return false };

@@ -16,8 +16,9 @@ use crate::error::{Code, Result};
 pub(crate) use scan::{Fields, Scan};
 pub(crate) use span::Span;
 
-/// Scans cancel their streams, and a member closes a connection that cancels more than 512 a second after a burst of
-/// 4,096. So streams are opened at most this often, after a burst of [`STREAM_BURST`] worth of them.
+/// Scans cancel their streams, and a member closes a connection that cancels more than 512 a second
+/// after a burst of 4,096. So streams are opened at most this often, after a burst of
+/// [`STREAM_BURST`] worth of them.
 const STREAM_INTERVAL: Duration = Duration::from_micros(2500);
 const STREAM_BURST: Duration = Duration::from_secs(8);
 
@@ -49,13 +50,15 @@ impl Store {
         Ok(self.client.get(key).count_only().await?.header.unwrap_or_default())
     }
 
-    /// Counts the keys of a span at a revision, or now if that is 0. The member visits each of them.
+    /// Counts the keys of a span at a revision, or now if that is 0. The member visits each of
+    /// them.
     pub(crate) async fn count(&self, span: &Span, revision: i64) -> Result<GetResponse> {
         let get = self.client.get(span.start.clone()).range(span.range_end());
         Ok(get.revision(revision).count_only().await?)
     }
 
-    /// The parts of `span` that the user's roles allow to read, in order. It is an error if there are none.
+    /// The parts of `span` that the user's roles allow to read, in order. It is an error if there
+    /// are none.
     pub(crate) async fn readable(&self, span: &Span) -> Result<Vec<Span>> {
         let Some(user) = &self.user else {
             return Err(Code::Denied.because(

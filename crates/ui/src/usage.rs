@@ -46,7 +46,8 @@ pub struct Sums {
     pub keys: u64,
     /// The bytes of their names and current values.
     pub bytes: u64,
-    /// How often they were written since their creation. Each write stays in the database until a compaction.
+    /// How often they were written since their creation. Each write stays in the database until a
+    /// compaction.
     pub writes: u64,
 }
 
@@ -83,12 +84,13 @@ pub struct File {
     pub quota: Option<u64>,
     /// The bytes of free pages, which a defragmentation gives back.
     pub free: u64,
-    /// The bytes in use that current keys do not account for: their history, the file's structure, leases and users.
-    /// It is known only if all keys were read.
+    /// The bytes in use that current keys do not account for: their history, the file's structure,
+    /// leases and users. It is known only if all keys were read.
     pub history_and_overhead: Option<u64>,
 }
 
-/// The result of [`measure`]. In each ranking, a folder is followed by its rows, and the largest come first.
+/// The result of [`measure`]. In each ranking, a folder is followed by its rows, and the largest
+/// come first.
 #[derive(Clone, Debug, Serialize)]
 pub struct Usage {
     /// The revision at which the keys were read.
@@ -110,8 +112,8 @@ pub struct Usage {
     pub by_writes: Vec<Row>,
 }
 
-/// Measures the keys with a prefix. `timeout` and `user` are those of [`Options`](crate::Options). `progress` receives
-/// the number of keys that were read, and the number of all.
+/// Measures the keys with a prefix. `timeout` and `user` are those of [`Options`](crate::Options).
+/// `progress` receives the number of keys that were read, and the number of all.
 ///
 /// # Errors
 /// A message for the user, if the cluster does not respond, denies access to the keys, or compacts

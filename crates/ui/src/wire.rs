@@ -69,7 +69,8 @@ impl Serialize for Id {
     }
 }
 
-/// Returns bytes as text without unprintable characters, so that it is safe on a page and in a terminal.
+/// Returns bytes as text without unprintable characters, so that it is safe on a page and in a
+/// terminal.
 pub(crate) fn display(bytes: &[u8]) -> String {
     let mut end = bytes.len().min(SHOWN_BYTES_MAX);
     while end > SHOWN_BYTES_MAX - 3 && bytes.get(end).is_some_and(|byte| byte & 0xc0 == 0x80) {

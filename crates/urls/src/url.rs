@@ -9,8 +9,8 @@ use std::fmt;
 
 use crate::InitialError;
 
-/// A URL of a listener or of a member: `http` or `https` with a host and a port, or `unix` or `unixs` with the path of a
-/// socket. URLs are ordered by their text.
+/// A URL of a listener or of a member: `http` or `https` with a host and a port, or `unix` or
+/// `unixs` with the path of a socket. URLs are ordered by their text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Url {
     /// The whole URL, as Go's `URL.String` writes it.
@@ -149,7 +149,8 @@ impl Url {
         Self { text: format!("{scheme}://{user}{host}{tail}"), address: address.to_owned() }
     }
 
-    /// Checks a URL to listen on. etcd binds to addresses and to `localhost`, never to a name that has to be looked up.
+    /// Checks a URL to listen on. etcd binds to addresses and to `localhost`, never to a name that
+    /// has to be looked up.
     ///
     /// # Errors
     /// etcd's error message.
@@ -207,7 +208,8 @@ struct Hierarchy {
 impl Hierarchy {
     fn parse(rest: &str, is_http: bool) -> Result<Self, String> {
         let Some(after) = rest.strip_prefix("//") else {
-            // This is `unix:a.sock` or `unix:/a.sock`. For the first one, Go's parser and therefore etcd have no path.
+            // This is `unix:a.sock` or `unix:/a.sock`. For the first one, Go's parser and therefore
+            // etcd have no path.
             let path = if rest.starts_with('/') {
                 (normalize(rest, Part::Path)?, decode(rest, Part::Path)?)
             } else {
@@ -248,8 +250,8 @@ fn parse_host(host: &str, is_http: bool) -> Result<String, String> {
     };
     match host.rfind('[') {
         None => {
-            // With http, the port begins after the first colon, so there can be only one. The name of a socket may
-            // have more of them.
+            // With http, the port begins after the first colon, so there can be only one. The name
+            // of a socket may have more of them.
             let colon = if is_http { host.find(':') } else { host.rfind(':') };
             check_port(colon.map_or("", |at| &host[at..]))?;
             decode(host, Part::Host)
@@ -371,8 +373,8 @@ fn decode_bytes(text: &str, part: Part) -> Result<Vec<u8>, String> {
         let digit = |at: usize| escape.get(at).and_then(|d| char::from(*d).to_digit(16));
         let (Some(high), Some(low)) = (digit(0), digit(1)) else { return Err(invalid()) };
         let value = (high * 16 + low) as u8;
-        // A host may only escape bytes that are not ASCII, a zone only spaces and bytes that need no escape in a host. `%25`
-        // is allowed everywhere.
+        // A host may only escape bytes that are not ASCII, a zone only spaces and bytes that need
+        // no escape in a host. `%25` is allowed everywhere.
         let is_allowed = match part {
             _ if value == b'%' => true,
             Part::Host => !value.is_ascii(),

@@ -11,11 +11,13 @@ use crate::names::SegmentName;
 use crate::record::{FRAME_BYTES, Frame, RawRecord, RecordType};
 use crate::{Error, Reason};
 
-/// The smallest unit that a disk writes: a crash can tear a write between two sectors, never within one.
+/// The smallest unit that a disk writes: a crash can tear a write between two sectors, never within
+/// one.
 const SECTOR_BYTES: u64 = 512;
 /// How many bytes are read at once, unless a record is larger.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// Upper bound for the bytes of a record before its data: type, checksum, tag and length of the data.
+/// Upper bound for the bytes of a record before its data: type, checksum, tag and length of the
+/// data.
 const RECORD_HEADER_MAX: u64 = 32;
 /// How many bytes after the end of the WAL are searched for records that prove a hole.
 const HOLE_BYTES_MAX: u64 = 1 << 20;
@@ -52,7 +54,8 @@ pub(crate) struct Decoder<'a, F> {
     /// Where the frame of the record that was read last begins.
     record_offset: u64,
     crc: u32,
-    /// Whether a record has been read. From then on, each `crc` record must match the checksum so far.
+    /// Whether a record has been read. From then on, each `crc` record must match the checksum so
+    /// far.
     is_chained: bool,
     /// Whether the metadata of the current segment has been read. A segment is renamed into place
     /// only after its header is fsynced, so a torn write cannot affect anything before this point.
@@ -72,7 +75,8 @@ struct WindowRecord {
 enum Found {
     Record(WindowRecord),
     End,
-    /// A record that a crash may have left unfinished, with its type and its end if they can be determined.
+    /// A record that a crash may have left unfinished, with its type and its end if they can be
+    /// determined.
     Torn(Option<(RecordType, u64)>),
 }
 
@@ -92,7 +96,8 @@ impl<'a, F: File> Decoder<'a, F> {
         }
     }
 
-    /// Continues in the first segment where an earlier decoder had this [`Decoder::offset`] and [`Decoder::crc`], after an entry.
+    /// Continues in the first segment where an earlier decoder had this [`Decoder::offset`] and
+    /// [`Decoder::crc`], after an entry.
     pub(crate) fn resume(&mut self, offset: u64, crc: u32) {
         self.offset = offset;
         self.crc = crc;
@@ -205,7 +210,8 @@ impl<'a, F: File> Decoder<'a, F> {
             }
             self.crc = computed;
         }
-        // The position of the data follows from its address, which is arbitrary if the data is empty.
+        // The position of the data follows from its address, which is arbitrary if the data is
+        // empty.
         let data = match record.data.len() {
             0 => 0..0,
             len => {
@@ -258,7 +264,8 @@ impl<'a, F: File> Decoder<'a, F> {
         Ok(())
     }
 
-    /// Returns the types of the records from `offset` on, as long as the checksum of each follows from the one before.
+    /// Returns the types of the records from `offset` on, as long as the checksum of each follows
+    /// from the one before.
     fn chain_at(&mut self, mut offset: u64) -> Result<Vec<RecordType>, Error> {
         let mut types = Vec::new();
         let mut previous = None;
@@ -292,7 +299,8 @@ impl<'a, F: File> Decoder<'a, F> {
         Ok(frame.filter(|frame| frame.record > 0 && frame.body() <= left))
     }
 
-    /// Returns the type of the record at `offset`; `None` unless the length in its frame agrees with its fields.
+    /// Returns the type of the record at `offset`; `None` unless the length in its frame agrees
+    /// with its fields.
     fn type_at(&mut self, offset: u64) -> Result<Option<RecordType>, Error> {
         let Some(frame) = self.frame_at(offset)? else { return Ok(None) };
         let len = frame.record.min(RECORD_HEADER_MAX);
@@ -382,7 +390,8 @@ fn is_sync_proven(types: impl Iterator<Item = RecordType>) -> bool {
     false
 }
 
-/// Returns the position in `record` of its first sector that is all zeros; `record` begins at `offset` of the file.
+/// Returns the position in `record` of its first sector that is all zeros; `record` begins at
+/// `offset` of the file.
 fn zero_sector(offset: u64, record: &[u8]) -> Option<usize> {
     let mut at = 0;
     while at < record.len() {
@@ -396,7 +405,8 @@ fn zero_sector(offset: u64, record: &[u8]) -> Option<usize> {
     None
 }
 
-/// Returns the type of the record that begins with `head`, if the length that follows from its fields is `declared`.
+/// Returns the type of the record that begins with `head`, if the length that follows from its
+/// fields is `declared`.
 pub(crate) fn type_of(head: &[u8], declared: u64) -> Option<RecordType> {
     if inner_length(head) != Some(declared) {
         return None;
@@ -404,7 +414,8 @@ pub(crate) fn type_of(head: &[u8], declared: u64) -> Option<RecordType> {
     RecordType::from_wire(i64::from(*head.get(1)?))
 }
 
-/// Calculates the length of a record from its fields: `Some(0)` if they are malformed, `None` if `head` ends too early.
+/// Calculates the length of a record from its fields: `Some(0)` if they are malformed, `None` if
+/// `head` ends too early.
 fn inner_length(head: &[u8]) -> Option<u64> {
     let mut fields = crate::proto::Fields::new(head);
     let mut read = |tag: u8| -> Option<Result<u64, ()>> {

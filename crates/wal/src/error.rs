@@ -9,7 +9,8 @@ use crate::SnapshotRecord;
 /// A failure of the WAL or of a snapshot file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk failed. After an error of [`Wal`](crate::Wal)'s writing methods the process must stop.
+    /// The disk failed. After an error of [`Wal`](crate::Wal)'s writing methods the process must
+    /// stop.
     #[error("{action} {}: {source}", path.display())]
     Io {
         /// What was attempted, like `write`.
@@ -101,10 +102,11 @@ pub enum Reason {
         /// The highest index that could have come here.
         expected: u64,
     },
-    /// A segment does not begin with a checksum and metadata. DIFF(etcd): etcd does not check this, and loses a record whose
-    /// type has changed.
+    /// A segment does not begin with a checksum and metadata. DIFF(etcd): etcd does not check this,
+    /// and loses a record whose type has changed.
     Head,
-    /// No member writes such a record, although it can be read. Its type may have changed, which the checksum does not cover.
+    /// No member writes such a record, although it can be read. Its type may have changed, which
+    /// the checksum does not cover.
     /// DIFF(etcd): etcd accepts it as a record of the changed type.
     Impossible(&'static str),
     /// Records that must have been fsynced are missing, although later ones exist.

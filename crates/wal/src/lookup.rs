@@ -89,7 +89,8 @@ impl Lookup {
         last.is_some_and(|last| last.index >= self.last_index || excerpt.bytes >= self.bytes_max)
     }
 
-    /// Adds the wanted entries of one segment. Returns whether the excerpt is complete and committed.
+    /// Adds the wanted entries of one segment. Returns whether the excerpt is complete and
+    /// committed.
     fn search<D: Disk>(
         &self,
         disk: &D,

@@ -82,7 +82,8 @@ impl Frame {
         (record as u64 | flags << 56, padding)
     }
 
-    /// The number of bytes after the length field. The sum cannot overflow, as both parts are below 2^57.
+    /// The number of bytes after the length field. The sum cannot overflow, as both parts are below
+    /// 2^57.
     pub(crate) fn body(self) -> u64 {
         self.record + self.padding
     }
@@ -119,8 +120,9 @@ impl Encoder {
 
     /// Appends one frame. `write` must append the data, which has `len` bytes.
     ///
-    /// The checksum comes before the data that it covers. Space for its longest encoding is reserved, and the data is moved
-    /// only if the encoding is shorter, which happens in 6 % of cases.
+    /// The checksum comes before the data that it covers. Space for its longest encoding is
+    /// reserved, and the data is moved only if the encoding is shorter, which happens in 6 % of
+    /// cases.
     fn record(&mut self, kind: RecordType, len: usize, write: impl FnOnce(&mut Vec<u8>)) {
         let frame_at = self.buf.len();
         self.buf.extend_from_slice(&[0; FRAME_BYTES as usize]);

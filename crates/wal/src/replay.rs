@@ -39,7 +39,8 @@ pub struct Replay {
 pub(crate) struct Reading {
     pub(crate) replay: Replay,
     pub(crate) metadata: Option<Vec<u8>>,
-    /// Index of the last entry record, even if that entry precedes the snapshot, or of a later snapshot.
+    /// Index of the last entry record, even if that entry precedes the snapshot, or of a later
+    /// snapshot.
     pub(crate) last_index: u64,
     pub(crate) is_torn: bool,
     is_snapshot_found: bool,
@@ -123,9 +124,10 @@ impl Reading {
         self.is_snapshot_found = true;
     }
 
-    /// Handles an entry at or before the snapshot's index. Like any other entry, it replaces all entries from its index on,
-    /// unless the record of the snapshot has already been read.
-    // DIFF(etcd): in etcd, entries after the snapshot's index come back although an entry before it had replaced them.
+    /// Handles an entry at or before the snapshot's index. Like any other entry, it replaces all
+    /// entries from its index on, unless the record of the snapshot has already been read.
+    // DIFF(etcd): in etcd, entries after the snapshot's index come back although an entry before it
+    // had replaced them.
     fn entry_before_snapshot(&mut self, entry: &Entry, from: u64) {
         if !self.is_snapshot_found {
             self.replay.entries.clear();

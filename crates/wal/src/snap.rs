@@ -12,7 +12,8 @@ use crate::names::parse_hex16;
 use crate::proto::{Fields, Malformed, Value, put_bytes, put_uint};
 use crate::{Error, Reason, SnapshotRecord};
 
-/// Mode of `.snap` files: etcd creates them with 0666 under the usual umask of 022, and all other files with 0600.
+/// Mode of `.snap` files: etcd creates them with 0666 under the usual umask of 022, and all other
+/// files with 0600.
 const SNAP_MODE: u32 = 0o644;
 const DB_MODE: u32 = 0o600;
 /// Largest snapshot file that is read. A real one holds the membership, which takes kilobytes.
@@ -28,7 +29,8 @@ pub struct Snapshotter<D: Disk> {
     dir: PathBuf,
 }
 
-/// A database that is being received from the leader; it becomes `<index>.snap.db` when it is complete.
+/// A database that is being received from the leader; it becomes `<index>.snap.db` when it is
+/// complete.
 #[derive(Debug)]
 pub struct DbFile<D: Disk> {
     disk: D,
@@ -56,7 +58,8 @@ impl<D: Disk> Snapshotter<D> {
         let path = self.dir.join(snap_name(snapshot.metadata.term, snapshot.metadata.index));
         let result = self.write(&path, &encode(snapshot));
         if result.is_err() {
-            // Nothing refers to the file yet. If it cannot be removed either, loading it detects whether it is broken.
+            // Nothing refers to the file yet. If it cannot be removed either, loading it detects
+            // whether it is broken.
             let _ = self.disk.remove(&path);
         }
         result
@@ -130,7 +133,8 @@ impl<D: Disk> Snapshotter<D> {
     /// and removed: a newer file has no record in the WAL, because of a crash, and a restart cannot
     /// use it. Of the files that were renamed `.broken`, the newest `keep` stay, and at least one.
     ///
-    /// DIFF(etcd): etcd counts such files, too, and also removes databases that are waiting to be installed.
+    /// DIFF(etcd): etcd counts such files, too, and also removes databases that are waiting to be
+    /// installed.
     ///
     /// # Errors
     /// If the disk fails.
@@ -152,8 +156,8 @@ impl<D: Disk> Snapshotter<D> {
         self.remove_all(names)
     }
 
-    /// Removes files and returns their names. Directories stay: this server creates none here, so they belong to
-    /// another program.
+    /// Removes files and returns their names. Directories stay: this server creates none here, so
+    /// they belong to another program.
     fn remove_all(&self, names: Vec<String>) -> Result<Vec<String>, Error> {
         let mut removed = Vec::new();
         for name in names {

@@ -65,7 +65,8 @@ pub struct Wal<D: Disk> {
     uncommitted_snapshot: Option<u64>,
     /// The argument of a [`Wal::release`] that waits for that snapshot.
     waiting_release: Option<u64>,
-    /// The locked segments, oldest first. Invariant: there is at least one, and the last one is written to.
+    /// The locked segments, oldest first. Invariant: there is at least one, and the last one is
+    /// written to.
     segments: Vec<Segment<D::File>>,
     /// End of the bytes written to the last segment.
     offset: u64,
@@ -77,7 +78,8 @@ pub struct Wal<D: Disk> {
     /// The records that are encoded but not yet written.
     encoder: Encoder,
     prepared: Option<Prepared<D::File>>,
-    /// How many files were prepared. Their names alternate, as the previous file may not have been renamed yet.
+    /// How many files were prepared. Their names alternate, as the previous file may not have been
+    /// renamed yet.
     prepared_count: u64,
     bytes_written: u64,
     is_poisoned: bool,
@@ -569,7 +571,8 @@ fn keep_broken<D: Disk>(disk: &D, path: &Path, file: &D::File, len: u64) -> Resu
     broken.push(".broken");
     let broken = PathBuf::from(broken);
     match copy_file(disk, path, file, len, &broken) {
-        // The torn write was never acknowledged, so its copy must not keep the member from starting.
+        // The torn write was never acknowledged, so its copy must not keep the member from
+        // starting.
         Err(err) if err.is_disk_full() => {
             let _ = disk.remove(&broken);
             Ok(())
@@ -599,8 +602,8 @@ fn copy_file<D: Disk>(
     copy.sync_data().context("sync", to)
 }
 
-/// Removes the oldest segments until `keep` are left, or one is still locked by its [`Wal`]. Of the copies of torn
-/// segments, the newest `keep` stay, and at least one. Returns the names removed.
+/// Removes the oldest segments until `keep` are left, or one is still locked by its [`Wal`]. Of the
+/// copies of torn segments, the newest `keep` stay, and at least one. Returns the names removed.
 ///
 /// DIFF(etcd): etcd never removes such a copy.
 ///

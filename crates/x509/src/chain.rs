@@ -120,7 +120,8 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Tries the possible issuers of the last certificate of the path, until one leads to a valid path.
+    /// Tries the possible issuers of the last certificate of the path, until one leads to a valid
+    /// path.
     fn extend_path(&mut self) -> Result<Validity, Miss> {
         let child = *self.path.last().expect("a path begins with the leaf");
         // Go reports the last issuer that has signed the child, or else the first that has not.
@@ -211,8 +212,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The certificates with the name of the child's issuer. Key identifiers only decide the order: equal ones come first,
-/// and different ones last.
+/// The certificates with the name of the child's issuer. Key identifiers only decide the order:
+/// equal ones come first, and different ones last.
 fn candidates<'a>(pool: &'a Roots, child: &Certificate) -> Vec<&'a Certificate> {
     let wanted = &child.extensions.issuer_key_id;
     let mut named: Vec<_> = pool.named(&child.issuer).collect();

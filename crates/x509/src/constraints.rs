@@ -89,7 +89,8 @@ impl Constraints {
     }
 }
 
-/// Checks each certificate of a path, which begins with the leaf, against the constraints of all that follow it.
+/// Checks each certificate of a path, which begins with the leaf, against the constraints of all
+/// that follow it.
 pub(crate) fn check(path: &[&Certificate]) -> Result<(), Error> {
     for (at, certificate) in path.iter().enumerate() {
         let Some(names) = &certificate.extensions.names else { continue };

@@ -33,7 +33,8 @@ pub(crate) struct Extensions {
     pub(crate) policies: Policies,
     pub(crate) key_id: Vec<u8>,
     pub(crate) issuer_key_id: Vec<u8>,
-    /// Whether an extension is critical and not fully understood. Such a certificate is never part of a chain.
+    /// Whether an extension is critical and not fully understood. Such a certificate is never part
+    /// of a chain.
     pub(crate) has_unhandled: bool,
 }
 

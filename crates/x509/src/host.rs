@@ -8,7 +8,8 @@ use crate::{Certificate, Error};
 const NAMES_MAX: usize = 100;
 
 impl Certificate {
-    /// Checks that the certificate is valid for `host`, which is a name, or an address with or without brackets.
+    /// Checks that the certificate is valid for `host`, which is a name, or an address with or
+    /// without brackets.
     ///
     /// # Errors
     /// Go's message, which says for what it is valid.
@@ -91,7 +92,8 @@ fn is_valid_host(host: &str, is_pattern: bool) -> bool {
     host != "*" && host.split('.').enumerate().all(is_valid)
 }
 
-/// Whether a lowercase name matches a pattern: both are equal, or the pattern has an asterisk for the first label.
+/// Whether a lowercase name matches a pattern: both are equal, or the pattern has an asterisk for
+/// the first label.
 fn matches_pattern(pattern: &str, host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     if pattern.is_empty() || host.is_empty() {

@@ -64,7 +64,8 @@ fn count(number: i64) -> Option<u64> {
     u64::try_from(number).ok()
 }
 
-/// Whether a path, which begins with the leaf, has a policy or needs none. What the root says does not count.
+/// Whether a path, which begins with the leaf, has a policy or needs none. What the root says does
+/// not count.
 pub(crate) fn are_met(path: &[&Certificate]) -> bool {
     let [leaf, intermediates @ .., _root] = path else { return true };
     // How many more certificates may follow until each restriction applies.

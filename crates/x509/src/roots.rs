@@ -11,7 +11,8 @@ pub struct Roots {
     all: Vec<Certificate>,
     /// Indexes into `all`.
     by_subject: BTreeMap<Vec<u8>, Vec<usize>>,
-    /// The bytes of each. Many may have one subject, so `by_subject` is too slow to find a certain one.
+    /// The bytes of each. Many may have one subject, so `by_subject` is too slow to find a certain
+    /// one.
     encoded: BTreeSet<Vec<u8>>,
 }
 

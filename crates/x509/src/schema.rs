@@ -53,7 +53,8 @@ sequences! {
         validity: Validity<'a>,
         subject: Encoded<'a, Name<'a>>,
         key: Encoded<'a, SubjectPublicKeyInfo<'a>>,
-        // What Go reads of this depends on the version: nothing, `UniqueIds`, or these and `TbsEnd`.
+        // What Go reads of this depends on the version: nothing, `UniqueIds`, or these and
+        // `TbsEnd`.
         end: Rest<'a>,
     }
 
@@ -408,7 +409,8 @@ impl<'a> Rest<'a> {
     }
 }
 
-/// A field that is absent unless its tag comes next. Unlike `Option`, this allows any other bytes to come next.
+/// A field that is absent unless its tag comes next. Unlike `Option`, this allows any other bytes
+/// to come next.
 pub(crate) struct Optional<T>(pub(crate) Option<T>);
 
 impl<'a, T: Decode<'a, Error = der::Error> + FixedTag> Decode<'a> for Optional<T> {

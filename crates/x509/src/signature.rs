@@ -27,7 +27,8 @@ pub enum Hash {
     Sha512,
 }
 
-/// How a certificate is signed. Only the signature of a trusted certificate may be of any kind, since it is not checked.
+/// How a certificate is signed. Only the signature of a trusted certificate may be of any kind,
+/// since it is not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SignedWith {
     Accepted(Algorithm),

@@ -75,7 +75,8 @@ fn time(value: schema::Value<'_>) -> Result<i64, Error> {
     }
 }
 
-/// Reads a time as Go does, which also takes offsets, years before 1970, and a `UTCTime` without seconds.
+/// Reads a time as Go does, which also takes offsets, years before 1970, and a `UTCTime` without
+/// seconds.
 fn seconds(text: &[u8], has_century: bool) -> Option<i64> {
     let (local, offset) = match text {
         [local @ .., b'Z'] => (local, 0),

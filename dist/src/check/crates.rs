@@ -1,4 +1,5 @@
-//! Uses the crates from outside the workspace: a separate package builds and runs the example of each public crate.
+//! Uses the crates from outside the workspace: a separate package builds and runs the example of
+//! each public crate.
 //!
 //! Its builds share the workspace's target directory, which has most external crates compiled
 //! already.

@@ -1,4 +1,5 @@
-//! Runs `dist/check/debian.sh` in a Debian root that has Debian's etcd, our package, and none of our sources.
+//! Runs `dist/check/debian.sh` in a Debian root that has Debian's etcd, our package, and none of
+//! our sources.
 
 use std::path::PathBuf;
 
@@ -27,7 +28,8 @@ pub(super) fn check(
         files::copy_source("dist/check/debian.sh", &root.join("check.sh"))?;
         files::copy_source("dist/check/first-preinst.sh", &root.join("first-preinst"))?;
         files::copy_source("dist/check/systemctl.sh", &root.join("usr/bin/systemctl"))?;
-        // With namespaces of its own, the server can use the default ports, and no process or mount outlives the check.
+        // With namespaces of its own, the server can use the default ports, and no process or mount
+        // outlives the check.
         let mut check = tool("unshare", &root);
         check.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
         check.args([

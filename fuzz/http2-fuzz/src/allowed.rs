@@ -1,6 +1,7 @@
-//! Lists all permitted differences between `http2` and `h2`. Each rule names the stricter side, and the
-//! sentence of the standard that lets both be right. Any other difference is a finding. A permitted one
-//! ends the comparison of its input, because the two sides are in different states from then on.
+//! Lists all permitted differences between `http2` and `h2`. Each rule names the stricter side, and
+//! the sentence of the standard that lets both be right. Any other difference is a finding. A
+//! permitted one ends the comparison of its input, because the two sides are in different states
+//! from then on.
 
 use http::uri::{Authority, Parts, PathAndQuery, Scheme};
 use http::{Method, Uri};

@@ -1,4 +1,5 @@
-//! Reads header blocks without HPACK's tables, which is enough to tell which permitted differences may apply.
+//! Reads header blocks without HPACK's tables, which is enough to tell which permitted differences
+//! may apply.
 
 const STATIC_MAX: usize = 61;
 
@@ -39,7 +40,8 @@ pub(crate) fn may_have_length(block: &[u8]) -> bool {
 
 /// Whether the block may contain a `content-length` without a value.
 pub(crate) fn may_have_empty_length(block: &[u8]) -> bool {
-    // The entry of the static table, whose value is empty, an entry of the dynamic table, or an empty string.
+    // The entry of the static table, whose value is empty, an entry of the dynamic table, or an
+    // empty string.
     may_have_length(block) && block.iter().any(|byte| matches!(byte, 0x00 | 0x80 | 0x9c | 0xbe..))
 }
 
@@ -67,7 +69,8 @@ fn names(block: &[u8]) -> impl Iterator<Item = Named<'_>> {
     })
 }
 
-/// The name in the first representation, if it has one, and the rest of the block, if its start is known.
+/// The name in the first representation, if it has one, and the rest of the block, if its start is
+/// known.
 fn next_name(block: &[u8]) -> (Option<Named<'_>>, Option<&[u8]>) {
     let (bits, is_indexed, is_update) = match block[0] {
         0x80.. => (7, true, false),

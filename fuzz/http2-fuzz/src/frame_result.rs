@@ -84,7 +84,8 @@ impl FrameResult {
         let mut rest = written;
         while let Some(frame) = frame::next(&mut rest) {
             match frame.kind {
-                // A reset without an error only says that the rest of a finished stream is not wanted.
+                // A reset without an error only says that the rest of a finished stream is not
+                // wanted.
                 frame::RST_STREAM if frame.number(0) != 0 && !gone.contains(&frame.stream) => {
                     self.stream_error.get_or_insert((frame.stream, frame.number(0)));
                 }

@@ -1,4 +1,5 @@
-//! Generates inputs from seeds: meaningful frames, some of them with faults, and some changed bytes.
+//! Generates inputs from seeds: meaningful frames, some of them with faults, and some changed
+//! bytes.
 
 mod header;
 

@@ -97,7 +97,8 @@ struct Block {
     /// Whether a block was incomplete before this frame.
     was_open: bool,
     is_continued: bool,
-    /// The error that one side has reported. The other side must report one with the rest of the block.
+    /// The error that one side has reported. The other side must report one with the rest of the
+    /// block.
     early: Option<(Side, FrameResult)>,
 }
 
@@ -180,7 +181,8 @@ impl Judge<'_> {
         }
         while let Some(frame) = frame::next(&mut rest) {
             if !frame.whole {
-                // The missing bytes may decide the outcome, so this only checks that neither side panics.
+                // The missing bytes may decide the outcome, so this only checks that neither side
+                // panics.
                 self.our_result.clear();
                 self.ours.read(frame.bytes, &self.seen.gone, &mut self.our_result);
                 self.their_result.clear();

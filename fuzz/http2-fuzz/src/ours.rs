@@ -1,4 +1,5 @@
-//! Our side of the comparison: an `http2::Server` or `http2::Client` that reads one frame at a time.
+//! Our side of the comparison: an `http2::Server` or `http2::Client` that reads one frame at a
+//! time.
 
 use bytes::Buf;
 use http2::{Client, Connection, ErrorCode, Event, HeaderList, Request, Server, StreamId};

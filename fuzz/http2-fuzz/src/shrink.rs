@@ -26,7 +26,8 @@ fn shrink_while(input: &[u8], fails: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     }
 }
 
-/// A part to leave out: its start, its end, and the position of the frame length that has to be reduced.
+/// A part to leave out: its start, its end, and the position of the frame length that has to be
+/// reduced.
 type Piece = (usize, usize, Option<usize>);
 
 fn without(input: &[u8], start: usize, end: usize, length_at: Option<usize>) -> Option<Vec<u8>> {

@@ -1,9 +1,11 @@
 //! `cargo xtask cases`: reproduces scenarios from etcd's users, with our server and with etcd.
 //!
-//! Each case is a script below `conformance/cases` that exits with 0 if the server has done what the user needs.
+//! Each case is a script below `conformance/cases` that exits with 0 if the server has done what
+//! the user needs.
 //!
-//! The scripts use fixed ports, so each case runs in a network namespace of its own where the machine permits
-//! it. Elsewhere the cases run one after the other. Most of a case is waiting, so several run at the same time.
+//! The scripts use fixed ports, so each case runs in a network namespace of its own where the
+//! machine permits it. Elsewhere the cases run one after the other. Most of a case is waiting, so
+//! several run at the same time.
 
 #![expect(clippy::print_stderr, reason = "reports for people to read")]
 
@@ -142,7 +144,8 @@ impl Runner {
         self.run_script(case, &self.ours, "ours")
     }
 
-    /// Runs the script of a case with this server, and keeps its output in a file with the ending `kind`.
+    /// Runs the script of a case with this server, and keeps its output in a file with the ending
+    /// `kind`.
     fn run_script(&self, case: &Case, server: &Path, kind: &str) -> Result<(), String> {
         let mut command = self.alone.command();
         // Combines both outputs into one text, as a terminal shows them.

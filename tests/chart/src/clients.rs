@@ -107,7 +107,8 @@ impl Access {
         ensure(hashes.len() == 1, &format!("the clusters and hashes differ: {hashes:?}"))
     }
 
-    /// Checks that `count` members are one cluster, and that each has the writer's first `written` keys.
+    /// Checks that `count` members are one cluster, and that each has the writer's first `written`
+    /// keys.
     pub(crate) fn expect_writes(&self, count: usize, written: usize) -> Result {
         self.expect_cluster(count)?;
         for ordinal in 0..count {
@@ -153,8 +154,8 @@ impl Writer {
         self.progress.acknowledged.load(Ordering::SeqCst)
     }
 
-    /// Waits for the rollout and for further writes. Then each of `count` members must have every acknowledged one. Returns the
-    /// longest wait of a write since the last call.
+    /// Waits for the rollout and for further writes. Then each of `count` members must have every
+    /// acknowledged one. Returns the longest wait of a write since the last call.
     pub(crate) fn expect_all_kept(&self, it: &Namespace, count: usize) -> Result<Duration> {
         it.wait_for_rollout()?;
         let written = self.acknowledged() + 5;
@@ -165,8 +166,8 @@ impl Writer {
         Ok(wait)
     }
 
-    /// Like [`Self::expect_all_kept`], after a change that clients should hardly notice. A busy machine can cause a long wait,
-    /// so that is only reported.
+    /// Like [`Self::expect_all_kept`], after a change that clients should hardly notice. A busy
+    /// machine can cause a long wait, so that is only reported.
     pub(crate) fn expect_no_outage(&self, it: &Namespace, count: usize) -> Result {
         let wait = self.expect_all_kept(it, count)?;
         if wait > WAIT_GOAL {

@@ -1,5 +1,5 @@
-//! The recipe for kubeadm on three control plane nodes: from the etcd that kubeadm pins to quorate, through a join and an
-//! upgrade, and back. A client writes through all API servers meanwhile.
+//! The recipe for kubeadm on three control plane nodes: from the etcd that kubeadm pins to quorate,
+//! through a join and an upgrade, and back. A client writes through all API servers meanwhile.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,8 @@ use crate::node::{ADDRESS, Node, path_with};
 use crate::stories::kubeadm::{PAGE, back_to};
 use crate::{PATIENCE, Result, attempt, ensure, expect_text};
 
-/// Creates objects through the API server of each possible node, and lists those that were acknowledged.
+/// Creates objects through the API server of each possible node, and lists those that were
+/// acknowledged.
 const WRITER: &str = r#"cd /etc/kubernetes/pki
     for node in 1 2 3 4; do
         for ((n = 0; ; n++)); do
@@ -36,7 +37,8 @@ const DEFAULT_SECTION: &str = "etcd:\n  local:\n    dataDir: /var/lib/etcd\n";
 
 type Stage = fn(&mut Cluster) -> Result;
 
-/// The name of each stage, its work, and the language that the members' metrics must name afterwards: Go for etcd, Rust for quorate.
+/// The name of each stage, its work, and the language that the members' metrics must name
+/// afterwards: Go for etcd, Rust for quorate.
 const STAGES: [(&str, Stage, &str); 5] = [
     ("found", Cluster::grow, "go"),
     ("replace", Cluster::replace, "rust"),
@@ -170,7 +172,8 @@ impl Cluster {
         Ok(shell(&self.nodes[0], &edit).map(drop)?)
     }
 
-    /// Checks that three voters in this language hold etcd's version, agree, and have every acknowledged write.
+    /// Checks that three voters in this language hold etcd's version, agree, and have every
+    /// acknowledged write.
     fn check(&mut self, language: &str) -> Result {
         let held = self.pinned.rsplit_once('.').ok_or("the release has no patch number")?.0;
         for node in &self.nodes {

@@ -1,7 +1,7 @@
 //! `cargo xtask chart`: tests the Helm chart and the recipe for kubeadm on a real Kubernetes.
 //!
-//! [`node`] starts one node in namespaces of its own, and runs this program on it once for each of the [`stories`].
-//! [`control_planes`] starts several.
+//! [`node`] starts one node in namespaces of its own, and runs this program on it once for each of
+//! the [`stories`]. [`control_planes`] starts several.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -141,7 +141,8 @@ fn tell_stories(options: &Options, outcome: &mut Outcome) -> Result {
     Ok(())
 }
 
-/// Runs a shell with these commands. Returns their output, or as an error all that they have printed.
+/// Runs a shell with these commands. Returns their output, or as an error all that they have
+/// printed.
 fn attempt(commands: &str, shell: &mut Command) -> std::result::Result<String, String> {
     let output = process::run(shell, b"", PATIENCE)?;
     let errors = String::from_utf8_lossy(&output.stderr);

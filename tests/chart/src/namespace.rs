@@ -98,7 +98,8 @@ impl Namespace {
         wait_for(PATIENCE, PAUSE, look).ok_or(format!("waited in vain for {what}"))?
     }
 
-    /// Waits until the pods of the StatefulSet, and no others of its name, exist, have its newest template, and are ready.
+    /// Waits until the pods of the StatefulSet, and no others of its name, exist, have its newest
+    /// template, and are ready.
     pub(crate) fn wait_for_rollout(&self) -> Result {
         self.wait("the rollout", || {
             let all = self.get("statefulsets,pods --selector=app.kubernetes.io/component=etcd");

@@ -11,7 +11,8 @@ use crate::{Options, PATIENCE, Result};
 /// The address of the first node, at which pods reach its programs.
 pub(crate) const ADDRESS: &str = "10.99.0.1";
 
-/// A node that runs. When this is dropped, its logs are kept below `target/chart/logs`, and the rest is deleted.
+/// A node that runs. When this is dropped, its logs are kept below `target/chart/logs`, and the
+/// rest is deleted.
 pub(crate) struct Node {
     name: String,
     ours: PathBuf,
@@ -64,7 +65,8 @@ impl Node {
         process::run(&mut script(FIRST, "check"), b"", PATIENCE)?.success("node.sh").map(drop)
     }
 
-    /// Lays out the image with the programs beside `ours`, and starts the first node. `kubeadm` has further settings of its cluster.
+    /// Lays out the image with the programs beside `ours`, and starts the first node. `kubeadm` has
+    /// further settings of its cluster.
     pub(crate) fn start(ours: &Path, etcd: Option<&Path>, kubeadm: &str) -> Result<Self> {
         // A run that was killed has left its nodes.
         for entry in fs::read_dir(work()).into_iter().flatten() {
@@ -86,7 +88,8 @@ impl Node {
         Ok(node)
     }
 
-    /// Starts a further control plane node for the cluster of this one. Its address ends with `number`.
+    /// Starts a further control plane node for the cluster of this one. Its address ends with
+    /// `number`.
     pub(crate) fn join(&self, number: u8) -> Result<Self> {
         let name = format!("{FIRST}{number}");
         let node = Self { name, ours: self.ours.clone(), etcd: self.etcd.clone() };

@@ -86,7 +86,8 @@ fn install(it: &Namespace, count: usize) -> Result<(Access, Writer)> {
     Ok((access, writer))
 }
 
-/// Defines the resources of cert-manager and of Prometheus' operator, without a schema. No controller acts on them.
+/// Defines the resources of cert-manager and of Prometheus' operator, without a schema. No
+/// controller acts on them.
 fn define_resources(it: &Namespace) -> Result {
     for (group, kind) in
         [("cert-manager.io", "Certificate"), ("monitoring.coreos.com", "ServiceMonitor")]

@@ -1,5 +1,5 @@
-//! The checks that need only Helm: the chart passes the linter, refuses mistakes, reads Bitnami's names of values, and
-//! knows the safe releases of etcd.
+//! The checks that need only Helm: the chart passes the linter, refuses mistakes, reads Bitnami's
+//! names of values, and knows the safe releases of etcd.
 
 use std::fs;
 use std::process::Command;

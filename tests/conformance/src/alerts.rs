@@ -1,5 +1,5 @@
-//! Part `alerts`: Prometheus scrapes members of etcd and of ours in good and bad situations, and evaluates etcd's alert
-//! rules. The same alerts must fire for both.
+//! Part `alerts`: Prometheus scrapes members of etcd and of ours in good and bad situations, and
+//! evaluates etcd's alert rules. The same alerts must fire for both.
 
 mod prometheus;
 mod rules;
@@ -59,7 +59,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
     Ok(())
 }
 
-/// The names of a metric's labels, and the limits of its buckets. This is empty if the metric was never scraped.
+/// The names of a metric's labels, and the limits of its buckets. This is empty if the metric was
+/// never scraped.
 fn shape<'a>(situations: &'a [Situation], metric: &str) -> BTreeSet<&'a String> {
     let series = situations.iter().flat_map(|situation| situation.after.keys());
     let labels = series.filter(|labels| labels["__name__"] == metric).flatten();

@@ -1,9 +1,9 @@
 //! Part `backup`: restores random points in time, and compares each with what a reader saw then.
 //!
-//! `etcdutl backup follow` follows three members of ours, and three of etcd. During the writes, the whole cluster and the
-//! follower are each killed three times. etcd's etcdutl must find the reader's revision and hash in each restored
-//! directory, and etcd must serve the reader's keys from the first few. `backup-long` writes for ten minutes, and starts
-//! etcd on every directory.
+//! `etcdutl backup follow` follows three members of ours, and three of etcd. During the writes, the
+//! whole cluster and the follower are each killed three times. etcd's etcdutl must find the
+//! reader's revision and hash in each restored directory, and etcd must serve the reader's keys
+//! from the first few. `backup-long` writes for ten minutes, and starts etcd on every directory.
 
 pub(super) mod s3;
 mod workload;
@@ -32,7 +32,8 @@ type Result<T = (), E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 #[derive(Clone, Copy)]
 struct Plan {
     writing: Duration,
-    /// The pause in the writes before and after each reading. A time is exact only if a probe falls into it.
+    /// The pause in the writes before and after each reading. A time is exact only if a probe falls
+    /// into it.
     pause: Duration,
     follower_flags: &'static str,
     /// On how many restored directories etcd is started.
@@ -146,7 +147,8 @@ impl Trial<'_> {
         wait_for_backup(self.tool, &self.dir.join("store"))
     }
 
-    /// Restores the time of a reading. Returns false if the tool rightly says that it cannot tell the revision.
+    /// Restores the time of a reading. Returns false if the tool rightly says that it cannot tell
+    /// the revision.
     fn check(&self, reading: &Reading, serve: bool) -> Result<bool> {
         let dir = self.dir.join("restored");
         let mut restore = self.backup("restore");

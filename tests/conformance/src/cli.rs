@@ -1,7 +1,8 @@
 //! Part `cli`: runs scripts of etcdctl and etcdutl commands against the real server and then
 //! against ours. Standard output, standard error and exit code of each command must be equal.
 //!
-//! The scripts are `conformance/cli.txt`, whose first lines explain their form, and `conformance/ctl-auth.txt`.
+//! The scripts are `conformance/cli.txt`, whose first lines explain their form, and
+//! `conformance/ctl-auth.txt`.
 
 use std::fs;
 use std::path::Path;
@@ -34,7 +35,8 @@ pub(super) struct Step {
     closed: bool,
     /// Whether the command is interrupted after it has printed something.
     interrupt: bool,
-    /// Whether only the official program runs this step, because ours is known to answer something else.
+    /// Whether only the official program runs this step, because ours is known to answer something
+    /// else.
     pub(super) official: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Part `client`: runs a Go program that uses etcd's client library, with the real server and with ours.
+//! Part `client`: runs a Go program that uses etcd's client library, with the real server and with
+//! ours.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,9 +1,10 @@
-//! Part `ctl`: compares our etcdctl with the official one. Both run the same scripts against our server,
-//! each with a new member. Standard output, standard error and exit code of each command must be equal,
-//! except for our [`additions`].
+//! Part `ctl`: compares our etcdctl with the official one. Both run the same scripts against our
+//! server, each with a new member. Standard output, standard error and exit code of each command
+//! must be equal, except for our [`additions`].
 //!
-//! The scripts are the commands of etcdctl in `conformance/cli.txt`, `conformance/ctl.txt`, `conformance/ctl-formats.txt`,
-//! `conformance/ctl-auth.txt` and, against the real server, `conformance/ctl-downgrade.txt`.
+//! The scripts are the commands of etcdctl in `conformance/cli.txt`, `conformance/ctl.txt`,
+//! `conformance/ctl-formats.txt`, `conformance/ctl-auth.txt` and, against the real server,
+//! `conformance/ctl-downgrade.txt`.
 
 mod additions;
 mod hints;
@@ -75,7 +76,8 @@ fn run_at_terminal(line: &str, work: &Path, typed: &str) -> Result<process::Outp
     process::run(&mut command, typed.as_bytes(), Duration::from_secs(20))
 }
 
-/// Checks etcdctl at a terminal: etcd's commands stay plain, and ours have colours, hints and a full screen.
+/// Checks etcdctl at a terminal: etcd's commands stay plain, and ours have colours, hints and a
+/// full screen.
 fn at_a_terminal(
     server: &Path,
     etcdctl: &Path,
@@ -200,7 +202,8 @@ fn mirror(
     Ok(found)
 }
 
-/// Interrupts etcdctl while it saves a snapshot: the partial file must be removed, and the old file must stay.
+/// Interrupts etcdctl while it saves a snapshot: the partial file must be removed, and the old file
+/// must stay.
 fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<(), String> {
     let member = Member::new(work.join("snapshot"));
     let server = Server::start(server, &member, &[])?;

@@ -1,5 +1,5 @@
-//! Plants problems in clusters of etcd and of ours, and requires `etcdctl doctor` to find each, and nothing in healthy clusters.
-//! Where a remedy is a command, it is run, and must end the finding.
+//! Plants problems in clusters of etcd and of ours, and requires `etcdctl doctor` to find each, and
+//! nothing in healthy clusters. Where a remedy is a command, it is run, and must end the finding.
 
 mod config;
 mod lab;

@@ -85,7 +85,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     }
     tasks.push(("snapshots", Box::new(Exchange::snapshots)));
     tasks.push(("damage", Box::new(Exchange::damage)));
-    // Two tasks run at the same time, because most of a step is waiting for the disk or for a process to start.
+    // Two tasks run at the same time, because most of a step is waiting for the disk or for a
+    // process to start.
     let finished = run_parallel(tasks, 2, |(name, task)| {
         let begun = Instant::now();
         let mut exchange = Exchange {
@@ -222,7 +223,8 @@ impl Exchange<'_> {
         Ok(content)
     }
 
-    /// Makes a snapshot of each server, restores it with etcdutl, and opens it with the other server.
+    /// Makes a snapshot of each server, restores it with etcdutl, and opens it with the other
+    /// server.
     fn snapshots(&mut self) -> Result<(), String> {
         let ours = self.ours.to_path_buf();
         let real = self.real.clone();
@@ -265,8 +267,8 @@ impl Exchange<'_> {
         let flags = [FLAGS, &["--backend-batch-interval=1h"]].concat();
         let server = Server::start(&self.real.clone(), &member, &flags)?;
         self.writer(&server, "load", &self.work.join("record"), &["-ops", "1800"])?;
-        // A crash can only tear entries that the database does not have yet. etcd commits a deletion at once, but these
-        // puts wait for the interval.
+        // A crash can only tear entries that the database does not have yet. etcd commits a
+        // deletion at once, but these puts wait for the interval.
         for _ in 0..20 {
             finish(self.tools.etcdctl(&server.endpoint()).args(["put", "tail", &"v".repeat(100)]))?;
         }

@@ -123,8 +123,9 @@ fn play(
     Ok(answers)
 }
 
-/// Waits until the server reports its version for the cluster and for the storage, which etcd sets some time later.
-/// Unlike [`Server::wait_version`], this works with any settings for hosts and origins.
+/// Waits until the server reports its version for the cluster and for the storage, which etcd sets
+/// some time later. Unlike [`Server::wait_version`], this works with any settings for hosts and
+/// origins.
 fn wait_serving(server: &Server) -> Result<(), String> {
     let version = b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".to_vec();
     let case = Case { request: version, ..Case::default() };
@@ -205,7 +206,8 @@ fn unchunk(mut body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Shows each WebSocket frame of a server as one line: its type unless it is text, and its contents.
+/// Shows each WebSocket frame of a server as one line: its type unless it is text, and its
+/// contents.
 fn unframe(mut bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     while let [first, len, rest @ ..] = bytes {
@@ -256,7 +258,8 @@ fn show(answer: &[u8], lines: Option<usize>) -> String {
     text
 }
 
-/// Removes spaces between tokens and varying values from a line of JSON. Other lines stay as they are.
+/// Removes spaces between tokens and varying values from a line of JSON. Other lines stay as they
+/// are.
 fn normalise(line: &str) -> String {
     let line = line.replace('\u{a0}', " ");
     if !line.starts_with('{') {

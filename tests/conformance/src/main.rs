@@ -1,4 +1,5 @@
-//! `cargo xtask conformance`: tests our programs with the official clients, tools and files of etcd.
+//! `cargo xtask conformance`: tests our programs with the official clients, tools and files of
+//! etcd.
 //!
 //! Every part compares ours with the real server, or uses a program that also passes with the real
 //! server. `cli` runs a script of etcdctl and etcdutl commands against both, `ctl` and `utl` test
@@ -176,8 +177,8 @@ fn parts() -> impl Iterator<Item = (&'static str, Part)> {
     GROUPS.into_iter().flat_map(|(group, parts)| parts.iter().map(move |part| (group, *part)))
 }
 
-/// The parts to run, in their order: the named ones, and those of the named groups. Without a name, all groups are meant. A group
-/// has its long parts only with `all`.
+/// The parts to run, in their order: the named ones, and those of the named groups. Without a name,
+/// all groups are meant. A group has its long parts only with `all`.
 fn chosen(named: &[String], all: bool) -> Vec<Part> {
     let is_named = |name: &str| named.iter().any(|it| it == name);
     let only_named = [PLAIN_PATRONI, backup::LONG, ui::MILLION];

@@ -1,9 +1,11 @@
-//! Part `migrate`: `etcdctl migrate` and `--max-cluster-version`, with clusters of etcd's own servers.
+//! Part `migrate`: `etcdctl migrate` and `--max-cluster-version`, with clusters of etcd's own
+//! servers.
 //!
-//! [`journey`] goes from etcd 3.5 and 3.6 to ours and back, as docs/tasks/migration.md describes it. [`shadows`] gives the shadow
-//! changed data, TLS and users, and [`mistakes`] gives both commands clusters that they must leave as they are.
-//! [`releases`] has members whose release is not safe beside ours, and [`stopped`] moves such a cluster all at once.
-//! [`kubernetes`] moves from releases that are safe only for what Kubernetes does.
+//! [`journey`] goes from etcd 3.5 and 3.6 to ours and back, as docs/tasks/migration.md describes
+//! it. [`shadows`] gives the shadow changed data, TLS and users, and [`mistakes`] gives both
+//! commands clusters that they must leave as they are. [`releases`] has members whose release is
+//! not safe beside ours, and [`stopped`] moves such a cluster all at once. [`kubernetes`] moves
+//! from releases that are safe only for what Kubernetes does.
 
 mod journey;
 mod kubernetes;

@@ -292,7 +292,8 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// Adds a case: all running members have the same hash at one revision, even if there are writes meanwhile.
+    /// Adds a case: all running members have the same hash at one revision, even if there are
+    /// writes meanwhile.
     fn agree(&mut self, name: &str) -> Result<(), String> {
         let result = self.same_hash();
         self.cases.add(&format!("{name}: HashKV is equal"), result);
@@ -361,7 +362,8 @@ impl Trial<'_> {
         let record = record.display().to_string();
         let mut load = self.program("writer");
         load.args(["load", "-endpoint", &self.cluster.endpoint(leader), "-record", &record]);
-        // After so many writes the leader no longer has the entries. 3.5 keeps 5,000 when it makes a snapshot.
+        // After so many writes the leader no longer has the entries. 3.5 keeps 5,000 when it makes
+        // a snapshot.
         let many = if kinds[0] == Kind::Etcd351 { "5200" } else { "300" };
         finish(load.args(["-ops", many, "-workers", "64"]))?;
         self.cluster.start(behind, &[])?;
@@ -380,8 +382,8 @@ impl Trial<'_> {
         finish(&mut verify).map(drop)
     }
 
-    /// Freezes the leader while one of our followers passes a write to it. The write must succeed, and must not be applied
-    /// again when the leader wakes up and finds it.
+    /// Freezes the leader while one of our followers passes a write to it. The write must succeed,
+    /// and must not be applied again when the leader wakes up and finds it.
     fn freeze_leader(&mut self, leader: usize, through: usize) -> Result<(), String> {
         let title = format!("leader of {} frozen", self.kinds[leader].name());
         self.lead(leader)?;
@@ -436,8 +438,9 @@ impl Trial<'_> {
         self.finish_move(writers, &record)
     }
 
-    /// Adds a case: a member compacts while writers run. A compacted write can no longer be read back, so this member must
-    /// first have those that the compaction covers, and the others the same hash.
+    /// Adds a case: a member compacts while writers run. A compacted write can no longer be read
+    /// back, so this member must first have those that the compaction covers, and the others the
+    /// same hash.
     fn compact_under_writes(&mut self, number: usize, writers: &Writers) -> Result<(), String> {
         writers.wait_for_more()?;
         let revision = self.revision()?;

@@ -1,4 +1,5 @@
-//! Removes from an output what may differ between two runs of the same command: times, sizes, pointers.
+//! Removes from an output what may differ between two runs of the same command: times, sizes,
+//! pointers.
 //!
 //! IDs and facts about members, the cluster and Raft stay. Both servers run on the same ports in
 //! turn, so these are equal.
@@ -97,7 +98,8 @@ fn sizes(text: &str) -> String {
             line = rest;
         }
         if line.contains(" member_id:") {
-            // Protocol buffers as text: whether Go writes one blank between fields or two depends on the build.
+            // Protocol buffers as text: whether Go writes one blank between fields or two depends
+            // on the build.
             out.push_str(&line.replace("  ", " "));
             continue;
         }

@@ -89,7 +89,8 @@ impl<'a> Cluster<'a> {
         Ok(members)
     }
 
-    /// Stops each member in turn. The others must go on, and the member must catch up after its restart.
+    /// Stops each member in turn. The others must go on, and the member must catch up after its
+    /// restart.
     fn each_down(&self, kinds: [Kind; 3]) -> Result<(), String> {
         let mut members = self.start_all(kinds)?;
         for (at, kind) in kinds.into_iter().enumerate() {
@@ -137,7 +138,8 @@ impl<'a> Cluster<'a> {
         settle(&members.iter().rev().collect::<Vec<_>>(), "three")
     }
 
-    /// Replaces the members of a cluster of Go's one by one by ours, and then again by Go's, each on its files.
+    /// Replaces the members of a cluster of Go's one by one by ours, and then again by Go's, each
+    /// on its files.
     fn swap(&self) -> Result<(), String> {
         let mut members = self.start_all([Go; 3])?;
         members[0].put("/go", "first")?;

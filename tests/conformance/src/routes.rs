@@ -1,5 +1,6 @@
-//! Part `routes`: checks that no port answers a request that etcd's does not, unless `conformance/routes.txt` gives the
-//! reason and the guard. The program `routes` sends the requests; this file checks that each route of our routers has a row.
+//! Part `routes`: checks that no port answers a request that etcd's does not, unless
+//! `conformance/routes.txt` gives the reason and the guard. The program `routes` sends the
+//! requests; this file checks that each route of our routers has a row.
 
 use std::fs;
 use std::process::Command;
@@ -33,7 +34,8 @@ fn check_rows(table: &str) -> Result<(), String> {
     let peer = PeerPage::ALL.iter().map(|page| ("peer", page.path()));
     let proxy = ProxyPage::ALL.iter().map(|page| ("proxy", page.path()));
     let gateway = ROUTES.iter().map(|route| ("gateway", route.path));
-    // The service for gRPC's interoperability tests is only in a special build. A row checks that the server lacks it.
+    // The service for gRPC's interoperability tests is only in a special build. A row checks that
+    // the server lacks it.
     let methods = METHODS.iter().filter(|method| method.service != "grpc.testing.TestService");
     let grpc = methods.map(|method| ("grpc", method.path));
     let has_row = |name: &str| {

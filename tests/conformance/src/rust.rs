@@ -1,5 +1,6 @@
-//! Part `rust`: tests the real server and ours with a program that uses the crate `etcd-client`, and with
-//! the crate's own tests from its published source. A test that passes with etcd must pass with ours.
+//! Part `rust`: tests the real server and ours with a program that uses the crate `etcd-client`,
+//! and with the crate's own tests from its published source. A test that passes with etcd must pass
+//! with ours.
 //!
 //! The build of that crate calls protoc, which `conformance/protoc` replaces. Neither is a member
 //! of the workspace, whose tests need only Rust and a C compiler.

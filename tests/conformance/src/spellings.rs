@@ -51,7 +51,8 @@ enum Proposal {
     Members,
 }
 
-/// The order matters. `AuthEnable` must come before users are added, `LeaseRevoke` before leases can expire, and alarms last.
+/// The order matters. `AuthEnable` must come before users are added, `LeaseRevoke` before leases
+/// can expire, and alarms last.
 const METHODS: [(Rpc, Proposal); 34] = [
     (Rpc::Authenticate, Proposal::Same(OpRef::Authenticate)),
     (Rpc::AuthEnable, Proposal::Same(OpRef::AuthEnable)),

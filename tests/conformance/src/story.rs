@@ -55,7 +55,8 @@ impl Kind {
         }
     }
 
-    /// The path of the server. The part must have built or unpacked it, unless it is ours, 3.5.1 or 3.7.5.
+    /// The path of the server. The part must have built or unpacked it, unless it is ours, 3.5.1 or
+    /// 3.7.5.
     pub(crate) fn binary(self, setup: &Setup<'_>) -> PathBuf {
         match self {
             Self::Etcd34 => folder_of_34(setup).join("usr/bin/etcd"),

@@ -213,7 +213,8 @@ fn unix_socket(stage: &Stage<'_>) -> Result {
     result
 }
 
-/// Keys that are not UTF-8 grow in a span. The batches must pass the receiver's flow control and its limit for messages.
+/// Keys that are not UTF-8 grow in a span. The batches must pass the receiver's flow control and
+/// its limit for messages.
 fn largest(stage: &Stage<'_>) -> Result {
     const CALLS: usize = 600;
     // The rejection lets the spans accumulate into full batches.

@@ -1,8 +1,9 @@
-//! Part `utl`: compares our etcdutl with etcd's, on backups and data directories that each kind of server has written.
+//! Part `utl`: compares our etcdutl with etcd's, on backups and data directories that each kind of
+//! server has written.
 //!
-//! Both tools run `conformance/utl.txt` on copies of the same files. Then each server must form a cluster on the
-//! directories that our tool restores, and serve every acknowledged write. [`inspection`] compares the commands that
-//! are separate programs in etcd.
+//! Both tools run `conformance/utl.txt` on copies of the same files. Then each server must form a
+//! cluster on the directories that our tool restores, and serve every acknowledged write.
+//! [`inspection`] compares the commands that are separate programs in etcd.
 
 mod inspection;
 mod repair;
@@ -68,7 +69,8 @@ fn script(setup: &Setup<'_>, name: &str) -> Result<Vec<String>, String> {
         .collect())
 }
 
-/// Lets a server write the data directory `data` and the backup `backup.db`. `record` lists the acknowledged writes.
+/// Lets a server write the data directory `data` and the backup `backup.db`. `record` lists the
+/// acknowledged writes.
 fn write_files(setup: &Setup<'_>, server: &Path, files: &Path) -> Result<(), String> {
     let server = Server::start(server, &Member::new(files.join("data")), &[])?;
     finish(writer(setup, "load", &server, files).args(["-ops", "500", "-big", "2"]))?;
@@ -90,7 +92,8 @@ fn writer(setup: &Setup<'_>, verb: &str, server: &Server, files: &Path) -> Comma
     writer
 }
 
-/// Runs the lines in a shell, in a new copy of the files. `functions` defines their commands, and can use `$TOOL`.
+/// Runs the lines in a shell, in a new copy of the files. `functions` defines their commands, and
+/// can use `$TOOL`.
 fn play(
     tool: &Path,
     functions: &str,
@@ -108,7 +111,8 @@ fn play(
     lines.iter().map(run).collect()
 }
 
-/// Compares exit codes, results and errors. The log is left out, since etcd's has lines of its libraries.
+/// Compares exit codes, results and errors. The log is left out, since etcd's has lines of its
+/// libraries.
 fn compare(want: &Output, got: &Output) -> Result<(), String> {
     let describe = |output: &Output| {
         let stderr = without_additions(&String::from_utf8_lossy(&output.stderr));

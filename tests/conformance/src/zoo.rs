@@ -1,9 +1,11 @@
-//! Part `zoo`: tests the real server and ours with programs that use the gRPC libraries of other languages:
-//! grpcio in Python, @grpc/grpc-js in JavaScript, and grpc-java in Java. Each has its own implementation of
-//! HTTP/2. On top of them, the etcd clients etcd3 and etcd3gw, etcd3, and jetcd are tested.
+//! Part `zoo`: tests the real server and ours with programs that use the gRPC libraries of other
+//! languages: grpcio in Python, @grpc/grpc-js in JavaScript, and grpc-java in Java. Each has its
+//! own implementation of HTTP/2. On top of them, the etcd clients etcd3 and etcd3gw, etcd3, and
+//! jetcd are tested.
 //!
 //! Libraries are installed by name into `target/conformance/zoo`, again only if their list or the
-//! version of the language changes. What is not available on this machine is skipped, with a message.
+//! version of the language changes. What is not available on this machine is skipped, with a
+//! message.
 
 mod secure;
 
@@ -240,8 +242,8 @@ fn compare(
     judge_both(&title, theirs, || check(servers[1], "ours", our_ports), outcome)
 }
 
-/// Runs the same check with the real server and with ours, both at the same time, since it waits a lot. Both must
-/// run the same cases.
+/// Runs the same check with the real server and with ours, both at the same time, since it waits a
+/// lot. Both must run the same cases.
 pub(super) fn judge_both(
     title: &str,
     check_theirs: impl FnOnce() -> Result<Output, String> + Send,

@@ -37,8 +37,9 @@ pub(crate) fn count(args: &[&str], function: &str) -> Result<Total, String> {
     }
 }
 
-/// Adds up the instructions of the object file `program`, and the calls of allocators. Callgrind counts calls also while it
-/// is turned off, so those of an allocator are taken from how often its first instruction has run.
+/// Adds up the instructions of the object file `program`, and the calls of allocators. Callgrind
+/// counts calls also while it is turned off, so those of an allocator are taken from how often its
+/// first instruction has run.
 fn add_up(profile: &str, program: &str) -> Total {
     let mut instructions = 0;
     let mut is_own = false;

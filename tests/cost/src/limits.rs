@@ -7,7 +7,8 @@ use harness::Outcome;
 
 /// By how much a count may exceed the recorded one, as a fraction.
 const TOLERANCE: f64 = 0.03;
-/// The same for the counts of real members, which depend a little on how their threads are scheduled.
+/// The same for the counts of real members, which depend a little on how their threads are
+/// scheduled.
 const REPLICATED_TOLERANCE: f64 = 0.1;
 /// Allocations are recorded with two decimals.
 const ROUNDING: f64 = 0.005;
@@ -37,7 +38,8 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Adds a case for each count. Instructions are compared only if the same compiler has made them.
+    /// Adds a case for each count. Instructions are compared only if the same compiler has made
+    /// them.
     pub(crate) fn judge(&self, measured: &Self, outcome: &mut Outcome) {
         let has_same_compiler = self.compiler == measured.compiler;
         if !has_same_compiler {

@@ -1,8 +1,10 @@
-//! `cargo xtask cost`: counts the instructions and allocations that a request needs in each stage of a member, and compares
-//! them with `limits.txt`. Unlike times, the counts do not depend on the machine or its load.
+//! `cargo xtask cost`: counts the instructions and allocations that a request needs in each stage
+//! of a member, and compares them with `limits.txt`. Unlike times, the counts do not depend on the
+//! machine or its load.
 //!
-//! The program runs itself under callgrind, once for each load and stage, as a member with all stages on one thread.
-//! What passes between threads and members is counted on three real members, in `replicated`.
+//! The program runs itself under callgrind, once for each load and stage, as a member with all
+//! stages on one thread. What passes between threads and members is counted on three real members,
+//! in `replicated`.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
@@ -30,7 +32,8 @@ enum Task {
     Check,
     /// Write the present counts to `limits.txt`.
     Record,
-    /// Only print the counts of the replicated loads for this server, which may be etcd or an earlier release.
+    /// Only print the counts of the replicated loads for this server, which may be etcd or an
+    /// earlier release.
     Replicated(PathBuf),
     /// Serve the load of this name. Callgrind runs the program in this way.
     Serve(String),

@@ -1,4 +1,5 @@
-//! A member whose stages take turns on one thread, with a disk in memory, so that it does the same work in every run.
+//! A member whose stages take turns on one thread, with a disk in memory, so that it does the same
+//! work in every run.
 
 use std::future::poll_fn;
 use std::os::unix::net::UnixStream;

@@ -1,9 +1,10 @@
-//! Counts what one request through a follower costs three real members: wake-ups, system calls and messages between them. Also counts
-//! the wake-ups of idle members.
+//! Counts what one request through a follower costs three real members: wake-ups, system calls and
+//! messages between them. Also counts the wake-ups of idle members.
 //!
-//! Requests come one at a time with a pause, so none shares a wake-up with another. What the members do in the same time without
-//! requests is subtracted. That varies on a busy machine, so each count is the median of several rounds. The members do not sync,
-//! because the wake-ups within a sync depend on the file system.
+//! Requests come one at a time with a pause, so none shares a wake-up with another. What the
+//! members do in the same time without requests is subtracted. That varies on a busy machine, so
+//! each count is the median of several rounds. The members do not sync, because the wake-ups within
+//! a sync depend on the file system.
 
 use std::fs;
 use std::net::TcpStream;
@@ -152,7 +153,8 @@ fn wake_ups(cluster: &Cluster) -> Result<u64> {
     Ok(sum)
 }
 
-/// Writes a script that runs the server under strace. The process keeps its id, and its calls go to `PID.calls` in `folder`.
+/// Writes a script that runs the server under strace. The process keeps its id, and its calls go to
+/// `PID.calls` in `folder`.
 fn traced(binary: &Path, folder: &Path) -> Result<PathBuf> {
     std::os::unix::fs::symlink(binary, folder.join("server"))?;
     let path = folder.join("traced.sh");

@@ -1,4 +1,5 @@
-//! The stages of a request. Each runs inside a function of its own, by whose name callgrind turns counting on and off.
+//! The stages of a request. Each runs inside a function of its own, by whose name callgrind turns
+//! counting on and off.
 
 use std::hint::black_box;
 
@@ -56,7 +57,8 @@ macro_rules! stage_functions {
         #[inline(never)]
         fn $name(work: &mut dyn FnMut()) {
             work();
-            // Without this, the compiler would merge the functions, and leave them before the work is done.
+            // Without this, the compiler would merge the functions, and leave them before the work
+            // is done.
             black_box(stringify!($name));
         }
     )*};

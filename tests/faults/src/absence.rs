@@ -1,6 +1,8 @@
-//! A member returns to a cluster that has written many times its quota meanwhile, and whose databases are close to that quota.
+//! A member returns to a cluster that has written many times its quota meanwhile, and whose
+//! databases are close to that quota.
 //!
-//! No write may fail while it catches up, and it must stay within its quota and within the memory that any member may need.
+//! No write may fail while it catches up, and it must stay within its quota and within the memory
+//! that any member may need.
 
 use std::path::Path;
 

@@ -92,7 +92,8 @@ impl FaultyCluster {
         self.processes.nodes[member].flags.push(flag.to_owned());
     }
 
-    /// Gives further flags to the members that run this cluster's binary, and so not to those of etcd.
+    /// Gives further flags to the members that run this cluster's binary, and so not to those of
+    /// etcd.
     pub(super) fn add_own_flags(&mut self, flags: &[String]) {
         for node in &mut self.processes.nodes {
             if node.binary == self.processes.binary {

@@ -13,7 +13,8 @@ const MEGABYTES: u32 = 160;
 /// The file that takes the remaining space.
 const BALLAST: &str = "ballast";
 
-/// A way for this user to get a mount namespace: options for `unshare` and `nsenter` in addition to `--mount`.
+/// A way for this user to get a mount namespace: options for `unshare` and `nsenter` in addition to
+/// `--mount`.
 #[derive(Clone, Copy, Debug)]
 struct Namespace {
     unshare: &'static [&'static str],
@@ -36,8 +37,9 @@ pub(super) struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Copies the directory of a stopped member to a file system of `MEGABYTES`. Processes that the wrapper
-    /// starts see it in place of the directory. Returns `None` if this user may not mount file systems.
+    /// Copies the directory of a stopped member to a file system of `MEGABYTES`. Processes that the
+    /// wrapper starts see it in place of the directory. Returns `None` if this user may not mount
+    /// file systems.
     pub(super) fn take(folder: &Path, binary: &Path) -> Result<Option<Self>, String> {
         let mounted = NAMESPACES.iter().find_map(|how| Self::mount(folder, binary, *how).ok());
         let Some(disk) = mounted else { return Ok(None) };

@@ -27,7 +27,8 @@ use super::cluster::{PATIENCE, WAIT};
 
 const MEMBERS: usize = 3;
 const STALL: Duration = Duration::from_secs(60);
-/// The memory limit of each member, which is the least that `docs/reference/hosts.md` recommends. It is also the bound.
+/// The memory limit of each member, which is the least that `docs/reference/hosts.md` recommends.
+/// It is also the bound.
 ///
 /// The flood can fill these shares of it: 1/8 each for arriving requests and unread responses, 1/16
 /// each for waiting reads and for waiting and unwritten writes, 3/16 for writes that are throttled,
@@ -43,7 +44,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The interval between two rounds of the flood. A round has 1 MiB, so a connection carries up to
 /// 40 MiB a second.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
-/// After a round has waited so long for a member that does not read, the flood goes on with a new connection.
+/// After a round has waited so long for a member that does not read, the flood goes on with a new
+/// connection.
 const BLOCKED_MAX: Duration = Duration::from_secs(15);
 /// The lease that the flood renews, and one that does not exist.
 const FLOOD_LEASES: [i64; 2] = [100, 101];
@@ -60,7 +62,8 @@ const DOCUMENTED: [&str; 3] =
 pub(super) enum Disks {
     /// No write is committed. The leader and a follower get the flood.
     All,
-    /// The others go on under a new leader. The former one gets the flood, and can serve no linearizable read.
+    /// The others go on under a new leader. The former one gets the flood, and can serve no
+    /// linearizable read.
     Leader,
 }
 

@@ -1,6 +1,8 @@
-//! The disks of three voters, a standby and a backup are full to the last byte, with every feature on.
+//! The disks of three voters, a standby and a backup are full to the last byte, with every feature
+//! on.
 //!
-//! Clients keep trying to write, and leases expire. Reads must go on, no process may exit, and writes must resume when there is space.
+//! Clients keep trying to write, and leases expire. Reads must go on, no process may exit, and
+//! writes must resume when there is space.
 
 use std::fs;
 use std::path::Path;
@@ -95,7 +97,8 @@ fn start_members(
     Ok(cluster)
 }
 
-/// Takes all space that becomes free, for `time` and until a put is refused. Each member must answer every linearizable read.
+/// Takes all space that becomes free, for `time` and until a put is refused. Each member must
+/// answer every linearizable read.
 fn keep_full(cluster: &Cluster, disks: &[SmallDisk], time: Duration) -> Result<(), String> {
     let end = Instant::now() + time;
     let mut was_refused = false;

@@ -19,7 +19,8 @@ const PACE: Duration = Duration::from_millis(10);
 const PUT_LIMIT: Duration = Duration::from_secs(10);
 /// How long the survivors must serve before the leader is killed, and again afterwards.
 const STEADY: Duration = Duration::from_millis(500);
-/// The longest gap that ours may have, even on a slow machine. The measured times decide nothing else.
+/// The longest gap that ours may have, even on a slow machine. The measured times decide nothing
+/// else.
 const BOUND: Duration = Duration::from_secs(10);
 
 /// The time without an acknowledged put after each kill, in seconds.

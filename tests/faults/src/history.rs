@@ -230,7 +230,8 @@ impl CallHistory {
         text
     }
 
-    /// Parses the text that [`CallHistory::write`] writes. Empty lines and those that begin with `#` are ignored.
+    /// Parses the text that [`CallHistory::write`] writes. Empty lines and those that begin with
+    /// `#` are ignored.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut history = Self::default();
         for (number, line) in (1..).zip(text.lines()) {

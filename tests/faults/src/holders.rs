@@ -1,7 +1,7 @@
 //! Clients that hold leases and locks through all members during the faults, and record every call.
 //!
-//! Each client stays with its member, as one of etcd's library does while its stream is open. So it may be told that a lease
-//! is renewed by a leader that the others have replaced.
+//! Each client stays with its member, as one of etcd's library does while its stream is open. So it
+//! may be told that a lease is renewed by a leader that the others have replaced.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +29,8 @@ const CALL_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The name of the lock, for which each member has one contender.
 const LOCK: &str = "a";
-/// The longest time for which a contender holds a lock before it releases or abandons it, in milliseconds.
+/// The longest time for which a contender holds a lock before it releases or abandons it, in
+/// milliseconds.
 const HOLD_MAX_MS: u64 = 400;
 
 /// The clients, which run until they are stopped.
@@ -185,7 +186,8 @@ impl Client {
             self.recorded_call(lease, LeaseOperation::Unlock, &request, |_| 0).await;
     }
 
-    /// Makes a call that is in the history from just before it is sent, even if the client is stopped meanwhile.
+    /// Makes a call that is in the history from just before it is sent, even if the client is
+    /// stopped meanwhile.
     async fn recorded_call<A: Message + Default>(
         &self,
         lease: i64,

@@ -66,7 +66,8 @@ impl<'a> Judge<'a> {
         self.breaches.push(what);
     }
 
-    /// Checks that there is no gap between revisions, and that each row follows from the previous one.
+    /// Checks that there is no gap between revisions, and that each row follows from the previous
+    /// one.
     fn follow_changes(&mut self) {
         let mut last = 1;
         for change in &self.history.changes {

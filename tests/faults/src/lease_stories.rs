@@ -21,7 +21,8 @@ const COMPARISONS_MAX: usize = 40_000;
 const COMPARED_KEYS: usize = 4096;
 /// A transaction that takes this long outlasts a lease, even one that was renewed just before.
 const LONG_APPLY: Duration = TTL.saturating_add(Duration::from_secs(2));
-/// A new leader has just checked its quorum after this time. If it is cut off then, it leads for almost two more election timeouts.
+/// A new leader has just checked its quorum after this time. If it is cut off then, it leads for
+/// almost two more election timeouts.
 const AFTER_QUORUM_CHECK: Duration = Duration::from_millis(1100);
 
 impl Story {
@@ -53,7 +54,8 @@ impl Story {
         }
     }
 
-    /// Makes each member the leader, and kills it. The others must not end the leases that it has renewed last.
+    /// Makes each member the leader, and kills it. The others must not end the leases that it has
+    /// renewed last.
     pub(super) async fn kill_each_leader(&mut self) -> Result<(), String> {
         for member in self.cluster.members() {
             self.make_leader(member).await?;
@@ -68,7 +70,8 @@ impl Story {
         Ok(())
     }
 
-    /// Cuts off a leader, and refuses connections to it. The others take it for dead, but it goes on renewing its clients' leases.
+    /// Cuts off a leader, and refuses connections to it. The others take it for dead, but it goes
+    /// on renewing its clients' leases.
     pub(super) async fn refuse_leader(&mut self, member: usize) -> Result<(), String> {
         let others = self.cluster.others(&[member]);
         for _ in 0..2 {
@@ -112,7 +115,8 @@ impl Story {
     }
 }
 
-/// A transaction that compares the values of all its kind's keys some times, and puts the first `puts` of them.
+/// A transaction that compares the values of all its kind's keys some times, and puts the first
+/// `puts` of them.
 fn transaction(comparisons: usize, puts: usize) -> pb::TxnRequest {
     let compare = pb::Compare {
         result: CompareResult::NotEqual.into(),

@@ -49,7 +49,8 @@ fn download() -> Result<PathBuf, String> {
     json["Dir"].as_str().map(PathBuf::from).ok_or_else(|| format!("no folder in {text}"))
 }
 
-/// The number of each history, and whether it is linearizable, from lines such as `checkJepsen(t, 17, false)`.
+/// The number of each history, and whether it is linearizable, from lines such as
+/// `checkJepsen(t, 17, false)`.
 fn verdicts(tests: &str) -> Vec<(u32, bool)> {
     let calls = tests.lines().filter_map(|line| line.trim().strip_prefix("checkJepsen(t, "));
     let verdict = |call: &str| {

@@ -73,7 +73,8 @@ enum Plot {
     HealAmongEtcd,
     /// Each member leads and is killed. All but the first are etcd's.
     KillAmongEtcd,
-    /// The first member leads, is cut off, and seems dead to the others. It is etcd's if this is set.
+    /// The first member leads, is cut off, and seems dead to the others. It is etcd's if this is
+    /// set.
     Refuse {
         is_etcd: bool,
     },
@@ -172,18 +173,20 @@ impl Kind {
         )
     }
 
-    /// Whether followers must fall behind the leader's log, which takes too long with the default flags.
+    /// Whether followers must fall behind the leader's log, which takes too long with the default
+    /// flags.
     pub(super) fn needs_short_log(&self) -> bool {
         matches!(self.plot, Plot::Behind(_))
     }
 
-    /// Whether the members reach each other all the time, so that no lease may end whose client keeps renewing it.
+    /// Whether the members reach each other all the time, so that no lease may end whose client
+    /// keeps renewing it.
     pub(super) fn is_steady(&self) -> bool {
         matches!(self.plot, Plot::StalledSync(_) | Plot::LongApply)
     }
 
-    /// Whether the members talk through proxies. Healing and members of etcd open many connections, each of which costs a
-    /// proxy much time.
+    /// Whether the members talk through proxies. Healing and members of etcd open many connections,
+    /// each of which costs a proxy much time.
     pub(super) fn has_proxies(&self) -> bool {
         !matches!(self.plot, Plot::Heal(..) | Plot::HealAmongEtcd | Plot::KillAmongEtcd)
     }
@@ -300,7 +303,8 @@ impl Story {
         Ok(())
     }
 
-    /// Isolates a member twice. The first time the data that was held back arrives late, the second time never.
+    /// Isolates a member twice. The first time the data that was held back arrives late, the second
+    /// time never.
     async fn isolate(&mut self, role: Role) -> Result<(), String> {
         for is_reset in [false, true] {
             let member = self.find(role).await?;
@@ -488,7 +492,8 @@ impl Story {
         let told = |story: &Self, member: usize| {
             story.cluster.log(member).matches("applied snapshot").count()
         };
-        // The followers are cut off once while they run, with watchers, and once while they are stopped.
+        // The followers are cut off once while they run, with watchers, and once while they are
+        // stopped.
         for is_down in [false, true] {
             let before: Vec<usize> = behind.iter().map(|member| told(self, *member)).collect();
             self.separate(&others, &behind)?;

@@ -30,7 +30,8 @@ pub(super) const FLAGS: [&str; 6] = [
     "--watch-progress-notify-interval",
     "200ms",
 ];
-/// The number of revisions after which a leader no longer has the entries that a stopped member needs.
+/// The number of revisions after which a leader no longer has the entries that a stopped member
+/// needs.
 pub(super) const FAR: i64 = 400;
 /// The number of acknowledged writes after which a member counts as serving.
 const SERVES: u64 = 30;
@@ -182,7 +183,8 @@ impl Story {
     }
 }
 
-/// Starts a watcher of each member, which stays there. `with_previous` says which of them want the rows before changes.
+/// Starts a watcher of each member, which stays there. `with_previous` says which of them want the
+/// rows before changes.
 fn watch_each(
     addresses: &[Address],
     name: &str,

@@ -1,5 +1,5 @@
-//! A client that writes puts and ranges in bursts of its caller's choice, so that a measured server gets the same batches in
-//! every run.
+//! A client that writes puts and ranges in bursts of its caller's choice, so that a measured server
+//! gets the same batches in every run.
 
 use std::io::{self, Read, Write};
 

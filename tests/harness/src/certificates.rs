@@ -133,8 +133,8 @@ impl Certificates {
         self.folder.flags("")
     }
 
-    /// Server flags that let clients in without a certificate. If clients had certificates, the names in them would have
-    /// to be names of users, and the gateway could not serve them.
+    /// Server flags that let clients in without a certificate. If clients had certificates, the
+    /// names in them would have to be names of users, and the gateway could not serve them.
     pub fn open_server_flags(&self) -> Vec<String> {
         self.folder.open_flags("")
     }

@@ -13,7 +13,8 @@ const PLACEMENT: [&str; 7] = [
     "--initial-advertise-peer-urls=",
 ];
 
-/// Renders the chart with `helm`, and returns the server's arguments except for those that say where it runs.
+/// Renders the chart with `helm`, and returns the server's arguments except for those that say
+/// where it runs.
 pub fn default_flags() -> Result<Vec<String>, String> {
     let output = Command::new("helm")
         .args(["template", "--set=image.repository=etcd", "--show-only=templates/statefulset.yaml"])

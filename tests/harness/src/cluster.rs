@@ -53,14 +53,16 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Adds a member that does not run yet, and returns its number. The running members are not told about it.
+    /// Adds a member that does not run yet, and returns its number. The running members are not
+    /// told about it.
     pub fn add(&mut self, member: Member) -> usize {
         let binary = self.binary.clone();
         self.nodes.push(Node { member, binary, flags: Vec::new(), server: None });
         self.nodes.len() - 1
     }
 
-    /// Starts a member without waiting, since it may never become healthy. `extra` overrides all other flags.
+    /// Starts a member without waiting, since it may never become healthy. `extra` overrides all
+    /// other flags.
     pub fn launch(&mut self, number: usize, extra: &[&str]) -> Result<&mut Server, String> {
         self.launch_with(number, extra, &[])
     }

@@ -136,8 +136,8 @@ impl<Q: Message, A: Message + Default> Stream<Q, A> {
     }
 }
 
-/// The transaction with which clientv3 takes the lock of this prefix. It creates or reads the key of the lease, and then reads
-/// the oldest key of the prefix.
+/// The transaction with which clientv3 takes the lock of this prefix. It creates or reads the key
+/// of the lease, and then reads the oldest key of the prefix.
 pub fn lock_request(prefix: &str, lease: i64) -> pb::TxnRequest {
     let key = Bytes::from(format!("{prefix}{lease:x}"));
     let is_new = pb::Compare {

@@ -1,11 +1,13 @@
 //! The shared harness of the binaries in `tests` and `bench`. It runs servers and etcd's tools as
 //! processes, and reports test results.
 //!
-//! A program calls [`main`] with functions that parse its arguments and run it. [`tools::prepare`] builds or installs etcd's
-//! programs, and [`our_binary`] builds the server under test. [`server::Server`] runs one of them as a member, and [`Cluster`] several.
-//! [`network`] delays or cuts the links between them, and [`injection`] makes their disks slow or faulty.
-//! [`Wait`] waits for a condition. [`Outcome`] counts the cases, and decides the exit code. Processes, waits, fault injection, the making
-//! of certificates and the gRPC client come from `testkit`, where the tests of the crates use them too.
+//! A program calls [`main`] with functions that parse its arguments and run it. [`tools::prepare`]
+//! builds or installs etcd's programs, and [`our_binary`] builds the server under test.
+//! [`server::Server`] runs one of them as a member, and [`Cluster`] several. [`network`] delays or
+//! cuts the links between them, and [`injection`] makes their disks slow or faulty. [`Wait`] waits
+//! for a condition. [`Outcome`] counts the cases, and decides the exit code. Processes, waits,
+//! fault injection, the making of certificates and the gRPC client come from `testkit`, where the
+//! tests of the crates use them too.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -40,8 +42,8 @@ pub use repository::{
 };
 pub use testkit::{Attempt, Wait, authority, injection, process, wait_for};
 
-/// Runs a program: parses the arguments of this process, and exits with 0 if `run` returns true. An error in the
-/// arguments is printed with the usage. `--help` and `-h` print only the usage.
+/// Runs a program: parses the arguments of this process, and exits with 0 if `run` returns true. An
+/// error in the arguments is printed with the usage. `--help` and `-h` print only the usage.
 pub fn main<Options>(
     usage: &str,
     parse: impl FnOnce(lexopt::Parser) -> Result<Options, lexopt::Error>,

@@ -5,8 +5,8 @@
 //! A partition behaves like an unplugged cable: in-flight data is buffered, and arrives when the
 //! partition heals.
 //!
-//! In a [`UniformNetwork`] all links are alike. Its proxies need not find out which member has connected, so they are cheap enough
-//! for thousands of connections and for benchmarks.
+//! In a [`UniformNetwork`] all links are alike. Its proxies need not find out which member has
+//! connected, so they are cheap enough for thousands of connections and for benchmarks.
 
 use std::fs;
 use std::io;
@@ -90,7 +90,8 @@ impl Network {
         }
     }
 
-    /// A network for a cluster that has not started. Each member gets the flag that makes it listen behind its proxy.
+    /// A network for a cluster that has not started. Each member gets the flag that makes it listen
+    /// behind its proxy.
     pub fn before(cluster: &mut Cluster, seed: u64) -> Self {
         let mut ports = Vec::new();
         for Node { member, flags, .. } in &mut cluster.nodes {
@@ -345,7 +346,8 @@ impl Pump {
         to.shutdown().await
     }
 
-    /// Waits until the link is not cut. If the connections are reset meanwhile, the data held back is lost.
+    /// Waits until the link is not cut. If the connections are reset meanwhile, the data held back
+    /// is lost.
     async fn passable(&mut self) -> io::Result<()> {
         let from = self.from;
         let to = self.to;
@@ -390,8 +392,8 @@ fn caller(from: u16, to: u16, pids: &[u32]) -> Option<usize> {
     })
 }
 
-/// The inode of the caller's end of a connection, if the kernel has `sock_diag`. That avoids reading the kernel's
-/// whole table for each connection.
+/// The inode of the caller's end of a connection, if the kernel has `sock_diag`. That avoids
+/// reading the kernel's whole table for each connection.
 #[expect(clippy::host_endian_bytes, reason = "the kernel of this host reads and writes them")]
 fn ask_for_inode(from: u16, to: u16) -> Option<String> {
     const SOCK_DIAG_BY_FAMILY: u16 = 20;

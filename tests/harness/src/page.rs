@@ -53,8 +53,8 @@ impl Page {
         Ok(Self { blocks: blocks.map_err(|why| format!("{path}:{why}"))?, path })
     }
 
-    /// Passes each block of commands below a heading, and below its subsections, to `run`, and returns what they print.
-    /// `changes` are texts to replace, where the page tells its reader to.
+    /// Passes each block of commands below a heading, and below its subsections, to `run`, and
+    /// returns what they print. `changes` are texts to replace, where the page tells its reader to.
     ///
     /// # Errors
     /// There is no such block, one fails, or it does not print what the page shows.

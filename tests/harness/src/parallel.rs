@@ -3,7 +3,8 @@
 use std::sync::Mutex;
 use std::thread;
 
-/// Calls `work` for each job, on `workers` threads, and returns the results in the order in which they arrived.
+/// Calls `work` for each job, on `workers` threads, and returns the results in the order in which
+/// they arrived.
 pub fn run_parallel<Job: Send, Result: Send>(
     jobs: impl IntoIterator<Item = Job, IntoIter: Send>,
     workers: usize,
@@ -31,7 +32,8 @@ pub fn run_parallel<Job: Send, Result: Send>(
     results.into_inner().unwrap_or_default()
 }
 
-/// Runs two jobs at the same time, and returns both results. A panic in the first one becomes an error.
+/// Runs two jobs at the same time, and returns both results. A panic in the first one becomes an
+/// error.
 pub fn run_both<T: Send>(
     first: impl FnOnce() -> Result<T, String> + Send,
     second: impl FnOnce() -> Result<T, String>,

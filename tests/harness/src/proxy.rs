@@ -16,7 +16,8 @@ pub struct GrpcProxy {
 }
 
 impl GrpcProxy {
-    /// Starts the proxy of the server `binary`, and waits until it is healthy. Its log lies beside that of the member.
+    /// Starts the proxy of the server `binary`, and waits until it is healthy. Its log lies beside
+    /// that of the member.
     pub fn start(binary: &Path, member: &Member) -> Result<Self, String> {
         let port = free_port();
         let endpoint = format!("127.0.0.1:{port}");

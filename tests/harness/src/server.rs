@@ -1,4 +1,5 @@
-//! Runs members of a cluster as processes: their ports, their flags, and plain HTTP requests to them.
+//! Runs members of a cluster as processes: their ports, their flags, and plain HTTP requests to
+//! them.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -25,7 +26,8 @@ const BLOCK_PORTS: u16 = 300;
 static BLOCK: LazyLock<(u16, UdpSocket)> = LazyLock::new(|| {
     const FIRST: u16 = 20_000;
     const BLOCKS: u16 = 40;
-    // The search begins at different blocks, so that a process seldom gets the ports of one that has just ended.
+    // The search begins at different blocks, so that a process seldom gets the ports of one that
+    // has just ended.
     let start = (std::process::id() % u32::from(BLOCKS)) as u16;
     let mut firsts = (start..start + BLOCKS).map(|block| FIRST + block % BLOCKS * BLOCK_PORTS);
     let take = |first: u16| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?));
@@ -219,8 +221,9 @@ impl Server {
         Err(format!("server not healthy after {limit:?}: {}", self.log_tail()))
     }
 
-    /// Waits until `/version` reports `version` for the cluster and for the storage. A healthy server may
-    /// not have set them yet: etcd changes the storage's version some time after the cluster's is known.
+    /// Waits until `/version` reports `version` for the cluster and for the storage. A healthy
+    /// server may not have set them yet: etcd changes the storage's version some time after the
+    /// cluster's is known.
     pub fn wait_version(&self, version: &str) -> Result<(), String> {
         let wanted = format!("\"etcdcluster\":\"{version}\",\"storage\":\"{version}\"");
         let mut last = String::new();

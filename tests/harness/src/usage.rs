@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-/// User and system time that a process has used so far, in seconds. `/proc` has it only in steps of 10 ms, or without the
-/// threads that have ended.
+/// User and system time that a process has used so far, in seconds. `/proc` has it only in steps of
+/// 10 ms, or without the threads that have ended.
 pub fn cpu_seconds(pid: u32) -> Result<f64, String> {
     let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.cast_signed()));
     let time = clock.and_then(nix::time::clock_gettime);

@@ -73,7 +73,8 @@ impl ApiServer {
         })?
     }
 
-    /// Makes a request as an administrator. `json` is its body, unless it is empty. Any status is a success.
+    /// Makes a request as an administrator. `json` is its body, unless it is empty. Any status is a
+    /// success.
     pub(crate) fn request(&self, method: &str, path: &str, json: &str) -> Result<Response, String> {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--write-out", "\n%{http_code}"]);

@@ -1,6 +1,7 @@
 //! Builds binaries with the Go modules that `conformance/kube` names.
 //!
-//! All of them are compiled with Go's default flags, so they share their compiled packages with each other and with `.ci/lint`.
+//! All of them are compiled with Go's default flags, so they share their compiled packages with
+//! each other and with `.ci/lint`.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,7 +1,8 @@
 //! `cargo xtask kube`: Kubernetes' storage tests, and scenarios in which a real kube-apiserver uses
 //! members of ours.
 //!
-//! Both are built from the Go modules that `conformance/kube` names, which takes many minutes the first time.
+//! Both are built from the Go modules that `conformance/kube` names, which takes many minutes the
+//! first time.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 

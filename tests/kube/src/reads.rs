@@ -1,7 +1,8 @@
 //! The scenario `reads`: an API server fills its cache with `RangeStream`, and answers gets from
 //! that cache.
 //!
-//! If either fails, the API server silently falls back to plain ranges. So only the metrics show which way it has taken.
+//! If either fails, the API server silently falls back to plain ranges. So only the metrics show
+//! which way it has taken.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Three members have kubeadm's flags. Objects are created, listed, watched and updated while each is restarted once.
+//! Three members have kubeadm's flags. Objects are created, listed, watched and updated while each
+//! is restarted once.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

@@ -20,7 +20,8 @@ const QUOTA_BYTES: usize = 32_000_000;
 const MAPS_PER_RETENTION: u32 = 32;
 const RETENTION: Duration = Duration::from_secs(2);
 
-/// Two API servers share a cluster. One fills its quota, is refused, deletes and recovers; the other sees no error.
+/// Two API servers share a cluster. One fills its quota, is refused, deletes and recovers; the
+/// other sees no error.
 pub(crate) fn tenants(setup: &Setup, work: &Path) -> Result<(), String> {
     let cluster = found(setup, work, &["--prefix-quotas=/tenants/* bytes=3MB".to_owned()])?;
     let greedy = start(setup, &cluster, &["--etcd-prefix=/tenants/greedy"], &work.join("greedy"))?;
@@ -46,7 +47,8 @@ pub(crate) fn tenants(setup: &Setup, work: &Path) -> Result<(), String> {
     expect_no_alarm(&cluster)
 }
 
-/// An API server that never compacts writes ten times the quota. No write fails, and its cache ends with the last one.
+/// An API server that never compacts writes ten times the quota. No write fails, and its cache ends
+/// with the last one.
 pub(crate) fn auto_free(setup: &Setup, work: &Path) -> Result<(), String> {
     const COUNT: usize = 20;
     let flags = [

@@ -1,4 +1,5 @@
-//! Runs the tests of the API server's storage in etcd. `conformance/kube/server` makes them start our server.
+//! Runs the tests of the API server's storage in etcd. `conformance/kube/server` makes them start
+//! our server.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A workstation and three machines, with the addresses that the manual uses. `machines.sh` makes them.
+//! A workstation and three machines, with the addresses that the manual uses. `machines.sh` makes
+//! them.
 //!
 //! Commands run as they are written. What differs from real machines is in the folder `stand-ins`.
 
@@ -34,7 +35,8 @@ pub(crate) fn is_isolated() -> bool {
     std::env::var_os(ISOLATED).is_some()
 }
 
-/// Runs this program again in namespaces of its own, so that all its processes, mounts and links end with it.
+/// Runs this program again in namespaces of its own, so that all its processes, mounts and links
+/// end with it.
 pub(crate) fn run_isolated(args: &[&Path]) -> Result<bool> {
     let program = std::env::current_exe().map_err(|e| e.to_string())?;
     // The shell stays as the first process, and reaps the daemons that end.
@@ -81,7 +83,8 @@ impl Machines {
         manage("crash", [name]).map(drop)
     }
 
-    /// Runs commands in a new shell, which ends at the first failure. Returns what they print, errors included.
+    /// Runs commands in a new shell, which ends at the first failure. Returns what they print,
+    /// errors included.
     pub(crate) fn run(&self, name: &str, commands: &str) -> Result<String> {
         let output = manage("run", [name, &PATIENCE.as_secs().to_string(), commands]);
         output.map_err(|why| format!("on {name}:\n{}\n{why}", commands.trim()))

@@ -1,8 +1,9 @@
 //! `cargo xtask manual`: runs the commands of the manual, taken from its pages.
 //!
-//! A [`reader::Reader`] follows the pages on a workstation and three [`machines`]. The chapters of the [`story`] cause each runbook's
-//! problem before, and check the cluster afterwards, while Prometheus watches with the manual's rules. [`harness::page`] says how
-//! a page marks its blocks. A shell block that is neither run nor marked fails the run.
+//! A [`reader::Reader`] follows the pages on a workstation and three [`machines`]. The chapters of
+//! the [`story`] cause each runbook's problem before, and check the cluster afterwards, while
+//! Prometheus watches with the manual's rules. [`harness::page`] says how a page marks its blocks.
+//! A shell block that is neither run nor marked fails the run.
 //!
 //! This needs root, for the namespaces, and the programs in [`NEEDED`].
 

@@ -12,7 +12,8 @@ use crate::{Result, read};
 const RULES: &str = "contrib/monitoring/alerts.yml";
 const RULE_TESTS: &str = "tests/manual/alerts_test.yml";
 const API: &str = "http://127.0.0.1:9090/api/v1";
-/// The manual's cluster has no standby. `crates/etcd/tests/member/standby/` finds the rules' metrics of this kind in one that has.
+/// The manual's cluster has no standby. `crates/etcd/tests/member/standby/` finds the rules'
+/// metrics of this kind in one that has.
 const OF_STANDBYS: [&str; 2] = ["etcd_server_standby_", "etcd_server_learner_data_differs"];
 /// What Grafana would put in the place of the dashboard's variables.
 const VARIABLES: [(&str, &str); 3] =
@@ -61,7 +62,8 @@ pub(crate) fn await_no_alert(machines: &Machines, alerts: &str) -> Result {
     machines.eventually(&finds(&format!("absent(ALERTS{{alertname=~\"{alerts}\"}})"))).map(drop)
 }
 
-/// Checks that each selector of the rules, the dashboard and the page has matched a real series, and that each panel has data.
+/// Checks that each selector of the rules, the dashboard and the page has matched a real series,
+/// and that each panel has data.
 pub(crate) fn check_queries(machines: &Machines) -> Result {
     let rules = format!("curl -sS {API}/rules | jq -r '.data.groups[].rules[].query'");
     let rules = machines.admin(&rules)?;

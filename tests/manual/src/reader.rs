@@ -1,6 +1,7 @@
 //! Follows the pages as a reader would.
 //!
-//! A block runs on the workstation. With a first line such as `# on m1, m2`, it runs on these machines, one after the other.
+//! A block runs on the workstation. With a first line such as `# on m1, m2`, it runs on these
+//! machines, one after the other.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use harness::wait_for;
 use crate::Result;
 use crate::machines::{Machines, PATIENCE, PAUSE, WORKSTATION};
 
-/// Each block runs in a new process. These lines carry the workstation's exported and lowercase variables, and its functions, to the next.
+/// Each block runs in a new process. These lines carry the workstation's exported and lowercase
+/// variables, and its functions, to the next.
 const RESUME_SHELL: &str = ". ~/.shell";
 const SAVE_SHELL: &str = "{ export -p; declare -f; compgen -v | { grep '^[a-z]' || true; } | while read -r V; do declare -p $V; done; } > ~/.shell";
 /// The one error after which replace-member.md tells the reader to repeat a command.
@@ -38,12 +40,14 @@ impl<'a> Reader<'a> {
         type_in(self.machines, commands)
     }
 
-    /// Runs the commands below a heading, with those of its subsections, and returns what they print.
+    /// Runs the commands below a heading, with those of its subsections, and returns what they
+    /// print.
     pub(crate) fn follow(&mut self, page: &'static str, heading: &str) -> Result<String> {
         self.follow_with(page, heading, &[])
     }
 
-    /// Like [`Self::follow`], with texts replaced, where a page says to repeat steps for another member.
+    /// Like [`Self::follow`], with texts replaced, where a page says to repeat steps for another
+    /// member.
     pub(crate) fn follow_with(
         &mut self,
         page: &'static str,

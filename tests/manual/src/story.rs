@@ -1,4 +1,5 @@
-//! The backup of one member; the life of one cluster, from the tutorial through each runbook to the recipes; the move of one of etcd.
+//! The backup of one member; the life of one cluster, from the tutorial through each runbook to the
+//! recipes; the move of one of etcd.
 
 mod backup;
 mod examples;
@@ -84,7 +85,8 @@ fn monitor(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     prometheus::await_no_alert(machines, "Etcd([^S]|Self).*")
 }
 
-/// Waits until the cluster has three voters that take writes, and each of them has the kept keys and the same hash.
+/// Waits until the cluster has three voters that take writes, and each of them has the kept keys
+/// and the same hash.
 fn check_whole(machines: &Machines) -> Result {
     let checks = format!(
         "test $(etcdctl member list | wc -l) = 3

@@ -1,4 +1,5 @@
-//! `cargo xtask peers`: tests a member made of the crates transport and raft in a cluster with etcd.
+//! `cargo xtask peers`: tests a member made of the crates transport and raft in a cluster with
+//! etcd.
 //!
 //! The same scenario is run with each version of etcd. etcd is alone at first, and has compacted
 //! its log. Our member joins as a learner, so it gets a snapshot. It is promoted, and etcd needs it
@@ -137,7 +138,8 @@ impl<'a> Story<'a> {
         self.try_etcdctl(args)?
     }
 
-    /// Runs etcdctl while our member runs. The outer error is our member's, the inner one etcdctl's.
+    /// Runs etcdctl while our member runs. The outer error is our member's, the inner one
+    /// etcdctl's.
     fn try_etcdctl(&mut self, args: &[&str]) -> Result<Result<String, String>, String> {
         let mut command = self.tools.etcdctl(&self.first.endpoint());
         command.args(["--command-timeout=20s"]).args(args);
@@ -235,7 +237,8 @@ impl<'a> Story<'a> {
         let peers = format!("--peer-urls={url}");
         self.etcdctl_retried(&["member", "add", "n3", &peers])?;
         self.ours.run_until("the third member", |ours| ours.members.len() == 3)?;
-        // Our member has no database of its own, but that of etcd at the same log index is equivalent.
+        // Our member has no database of its own, but that of etcd at the same log index is
+        // equivalent.
         self.etcdctl(&["put", "last", "before the snapshot"])?;
         let file = folder.join("n1.snapshot");
         let applied = self.ours.applied;

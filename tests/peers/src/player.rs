@@ -1,4 +1,5 @@
-//! A member without a state machine: it keeps the log in memory, acknowledges entries, and can lead.
+//! A member without a state machine: it keeps the log in memory, acknowledges entries, and can
+//! lead.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -175,7 +176,8 @@ impl Player {
         self.conf_state.voters.contains(&self.config.id)
     }
 
-    /// Uses `file`, a snapshot saved by etcdctl, as the state at `index`, and compacts the log up to there.
+    /// Uses `file`, a snapshot saved by etcdctl, as the state at `index`, and compacts the log up
+    /// to there.
     pub(crate) fn compact(&mut self, file: &Path, index: u64) -> Result<(), String> {
         let bytes = std::fs::read(file).map_err(|e| format!("{}: {e}", file.display()))?;
         let db = bytes.get(..bytes.len().saturating_sub(SNAPSHOT_HASH)).unwrap_or_default();

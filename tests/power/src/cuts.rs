@@ -54,11 +54,13 @@ pub(crate) struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Cuts the power in a phase, and again during the recovery. `name` is that of the images after a failure.
+    /// Cuts the power in a phase, and again during the recovery. `name` is that of the images after
+    /// a failure.
     pub(crate) fn check_cut(&self, phase: &Phase, name: &str, rng: &mut Rng) -> Result {
         let first = Cut::draw(&self.recording.disks, &phase.time, rng);
         let recovery = self.recover_or_save(&first, first.time, name)?;
-        // The disk of a witness is not recorded, so its state at the instant of a second cut is unknown.
+        // The disk of a witness is not recorded, so its state at the instant of a second cut is
+        // unknown.
         if self.recording.witness.is_none() {
             let second = Cut::draw(&recovery.disks, &recovery.time, rng);
             self.recover_or_save(&second, first.time, &format!("{name}-recovery"))?;
@@ -66,7 +68,8 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Succeeds only if a member starts without acknowledged writes. Other failures do not show that a loss would be found.
+    /// Succeeds only if a member starts without acknowledged writes. Other failures do not show
+    /// that a loss would be found.
     pub(crate) fn check_control(&self, rng: &mut Rng) -> Result {
         let mut last = "nothing was lost".into();
         for phase in &self.recording.phases {

@@ -13,7 +13,8 @@ use fastrand::Rng;
 pub(crate) const DISK_BYTES: usize = 1 << 30;
 const BLOCK: usize = 4096;
 const SECTOR: usize = 512;
-/// The superblocks of all three file systems lie below this offset. They are never torn, because the kernel could not mount them.
+/// The superblocks of all three file systems lie below this offset. They are never torn, because
+/// the kernel could not mount them.
 const SUPERBLOCKS_END: usize = 68 << 10;
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
@@ -123,7 +124,8 @@ impl Write {
     }
 }
 
-/// A disk that records its writes and flushes, so that the power can be cut afterwards at any instant.
+/// A disk that records its writes and flushes, so that the power can be cut afterwards at any
+/// instant.
 pub(crate) struct Disk {
     initial: Image,
     pub(crate) current: Image,
@@ -143,7 +145,8 @@ impl Disk {
     }
 
     pub(crate) fn flush(&mut self) {
-        // An acknowledgement, or a write to the other disk, that does not wait for this flush gets time to overtake it.
+        // An acknowledgement, or a write to the other disk, that does not wait for this flush gets
+        // time to overtake it.
         thread::sleep(Duration::from_millis(2));
         self.flushes.push(Instant::now());
     }

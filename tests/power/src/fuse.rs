@@ -1,4 +1,5 @@
-//! Serves a [`Disk`] as a FUSE file system whose root is one regular file. A loop device on that file turns flushes into fsync.
+//! Serves a [`Disk`] as a FUSE file system whose root is one regular file. A loop device on that
+//! file turns flushes into fsync.
 //!
 //! The messages are those of `linux/fuse.h`, version 7.31, on a little-endian host.
 
@@ -63,7 +64,8 @@ fn serve_request(device: &mut File, buffer: &mut [u8], disk: &mut Disk) -> io::R
     device.write_all(&reply)
 }
 
-/// Returns the body of the reply, or `None` for an unsupported operation. Without fallocate, zeros arrive as ordinary writes.
+/// Returns the body of the reply, or `None` for an unsupported operation. Without fallocate, zeros
+/// arrive as ordinary writes.
 fn execute(opcode: u32, mut arguments: &[u8], disk: &mut Disk) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     match opcode {

@@ -1,8 +1,8 @@
 //! The host of the member under test: a mount namespace with file systems on recorded disks.
 //!
-//! The kernel removes the mounts and their loop devices when the last process leaves the namespace, and those processes end with
-//! this one, even after SIGKILL. This process must never enter the namespace or open a file there: it serves the disks, so it
-//! could wait for itself while it exits.
+//! The kernel removes the mounts and their loop devices when the last process leaves the namespace,
+//! and those processes end with this one, even after SIGKILL. This process must never enter the
+//! namespace or open a file there: it serves the disks, so it could wait for itself while it exits.
 
 use std::fs::{self, File};
 use std::io::{self, Read};

@@ -39,7 +39,8 @@ pub(crate) struct Recorder<'a> {
     pub(crate) host: Host,
     /// Where the clients connect.
     pub(crate) endpoint: String,
-    /// A member that was killed before the first phase. It completes the quorum after a cut, but has none of the later writes.
+    /// A member that was killed before the first phase. It completes the quorum after a cut, but
+    /// has none of the later writes.
     pub(crate) witness: Option<Member>,
     writers: Vec<Writer>,
     phases: Vec<Phase>,
@@ -72,7 +73,8 @@ impl<'a> Recorder<'a> {
         Ok(())
     }
 
-    /// Repeats an action until it returns true. The last two repetitions are the phase, since the event may have begun in either.
+    /// Repeats an action until it returns true. The last two repetitions are the phase, since the
+    /// event may have begun in either.
     pub(crate) fn repeat_until(
         &mut self,
         name: &'static str,

@@ -32,7 +32,8 @@ const MIXED: &[usize] = &[30, 300, 3000, 3000, 20_000, 150_000];
 const FREQUENT_SNAPSHOTS: &[&str] =
     &["--snapshot-count=25", "--snapshot-catchup-entries=5", "--max-wals=1"];
 
-/// A member without fsync must lose data. It gets several phases, since the kernel may happen to flush at the end of one.
+/// A member without fsync must lose data. It gets several phases, since the kernel may happen to
+/// flush at the end of one.
 fn control(story: &mut Recorder<'_>) -> Result {
     story.start(&[])?;
     story.cluster.restart(SUBJECT, &["--unsafe-no-fsync"])?;

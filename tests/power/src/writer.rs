@@ -37,7 +37,8 @@ struct Change {
     result: State,
 }
 
-/// Makes one change at a time to keys and a lease of its own, so that at most two states are right at any instant.
+/// Makes one change at a time to keys and a lease of its own, so that at most two states are right
+/// at any instant.
 pub(crate) struct Writer {
     /// The prefix of its keys, and the ID of its lease.
     id: i64,
@@ -129,7 +130,8 @@ impl Writer {
         Ok(header)
     }
 
-    /// Checks that a member has all that was acknowledged before `cut`, and all or nothing of a change that was in flight.
+    /// Checks that a member has all that was acknowledged before `cut`, and all or nothing of a
+    /// change that was in flight.
     pub(crate) fn check(&self, client: &Client, cut: Instant) -> Result {
         let key = Bytes::from(format!("{}/", self.id));
         let request = pb::RangeRequest { range_end: prefix_end(&key), key, ..Default::default() };

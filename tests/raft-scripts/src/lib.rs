@@ -1,7 +1,7 @@
 //! Finds etcd's Raft scripts, which describe in text what the Raft library does.
 //!
-//! They come from the Go module `go.etcd.io/raft/v3`, which the tool `go` downloads once. `scripts.txt` names those that
-//! the project runs.
+//! They come from the Go module `go.etcd.io/raft/v3`, which the tool `go` downloads once.
+//! `scripts.txt` names those that the project runs.
 
 use std::fs;
 use std::path::{Path, PathBuf};

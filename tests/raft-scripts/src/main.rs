@@ -29,8 +29,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the scripts. Prints the first difference of each that fails and, at the end, `N passed, N failed`. True if there are
-/// scripts and all have passed.
+/// Runs the scripts. Prints the first difference of each that fails and, at the end,
+/// `N passed, N failed`. True if there are scripts and all have passed.
 fn run(scripts: &[Script]) -> bool {
     let mut failed = 0;
     for Script { name, text } in scripts {

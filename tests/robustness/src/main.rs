@@ -34,7 +34,8 @@ const USAGE: &str =
 /// The timeout of a round, which normally takes two minutes.
 const ROUND_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The number of scenarios in a round: four loads on clusters of one and of three members, and the regressions.
+/// The number of scenarios in a round: four loads on clusters of one and of three members, and the
+/// regressions.
 const SCENARIOS: usize = 8 + 10;
 
 /// The number of attempts for an inconclusive scenario.

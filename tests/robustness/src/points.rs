@@ -70,7 +70,8 @@ const POINTS: [(&str, Trigger); 32] = [
     ("applyBeforeOpenSnapshot", Trigger::Snapshot),
 ];
 
-/// Triggers all failpoints. Each is a case, and so is the comparison of the members' data at the end.
+/// Triggers all failpoints. Each is a case, and so is the comparison of the members' data at the
+/// end.
 pub(crate) fn run(binary: &Path, work: &Path, outcome: &mut Outcome) -> Result<(), String> {
     let folder = work.join("points");
     fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;

@@ -133,7 +133,8 @@ fn note(scenario: &mut Scenario, line: &str, text: &str) {
     }
 }
 
-/// Returns the text of a line that go-cmp marks with `-` or `+`. After the sign it prints either a space or a no-break space.
+/// Returns the text of a line that go-cmp marks with `-` or `+`. After the sign it prints either a
+/// space or a no-break space.
 fn difference(text: &str) -> Option<&str> {
     Some(text.strip_prefix(['-', '+'])?.strip_prefix([' ', '\u{a0}'])?.trim())
 }

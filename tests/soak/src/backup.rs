@@ -68,7 +68,8 @@ impl Backup {
         Ok(())
     }
 
-    /// Checks that the backup has missed no revision, that its store is intact, and that a restore has the cluster's hash.
+    /// Checks that the backup has missed no revision, that its store is intact, and that a restore
+    /// has the cluster's hash.
     pub(crate) fn finish(mut self, members: &Members) -> Result {
         self.check_running()?;
         let revision = members.revision(SURVIVOR)? as f64;

@@ -16,7 +16,8 @@ use crate::members::{COUNT, Members, SURVIVOR};
 
 /// How long a member is dead or paused: sometimes less than an election timeout, and mostly more.
 const ABSENCE_MILLIS: Range<u64> = 300..4000;
-/// The time after a leader change. It is long enough for leases to expire, and much shorter than [`crate::DAY`].
+/// The time after a leader change. It is long enough for leases to expire, and much shorter than
+/// [`crate::DAY`].
 const CALM_MILLIS: Range<u64> = 6000..12_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +54,8 @@ impl Disturbances {
         Ok(Self { random, upcoming: Vec::new(), counts: BTreeMap::new(), log })
     }
 
-    /// Changes the leader, leaves the cluster alone for a while, disturbs one member, and waits until that serves again.
+    /// Changes the leader, leaves the cluster alone for a while, disturbs one member, and waits
+    /// until that serves again.
     pub(crate) fn disturb(&mut self, members: &mut Members, now: Duration) -> Result {
         if self.upcoming.is_empty() {
             self.upcoming.extend(KINDS);

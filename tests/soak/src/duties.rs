@@ -39,7 +39,8 @@ impl Sign {
         Ok(Self::Line { logs: logs.collect::<io::Result<_>>()?, texts })
     }
 
-    /// Whether it has appeared since the last call. `pages` keeps the metrics of each port for other signs.
+    /// Whether it has appeared since the last call. `pages` keeps the metrics of each port for
+    /// other signs.
     fn has_appeared(&mut self, pages: &mut BTreeMap<u16, Option<Metrics>>) -> io::Result<bool> {
         let mut has_appeared = false;
         match self {

@@ -1,4 +1,5 @@
-//! Runs `conformance/go/cmd/soakclient`, which checks writes and watches, and churns connections, watches and leases.
+//! Runs `conformance/go/cmd/soakclient`, which checks writes and watches, and churns connections,
+//! watches and leases.
 
 use std::fs::{self, File};
 use std::io::Write as _;

@@ -1,4 +1,5 @@
-//! Sends the load of a small Kubernetes cluster, round after round, over the same connections and watches.
+//! Sends the load of a small Kubernetes cluster, round after round, over the same connections and
+//! watches.
 
 use std::rc::Rc;
 use std::sync::mpsc;
@@ -16,7 +17,8 @@ use crate::members::runtime;
 
 const NODES: u64 = 100;
 const ROUND: Duration = Duration::from_secs(60);
-/// Events last twice as long. Each new leader renews all leases, as in etcd, so longer ones would never expire here.
+/// Events last twice as long. Each new leader renews all leases, as in etcd, so longer ones would
+/// never expire here.
 const EVENT_PERIOD: Duration = Duration::from_secs(2);
 
 pub(crate) struct Kubernetes {

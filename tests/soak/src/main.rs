@@ -1,4 +1,5 @@
-//! `cargo xtask soak`: runs a cluster and its backup for a long time, and fails if anything is lost, stops or keeps growing.
+//! `cargo xtask soak`: runs a cluster and its backup for a long time, and fails if anything is
+//! lost, stops or keeps growing.
 //!
 //! `members` and `backup` are the processes under test. `kubernetes` and `go_client` load them and
 //! check their responses, while `disturbances` kills, pauses and replaces members. `samples`

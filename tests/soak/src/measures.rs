@@ -66,7 +66,8 @@ impl Measure {
         }
         let mut is_rising = keeps_rising(levels, noise);
         if self == Self::Cpu {
-            // On a machine that gets busier, all work takes more CPU time. The client's work is constant, so it is the control.
+            // On a machine that gets busier, all work takes more CPU time. The client's work is
+            // constant, so it is the control.
             let ratios = by_quarter(samples, run, |part| cpu_per(part, |it| it.client_cpu))?;
             is_rising &= keeps_rising(ratios, noise_factor(run) * self.noise(ratios[0]));
         }

@@ -24,13 +24,15 @@ pub(crate) fn quarters(run: Duration) -> [Range<Duration>; 4] {
     [0, 1, 2, 3].map(|number| start + number * length..start + (number + 1) * length)
 }
 
-/// How much noisier the levels of a short run are. The error of a level falls with the square root of its number of samples.
+/// How much noisier the levels of a short run are. The error of a level falls with the square root
+/// of its number of samples.
 pub(crate) fn noise_factor(run: Duration) -> f64 {
     let [first, ..] = quarters(run);
     STEADY_QUARTER.div_duration_f64(first.end - first.start).sqrt().max(1.0)
 }
 
-/// Bursts and backlogs only add to what a process holds, so a low quantile shows best what it never gives back.
+/// Bursts and backlogs only add to what a process holds, so a low quantile shows best what it never
+/// gives back.
 pub(crate) fn lower_quartile(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<_> = values.collect();
     values.sort_by(f64::total_cmp);

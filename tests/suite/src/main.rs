@@ -7,7 +7,8 @@
 //! not pass, with a reason for each, and those that take long. A test that is listed as failing but
 //! passes is a failure, so that the list shrinks.
 //!
-//! The package `integration` runs only if it is named. Its tests use Go's client instead of etcdctl.
+//! The package `integration` runs only if it is named. Its tests use Go's client instead of
+//! etcdctl.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 

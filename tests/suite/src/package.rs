@@ -1,7 +1,8 @@
 //! One package of etcd's tests: builds it, runs its tests, and compares the results with its list.
 //!
-//! The tests use fixed ports, so each has its own network namespace where the machine permits it. Elsewhere
-//! there is only one worker. Each test runs in a process of its own, so that a panic ends only that test.
+//! The tests use fixed ports, so each has its own network namespace where the machine permits it.
+//! Elsewhere there is only one worker. Each test runs in a process of its own, so that a panic ends
+//! only that test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::symlink;
@@ -22,15 +23,16 @@ use super::report::Report;
 
 /// The timeout of a process, which runs one test with all its subtests.
 const LIMIT: Duration = Duration::from_secs(600);
-/// This test finds the address of its host by connecting a UDP socket to a public address, so it runs
-/// only in a network namespace. No other test gets a default route, because a server derives its
-/// default advertised URLs from it.
+/// This test finds the address of its host by connecting a UDP socket to a public address, so it
+/// runs only in a network namespace. No other test gets a default route, because a server derives
+/// its default advertised URLs from it.
 const NEEDS_ROUTE: &str = "TestEtcdPeerLocalAddr";
 /// The tests read this file of etcd's repository two directories above their working directory.
 const SAMPLE: &str = "etcd.conf.yml.sample";
 /// The tests that etcd runs with embedded servers.
 pub(super) const INTEGRATION: &str = "integration";
-/// Their Go packages. The others test Go's embedded server, proxy or v2 store, and would never start our binary.
+/// Their Go packages. The others test Go's embedded server, proxy or v2 store, and would never
+/// start our binary.
 const INTEGRATION_PACKAGES: [&str; 9] = [
     "integration",
     "integration/clientv3",
@@ -208,8 +210,9 @@ impl Package {
         report
     }
 
-    /// Runs a test again if it has failed, and replaces its report. Most tests have deadlines of a few
-    /// seconds, which they can miss beside other tests. CI's summary repeats the line with `!!`.
+    /// Runs a test again if it has failed, and replaces its report. Most tests have deadlines of a
+    /// few seconds, which they can miss beside other tests. CI's summary repeats the line with
+    /// `!!`.
     pub(super) fn repeat_if_failed(&self, job: &Job, report: &mut Report, alone: &Alone) {
         if report.unexpected(&self.known).next().is_none() {
             return;
@@ -310,8 +313,8 @@ fn build_integration(tools: &Tools, server: &Path) -> Result<Vec<Binary>, String
     INTEGRATION_PACKAGES.into_iter().map(build).collect()
 }
 
-/// Links the sample configuration of etcd 3.6, from the module of the benchmark tool. The module of the
-/// tests does not have the file.
+/// Links the sample configuration of etcd 3.6, from the module of the benchmark tool. The module of
+/// the tests does not have the file.
 fn link_sample(tools: &Tools, link: &Path) -> Result<(), String> {
     let mut list = Command::new("go");
     list.current_dir(tools.source.join("benchmark"));

@@ -1,6 +1,8 @@
-//! Addresses that are known before a server listens on them, and that no other test can take meanwhile.
+//! Addresses that are known before a server listens on them, and that no other test can take
+//! meanwhile.
 //!
-//! A port that was bound and released may go to any other socket of the machine. These types keep theirs bound.
+//! A port that was bound and released may go to any other socket of the machine. These types keep
+//! theirs bound.
 
 use std::fmt;
 use std::io;
@@ -10,13 +12,15 @@ use std::sync::Arc;
 
 use socket2::{Domain, Socket, Type};
 
-/// The ports of a [`Host`]: above the privileged ones and etcd's defaults, and below the ephemeral ones.
+/// The ports of a [`Host`]: above the privileged ones and etcd's defaults, and below the ephemeral
+/// ones.
 const PORTS: Range<u16> = 4000..32768;
 
 /// A port that is reserved on all addresses of this machine.
 ///
-/// It refuses connections unless a server listens on it. A server can do so if it sets `SO_REUSEADDR`, as all of ours and
-/// Rust's listeners do. The system gives the port to no socket that asks for just any port.
+/// It refuses connections unless a server listens on it. A server can do so if it sets
+/// `SO_REUSEADDR`, as all of ours and Rust's listeners do. The system gives the port to no socket
+/// that asks for just any port.
 #[derive(Debug)]
 pub struct Port {
     _socket: Socket,
@@ -28,7 +32,8 @@ impl Port {
         let socket = bind((Ipv6Addr::UNSPECIFIED, 0).into())
             .or_else(|_| bind((Ipv4Addr::UNSPECIFIED, 0).into()))
             .expect("a port");
-        // The option is set after binding, so that the system has chosen a port that no other socket shares.
+        // The option is set after binding, so that the system has chosen a port that no other
+        // socket shares.
         socket.set_reuse_address(true).expect("an option of TCP");
         let address = socket.local_addr().expect("an address").as_socket();
         Self { _socket: socket, number: address.expect("an address of IP").port() }
@@ -53,10 +58,11 @@ fn bind(address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// A loopback address that belongs to one test until the last clone is dropped, so the test can choose its ports.
+/// A loopback address that belongs to one test until the last clone is dropped, so the test can
+/// choose its ports.
 ///
-/// All of 127.0.0.0/8 is this machine. The address contains the number of a reserved port, which makes it unique among
-/// all processes.
+/// All of 127.0.0.0/8 is this machine. The address contains the number of a reserved port, which
+/// makes it unique among all processes.
 #[derive(Clone, Debug)]
 pub struct Host(Arc<Port>);
 
@@ -68,7 +74,8 @@ impl Host {
     /// `host:port`.
     ///
     /// # Panics
-    /// If only root may bind the port, if the system may give it to another socket, or if an etcd may have it on all addresses.
+    /// If only root may bind the port, if the system may give it to another socket, or if an etcd
+    /// may have it on all addresses.
     pub fn address(&self, port: u16) -> String {
         assert!(PORTS.contains(&port), "choose a port in {PORTS:?}, not {port}");
         format!("{self}:{port}")

@@ -154,7 +154,8 @@ fn alternative_name(name: &str) -> SanType {
 /// Names of the loopback address.
 pub const HERE: &[&str] = &["localhost", "127.0.0.1"];
 
-/// A key on the curve P-256, which tests also use for ES256. rcgen's default depends on its release.
+/// A key on the curve P-256, which tests also use for ES256. rcgen's default depends on its
+/// release.
 pub fn new_key() -> KeyPair {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }

@@ -60,7 +60,8 @@ pub trait Member: Send + Sized + 'static {
     /// All that is needed to start one member.
     type Launch: Send + 'static;
 
-    /// `initial` are the members that it is told about. `state` is `new` or `existing`, as for `--initial-cluster-state`.
+    /// `initial` are the members that it is told about. `state` is `new` or `existing`, as for
+    /// `--initial-cluster-state`.
     fn launch(
         settings: &Self::Settings,
         place: Place,
@@ -77,7 +78,8 @@ pub trait Member: Send + Sized + 'static {
 
 /// Members on an address and in a directory of their own.
 pub struct Cluster<M: Member> {
-    /// By their numbers; `None` for one that does not run. They are dropped before their address and directory.
+    /// By their numbers; `None` for one that does not run. They are dropped before their address
+    /// and directory.
     members: Vec<Option<M>>,
     settings: <M::Settings as ToOwned>::Owned,
     pub host: Host,
@@ -130,7 +132,8 @@ impl<M: Member> Cluster<M> {
         M::launch(self.settings.borrow(), self.place(number), &initial, state)
     }
 
-    /// Starts a member of a cluster that exists and has `size` members: one that has stopped, or one that was added.
+    /// Starts a member of a cluster that exists and has `size` members: one that has stopped, or
+    /// one that was added.
     pub fn run(&mut self, number: usize, size: usize) {
         self.insert(number, M::start(self.launch(number, size, "existing")));
     }

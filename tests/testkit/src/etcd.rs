@@ -1,4 +1,5 @@
-//! Members of this project's server, as processes or embedded, and clients that share no code with them.
+//! Members of this project's server, as processes or embedded, and clients that share no code with
+//! them.
 
 mod calls;
 mod client;

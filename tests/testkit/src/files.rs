@@ -94,7 +94,8 @@ fn copy_file(from: &Path, to: &Path) {
     let mut block = vec![0; BLOCK];
     let mut offset = 0;
     while offset < len {
-        // Asks the kernel where the next data is. A file system that does not know reports data everywhere.
+        // Asks the kernel where the next data is. A file system that does not know reports data
+        // everywhere.
         let position = rustix::fs::seek(&source, rustix::fs::SeekFrom::Data(offset));
         let Ok(start) = position else { return };
         offset = start;

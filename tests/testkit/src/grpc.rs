@@ -1,7 +1,7 @@
 //! A gRPC client on `h2`. It shares no code with the server, and never retries an RPC.
 //!
-//! A [`Connection`] opens a [`Call`], which sends and receives messages. A test can also send bytes that are no message, and
-//! requests that are not gRPC.
+//! A [`Connection`] opens a [`Call`], which sends and receives messages. A test can also send bytes
+//! that are no message, and requests that are not gRPC.
 
 use std::fmt;
 
@@ -68,7 +68,8 @@ pub struct Windows {
 pub struct Connection(SendRequest<Bytes>);
 
 impl Connection {
-    /// Speaks HTTP/2 on a socket. Also returns the task that drives the connection: aborting it closes the socket.
+    /// Speaks HTTP/2 on a socket. Also returns the task that drives the connection: aborting it
+    /// closes the socket.
     pub async fn over<S>(socket: S, windows: Windows) -> Result<(Self, JoinHandle<()>), Failure>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -86,7 +87,8 @@ impl Connection {
         Ok((Self(sender), driver))
     }
 
-    /// Opens a call without sending a message. A `content-type` in the metadata replaces the fields that gRPC requires.
+    /// Opens a call without sending a message. A `content-type` in the metadata replaces the fields
+    /// that gRPC requires.
     pub async fn open(&self, path: &str, metadata: &[(&str, &str)]) -> Result<Call, Failure> {
         let mut head = Request::post(format!("http://etcd{path}"));
         if !metadata.iter().any(|(name, _)| *name == "content-type") {
@@ -124,7 +126,8 @@ pub struct Encoded {
     pub bytes: Bytes,
 }
 
-/// An open call. If a wait for a message is cancelled, the part of the message that has arrived is kept.
+/// An open call. If a wait for a message is cancelled, the part of the message that has arrived is
+/// kept.
 #[derive(Debug)]
 pub struct Call {
     request: SendStream<Bytes>,

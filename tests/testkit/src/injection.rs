@@ -30,7 +30,8 @@ impl Injection {
         Self::on_files(pid, &[], calls, fault)
     }
 
-    /// Like [`Injection::start`], for the calls on these files only, unless there is none. Their paths must be canonical.
+    /// Like [`Injection::start`], for the calls on these files only, unless there is none. Their
+    /// paths must be canonical.
     pub fn on_files(pid: u32, files: &[PathBuf], calls: &str, fault: &str) -> Result<Self, String> {
         let mut strace = Command::new("strace");
         strace.args(["-f", "-p", &pid.to_string()]);
@@ -38,8 +39,8 @@ impl Injection {
         Self::attach(strace, calls, fault)
     }
 
-    /// Like [`Injection::start`], for the threads with these names only. strace stops a thread at each of its system calls, which
-    /// would hold up a busy one.
+    /// Like [`Injection::start`], for the threads with these names only. strace stops a thread at
+    /// each of its system calls, which would hold up a busy one.
     pub fn on_threads(pid: u32, names: &[&str], calls: &str, fault: &str) -> Result<Self, String> {
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_err(|e| e.to_string())?;
         let mut strace = Command::new("strace");

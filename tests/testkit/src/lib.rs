@@ -1,13 +1,14 @@
 //! Test utilities shared by several crates. It is a dev-dependency everywhere except in `harness`,
 //! and is never published.
 //!
-//! A [`Cluster`] gives its members addresses and directories, and starts and stops them. The type of its [`Member`] says
-//! how they run: the module `etcd` has one for processes and one for embedded members. Tests without a cluster take a
-//! [`Host`] or a [`Port`] that no other test can get, and a [`Scratch`] directory. [`eventually`] waits for a condition.
+//! A [`Cluster`] gives its members addresses and directories, and starts and stops them. The type
+//! of its [`Member`] says how they run: the module `etcd` has one for processes and one for
+//! embedded members. Tests without a cluster take a [`Host`] or a [`Port`] that no other test can
+//! get, and a [`Scratch`] directory. [`eventually`] waits for a condition.
 //!
-//! [`Wait`] and the modules [`process`], [`injection`], `authority` and `grpc` lie below both this cluster and that of
-//! `harness`. They return errors, because the programs that use `harness` report a failed case and go on. A test turns such an
-//! error into its failure with [`must`].
+//! [`Wait`] and the modules [`process`], [`injection`], `authority` and `grpc` lie below both this
+//! cluster and that of `harness`. They return errors, because the programs that use `harness`
+//! report a failed case and go on. A test turns such an error into its failure with [`must`].
 
 mod address;
 mod allocator;
@@ -37,7 +38,8 @@ pub use request::{http, http_with};
 pub use skip::skip;
 pub use wait::{Attempt, PATIENCE, Wait, eventually, eventually_within, wait_for};
 
-/// Fails the test with the text of an error. Unlike `expect`, this keeps the lines of a log in the error apart.
+/// Fails the test with the text of an error. Unlike `expect`, this keeps the lines of a log in the
+/// error apart.
 #[track_caller]
 pub fn must<T>(result: Result<T, String>) -> T {
     match result {

@@ -104,8 +104,8 @@ impl Process {
         self.child.0.id()
     }
 
-    /// Reads the log up to the next line that is wanted; `None` if the log ends before. If neither happens within
-    /// [`PATIENCE`], the error contains the log.
+    /// Reads the log up to the next line that is wanted; `None` if the log ends before. If neither
+    /// happens within [`PATIENCE`], the error contains the log.
     pub fn wait_for_line(
         &mut self,
         is_wanted: impl Fn(&str) -> bool,

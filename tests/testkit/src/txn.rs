@@ -1,6 +1,7 @@
 //! Deeply nested transactions.
 
-/// Wraps an encoded transaction in others until there are `count` levels. It does not recurse, so any depth works.
+/// Wraps an encoded transaction in others until there are `count` levels. It does not recurse, so
+/// any depth works.
 pub fn nest_txn(mut message: Vec<u8>, count: usize) -> Vec<u8> {
     for _ in 1..count {
         for tag in [0x22, 0x12] {

@@ -14,7 +14,8 @@ pub fn eventually<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
     eventually_within(PATIENCE, what, look)
 }
 
-/// Like [`eventually`], for a condition that a timeout of the product would also bring about after `limit`.
+/// Like [`eventually`], for a condition that a timeout of the product would also bring about after
+/// `limit`.
 #[track_caller]
 pub fn eventually_within<T>(limit: Duration, what: &str, look: impl FnMut() -> Option<T>) -> T {
     let Some(found) = wait_for(limit, PAUSE, look) else { panic!("waited in vain: {what}") };

@@ -197,7 +197,8 @@ fn play_on_all(mut burst: Burst, twins: &[Twin]) -> Result<(Burst, Vec<Result<Du
     }
 }
 
-/// Calls `work` for each job and its index on a thread of its own, and returns the results in the order of the jobs.
+/// Calls `work` for each job and its index on a thread of its own, and returns the results in the
+/// order of the jobs.
 fn side_by_side<Job: Sync, T: Send>(
     jobs: &[Job],
     work: impl Fn(usize, &Job) -> Result<T> + Sync,

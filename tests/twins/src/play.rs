@@ -144,8 +144,8 @@ impl Play {
         }
     }
 
-    /// Opens the watchers of one connection, and waits until each has had an event. Their ranges differ, so a proxy cannot
-    /// serve them with one watch.
+    /// Opens the watchers of one connection, and waits until each has had an event. Their ranges
+    /// differ, so a proxy cannot serve them with one watch.
     async fn watch(&self, number: usize) -> Result {
         let client = self.client(number);
         let count = self.burst.count.div_ceil(self.burst.connections);

@@ -179,14 +179,16 @@ impl Burst {
 
     /// Gives a burst that was drawn a size and a shape that etcd can serve.
     fn fit(mut self, cell: Cell) -> Self {
-        // For a call, a member of etcd may need the client's connection, one to the leader, and an idle one of an earlier burst.
+        // For a call, a member of etcd may need the client's connection, one to the leader, and an
+        // idle one of an earlier burst.
         let calls_max = cell.files / 3;
         let leases = GRANTS_PER_SECOND * cell.ttl_seconds() as usize;
         let bytes_max = cell.bytes_per_second.map_or(usize::MAX, |bytes| 2 * bytes);
         let count = self.count.min(calls_max);
         self.count = match self.kind {
             Kind::Calls(Call::LargePut) => count.min(bytes_max / LARGE_BYTES),
-            // etcd checks all passwords at once. With hundreds, its heartbeats are so late that it loses the leadership.
+            // etcd checks all passwords at once. With hundreds, its heartbeats are so late that it
+            // loses the leadership.
             Kind::Calls(Call::Login) if self.member == LEADER => count.min(100),
             // Each of them reads all keys.
             Kind::Calls(Call::Compaction) => count / 50,

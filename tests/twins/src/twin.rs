@@ -90,7 +90,8 @@ impl Twin {
         let files = cell.files.to_string();
         for number in 0..cell.members {
             let server = servers[lineup.members[number % 2]].display().to_string();
-            // Some limits apply to each reactor, so more reactors on a larger machine would hide them.
+            // Some limits apply to each reactor, so more reactors on a larger machine would hide
+            // them.
             let threads = ("ETCD_FRONT_DOOR_THREADS", "1");
             let variables = [("SERVER", server.as_str()), ("FILES", files.as_str()), threads];
             twin.cluster.launch_with(number, &[], &variables)?;
@@ -139,7 +140,8 @@ impl Twin {
         Ok(())
     }
 
-    /// Waits until the right member leads, and until `member` has applied all that earlier bursts have left.
+    /// Waits until the right member leads, and until `member` has applied all that earlier bursts
+    /// have left.
     pub(crate) fn settle(&self, member: usize) -> Result {
         let wait = Wait::new(PATIENCE / 2);
         block_on(async {

@@ -17,10 +17,12 @@ use crate::resource::Resource;
 use crate::values::Values;
 use crate::write_log::{Entry, WriteLog};
 
-/// While reads wait for a cache, it asks for progress at most this often. They wait for at most the limit.
+/// While reads wait for a cache, it asks for progress at most this often. They wait for at most the
+/// limit.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 const PROGRESS_LIMIT: Duration = Duration::from_secs(3);
-/// A watch is stuck if it gets neither an event nor a progress notification in more rounds than this.
+/// A watch is stuck if it gets neither an event nor a progress notification in more rounds than
+/// this.
 const SILENT_ROUNDS_MAX: u32 = 5;
 
 pub(crate) struct Cache {
@@ -164,8 +166,8 @@ impl Cache {
         self.wait_for(client, revision).await
     }
 
-    /// The `mod_revision` of an object at this revision or a later one, or 0 if it does not exist. Returns `None` if the
-    /// watch does not get that far in time.
+    /// The `mod_revision` of an object at this revision or a later one, or 0 if it does not exist.
+    /// Returns `None` if the watch does not get that far in time.
     pub(crate) async fn look_up(&self, client: &Client, key: &str, revision: i64) -> Option<i64> {
         self.wait_for(client, revision).await.ok()?;
         let found = self.objects.borrow().get(key.as_bytes()).copied().unwrap_or(0);
@@ -176,8 +178,9 @@ impl Cache {
         self.end.borrow().is_some()
     }
 
-    /// Checks the events since the last call, forgets them, and returns the revision that the watch has reached. A member
-    /// may have ended the watch with an error, but nothing may be missing before that.
+    /// Checks the events since the last call, forgets them, and returns the revision that the watch
+    /// has reached. A member may have ended the watch with an error, but nothing may be missing
+    /// before that.
     pub(crate) fn check_round(&self, write_log: &WriteLog) -> Result<i64> {
         let reached = match &*self.end.borrow() {
             None => *self.revision.borrow(),

@@ -1,4 +1,5 @@
-//! The API servers: each has its own member and a connection for each resource, and sends what Kubernetes sends.
+//! The API servers: each has its own member and a connection for each resource, and sends what
+//! Kubernetes sends.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,7 +28,8 @@ const PUTS_AT_ONCE: usize = 64;
 /// What has become of a request.
 #[derive(Debug)]
 pub struct Answer {
-    /// For a write, the time since it was due. A failure counts as [`PATIENCE`], so that refusing is never fast.
+    /// For a write, the time since it was due. A failure counts as [`PATIENCE`], so that refusing
+    /// is never fast.
     pub write_took: Option<Duration>,
     /// The same for a get.
     pub get_took: Option<Duration>,
@@ -124,7 +126,8 @@ impl ApiServer {
         self.caches.get(&resource).filter(|_| self.release == Release::V1_38)
     }
 
-    /// The lease for a new event. It is shared for half a period and lasts two, so that events expire within the run.
+    /// The lease for a new event. It is shared for half a period and lasts two, so that events
+    /// expire within the run.
     async fn lease(&self, period: Duration) -> Result<i64> {
         let mut shared = self.event_lease.lock().await;
         if let Some(lease) = &mut *shared
@@ -143,8 +146,8 @@ impl ApiServer {
 }
 
 impl ControlPlane {
-    /// Stores the first objects, and starts the API servers. `connect` opens a connection for the API server with this
-    /// number. Events last for two periods.
+    /// Stores the first objects, and starts the API servers. `connect` opens a connection for the
+    /// API server with this number. Events last for two periods.
     pub async fn start(
         connect: impl AsyncFn(usize) -> Result<Client>,
         release: Release,
@@ -172,8 +175,8 @@ impl ControlPlane {
         Ok(plane)
     }
 
-    /// Puts the objects one by one and in a mixed order. Large transactions would be faster, but etcd keeps its
-    /// last entries in memory, which would distort that row.
+    /// Puts the objects one by one and in a mixed order. Large transactions would be faster, but
+    /// etcd keeps its last entries in memory, which would distort that row.
     async fn store(&self, client: &Client, nodes: u64) -> Result {
         let stored = |it: Resource| (0..it.stored(nodes)).map(move |number| it.object(number));
         let mut objects: Vec<_> = Resource::all().flat_map(stored).collect();
@@ -340,7 +343,8 @@ impl ControlPlane {
         Ok(found.mod_revision)
     }
 
-    /// The same from a cache, once that has reached `revision`. If it does not in time, the server is asked.
+    /// The same from a cache, once that has reached `revision`. If it does not in time, the server
+    /// is asked.
     async fn read_cached(
         &self,
         client: &Client,
@@ -359,7 +363,8 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Claims the round, and compacts to the revision of the previous one. The first round has none.
+    /// Claims the round, and compacts to the revision of the previous one. The first round has
+    /// none.
     async fn compact(&self, client: &Client) -> Result {
         let mut rounds = self.compactions.lock().await;
         let unclaimed = Compare::version(COMPACTION_KEY, Comparison::Equal, rounds.version);
@@ -421,7 +426,8 @@ impl ControlPlane {
         }
         self.objects.get_mut().retain(|object, _| object.resource != Resource::Events);
         for server in &mut self.servers {
-            // Its member may be down. A watch that is not renewed in the next rounds either counts as stuck.
+            // Its member may be down. A watch that is not renewed in the next rounds either counts
+            // as stuck.
             let _ = server.renew_caches(&self.values).await;
         }
         Ok(())

@@ -30,7 +30,8 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The release of Kubernetes whose requests are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Release {
-    /// Gets and failed transactions read their objects from the server, and watches ask for previous values.
+    /// Gets and failed transactions read their objects from the server, and watches ask for
+    /// previous values.
     V1_37,
     /// The API servers read objects from their caches, and watches do not ask for previous values.
     #[default]

@@ -6,8 +6,8 @@ use crate::Result;
 
 const PAGE_KEYS: i64 = 500;
 
-/// Calls `visit` for each key with this prefix. Later pages name the revision of the first. The keys must ascend, and each
-/// page must have the exact count of the keys that remain.
+/// Calls `visit` for each key with this prefix. Later pages name the revision of the first. The
+/// keys must ascend, and each page must have the exact count of the keys that remain.
 pub async fn in_pages(
     client: &Client,
     prefix: &str,

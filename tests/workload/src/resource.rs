@@ -52,8 +52,9 @@ impl Resource {
         }
     }
 
-    /// The number of objects at the start. A real cluster has 10 to 30 pods for each node, 90 to 180 events and 3 to 16
-    /// other objects. With fewer, a run is ready within seconds, and three members fit on a small machine.
+    /// The number of objects at the start. A real cluster has 10 to 30 pods for each node, 90 to
+    /// 180 events and 3 to 16 other objects. With fewer, a run is ready within seconds, and three
+    /// members fit on a small machine.
     pub(crate) fn stored(self, nodes: u64) -> u64 {
         match self {
             Self::Leases | Self::Nodes | Self::Pods => nodes,

@@ -1,11 +1,13 @@
-//! The requests of a Kubernetes cluster with their times. They depend only on its size, the duration and a seed.
+//! The requests of a Kubernetes cluster with their times. They depend only on its size, the
+//! duration and a seed.
 
 use std::time::Duration;
 
 use crate::resource::{OTHERS, Object, Resource};
 
 pub const API_SERVERS: usize = 3;
-/// A run has this many periods. Each stands for five minutes of a real cluster, and has one burst and one compaction.
+/// A run has this many periods. Each stands for five minutes of a real cluster, and has one burst
+/// and one compaction.
 pub const PERIODS: u32 = 4;
 
 /// For each node: the seconds between updates of its Lease object, status reports, pod
@@ -62,8 +64,9 @@ pub fn schedule(nodes: u64, duration: Duration, seed: u64) -> Vec<(Duration, Req
     planner.requests
 }
 
-/// The requests of one round of an endless run, in which each round continues with the pods and events of the one before.
-/// The names of pods come back after a while, so that failed deletions do not add up.
+/// The requests of one round of an endless run, in which each round continues with the pods and
+/// events of the one before. The names of pods come back after a while, so that failed deletions do
+/// not add up.
 pub fn schedule_round(
     nodes: u64,
     duration: Duration,
@@ -95,8 +98,9 @@ impl Planner {
         }
     }
 
-    /// Pods are numbered by age, and the oldest is replaced. Many are on their way at once, each with a second between its
-    /// writes: creation, binding and three statuses; later the mark of deletion, a status and the deletion.
+    /// Pods are numbered by age, and the oldest is replaced. Many are on their way at once, each
+    /// with a second between its writes: creation, binding and three statuses; later the mark of
+    /// deletion, a status and the deletion.
     fn replacements(&mut self, nodes: u64) {
         let rate = nodes as f64 / REPLACEMENT_SECONDS;
         let in_a_second = rate.ceil() as u64;
@@ -142,7 +146,8 @@ impl Planner {
         }
     }
 
-    /// Numbered times at this rate. Each lies at a random place in its own slot, so different series are not in step.
+    /// Numbered times at this rate. Each lies at a random place in its own slot, so different
+    /// series are not in step.
     fn spread(&mut self, rate: f64) -> Vec<(u64, f64)> {
         let count = (rate * self.seconds).round() as u64;
         let slot = self.seconds / count as f64;
@@ -153,7 +158,8 @@ impl Planner {
         self.seconds / f64::from(PERIODS)
     }
 
-    /// Moves evenly spread times so that each period ends with a burst. Their order and their mean rate stay.
+    /// Moves evenly spread times so that each period ends with a burst. Their order and their mean
+    /// rate stay.
     fn in_bursts(&self, time: f64) -> f64 {
         let periods = time / self.period();
         let rest = 1.0 - periods.fract();

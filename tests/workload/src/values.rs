@@ -1,8 +1,10 @@
-//! Values that compress about 2.5 times, as the objects of Kubernetes do, and that a reader can check.
+//! Values that compress about 2.5 times, as the objects of Kubernetes do, and that a reader can
+//! check.
 
 /// Values are cut from a text of this length, so making one costs only a copy.
 const TEXT_BYTES: usize = 4 << 20;
-/// The text alternates between random bytes and a repetition of bytes that lie at most `REACH_BYTES` back.
+/// The text alternates between random bytes and a repetition of bytes that lie at most
+/// `REACH_BYTES` back.
 const RANDOM_BYTES: usize = 24;
 const REPEATED_BYTES: usize = 43;
 const REACH_BYTES: usize = 300;
@@ -41,7 +43,8 @@ impl Values {
     }
 
     fn rest(&self, stamp: u64, bytes: usize) -> &[u8] {
-        // Multiplying by a large odd number keeps the values of neighbouring stamps from overlapping.
+        // Multiplying by a large odd number keeps the values of neighbouring stamps from
+        // overlapping.
         let from = stamp.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (TEXT_BYTES - bytes) as u64;
         &self.text[from as usize..][..bytes - size_of::<u64>()]
     }

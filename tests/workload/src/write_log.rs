@@ -40,7 +40,8 @@ impl WriteLog {
         Self { acknowledged, uncertain: self.uncertain }
     }
 
-    /// Checks that a watch got each acknowledged write, once and in order, and nothing else. Adds their lags to `lags`.
+    /// Checks that a watch got each acknowledged write, once and in order, and nothing else. Adds
+    /// their lags to `lags`.
     pub(crate) fn check(&self, events: &[Entry], lags: &mut Vec<Duration>) -> Result<(), String> {
         if !events.is_sorted_by(|earlier, later| earlier.revision < later.revision) {
             return Err("events are repeated or out of order".to_owned());

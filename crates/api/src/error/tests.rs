@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 /// How many constants etcd's `rpctypes` declares.
 const DECLARED: usize = 63;
-/// How many more errors the server sends: two context errors, eight raw texts, two of RangeStream, and one of
-/// this server's own.
+/// How many more errors the server sends: two context errors, eight raw texts, two of RangeStream,
+/// and one of this server's own.
 const RAW: usize = 13;
 
 #[test]

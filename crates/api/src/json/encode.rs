@@ -9,8 +9,9 @@ use crate::error::Status;
 use crate::schema::{Field, Kind, Message};
 use crate::wire::{DecodeError, Reader, Value};
 
-/// Appends a message as a JSON object, with its fields in the order of their declaration and without those that have default
-/// values. With `for_html`, as in streams, its strings are safe inside HTML.
+/// Appends a message as a JSON object, with its fields in the order of their declaration and
+/// without those that have default values. With `for_html`, as in streams, its strings are safe
+/// inside HTML.
 ///
 /// # Errors
 /// If the bytes are not a valid message.

@@ -9,8 +9,8 @@ use super::encode::{begin, is_shown, write_value};
 use crate::schema::Message;
 use crate::wire::{DecodeError, Reader};
 
-/// The JSON of a message, as [`super::encode`] writes it. The message's fields must be in the order of their declaration,
-/// and only those of lists may repeat.
+/// The JSON of a message, as [`super::encode`] writes it. The message's fields must be in the order
+/// of their declaration, and only those of lists may repeat.
 #[derive(Debug)]
 pub struct Parts {
     message: &'static Message,
@@ -31,7 +31,8 @@ enum Progress {
 }
 
 impl Parts {
-    /// Converts the message that consists of `pieces`. Each part but the last has at least `part_bytes` bytes.
+    /// Converts the message that consists of `pieces`. Each part but the last has at least
+    /// `part_bytes` bytes.
     #[must_use]
     pub fn new(message: &'static Message, pieces: VecDeque<Bytes>, part_bytes: usize) -> Self {
         let progress = Progress::NotBegun;

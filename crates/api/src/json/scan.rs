@@ -7,8 +7,8 @@ use super::{Error, VALUE_DEPTH_MAX};
 #[derive(Debug)]
 pub struct Values {
     buffer: Vec<u8>,
-    /// Where the next value begins. Earlier values stay in the buffer until all complete ones are returned, so that
-    /// the rest is moved once for each chunk and not for each value.
+    /// Where the next value begins. Earlier values stay in the buffer until all complete ones are
+    /// returned, so that the rest is moved once for each chunk and not for each value.
     start: usize,
     /// Bytes of the buffer that the scanner has seen.
     seen: usize,
@@ -34,10 +34,12 @@ impl Values {
         self.buffer.len()
     }
 
-    /// Returns the next value that is complete, without space around it; `None` if more text is needed.
+    /// Returns the next value that is complete, without space around it; `None` if more text is
+    /// needed.
     ///
     /// # Errors
-    /// If the text is not valid, or a value is too large. No more values can be read after an error.
+    /// If the text is not valid, or a value is too large. No more values can be read after an
+    /// error.
     pub fn next_value(&mut self) -> Result<Option<Vec<u8>>, Error> {
         while let Some(byte) = self.buffer.get(self.seen) {
             match self.scanner.step(*byte)? {
@@ -91,7 +93,8 @@ impl Values {
     }
 }
 
-/// How many bytes at the start of `text` stand for themselves in a string. Most of a long value consists of these.
+/// How many bytes at the start of `text` stand for themselves in a string. Most of a long value
+/// consists of these.
 fn plain_len(text: &[u8]) -> usize {
     let mut rest = text;
     while let [b' '..=b'!' | b'#'..=b'[' | b']'.., tail @ ..] = rest {

@@ -14,7 +14,8 @@ use crate::execute::{CORRUPT, NOSPACE};
 use crate::space::CHECK_INTERVAL;
 use crate::{Output, SpaceEvent};
 
-/// The longest time for which a snapshot for a learner waits for a defragmentation. That is enough to get a slot.
+/// The longest time for which a snapshot for a learner waits for a defragmentation. That is enough
+/// to get a slot.
 const SNAPSHOT_DELAY_MAX: Duration = Duration::from_secs(15);
 
 /// A snapshot for a learner that is not sent yet.
@@ -36,7 +37,8 @@ pub enum LearnerSpace {
 }
 
 impl Applier {
-    /// Whether this member is a learner that neither raises nor keeps NOSPACE. The voters' quotas limit its data.
+    /// Whether this member is a learner that neither raises nor keeps NOSPACE. The voters' quotas
+    /// limit its data.
     #[must_use]
     #[cold]
     pub fn is_exempt_from_alarm(&self) -> bool {

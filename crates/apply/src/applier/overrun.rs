@@ -80,7 +80,8 @@ impl Applier {
         !self.alarms.is_raised(NOSPACE) && (fits || self.is_freeing_pages())
     }
 
-    /// Whether the member must not serve clients yet, because their first write would raise NOSPACE.
+    /// Whether the member must not serve clients yet, because their first write would raise
+    /// NOSPACE.
     #[must_use]
     pub fn is_making_room(&self) -> bool {
         self.overrun.is_some_and(|overrun| overrun != Overrun::Overdue)

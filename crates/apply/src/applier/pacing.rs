@@ -20,7 +20,8 @@ use raft::Entry;
 use super::Applier;
 use crate::execute::NOSPACE;
 
-/// The time from one step of a compaction to the next within a batch. Entries are applied in between.
+/// The time from one step of a compaction to the next within a batch. Entries are applied in
+/// between.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// The same for an urgent compaction, which does not pause between batches either.
 const URGENT_STEP_INTERVAL: Duration = Duration::from_micros(200);
@@ -30,7 +31,8 @@ const ENTRIES_PER_STEP: usize = 64;
 
 /// The budget is the data in use divided by this.
 const USED_PARTS: u64 = 4;
-/// For a small database, it is [`Options::snapshot_bytes`](super::Options::snapshot_bytes) divided by this.
+/// For a small database, it is [`Options::snapshot_bytes`](super::Options::snapshot_bytes) divided
+/// by this.
 const SNAPSHOT_PARTS: u64 = 16;
 /// The budget is at most the headroom below the quota divided by this. The rest is for the overhead
 /// of pages, and for copy-on-write.
@@ -38,10 +40,12 @@ const HEADROOM_DIVISOR: u64 = 8;
 
 /// The longest single stall on a member that serves clients.
 const HOLD_MAX: Duration = Duration::from_millis(100);
-/// Then the data may grow by the budget divided by this, and at least by the bytes between two checks.
+/// Then the data may grow by the budget divided by this, and at least by the bytes between two
+/// checks.
 const EXTENSION_PARTS: u64 = 8;
 
-/// The budget is checked after entries of at most this many bytes, or of the quota divided by [`QUOTA_PARTS`].
+/// The budget is checked after entries of at most this many bytes, or of the quota divided by
+/// [`QUOTA_PARTS`].
 const CHECK_BYTES_MAX: u64 = 256 << 10;
 const QUOTA_PARTS: u64 = 256;
 
@@ -203,14 +207,15 @@ impl Applier {
         count
     }
 
-    /// Whether the database grows too fast for the pauses of a compaction, or a defragmentation waits for it.
+    /// Whether the database grows too fast for the pauses of a compaction, or a defragmentation
+    /// waits for it.
     pub(super) fn is_compaction_urgent(&self) -> bool {
         self.commits.is_compaction_awaited()
             || self.growth_budget.as_ref().is_some_and(|budget| budget.is_urgent)
     }
 
-    /// Whether a compaction must wait for a commit. A commit needs a free page for each one that it changes, so
-    /// in the last quarter of the quota it gets only one batch of removals.
+    /// Whether a compaction must wait for a commit. A commit needs a free page for each one that it
+    /// changes, so in the last quarter of the quota it gets only one batch of removals.
     pub(super) fn is_compaction_ahead_of_file(&self) -> bool {
         let is_tight = |quota: u64| self.backend.live_size() > quota - quota / 4;
         self.backend.is_behind_compaction()

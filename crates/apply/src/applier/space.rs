@@ -29,7 +29,8 @@ pub(super) struct Space {
     pub(super) census: Option<mvcc::Census>,
     pub(super) disk: Option<DiskSpace>,
     pub(super) removed_rows: u64,
-    /// When the next check is due; `None` unless the member [watches its disks](Applier::watches_disks).
+    /// When the next check is due; `None` unless the member [watches its
+    /// disks](Applier::watches_disks).
     check_at: Option<Duration>,
     unchecked_bytes: u64,
     /// When an exempt learner may retry disarming its alarm.
@@ -102,7 +103,8 @@ impl Applier {
         self.options.settings.auto_free_retention.is_some() || self.waits_for_disk()
     }
 
-    /// Whether the next tick looks at the space, and so should follow an [`Input::Disk`](crate::Input::Disk).
+    /// Whether the next tick looks at the space, and so should follow an
+    /// [`Input::Disk`](crate::Input::Disk).
     #[must_use]
     pub fn is_space_check_due(&self, now: Duration) -> bool {
         self.space.check_at.is_some_and(|at| now >= at)
@@ -164,7 +166,8 @@ impl Applier {
         DefragState { need, compact_revision, disk_limit, asks_for_room }
     }
 
-    /// Whether a defragmentation should wait until no compaction runs. That may be never if one follows the other.
+    /// Whether a defragmentation should wait until no compaction runs. That may be never if one
+    /// follows the other.
     fn defers_defrag(&self) -> bool {
         self.is_busy() && self.commits.compactions_in_a_row() < AWAITED_COMPACTIONS_MAX
     }

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// The second and revision of each proposal, while one revision is written per second. The first `lost` ones are not applied.
+/// The second and revision of each proposal, while one revision is written per second. The first
+/// `lost` ones are not applied.
 fn proposals(mode: AutoCompaction, seconds: u64, lost: usize) -> Vec<(u64, i64)> {
     let mut compactor = Compactor::new(Some(mode), Duration::ZERO, 1);
     let mut proposals = Vec::new();

@@ -73,7 +73,8 @@ impl World {
         }
     }
 
-    /// Lets a member do one thing: end its slot, read one report, or decide. Returns whether its slot has begun.
+    /// Lets a member do one thing: end its slot, read one report, or decide. Returns whether its
+    /// slot has begun.
     fn advance(&mut self, id: usize) -> bool {
         self.step += 1;
         if self.members[id].fault.is_some() {
@@ -142,7 +143,8 @@ impl World {
         }
     }
 
-    /// Runs until each member without a fault has had one more slot. All want the next slot as soon as one has ended.
+    /// Runs until each member without a fault has had one more slot. All want the next slot as soon
+    /// as one has ended.
     fn run_greedily(&mut self) {
         let start = self.step;
         let slots = |member: &Member| member.begun_at.iter().filter(|at| **at > start).count();

@@ -1,6 +1,7 @@
 //! Delays the error of an over-quota write until the NOSPACE alarm is raised.
 //!
-//! As in etcd, a client that gets "database space exceeded" finds the alarm raised. Otherwise it could disarm too early.
+//! As in etcd, a client that gets "database space exceeded" finds the alarm raised. Otherwise it
+//! could disarm too early.
 
 use api::internal::OpRef;
 use known_bugs::known_bug;
@@ -39,7 +40,8 @@ impl<C, T: PartialOrd> AlarmWait<C, T> {
     }
 }
 
-/// Whether a write over the quota must propose this member's alarm, and wait: it is not raised yet, and a leader can raise it.
+/// Whether a write over the quota must propose this member's alarm, and wait: it is not raised yet,
+/// and a leader can raise it.
 #[must_use]
 pub fn is_alarm_due(member_id: u64, has_leader: bool, alarms: &[Alarm]) -> bool {
     has_leader && !alarms.contains(&Alarm { member_id, alarm: NOSPACE })

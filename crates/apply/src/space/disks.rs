@@ -82,7 +82,8 @@ struct Voter {
 #[derive(Debug, Default)]
 pub(super) struct Disks {
     pub(super) level: DiskLevel,
-    /// The bytes in use at which the disks would be full; 0 if they are. Unlike the free space, this stays true while clients write.
+    /// The bytes in use at which the disks would be full; 0 if they are. Unlike the free space,
+    /// this stays true while clients write.
     pub(super) limit: Option<u64>,
     /// Until then the disk may hold a second copy of the database.
     released_at: Duration,

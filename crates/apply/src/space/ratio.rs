@@ -5,7 +5,8 @@ use std::str::FromStr;
 /// Less free space than this is not worth a rewrite: the database file grows in steps of this size.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
-/// The share of free space in the database at which it is defragmented. The default is 0, which means never.
+/// The share of free space in the database at which it is defragmented. The default is 0, which
+/// means never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DefragRatio {
     millionths: u32,

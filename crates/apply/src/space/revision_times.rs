@@ -14,7 +14,8 @@ pub(crate) struct RevisionTimes {
     step: Duration,
     /// Oldest first. Only the first can be older than the retention.
     samples: VecDeque<(Duration, i64)>,
-    /// How far the times of the samples are ahead of the caller's clock, which may have begun after the oldest sample.
+    /// How far the times of the samples are ahead of the caller's clock, which may have begun after
+    /// the oldest sample.
     offset: Duration,
 }
 

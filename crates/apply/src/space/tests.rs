@@ -74,7 +74,8 @@ fn voter(free: u64, answers: &[SlotAnswer], rounds: usize) -> (Policy, PolicyInp
     (policy, input)
 }
 
-/// Checks each second while one revision is written, and returns the time and the revision of the first compaction.
+/// Checks each second while one revision is written, and returns the time and the revision of the
+/// first compaction.
 fn first_compaction(change: impl Fn(&mut PolicyInput)) -> Option<(u64, i64)> {
     let (mut policy, mut input) = member();
     change(&mut input);

@@ -1,4 +1,5 @@
-//! However fast the entries arrive, the database stays about as small as on a member that got them one by one.
+//! However fast the entries arrive, the database stays about as small as on a member that got them
+//! one by one.
 
 use std::path::Path;
 use std::time::Duration;

@@ -116,7 +116,8 @@ impl Driver {
         row.map_or(0, |row| u64::from_be_bytes(row[..].try_into().expect("a number")))
     }
 
-    /// Begins to watch all keys from the oldest revision that no compaction has touched, and returns that.
+    /// Begins to watch all keys from the oldest revision that no compaction has touched, and
+    /// returns that.
     fn watch(&mut self) -> i64 {
         let start_revision = self.applier.reader().compact_revision().max(1) + 1;
         let create = watch::Create {
@@ -267,7 +268,8 @@ fn compare_reads(rng: &mut Rng, stepping: &Driver, plain: &Driver) {
         assert_eq!(stepping.leases(&key), plain.leases(&key));
     }
     let revision = revisions[rng.usize(..revisions.len())];
-    // A member that has finished a compaction returns the hash of that, and only one of the two gets ticks.
+    // A member that has finished a compaction returns the hash of that, and only one of the two
+    // gets ticks.
     if ours.compaction_hashes().iter().all(|hash| hash.revision != revision) {
         assert_eq!(ours.hash_kv(revision).ok(), theirs.hash_kv(revision).ok(), "at {revision}");
     }

@@ -1,4 +1,5 @@
-//! Committed entries from members of any release are applied or skipped, with the same result on all members.
+//! Committed entries from members of any release are applied or skipped, with the same result on
+//! all members.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -303,7 +304,8 @@ fn users_and_roles_are_stored_as_in_etcd() {
         .collect();
     let expected: [(&[u8], &[u8], i32); 3] = [(b"a", b"c", 2), (b"a", b"b", 1), (b"b", b"", 0)];
     assert_eq!(ranges, expected);
-    // The revision starts at 1 and counts each change: two for root, the old user, the role, and four permissions.
+    // The revision starts at 1 and counts each change: two for root, the old user, the role, and
+    // four permissions.
     let revision = member.row(Bucket::Auth, "authRevision").expect("a revision");
     assert_eq!(revision, &9_u64.to_be_bytes()[..]);
 }

@@ -1,7 +1,7 @@
 //! An applier on an in-memory disk.
 //!
-//! [`Member`] hands each output to the test. The tests of ticks, defragmentation and deletion decide themselves when a batch
-//! is written, so they have drivers of their own around [`empty`].
+//! [`Member`] hands each output to the test. The tests of ticks, defragmentation and deletion
+//! decide themselves when a batch is written, so they have drivers of their own around [`empty`].
 
 use std::path::Path;
 use std::time::Duration;
@@ -103,7 +103,8 @@ impl Member {
         out
     }
 
-    /// Applies a request that this member has proposed for a user, who has logged in at a revision. Writes no batch.
+    /// Applies a request that this member has proposed for a user, who has logged in at a revision.
+    /// Writes no batch.
     pub(crate) fn apply_as(&mut self, user: (&[u8], u64), op: OpRef<'_>) -> Output {
         let (username, auth_revision) = user;
         let id = LOCAL | (self.index + 1);

@@ -67,8 +67,8 @@ impl Modelled {
         out.replies.pop().expect("an answer").result
     }
 
-    /// Like [`Modelled::apply`], for a user who has just logged in and a request whose fields, from the first on, have these
-    /// bytes.
+    /// Like [`Modelled::apply`], for a user who has just logged in and a request whose fields, from
+    /// the first on, have these bytes.
     fn fields(&mut self, name: &[u8], number: u32, fields: &[&[u8]]) -> Result<(), Error> {
         let mut message = Vec::new();
         for (tag, field) in (1..).zip(fields) {

@@ -1,4 +1,5 @@
-//! What this member proposes in a cluster of an old version has the same effect under the rules of older releases.
+//! What this member proposes in a cluster of an old version has the same effect under the rules of
+//! older releases.
 
 use std::time::Duration;
 
@@ -39,8 +40,8 @@ const OPS: [&str; 14] = [
 ];
 
 impl Member {
-    /// A member of a cluster of 3.5 at revision 4, compacted at 3. The user `app` may use the keys below `own/` and write
-    /// `inbox`. The lease 7 has the key `other`.
+    /// A member of a cluster of 3.5 at revision 4, compacted at 3. The user `app` may use the keys
+    /// below `own/` and write `inbox`. The lease 7 has the key `other`.
     fn of_old_cluster(has_auth: bool, alarm: Option<AlarmType>) -> Self {
         let mut member = Self::new();
         member.set_up(1300, &ClusterVersionSetRequest { ver: "3.5.0".to_owned() });
@@ -100,7 +101,8 @@ impl Member {
     }
 }
 
-/// The store's revision after etcd 3.5.21 has applied a transaction that another member has proposed.
+/// The store's revision after etcd 3.5.21 has applied a transaction that another member has
+/// proposed.
 fn revision_on_old_member(message: &[u8], has_auth: bool, is_full: bool) -> i64 {
     let mut txn = pb::TxnRequest::decode(message).expect("a transaction");
     for ops in [&mut txn.success, &mut txn.failure] {

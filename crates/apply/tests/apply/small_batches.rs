@@ -1,4 +1,5 @@
-//! With the default flags, a trickle of plain writes is seldom committed. Everything else is committed as soon as ever.
+//! With the default flags, a trickle of plain writes is seldom committed. Everything else is
+//! committed as soon as ever.
 
 use std::path::Path;
 use std::time::Duration;
@@ -47,7 +48,8 @@ fn follower(small_batches_wait: bool, quota: Option<u64>) -> Member {
     member
 }
 
-/// A follower whose last put has waited for longer than the interval, and would wait for seconds more.
+/// A follower whose last put has waited for longer than the interval, and would wait for seconds
+/// more.
 fn waiting() -> Member {
     let mut member = follower(true, None);
     trickle(&mut member, 100);

@@ -1,4 +1,5 @@
-//! Compares reads over the three layers with a map, with commits, defragmentations and crashes in between.
+//! Compares reads over the three layers with a map, with commits, defragmentations and crashes in
+//! between.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -245,7 +246,8 @@ proptest! {
         prop_assert_eq!(backend.consistent_index(), ConsistentIndex { index: writes, term: 1 });
     }
 
-    /// After a crash at any operation, the file contains complete batches, with the index of the last one.
+    /// After a crash at any operation, the file contains complete batches, with the index of the
+    /// last one.
     #[test]
     fn a_batch_is_durable_with_its_index_or_not_at_all(
         batches in prop::collection::vec(prop::collection::vec(op(), 1..12), 1..4),

@@ -1,8 +1,8 @@
 //! The periodic hash check: compares the members' KV hashes, and records them for
 //! `verify --restore`.
 //!
-//! All segments of a session come from one member. If that differs from the majority, the session ends, and the next one takes
-//! a base from another member.
+//! All segments of a session come from one member. If that differs from the majority, the session
+//! ends, and the next one takes a base from another member.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -138,7 +138,8 @@ impl<'a, 'session> Bases<'a, 'session> {
                 *transfer = std::future::ready(Ok(transferred.clone())).boxed_local();
                 self.add(transferred.base).await?;
                 *pending = None;
-                // Even if users change all the time, members send snapshots for only a fifth of the time.
+                // Even if users change all the time, members send snapshots for only a fifth of the
+                // time.
                 pause = pause.max(4 * transferred.cost);
             }
             sleep(pause).await;
@@ -156,7 +157,8 @@ impl<'a, 'session> Bases<'a, 'session> {
 
     /// Writes the metadata of a base snapshot whose parts are uploaded.
     async fn add(&mut self, base: Base) -> Result {
-        // A base that is ahead of the segments would leave a hole before it if the backup process were killed now.
+        // A base that is ahead of the segments would leave a hole before it if the backup process
+        // were killed now.
         let caught_up = self.stored.wait_for(|stored| stored.revision >= base.mark.revision);
         caught_up.await.map(drop).expect("the recorder outlives this loop");
         self.context.writer.put(&self.id.path(Name::Base(base.mark)), &base).await?;
@@ -179,7 +181,8 @@ impl<'a, 'session> Bases<'a, 'session> {
         Ok(())
     }
 
-    /// Moves old bases from the head, which is written at each flush, to an object that is written once.
+    /// Moves old bases from the head, which is written at each flush, to an object that is written
+    /// once.
     async fn shorten_head(&self) -> Result {
         let mut bases = self.marks.borrow().clone();
         if bases.len() > HEAD_BASES_MAX {

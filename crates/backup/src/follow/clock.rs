@@ -19,12 +19,14 @@ use crate::{Discontinuity, Error, Mark, Nanos, Result, now};
 
 /// How many probes may wait for their revisions. Beyond that, the bounds get wider.
 const MARKS_MAX: usize = 1 << 20;
-/// How far the wall clock may go back within a timeline. The recorded time then stands still until it has caught up.
+/// How far the wall clock may go back within a timeline. The recorded time then stands still until
+/// it has caught up.
 const STEP_BACK_MAX: Duration = Duration::from_secs(1);
 /// The extra time, compared with the responsive members, that a member gets for a probe after
 /// failing one.
 const LAST_CHANCE: Duration = Duration::from_secs(1);
-/// The key that a probe reads. It need not exist; its name explains the probes in the hot spots and the access log.
+/// The key that a probe reads. It need not exist; its name explains the probes in the hot spots and
+/// the access log.
 const PROBE_KEY: &str = "(probe of etcdutl backup follow)";
 
 #[derive(Clone, Copy, Debug)]
@@ -149,7 +151,8 @@ impl Clock {
         marks[0].until
     }
 
-    /// The first time at which a revision is known to have existed, given that it has arrived by now.
+    /// The first time at which a revision is known to have existed, given that it has arrived by
+    /// now.
     pub(super) fn reached(&self, revision: i64) -> Nanos {
         let marks = self.marks.borrow();
         marks.iter().find(|mark| mark.revision >= revision).map_or_else(now, |mark| mark.reached)

@@ -1,4 +1,5 @@
-//! Decides when an idle backup process writes its head, and when it checks that it still owns the store.
+//! Decides when an idle backup process writes its head, and when it checks that it still owns the
+//! store.
 //!
 //! The interval between head writes backs off exponentially up to the idle interval, so a reader's
 //! view is never much older than the last change.

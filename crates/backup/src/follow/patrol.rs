@@ -83,8 +83,9 @@ async fn inspect(
     Ok(None)
 }
 
-/// Checks the parts of a base that this process has neither written nor checked, for about a flush interval. So a large base
-/// on a slow store delays no other, and a new session continues the check.
+/// Checks the parts of a base that this process has neither written nor checked, for about a flush
+/// interval. So a large base on a slow store delays no other, and a new session continues the
+/// check.
 async fn check_parts(
     Context { options, writer, .. }: Context<'_>,
     past: &SessionHistory,

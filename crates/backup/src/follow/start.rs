@@ -1,4 +1,5 @@
-//! Starts a session: continues the newest timeline if the cluster still has its last revision, or begins another.
+//! Starts a session: continues the newest timeline if the cluster still has its last revision, or
+//! begins another.
 //!
 //! Taking ownership of a store makes the previous owner exit. The first session is therefore
 //! read-only until its preflight checks pass.
@@ -63,7 +64,8 @@ impl SessionHistory {
         stalled()
     }
 
-    /// Prefers a member that agrees with the majority, has the stored revision, and has not failed lately.
+    /// Prefers a member that agrees with the majority, has the stored revision, and has not failed
+    /// lately.
     fn choose(&self, members: Vec<Member>, dissenters: &[u64], revision: i64) -> Member {
         let mut tried = self.tried.borrow_mut();
         let route = |member: &Member| Route {
@@ -285,7 +287,8 @@ async fn check_takeover(
     Ok(())
 }
 
-/// A head that names this backup process. Without it, a second backup process would take the store for unattended until the first flush.
+/// A head that names this backup process. Without it, a second backup process would take the store
+/// for unattended until the first flush.
 fn with_presence(head: &Head, options: &FollowOptions) -> Head {
     Head { presence: Some(Presence::of_this_process(options.flush_interval)), ..head.clone() }
 }
@@ -322,7 +325,8 @@ async fn try_snapshot(options: &FollowOptions, members: &[Member]) -> Result {
     Ok(())
 }
 
-/// Finds the end of a timeline, and its fingerprint. After a kill, the stored head may lack the last segment or base.
+/// Finds the end of a timeline, and its fingerprint. After a kill, the stored head may lack the
+/// last segment or base.
 async fn head_of(store: &Store, timeline: &Timeline, awaits_base: bool) -> Result<(Head, Vec<u8>)> {
     let mark = timeline.end();
     let base = timeline.bases_for(mark.revision).next();

@@ -1,6 +1,7 @@
 //! Finds a member with a good snapshot, and uploads that as the parts of a base.
 //!
-//! A transfer is suspended between sessions. So it lists nothing, which could keep the index of a directory locked.
+//! A transfer is suspended between sessions. So it lists nothing, which could keep the index of a
+//! directory locked.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -31,7 +32,8 @@ pub(super) struct Transfer<'a> {
     /// Whether the timeline has no base.
     pub(super) is_first: bool,
     pub(super) recorded_bytes: u64,
-    /// The highest revision at which the present snapshot is known to belong to the timeline. Each new session lowers it.
+    /// The highest revision at which the present snapshot is known to belong to the timeline. Each
+    /// new session lowers it.
     pub(super) revision_max: Rc<Cell<i64>>,
 }
 

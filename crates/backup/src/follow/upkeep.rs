@@ -4,8 +4,9 @@
 //! Both run at startup and then on their own schedules, so that the backlog of one does not delay
 //! the other. The head records their progress, and the next process resumes from it.
 //!
-//! Only the backup process's own timeline is touched. A new timeline may be that of an emptied cluster, and then an earlier one is the
-//! only copy of the data. The backup process cannot always tell, so it leaves earlier timelines to the operator.
+//! Only the backup process's own timeline is touched. A new timeline may be that of an emptied
+//! cluster, and then an earlier one is the only copy of the data. The backup process cannot always
+//! tell, so it leaves earlier timelines to the operator.
 
 use std::convert::Infallible;
 use std::time::Duration;

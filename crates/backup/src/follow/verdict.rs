@@ -1,4 +1,5 @@
-//! Compares a snapshot with the hashes of the members. A wrong value in a well-formed page passes every other check.
+//! Compares a snapshot with the hashes of the members. A wrong value in a well-formed page passes
+//! every other check.
 
 use std::fs::File;
 

@@ -20,7 +20,8 @@ use crate::time::between;
 use crate::{Error, Nanos, Result, Retention, Store, TimelineId, format_time, now};
 
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How long the operator has to notice a backup process that was started by mistake, before it removes anything.
+/// How long the operator has to notice a backup process that was started by mistake, before it
+/// removes anything.
 const PROBATION: Duration = Duration::from_secs(3600);
 
 pub(super) struct Writer<'a> {
@@ -56,7 +57,8 @@ impl<'a> Writer<'a> {
         self.has_claimed.get()
     }
 
-    /// Until when this backup process must not prune, because its retention or its clock may be wrong.
+    /// Until when this backup process must not prune, because its retention or its clock may be
+    /// wrong.
     pub(super) fn probation_end(&self) -> Option<Instant> {
         Some(self.probation_end.get()).filter(|end| *end > Instant::now())
     }

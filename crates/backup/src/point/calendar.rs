@@ -49,7 +49,8 @@ fn is_one_of(word: &str, names: &[&str]) -> bool {
     names.iter().any(|name| name.eq_ignore_ascii_case(word))
 }
 
-/// Many zones share an abbreviation, so only those of UTC and of the local zone at that time are accepted.
+/// Many zones share an abbreviation, so only those of UTC and of the local zone at that time are
+/// accepted.
 fn in_named_zone(local: DateTime, name: &str, zone: &TimeZone) -> Result<Timestamp, String> {
     let candidates = || zone.to_ambiguous_timestamp(local);
     let has_name = |time: &Timestamp| {
@@ -93,7 +94,8 @@ struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Reads a local time of ISO 8601, which the name of a zone may follow. A date alone stands for its midnight.
+    /// Reads a local time of ISO 8601, which the name of a zone may follow. A date alone stands for
+    /// its midnight.
     fn of_iso(words: &'a [String]) -> Option<Self> {
         let (local, zone) = match words.split_last()? {
             (last, rest) if is_zone_name(last) => (rest.join(" "), Some(Zone::Name(last))),

@@ -47,7 +47,8 @@ impl<'a> Differences<'a> {
         }
     }
 
-    /// Returns `None` if there is nothing to do. Removes an ended lease from `wanted` if the options ask for that.
+    /// Returns `None` if there is nothing to do. Removes an ended lease from `wanted` if the
+    /// options ask for that.
     async fn decide(
         &self,
         live: Option<&KeyValue>,
@@ -84,7 +85,8 @@ pub(super) enum State {
     Unplanned,
 }
 
-/// The present differences, compared with those of a preview. What an earlier run has written no longer differs.
+/// The present differences, compared with those of a preview. What an earlier run has written no
+/// longer differs.
 pub(super) struct Remaining<'a> {
     current: Differences<'a>,
     /// `None` if the cluster is still at the previewed revision.

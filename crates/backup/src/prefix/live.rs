@@ -38,7 +38,8 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn connect(options: &PrefixOptions<'_>, origin: u64) -> Result<Self> {
-        // The client's default for requests is too small for a server with a raised `--max-request-bytes`.
+        // The client's default for requests is too small for a server with a raised
+        // `--max-request-bytes`.
         let config = || options.client.clone();
         let client = Client::connect(config().send_bytes_max(RECEIVE_BYTES_MAX)).await?;
         let pager = Client::connect(config().receive_bytes_max(PAGE_BYTES_MAX)).await?;

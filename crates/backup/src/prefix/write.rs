@@ -92,7 +92,8 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         Ok(())
     }
 
-    /// How many of the queued keys the next transaction takes. The first is taken whatever its size.
+    /// How many of the queued keys the next transaction takes. The first is taken whatever its
+    /// size.
     fn fitting(&self) -> usize {
         let mut bytes = 0;
         let fits = |(index, difference): &(usize, &Difference)| {
@@ -102,7 +103,8 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         self.queue.iter().take(self.operations_max).enumerate().take_while(fits).count()
     }
 
-    /// Sends one transaction, and removes the keys from the queue that have their wanted state afterwards.
+    /// Sends one transaction, and removes the keys from the queue that have their wanted state
+    /// afterwards.
     async fn write_next(&mut self) -> Result {
         let count = self.fitting();
         let error = match self.send(count).await {
@@ -178,7 +180,8 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         txn.await
     }
 
-    /// Reads the keys of a transaction whose comparisons have failed. Fails if another client has changed one.
+    /// Reads the keys of a transaction whose comparisons have failed. Fails if another client has
+    /// changed one.
     async fn settle(&mut self, count: usize) -> Result {
         let before = self.queue.len();
         let mut conflict = None;
@@ -195,7 +198,8 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
                 conflict.get_or_insert(difference.key);
             }
         }
-        // A transaction is atomic. If an unanswered one has written some keys, the others were deleted after it.
+        // A transaction is atomic. If an unanswered one has written some keys, the others were
+        // deleted after it.
         if self.attempts > 0 && unchanged.len() < count {
             conflict = conflict.or_else(|| unchanged.first().map(|it| it.key.clone()));
         }

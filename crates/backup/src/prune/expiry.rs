@@ -7,7 +7,8 @@ use crate::store::Span;
 use crate::time::before;
 use crate::{Nanos, Result, Store, Timeline, TimelineId};
 
-/// Prunes one timeline. Before the revision `thinned_to`, which begins as 0, only daily bases are left.
+/// Prunes one timeline. Before the revision `thinned_to`, which begins as 0, only daily bases are
+/// left.
 pub(crate) async fn expire(
     store: &Store,
     id: TimelineId,

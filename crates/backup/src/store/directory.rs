@@ -44,7 +44,8 @@ struct Index {
 
 #[derive(Debug, Default)]
 struct Notes {
-    /// For each valid index, the names that have changed since it was last used, and whether they exist.
+    /// For each valid index, the names that have changed since it was last used, and whether they
+    /// exist.
     changes: BTreeMap<TimelineId, BTreeMap<Name, bool>>,
     temporary_files: BTreeSet<PathBuf>,
 }

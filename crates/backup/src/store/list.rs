@@ -63,7 +63,8 @@ impl Span {
             && self.until.is_none_or(|until| name.mark().reached <= until)
     }
 
-    /// The digits of its first revision, unless later ones have more. Their names would then not sort as their numbers.
+    /// The digits of its first revision, unless later ones have more. Their names would then not
+    /// sort as their numbers.
     fn first_digits(&self) -> Option<String> {
         let first = format!("{:012}", self.revisions.start());
         (first.len() == format!("{:012}", self.revisions.end()).len()).then_some(first)
@@ -82,7 +83,8 @@ impl Store {
         self.list_each(id, &[None, None]).await
     }
 
-    /// Lists the objects in some spans. In a large directory, this may miss what another process has added.
+    /// Lists the objects in some spans. In a large directory, this may miss what another process
+    /// has added.
     pub(crate) async fn list_spans(&self, id: TimelineId, spans: &[Span]) -> Result<Arc<Listing>> {
         self.list_each(id, &Vec::from_iter(spans.iter().map(Some))).await
     }

@@ -1,4 +1,5 @@
-//! Loads a timeline from the store: all of it for readers, and only its ends for the backup process.
+//! Loads a timeline from the store: all of it for readers, and only its ends for the backup
+//! process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::{Base, Error, Mark, Result, Store, Timeline, TimelineId};
 const LISTINGS_MAX: usize = 8;
 /// How many descriptions of bases are requested at a time.
 const DESCRIPTIONS_AHEAD: usize = 8;
-/// How many revisions before a base the search for the segment that continues it begins, attempt by attempt.
+/// How many revisions before a base the search for the segment that continues it begins, attempt by
+/// attempt.
 const LOOK_BACKS: [i64; 6] = [16, 128, 1 << 10, 1 << 13, 1 << 16, 1 << 20];
 /// The head is written after each segment, so it never lags by this many revisions.
 const HEAD_LAG_MAX: i64 = 1 << 24;
@@ -45,7 +47,8 @@ impl Timeline {
         Err(Error::Store { action: format!("list {id}"), reason })
     }
 
-    /// Loads the newest base and what follows it. Only if neither that nor the one before restores the end, it loads everything.
+    /// Loads the newest base and what follows it. Only if neither that nor the one before restores
+    /// the end, it loads everything.
     pub(crate) async fn load_recent(store: &Store, id: TimelineId) -> Result<Self> {
         let head = Self::load_head(store, id).await?;
         let last = head.revision_max();
@@ -87,7 +90,8 @@ impl Timeline {
         self.head.as_ref().map_or(i64::MAX, |head| head.mark.revision.saturating_add(HEAD_LAG_MAX))
     }
 
-    /// Returns a timeline with this head, the markers of prunes, and only the objects in `spans`. It reports no holes.
+    /// Returns a timeline with this head, the markers of prunes, and only the objects in `spans`.
+    /// It reports no holes.
     pub(crate) async fn load_spans(&self, store: &Store, spans: &[Span]) -> Result<Self> {
         let Self { id, is_first_format, .. } = *self;
         let mut part = Self { id, head: self.head.clone(), is_first_format, ..Self::default() };

@@ -1,7 +1,7 @@
 //! Finds where a base contradicts the segments. One of them then came from a corrupted member.
 //!
-//! The *digest file* is a scratch file with a digest of each change in the segments. So the segments are read once for all bases, and
-//! memory does not grow with them.
+//! The *digest file* is a scratch file with a digest of each change in the segments. So the
+//! segments are read once for all bases, and memory does not grow with them.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};

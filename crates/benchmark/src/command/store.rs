@@ -22,8 +22,8 @@ struct Bench {
 }
 
 impl Bench {
-    /// Opens the store on a file in the working directory. The file is unlinked at once, so that it disappears with the
-    /// process.
+    /// Opens the store on a file in the working directory. The file is unlinked at once, so that it
+    /// disappears with the process.
     fn open(options: Options) -> Result<Self, Failure> {
         let path = std::env::current_dir().map(|here| here.join(FILE)).map_err(Failure::new)?;
         let opened = Backend::open(OsDisk, &path, options).map_err(Failure::new)?;

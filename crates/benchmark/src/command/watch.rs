@@ -74,7 +74,8 @@ async fn events(
 ) -> Result<(), Failure> {
     let total = session.number("put-total")?;
     let rate = session.number("put-rate")?;
-    // Watched keys may be equal, so a watcher also receives the puts to other entries with the same key.
+    // Watched keys may be equal, so a watcher also receives the puts to other entries with the same
+    // key.
     let puts_to = |key: usize| {
         let same = (0..watched.len()).filter(|other| watched[*other] == watched[key]);
         same.map(|other| (total + watched.len() as u64 - 1 - other as u64) / watched.len() as u64)

@@ -1,4 +1,5 @@
-//! The command `watch-latency`: measures the time from the response to a put until each watcher receives the event.
+//! The command `watch-latency`: measures the time from the response to a put until each watcher
+//! receives the event.
 
 use std::time::Instant;
 

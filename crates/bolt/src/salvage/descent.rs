@@ -196,7 +196,8 @@ impl<'a, 's> Descent<'a, 's> {
         depth: usize,
     ) {
         let is_sealed = pointer.checksum.is_some();
-        // A checksum that fails says nothing of how much is wrong. The page may even be an older one, which lacks children.
+        // A checksum that fails says nothing of how much is wrong. The page may even be an older
+        // one, which lacks children.
         let is_doubtful = is_sealed && !is_intact;
         let first = self.current.leaves.len();
         let key = |index: usize| if index < branch.count() { branch.key(index) } else { None };

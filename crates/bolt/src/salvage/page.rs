@@ -20,7 +20,8 @@ const PROVEN_BYTES_MAX: usize = 64 << 10;
 pub(super) enum Read<'a> {
     /// The page is well-formed, and matches its checksum if it has one.
     Sound(Page<'a>),
-    /// The page matches its checksum after one bit was flipped back. If it is long, that is likely but not proven.
+    /// The page matches its checksum after one bit was flipped back. If it is long, that is likely
+    /// but not proven.
     Corrected {
         bytes: Vec<u8>,
         is_proven: bool,
@@ -35,7 +36,8 @@ pub(super) fn count(file: &RawFile) -> u64 {
     file.bytes().len() as u64 / u64::from(file.page_size())
 }
 
-/// The roots of the meta pages that are valid or can be corrected, the newest first. Also returns the corrected pages.
+/// The roots of the meta pages that are valid or can be corrected, the newest first. Also returns
+/// the corrected pages.
 pub(super) fn roots(file: &RawFile) -> (Vec<Pointer>, Vec<u64>) {
     let mut metas = Vec::new();
     let mut corrected = Vec::new();
@@ -153,7 +155,8 @@ pub(super) fn guess(id: u64, rest: &[u8], page_size: usize) -> Option<Page<'_>> 
     Some(Page::assume(id, bytes, best.is_leaf(), best.count() as u16))
 }
 
-/// The bit that makes `bytes` match `checksum` if it is flipped. A CRC is linear, so each bit changes it in its own way.
+/// The bit that makes `bytes` match `checksum` if it is flipped. A CRC is linear, so each bit
+/// changes it in its own way.
 fn flipped_bit(bytes: &[u8], checksum: u32) -> Option<usize> {
     let difference = crc32c::crc32c(bytes) ^ checksum;
     let mut change = 1;

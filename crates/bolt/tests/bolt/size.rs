@@ -1,5 +1,5 @@
-//! Compares the size of files with that of bbolt's files, under loads like etcd's: revisions are written, and compactions
-//! remove those that later ones have replaced.
+//! Compares the size of files with that of bbolt's files, under loads like etcd's: revisions are
+//! written, and compactions remove those that later ones have replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -80,7 +80,8 @@ async fn perform_handshake(
         let before = received.len();
         match exchange(socket, connection, &mut received).await {
             Ok(1..) => {}
-            // A server that expects TLS closes the connection. If it has not read everything, the client sees a reset.
+            // A server that expects TLS closes the connection. If it has not read everything, the
+            // client sees a reset.
             Ok(0) | Err(_) if is_plain && received.is_empty() => {
                 let text = "the server closed the connection at once, perhaps since it wants TLS";
                 return Err(ConnectFailure::temporary(ClosedAtOnce, text));
@@ -131,7 +132,8 @@ struct Driver {
     shared: Arc<Shared>,
     buffer: Box<[u8]>,
     unwritten: BytesMut,
-    /// The task has yielded, so that what other tasks queue meanwhile is written together with the rest.
+    /// The task has yielded, so that what other tasks queue meanwhile is written together with the
+    /// rest.
     has_yielded: bool,
     begun: Instant,
     pings: Option<Pings>,
@@ -142,7 +144,8 @@ struct Driver {
 #[derive(Debug)]
 struct Pings {
     settings: KeepAlive,
-    /// When the server was heard from or did not have to be, or when the current step of waiting for it began.
+    /// When the server was heard from or did not have to be, or when the current step of waiting
+    /// for it began.
     since: Instant,
     /// How many steps of the wait for a ping acknowledgement have begun, as in
     /// [`dial::timeout_awake`]; 0 if no ping is outstanding.
@@ -281,7 +284,8 @@ impl Driver {
         }
     }
 
-    /// Takes over queued output to be written. Pending if the queue is empty, or if other tasks can add to it first.
+    /// Takes over queued output to be written. Pending if the queue is empty, or if other tasks can
+    /// add to it first.
     fn take_output(&mut self, context: &mut Context<'_>) -> Poll<Result<(), String>> {
         let mut state = self.shared.state();
         if state.is_abandoned {

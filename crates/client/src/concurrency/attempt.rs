@@ -1,9 +1,10 @@
 //! A session's attempts to acquire a lock or leadership, and the keys that represent them.
 //!
-//! All `Mutex` or `Election` values with the same session and name share one key, both while they wait and afterwards.
-//! So an attempt that fails deletes the key only if no other value uses it, and an attempt that begins during the
-//! deletion waits for its end ([`PendingChanges`](crate::pending_changes::PendingChanges)). Otherwise the second
-//! attempt would rely on a key that the first is about to delete, and two sessions could have the lock.
+//! All `Mutex` or `Election` values with the same session and name share one key, both while they
+//! wait and afterwards. So an attempt that fails deletes the key only if no other value uses it,
+//! and an attempt that begins during the deletion waits for its end
+//! ([`PendingChanges`](crate::pending_changes::PendingChanges)). Otherwise the second attempt would
+//! rely on a key that the first is about to delete, and two sessions could have the lock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -26,8 +27,8 @@ use crate::{GetResponse, ResponseHeader, SortTarget};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SessionKeysByLease(Arc<Mutex<BTreeMap<i64, Weak<SessionKeys>>>>);
 
-/// The keys of all sessions with the same lease, and how they are used. Behind a lock, since any task may use them; it
-/// is held only briefly.
+/// The keys of all sessions with the same lease, and how they are used. Behind a lock, since any
+/// task may use them; it is held only briefly.
 #[derive(Debug)]
 pub(super) struct SessionKeys {
     lease: i64,
@@ -44,7 +45,8 @@ struct KeyUse {
     is_stored: bool,
     /// The revision at which the key was created; 0 while it is not known.
     created: i64,
-    /// The revision of the key with which an attempt has succeeded, until it is released; otherwise 0.
+    /// The revision of the key with which an attempt has succeeded, until it is released;
+    /// otherwise 0.
     held: i64,
 }
 
@@ -73,7 +75,8 @@ impl Drop for SessionKeys {
 }
 
 impl SessionKeys {
-    /// Records that a value holds the key that was created at this revision, without an attempt of its own.
+    /// Records that a value holds the key that was created at this revision, without an attempt of
+    /// its own.
     pub(super) fn hold(&self, client: &Client, key: &[u8], created: i64) {
         self.change(&name(client, key), |uses| uses.held = created);
     }
@@ -97,8 +100,8 @@ fn name(client: &Client, key: &[u8]) -> Bytes {
     [&client.prefix(), key].concat().into()
 }
 
-/// An attempt to get something, such as a lock, with a key. It ends with [`Attempt::hold`] if it succeeds. Otherwise,
-/// when it is dropped and no other value uses the key, the key is deleted.
+/// An attempt to get something, such as a lock, with a key. It ends with [`Attempt::hold`] if it
+/// succeeds. Otherwise, when it is dropped and no other value uses the key, the key is deleted.
 #[derive(Debug)]
 pub(super) struct Attempt {
     client: Client,
@@ -151,7 +154,8 @@ impl Attempt {
         &self.key
     }
 
-    /// Creates the key with this value, unless it exists. `prefix` is that of all keys in the queue.
+    /// Creates the key with this value, unless it exists. `prefix` is that of all keys in the
+    /// queue.
     pub(super) async fn enter(&self, value: impl Into<Vec<u8>>, prefix: &str) -> Result<Entered> {
         let is_new = Compare::create_revision(self.key.clone(), Comparison::Equal, 0);
         let put = Put::new(self.key.clone(), value).lease(self.keys.lease);
@@ -190,7 +194,8 @@ impl Attempt {
         Ok(Entered { header, created, before, is_first })
     }
 
-    /// Ends the attempt with success: the key that was created at this revision stays until [`Attempt::release`].
+    /// Ends the attempt with success: the key that was created at this revision stays until
+    /// [`Attempt::release`].
     pub(super) fn hold(self, created: i64) {
         self.keys.change(&self.name, |uses| uses.held = created);
     }
@@ -213,9 +218,11 @@ impl Attempt {
         let _ = client.caller().within(client.options(), &Progress::default(), gone).await;
     }
 
-    /// Checks that the key is still the one that was created at this revision. Returns the response to that read.
+    /// Checks that the key is still the one that was created at this revision. Returns the response
+    /// to that read.
     ///
-    /// DIFF(etcd): clientv3's elections do not check this, so a candidate whose lease was revoked can lead.
+    /// DIFF(etcd): clientv3's elections do not check this, so a candidate whose lease was revoked
+    /// can lead.
     ///
     /// # Errors
     /// If the key is gone, because the lease has ended or another client has deleted the key.
@@ -225,8 +232,8 @@ impl Attempt {
         if is_there { Ok(response) } else { Err(Error::SessionExpired) }
     }
 
-    /// Deletes the key that was created at this revision, but no later one. This is completed even if the future is
-    /// dropped, and other attempts of this client with the same key wait for it.
+    /// Deletes the key that was created at this revision, but no later one. This is completed even
+    /// if the future is dropped, and other attempts of this client with the same key wait for it.
     pub(super) async fn release(self, created: i64) -> Result<TxnResponse> {
         let client = self.client.clone();
         let name = self.name.clone();
@@ -249,8 +256,8 @@ impl Drop for Attempt {
         self.keys.change(&self.name, |uses| {
             uses.attempts -= 1;
             if uses.attempts == 0 && uses.held == 0 && uses.is_stored {
-                // The key is marked while the table is locked. So another attempt either is already counted here, or
-                // waits for the deletion.
+                // The key is marked while the table is locked. So another attempt either is already
+                // counted here, or waits for the deletion.
                 left = Some((self.client.pending_changes().mark(self.name.clone()), uses.created));
             }
         });
@@ -267,8 +274,8 @@ impl Drop for Attempt {
     }
 }
 
-/// Deletes the key that was created at this revision; 0 means any revision. Retries until there is a response, but no
-/// longer than the lease can live.
+/// Deletes the key that was created at this revision; 0 means any revision. Retries until there is
+/// a response, but no longer than the lease can live.
 pub(super) async fn remove(
     client: &Client,
     key: &Bytes,

@@ -25,7 +25,8 @@ impl Barrier {
         Self { client: client.clone(), key: key.into().into() }
     }
 
-    /// Holds the barrier: from now on, [`Barrier::wait`] returns only after the barrier is released.
+    /// Holds the barrier: from now on, [`Barrier::wait`] returns only after the barrier is
+    /// released.
     ///
     /// If the future is dropped, the barrier may or may not be held.
     ///
@@ -67,7 +68,8 @@ impl Barrier {
     }
 }
 
-/// A barrier for a fixed number of participants, which wait for each other when they enter and when they leave.
+/// A barrier for a fixed number of participants, which wait for each other when they enter and when
+/// they leave.
 #[derive(Debug)]
 pub struct DoubleBarrier {
     session: Session,
@@ -107,8 +109,9 @@ impl DoubleBarrier {
     /// If the future is dropped, this participant leaves before its next attempt begins.
     ///
     /// # Errors
-    /// [`Error::TooManyClients`] if all participants have already entered, [`Error::SessionExpired`] if the session
-    /// ends; another error if one of the first calls fails.
+    /// [`Error::TooManyClients`] if all participants have already entered,
+    /// [`Error::SessionExpired`] if the session ends; another error if one of the first calls
+    /// fails.
     pub async fn enter(&mut self) -> Result<()> {
         // This participant must not count twice.
         self.step_out().await?;
@@ -134,7 +137,8 @@ impl DoubleBarrier {
         Ok(())
     }
 
-    /// Waits until the last participant has reported that all are inside. It entered after revision `since`.
+    /// Waits until the last participant has reported that all are inside. It entered after revision
+    /// `since`.
     async fn wait_ready(&self, mut since: i64) -> Result<()> {
         let client = self.session.client();
         let came = since;
@@ -173,7 +177,8 @@ impl DoubleBarrier {
                 self.session.client().delete(self.ready()).await?;
                 return self.step_out().await;
             }
-            // The participant that entered first waits for the last. The others leave, and wait for the first.
+            // The participant that entered first waits for the last. The others leave, and wait for
+            // the first.
             let other = if is_lowest { highest } else { lowest };
             if !is_lowest {
                 self.step_out().await?;

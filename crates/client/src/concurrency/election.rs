@@ -20,9 +20,9 @@ use crate::{ResponseHeader, SortTarget};
 
 /// A candidate in an election. The candidate with the oldest key leads.
 ///
-/// The candidate is the session. Its key is `<prefix>/<lease in hexadecimal>`, and the value of the key is what it
-/// proclaims. So several values of this type with the same session and name lead together, and [`Election::resign`] of
-/// one of them ends the leadership of all.
+/// The candidate is the session. Its key is `<prefix>/<lease in hexadecimal>`, and the value of the
+/// key is what it proclaims. So several values of this type with the same session and name lead
+/// together, and [`Election::resign`] of one of them ends the leadership of all.
 ///
 /// ```
 /// # async fn example(client: client::Client) -> client::Result<()> {
@@ -52,8 +52,8 @@ impl Election {
         Self { session: session.clone(), prefix: format!("{prefix}/"), lead: None, header }
     }
 
-    /// Continues the leadership that another process has gained with the same lease. `key` and `revision` are those of
-    /// [`Election::lead`].
+    /// Continues the leadership that another process has gained with the same lease. `key` and
+    /// `revision` are those of [`Election::lead`].
     #[must_use]
     pub fn resume(session: &Session, prefix: &str, key: impl Into<Vec<u8>>, revision: i64) -> Self {
         let key = Bytes::from(key.into());
@@ -62,14 +62,17 @@ impl Election {
         Self { lead, ..Self::new(session, prefix) }
     }
 
-    /// Becomes a candidate with this value, and waits until it leads, as long as the session lives. A candidate keeps
-    /// its place when connections break, members restart or the history is compacted.
+    /// Becomes a candidate with this value, and waits until it leads, as long as the session lives.
+    /// A candidate keeps its place when connections break, members restart or the history is
+    /// compacted.
     ///
-    /// If the future is dropped, the candidacy is given up before the next one of this client begins. But a candidate
-    /// that already leads remains the leader, with the old value or the new one.
+    /// If the future is dropped, the candidacy is given up before the next one of this client
+    /// begins. But a candidate that already leads remains the leader, with the old value or the new
+    /// one.
     ///
     /// # Errors
-    /// [`Error::SessionExpired`] if the session ends; another error if one of the first calls fails.
+    /// [`Error::SessionExpired`] if the session ends; another error if one of the first calls
+    /// fails.
     pub async fn campaign(&mut self, value: impl Into<Vec<u8>>) -> Result<()> {
         let value: Vec<u8> = value.into();
         let name = lease_name(self.session.lease());
@@ -77,8 +80,8 @@ impl Election {
         let Entered { header, created, is_first, .. } = loop {
             let entered = attempt.enter(value.clone(), &self.prefix).await?;
             let Some(kv) = &entered.before else { break entered };
-            // The session is already a candidate, perhaps with another value. If its key was deleted since, start
-            // again.
+            // The session is already a candidate, perhaps with another value. If its key was
+            // deleted since, start again.
             if kv.value == value || self.put(&kv.key, kv.create_revision, &value).await?.succeeded {
                 break entered;
             }
@@ -120,10 +123,11 @@ impl Election {
         Ok(())
     }
 
-    /// Gives up the leadership, so that the next candidate leads. Does nothing if this candidate does not lead.
+    /// Gives up the leadership, so that the next candidate leads. Does nothing if this candidate
+    /// does not lead.
     ///
-    /// If the future is dropped after it was polled, the leadership still ends, and the next attempt of this client
-    /// waits for that.
+    /// If the future is dropped after it was polled, the leadership still ends, and the next
+    /// attempt of this client waits for that.
     ///
     /// # Errors
     /// If the request fails. The client then keeps trying as long as the lease can live.
@@ -151,8 +155,8 @@ impl Election {
         Observer::with_prefix(self.session.client(), self.prefix.clone())
     }
 
-    /// Returns the key with which this candidate leads, and the revision at which the key was created; `None` if it
-    /// does not lead.
+    /// Returns the key with which this candidate leads, and the revision at which the key was
+    /// created; `None` if it does not lead.
     #[must_use]
     pub fn lead(&self) -> Option<(&Bytes, i64)> {
         self.lead.as_ref().map(|(key, revision)| (key, *revision))
@@ -165,7 +169,8 @@ impl Election {
     }
 }
 
-/// The leaders of an election, one after the other; made by [`Election::observe`] or [`Observer::new`].
+/// The leaders of an election, one after the other; made by [`Election::observe`] or
+/// [`Observer::new`].
 #[derive(Debug)]
 pub struct Observer {
     client: Client,
@@ -269,7 +274,8 @@ impl Stream for Observer {
     }
 }
 
-/// Reads the current leader, or waits for the first candidate. Returns its key, and a watch of that key.
+/// Reads the current leader, or waits for the first candidate. Returns its key, and a watch of that
+/// key.
 async fn find_leader(client: Client, prefix: String) -> Result<(KeyValue, Watcher)> {
     loop {
         let response = client.get(prefix.as_str()).first_by(SortTarget::Create).await?;

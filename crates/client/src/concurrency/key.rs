@@ -28,7 +28,8 @@ pub(super) fn lease_name(id: i64) -> String {
 
 /// Whether an error only means that the cluster was unavailable for a moment.
 fn is_temporary(client: &Client, error: &Error) -> bool {
-    // A handle that requires a leader reports a missing leader to its owner instead of trying again.
+    // A handle that requires a leader reports a missing leader to its owner instead of trying
+    // again.
     let is_requested = client.options().require_leader && error.is(api::Error::NoLeader);
     let is_late = matches!(error, Error::DeadlineExceeded { .. });
     (error.is_transient() || is_late) && !is_requested
@@ -51,8 +52,8 @@ where
     }
 }
 
-/// Waits for an event of this kind, and returns it. Returns `None` if the history that may contain the event was
-/// compacted. The caller must then read the keys again.
+/// Waits for an event of this kind, and returns it. Returns `None` if the history that may contain
+/// the event was compacted. The caller must then read the keys again.
 pub(super) async fn wait_event(watch: Watch, kind: EventType) -> Result<Option<Event>> {
     let mut watcher: Watcher = watch.await?;
     while let Some(response) = watcher.next().await {
@@ -68,8 +69,8 @@ pub(super) async fn wait_event(watch: Watch, kind: EventType) -> Result<Option<E
     Err(Error::Unexpected("lost watcher waiting for an event"))
 }
 
-/// Waits until this key, which existed at `revision`, is deleted. May return earlier, so the caller must read the key
-/// again.
+/// Waits until this key, which existed at `revision`, is deleted. May return earlier, so the caller
+/// must read the key again.
 pub(super) async fn wait_delete(client: &Client, key: Bytes, revision: i64) -> Result<()> {
     let watch = client.watch(key).start_revision(revision.saturating_add(1));
     match wait_event(watch, EventType::Delete).await {
@@ -94,7 +95,8 @@ async fn wait_deletes(client: &Client, prefix: &str, create_revision: i64) -> Re
     }
 }
 
-/// Waits until all keys of the queue that are older than this attempt's are deleted. Fails if the session ends.
+/// Waits until all keys of the queue that are older than this attempt's are deleted. Fails if the
+/// session ends.
 pub(super) async fn wait_for_predecessors(
     session: &Session,
     prefix: &str,
@@ -109,8 +111,8 @@ pub(super) async fn wait_for_predecessors(
     session.while_alive(waiting).await
 }
 
-/// Returns a key below the prefix that is named after the current time, in nanoseconds. Each call in this process
-/// returns another one.
+/// Returns a key below the prefix that is named after the current time, in nanoseconds. Each call
+/// in this process returns another one.
 pub(super) fn unique(prefix: &str) -> Bytes {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -15,7 +15,8 @@ use crate::error::Result;
 const LOCK: Method = Method::once("/v3lockpb.Lock/Lock");
 const UNLOCK: Method = Method::once("/v3lockpb.Lock/Unlock");
 
-/// How long the client tries to release a lock after the call was dropped (the default TTL of sessions).
+/// How long the client tries to release a lock after the call was dropped (the default TTL of
+/// sessions).
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Client {
@@ -24,8 +25,9 @@ impl Client {
     /// until the lease expires or is revoked. [`super::Mutex`] uses the same keys, so both exclude
     /// each other. The namespace of the handle does not apply.
     ///
-    /// If the future is dropped, the place in the queue is given up before the next call of this client with the same
-    /// name and lease begins. Do not use a lease for several calls with the same name at a time.
+    /// If the future is dropped, the place in the queue is given up before the next call of this
+    /// client with the same name and lease begins. Do not use a lease for several calls with the
+    /// same name at a time.
     ///
     /// # Errors
     /// If the lease expires or is revoked, or the request fails.
@@ -55,11 +57,13 @@ impl Client {
     }
 }
 
-/// A lock that a call waits for. If this is dropped while it has a lease, the key of the lock is removed.
+/// A lock that a call waits for. If this is dropped while it has a lease, the key of the lock is
+/// removed.
 struct Waiting {
     client: Client,
     key: Bytes,
-    /// 0 if there is nothing to remove, or if the server has chosen the lease, which then ends the lock soon.
+    /// 0 if there is nothing to remove, or if the server has chosen the lease, which then ends the
+    /// lock soon.
     lease: i64,
     runtime: Handle,
 }

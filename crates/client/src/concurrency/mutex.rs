@@ -11,9 +11,9 @@ use crate::op::{Compare, Comparison};
 
 /// A distributed mutex. Sessions acquire it in FIFO order.
 ///
-/// The holder of the lock is the session. Its key is `<prefix>/<lease in hexadecimal>`. So several values of this type
-/// with the same session and name have the lock together, and [`Mutex::unlock`] of one of them releases it for all.
-/// Tasks that must exclude each other need a session each.
+/// The holder of the lock is the session. Its key is `<prefix>/<lease in hexadecimal>`. So several
+/// values of this type with the same session and name have the lock together, and [`Mutex::unlock`]
+/// of one of them releases it for all. Tasks that must exclude each other need a session each.
 ///
 /// When a session ends, it loses the lock at once, before the application can notice. A transaction
 /// that needs the lock should therefore have the condition [`Mutex::is_owner`].
@@ -52,8 +52,8 @@ impl Mutex {
     /// Acquires the lock. Waits for it as long as the session lives: the place in the queue is kept
     /// when connections break, members restart or the history is compacted.
     ///
-    /// If the future is dropped, the place in the queue is given up before the next attempt of this client begins. A
-    /// lock that this value already holds stays.
+    /// If the future is dropped, the place in the queue is given up before the next attempt of this
+    /// client begins. A lock that this value already holds stays.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the session ends; another error if the first call fails.
@@ -102,8 +102,8 @@ impl Mutex {
 
     /// Releases the lock, so that the next session gets it.
     ///
-    /// If the future is dropped after it was polled, the lock is still released, and the next attempt of this client
-    /// waits for that.
+    /// If the future is dropped after it was polled, the lock is still released, and the next
+    /// attempt of this client waits for that.
     ///
     /// # Errors
     /// [`Error::LockReleased`] if this value does not have the lock; another error if the request

@@ -52,8 +52,8 @@ impl Queue {
 
     /// Takes the oldest item out of the queue. Waits if the queue is empty.
     ///
-    /// The future can be dropped without loss, for example by a `select!`. An item that it had already taken goes to
-    /// the next call, or back to the end of the queue.
+    /// The future can be dropped without loss, for example by a `select!`. An item that it had
+    /// already taken goes to the next call, or back to the end of the queue.
     ///
     /// # Errors
     /// If a request fails. [`Error::may_have_taken_effect`] indicates whether an item may have been
@@ -95,8 +95,8 @@ impl PriorityQueue {
 
     /// Takes the first item out of the queue. Waits if the queue is empty.
     ///
-    /// The future can be dropped without loss, for example by a `select!`. An item that it had already taken goes to
-    /// the next call, or back to its place in the queue.
+    /// The future can be dropped without loss, for example by a `select!`. An item that it had
+    /// already taken goes to the next call, or back to its place in the queue.
     ///
     /// # Errors
     /// If a request fails. [`Error::may_have_taken_effect`] indicates whether an item may have been
@@ -157,8 +157,8 @@ async fn take(
     Ok(is_taken.then(|| TakenItem { client, kv: Some(kv), returned, runtime: Handle::current() }))
 }
 
-/// An item that was taken out of the queue. If it is dropped before it is delivered, it goes to another call or back
-/// into the queue.
+/// An item that was taken out of the queue. If it is dropped before it is delivered, it goes to
+/// another call or back into the queue.
 #[derive(Debug)]
 struct TakenItem {
     client: Client,
@@ -202,8 +202,8 @@ impl Drop for TakenItem {
     }
 }
 
-/// The items that dropped calls have taken, for calls that wait until those have ended. Behind a lock, since any task
-/// may make calls; it is held only briefly.
+/// The items that dropped calls have taken, for calls that wait until those have ended. Behind a
+/// lock, since any task may make calls; it is held only briefly.
 #[derive(Debug, Default)]
 struct ReturnedItems(Mutex<ReturnedState>);
 
@@ -250,8 +250,8 @@ impl Drop for WaitingCall<'_> {
 
 /// Creates a key below the prefix. Its number is the highest existing one plus one.
 async fn put_in_sequence(client: &Client, prefix: &str, value: Vec<u8>) -> Result<()> {
-    // This key changes with each new number. So a client that has read the queue earlier can't use a number again that
-    // was used and deleted since.
+    // This key changes with each new number. So a client that has read the queue earlier can't use
+    // a number again that was used and deleted since.
     let base = format!("__{prefix}");
     loop {
         let response = client.get(prefix).last_by(SortTarget::Key).await?;

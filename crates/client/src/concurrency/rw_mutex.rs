@@ -36,7 +36,8 @@ impl RwMutex {
     /// Acquires the lock for reading, after all writers that requested it earlier. Waits as long as
     /// the session lives, like [`Mutex::lock`](super::Mutex::lock).
     ///
-    /// If the future is dropped, the place in the queue is given up before the next attempt of this client begins.
+    /// If the future is dropped, the place in the queue is given up before the next attempt of this
+    /// client begins.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the session ends; another error if the first call fails.
@@ -48,7 +49,8 @@ impl RwMutex {
     /// holds the lock for reading, that is given up first. Waits as long as the session lives, like
     /// [`Mutex::lock`](super::Mutex::lock).
     ///
-    /// If the future is dropped, the place in the queue is given up before the next attempt of this client begins.
+    /// If the future is dropped, the place in the queue is given up before the next attempt of this
+    /// client begins.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] if the session ends; another error if the first call fails.
@@ -91,8 +93,8 @@ impl RwMutex {
 
     /// Releases the lock.
     ///
-    /// If the future is dropped after it was polled, the lock is still released, and the next attempt of this client
-    /// waits for that.
+    /// If the future is dropped after it was polled, the lock is still released, and the next
+    /// attempt of this client waits for that.
     ///
     /// # Errors
     /// [`Error::LockReleased`] if the lock isn't held; another error if the request fails. The

@@ -18,8 +18,8 @@ use crate::lease::Deadline;
 /// The default TTL of a session, in seconds (as in clientv3).
 const DEFAULT_TTL_S: i64 = 60;
 
-/// A lease that is kept alive. Clones share it. When the last one is dropped, the lease is no longer renewed and
-/// expires by itself. [`Session::close`] ends it at once.
+/// A lease that is kept alive. Clones share it. When the last one is dropped, the lease is no
+/// longer renewed and expires by itself. [`Session::close`] ends it at once.
 ///
 /// ```
 /// # async fn example(client: client::Client) -> client::Result<()> {
@@ -135,7 +135,8 @@ impl Session {
         self.lease
     }
 
-    /// The TTL that the cluster has granted. For a lease that was granted before, it is that of [`SessionBuilder::ttl`].
+    /// The TTL that the cluster has granted. For a lease that was granted before, it is that of
+    /// [`SessionBuilder::ttl`].
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.ttl
@@ -157,8 +158,8 @@ impl Session {
         Attempt::new(&self.client, &self.keys, self.ttl, key)
     }
 
-    /// Begins an attempt with a key below the prefix that no other attempt uses. Also returns the revision at which the
-    /// key was created.
+    /// Begins an attempt with a key below the prefix that no other attempt uses. Also returns the
+    /// revision at which the key was created.
     pub(super) async fn enter_alone(&self, prefix: &str) -> Result<(Attempt, i64)> {
         loop {
             let attempt = self.attempt(unique(prefix));
@@ -166,7 +167,8 @@ impl Session {
             match entered.before {
                 // Another machine has created the same key at the same nanosecond.
                 Some(kv) if kv.lease != self.lease => attempt.leave_to_others(),
-                // If the key exists and has our lease, this attempt has created it, but the first response was lost.
+                // If the key exists and has our lease, this attempt has created it, but the first
+                // response was lost.
                 _ => return Ok((attempt, entered.created)),
             }
         }
@@ -188,7 +190,8 @@ impl Session {
         }
     }
 
-    /// Waits until the lease is no longer kept alive: it has ended, was orphaned, or could not be renewed in time.
+    /// Waits until the lease is no longer kept alive: it has ended, was orphaned, or could not be
+    /// renewed in time.
     ///
     /// The future can be dropped at any time.
     pub async fn done(&self) {

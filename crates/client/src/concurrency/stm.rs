@@ -15,12 +15,15 @@ use crate::op::{Compare, Comparison, Delete, Get, GetResponse, Op, Put, Txn, Txn
 /// The isolation levels, strictest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// As [`Isolation::Serializable`], and no other client has changed the written keys since the first read.
+    /// As [`Isolation::Serializable`], and no other client has changed the written keys since the
+    /// first read.
     #[default]
     SerializableSnapshot,
-    /// All reads are of one revision, and these keys have not changed when the transaction is committed.
+    /// All reads are of one revision, and these keys have not changed when the transaction is
+    /// committed.
     Serializable,
-    /// Repeated reads of a key return the same value, and the keys have not changed when the transaction is committed.
+    /// Repeated reads of a key return the same value, and the keys have not changed when the
+    /// transaction is committed.
     RepeatableReads,
     /// Reads return values that were committed, but may have changed since.
     ReadCommitted,
@@ -73,8 +76,8 @@ impl Stm {
         self
     }
 
-    /// Runs `program`, and commits what it has written. If other clients have changed the keys meanwhile, it runs
-    /// again. Returns the response to the commit.
+    /// Runs `program`, and commits what it has written. If other clients have changed the keys
+    /// meanwhile, it runs again. Returns the response to the commit.
     ///
     /// If the future is dropped, the transaction is committed completely or not at all.
     ///
@@ -148,7 +151,8 @@ impl StmTxn {
         Ok(found.map(|kv| kv.value.clone()))
     }
 
-    /// Returns the revision at which a key was last changed before this transaction; 0 if the key does not exist.
+    /// Returns the revision at which a key was last changed before this transaction; 0 if the key
+    /// does not exist.
     ///
     /// The future can be dropped at any time.
     ///
@@ -208,8 +212,8 @@ impl StmTxn {
         Ok(())
     }
 
-    /// Commits the transaction. If it has to run again instead, the inner error has what a serializable transaction
-    /// needs for that: the current values of the keys that it has read.
+    /// Commits the transaction. If it has to run again instead, the inner error has what a
+    /// serializable transaction needs for that: the current values of the keys that it has read.
     async fn commit(&self) -> Result<Result<TxnResponse, BTreeMap<Bytes, GetResponse>>> {
         let mut txn = self.0.client.txn();
         let mut again: Vec<Bytes> = Vec::new();

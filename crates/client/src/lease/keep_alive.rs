@@ -34,8 +34,8 @@ const PASS_PAUSE: Duration = Duration::from_millis(10);
 /// The shortest pause before a broken stream is opened again.
 const REOPEN_PAUSE_MIN: Duration = Duration::from_millis(100);
 
-/// How long a lease is assumed to live until its TTL is known. As in clientv3, the dial timeout allows for a distant
-/// server.
+/// How long a lease is assumed to live until its TTL is known. As in clientv3, the dial timeout
+/// allows for a distant server.
 pub(super) fn assumed_ttl(dial_timeout: Option<Duration>) -> Duration {
     FIRST_TTL.max(dial_timeout.unwrap_or_default().saturating_add(Duration::from_secs(1)))
 }
@@ -99,7 +99,8 @@ struct Leases(BTreeMap<i64, Lease>);
 #[derive(Debug)]
 struct Lease {
     listeners: Vec<Listener>,
-    /// When the lease expires, as far as the client knows. All times in this file are measured by [`uptime`].
+    /// When the lease expires, as far as the client knows. All times in this file are measured by
+    /// [`uptime`].
     deadline: Duration,
     /// Whether `deadline` comes from a response. An assumption does not change it then.
     is_confirmed: bool,
@@ -139,8 +140,8 @@ impl Leases {
         });
     }
 
-    /// Returns the leases to renew now. They are due again after a while, in case there is no response. Until the
-    /// stream is open, requests only wait, so one for each lease is enough.
+    /// Returns the leases to renew now. They are due again after a while, in case there is no
+    /// response. Until the stream is open, requests only wait, so one for each lease is enough.
     fn due(&mut self, now: Duration, is_open: bool) -> Vec<i64> {
         let due = self.0.iter_mut().filter(|(_, lease)| lease.next_keep_alive <= now);
         due.filter_map(|(&id, lease)| {
@@ -205,9 +206,9 @@ impl Leases {
         }
     }
 
-    /// Handles an error that a lease can't be renewed, because the user may not write one of its keys. The server then
-    /// ends the whole stream, but the error concerns only the first request that it has not answered. Without this
-    /// lease, the others can be renewed.
+    /// Handles an error that a lease can't be renewed, because the user may not write one of its
+    /// keys. The server then ends the whole stream, but the error concerns only the first request
+    /// that it has not answered. Without this lease, the others can be renewed.
     fn handle_permission_denied(&mut self, error: &Error) {
         let unanswered =
             self.0.iter().filter_map(|(&id, lease)| Some((*lease.unanswered.front()?, id)));
@@ -261,8 +262,8 @@ async fn run(caller: Arc<Caller>, mut commands: mpsc::UnboundedReceiver<Command>
     }
 }
 
-/// Waits before a new stream is opened, and ends the leases that expire meanwhile. The pause is shorter when a lease is
-/// about to expire, so that it is renewed soon after a leader election.
+/// Waits before a new stream is opened, and ends the leases that expire meanwhile. The pause is
+/// shorter when a lease is about to expire, so that it is renewed soon after a leader election.
 async fn pause(leases: &mut Leases) {
     let mut rest = (leases.time_left(uptime()) / 10).clamp(REOPEN_PAUSE_MIN, RETRY_WAIT);
     while !rest.is_zero() {
@@ -331,8 +332,8 @@ async fn serve(
                 // If the stream has ended, reading from it reports that.
                 let _ = requests.send(LeaseKeepAliveRequest { id });
             }
-            // Requests wait until the stream is open. Their leases are not due again for some time, so this loop does not
-            // spin.
+            // Requests wait until the stream is open. Their leases are not due again for some time,
+            // so this loop does not spin.
             leases.next_time()?
         };
         tokio::select! {

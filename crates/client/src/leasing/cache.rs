@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use crate::error::Result;
 use crate::op::{GetResponse, is_within};
 
-/// How long the client takes no lease on a key after another client wanted to write it (as in clientv3).
+/// How long the client takes no lease on a key after another client wanted to write it (as in
+/// clientv3).
 const REVOKE_WAIT: Duration = Duration::from_secs(2);
 
 /// The wait before a call about leases is retried.
@@ -35,7 +36,8 @@ struct State {
 struct Entry {
     /// A revision at which the client had the lease.
     revision: i64,
-    /// The cached response. Readers share the lock. A writer of the key holds it alone, and removes the response.
+    /// The cached response. Readers share the lock. A writer of the key holds it alone, and removes
+    /// the response.
     answer: Arc<RwLock<Option<GetResponse>>>,
 }
 
@@ -57,8 +59,8 @@ impl Cache {
         self.state().entries.clear();
     }
 
-    /// Serves a read if the client has a lease on the key. If the value is not cached, `fetch` reads
-    /// it.
+    /// Serves a read if the client has a lease on the key. If the value is not cached, `fetch`
+    /// reads it.
     pub(super) async fn get<F>(
         &self,
         request: &RangeRequest,
@@ -101,7 +103,8 @@ impl Cache {
         }
     }
 
-    /// Whether a lease may be taken on a key. It may not shortly after another client wanted to write it.
+    /// Whether a lease may be taken on a key. It may not shortly after another client wanted to
+    /// write it.
     pub(super) fn may_acquire(&self, key: &Bytes) -> bool {
         let mut state = self.state();
         let now = Instant::now();
@@ -109,8 +112,8 @@ impl Cache {
         !state.revoked.contains_key(key)
     }
 
-    /// Makes reads of keys that are to be written wait until the returned values are dropped. The cached values are
-    /// removed, since they may be out of date afterwards, but the leases stay.
+    /// Makes reads of keys that are to be written wait until the returned values are dropped. The
+    /// cached values are removed, since they may be out of date afterwards, but the leases stay.
     pub(super) async fn hold(&self, writes: &[(Bytes, Bytes)]) -> Vec<Held> {
         let known: Vec<(Bytes, Arc<Entry>)> = {
             let state = self.state();
@@ -144,7 +147,8 @@ impl Cache {
         }
     }
 
-    /// Removes a key that another client wants to write. Returns the revision at which it was cached, or 0.
+    /// Removes a key that another client wants to write. Returns the revision at which it was
+    /// cached, or 0.
     pub(super) fn evict(&self, key: &Bytes) -> i64 {
         let mut state = self.state();
         state.revoked.insert(key.clone(), Instant::now());

@@ -56,7 +56,8 @@ impl<C> Get<C> {
         self
     }
 
-    /// Limits the number of keys. [`GetResponse::more`](crate::GetResponse::more) says whether there are further ones.
+    /// Limits the number of keys. [`GetResponse::more`](crate::GetResponse::more) says whether
+    /// there are further ones.
     pub fn limit(mut self, keys: i64) -> Self {
         self.request.limit = keys;
         self
@@ -70,8 +71,8 @@ impl<C> Get<C> {
 
     /// Sorts the keys in the response.
     pub fn sort(mut self, target: SortTarget, order: SortOrder) -> Self {
-        // Keys arrive in ascending order anyway. If that were requested, the server would sort the whole range before
-        // it applies the limit.
+        // Keys arrive in ascending order anyway. If that were requested, the server would sort the
+        // whole range before it applies the limit.
         let is_natural = target == SortTarget::Key && order == SortOrder::Ascend;
         let order = if is_natural { SortOrder::None } else { order };
         self.request.sort_target = target.into();

@@ -31,7 +31,8 @@ pub struct Txn<C = ()> {
 }
 
 impl Txn {
-    /// Makes a transaction that is nested in another. To send a transaction, use [`Client::txn`](crate::Client::txn).
+    /// Makes a transaction that is nested in another. To send a transaction, use
+    /// [`Client::txn`](crate::Client::txn).
     pub fn new() -> Self {
         Self::with_client(())
     }
@@ -70,7 +71,8 @@ impl<C> Txn<C> {
 /// How the stored value must compare with the given one.
 pub use api::etcdserverpb::compare::CompareResult as Comparison;
 
-/// A condition on a key. A key that does not exist has version, revisions and lease 0, and no value.
+/// A condition on a key. A key that does not exist has version, revisions and lease 0, and no
+/// value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compare(pub(crate) pb::Compare);
 

@@ -12,8 +12,8 @@ use crate::error::{Error, Result};
 ///
 /// DIFF(etcd): clientv3 queues all responses, without any limit.
 const QUEUE_BYTES_MAX: usize = 8 << 20;
-/// A longer queue pauses its watcher if all queues of the client have more bytes than this. A compaction can end a paused
-/// watcher, so this must be rare.
+/// A longer queue pauses its watcher if all queues of the client have more bytes than this. A
+/// compaction can end a paused watcher, so this must be rare.
 const ALL_BYTES_MAX: usize = 256 << 20;
 
 /// The size of an event in addition to its keys and values.

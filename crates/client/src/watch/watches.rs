@@ -1,4 +1,5 @@
-//! The state of a stream's watchers, without the stream itself: takes responses and commands, and returns requests.
+//! The state of a stream's watchers, without the stream itself: takes responses and commands, and
+//! returns requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub(crate) struct Watches {
     by_id: BTreeMap<i64, u64>,
     /// The watchers that are to be created, in order.
     waiting: VecDeque<u64>,
-    /// The watchers that the server is creating, by the numbers of their requests. They may have been dropped since.
+    /// The watchers that the server is creating, by the numbers of their requests. They may have
+    /// been dropped since.
     creating: BTreeMap<i64, u64>,
     /// The number of the last request, and its ID if the client chooses. Numbers begin with 1, so
     /// they are always ahead of the IDs that a server counts from 0.
@@ -65,7 +67,8 @@ pub(crate) struct Watches {
 #[derive(Debug)]
 struct Entry {
     queue: Arc<Queue>,
-    /// The request that creates the watcher again. It starts after the last revision that was delivered.
+    /// The request that creates the watcher again. It starts after the last revision that was
+    /// delivered.
     request: WatchCreateRequest,
     /// Whether the watcher exists on this stream, or was requested there.
     is_requested: bool,
@@ -271,8 +274,8 @@ impl Watches {
         entry.id = Some(id);
         // kine names no revision here. To resume after revision 0 would replay the whole history.
         if entry.request.start_revision == 0 && header.revision > 0 {
-            // DIFF(etcd): a watch of new events begins after this revision, even if the stream breaks before there were
-            // any.
+            // DIFF(etcd): a watch of new events begins after this revision, even if the stream
+            // breaks before there were any.
             entry.request.start_revision = header.revision.saturating_add(1);
         }
         entry.queue.set_created(WatchResponse {

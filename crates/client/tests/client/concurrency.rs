@@ -208,8 +208,8 @@ fn stm_transactions_preserve_sums() {
     });
 }
 
-/// Runs a transaction that reads a key, reads another one and writes a third. During the first run, `changed` is
-/// changed between the reads. Returns what each run has read.
+/// Runs a transaction that reads a key, reads another one and writes a third. During the first run,
+/// `changed` is changed between the reads. Returns what each run has read.
 async fn interrupted(client: &Client, isolation: Isolation, changed: &str) -> String {
     for key in ["a", "b", "c"] {
         client.put(key, "old").await.expect("put");

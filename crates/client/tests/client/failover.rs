@@ -137,7 +137,8 @@ async fn read_request(socket: &mut TcpStream) {
     }
 }
 
-/// Starts a server that sends this reply to the first request, and forwards the next connection to a real server.
+/// Starts a server that sends this reply to the first request, and forwards the next connection to
+/// a real server.
 async fn first_sends(reply: &'static [u8], target: String) -> (String, JoinHandle<()>) {
     const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -148,7 +149,8 @@ async fn first_sends(reply: &'static [u8], target: String) -> (String, JoinHandl
         read_request(&mut socket).await;
         socket.write_all(reply).await.expect("a frame");
         socket.shutdown().await.expect("an end");
-        // If the socket were closed with unread data, a reset would be sent, and might overtake the reply.
+        // If the socket were closed with unread data, a reset would be sent, and might overtake the
+        // reply.
         let _ = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await;
         let (mut socket, _) = listener.accept().await.expect("a connection");
         let mut real = TcpStream::connect(target).await.expect("a server");
@@ -274,7 +276,8 @@ fn a_non_grpc_server_is_reported() {
                 loop {
                     let (mut socket, _) = listener.accept().await.expect("a connection");
                     socket.write_all(reply).await.expect("a reply");
-                    // If the socket were closed with unread data, a reset would be sent, and might overtake the reply.
+                    // If the socket were closed with unread data, a reset would be sent, and might
+                    // overtake the reply.
                     let _ = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await;
                 }
             });

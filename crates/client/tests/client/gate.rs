@@ -240,7 +240,8 @@ impl Connection {
                 }
             }
             _ => match state.check(token.as_deref()) {
-                // All other responses also have the header as their first field, so this one can replace them.
+                // All other responses also have the header as their first field, so this one can
+                // replace them.
                 Ok(()) => self.end(stream, &AuthenticateResponse { header, token: String::new() }),
                 Err(error) => self.refuse(stream, error),
             },

@@ -1,4 +1,5 @@
-//! Futures that are dropped before they are ready: what remains of them, and how that affects the next attempt.
+//! Futures that are dropped before they are ready: what remains of them, and how that affects the
+//! next attempt.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -13,7 +14,8 @@ use tokio::task::JoinSet;
 
 use crate::support::{count, eventually, run, session, with_member};
 
-/// The numbers of scheduler turns after which futures are dropped, so that they are interrupted at different steps.
+/// The numbers of scheduler turns after which futures are dropped, so that they are interrupted at
+/// different steps.
 const TURNS: [usize; 10] = [0, 1, 2, 4, 8, 16, 32, 64, 256, 1024];
 
 /// Runs a future for this number of scheduler turns, and drops it if it isn't ready by then.
@@ -126,7 +128,8 @@ fn an_attempt_that_is_given_up_takes_nothing_from_others_of_its_session() {
         first.unlock().await.expect("unlock");
         let held = waiting.await.expect("a task");
         assert!(client.txn().when(held.is_owner()).await.expect("txn").succeeded);
-        // The session keeps the lock when its `Mutex` is dropped. Interrupted attempts don't change that, either.
+        // The session keeps the lock when its `Mutex` is dropped. Interrupted attempts don't change
+        // that, either.
         let is_owner = held.is_owner();
         drop(held);
         for turns in TURNS {
@@ -238,7 +241,8 @@ fn a_queue_loses_nothing_and_keeps_its_order() {
             }
         }
         assert_eq!(taken[1], expected);
-        // An item that no later call took has gone back to the end of the queue, so the order may have changed.
+        // An item that no later call took has gone back to the end of the queue, so the order may
+        // have changed.
         taken[0].sort_by_key(|value| {
             String::from_utf8_lossy(value).parse::<usize>().expect("a number")
         });

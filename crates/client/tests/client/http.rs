@@ -46,7 +46,8 @@ fn header<'r>(request: &'r str, name: &str) -> Option<&'r str> {
     request.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
 }
 
-/// Reads one request and gives the next response. After the last response, the connection stays open and silent.
+/// Reads one request and gives the next response. After the last response, the connection stays
+/// open and silent.
 async fn answer<S: AsyncRead + AsyncWrite + Unpin>(mut socket: S, script: Arc<Script>) {
     let mut request = String::new();
     let is_whole = |request: &str| {

@@ -1,4 +1,5 @@
-//! TLS, with certificates that are made in the test. The members themselves use plain text behind a TLS port.
+//! TLS, with certificates that are made in the test. The members themselves use plain text behind a
+//! TLS port.
 
 use std::fs;
 use std::path::PathBuf;
@@ -92,7 +93,8 @@ async fn refusal(endpoint: &str, tls: Option<Tls>, cause: TlsFailure) -> String 
     reason
 }
 
-/// Does the same for a reason that could be temporary, which does not end a call before its timeout.
+/// Does the same for a reason that could be temporary, which does not end a call before its
+/// timeout.
 async fn misunderstanding(endpoint: &str, tls: Option<Tls>) -> String {
     let config = quick(Config::new([endpoint]));
     let client = Client::connect(config.tls(tls.unwrap_or_default())).await.expect("a client");

@@ -105,7 +105,8 @@ fn a_stream_that_is_not_polled_does_not_block_logins() {
         root.user_add("root", "secret").await.expect("a user");
         root.user_grant_role("root", "root").await.expect("a role");
         root.auth_enable().await.expect("enable");
-        // The client has no token yet. Each observer is left at a later point of the first read and its login.
+        // The client has no token yet. Each observer is left at a later point of the first read and
+        // its login.
         let mut observers = Vec::new();
         for _ in 0..20 {
             observers.push(Observer::new(&client, "job"));

@@ -57,14 +57,16 @@ pub(crate) fn with_member(test: impl AsyncFnOnce(Client)) {
     });
 }
 
-/// Moves the clock of timeouts forward for the test's clients. Members and leases have clocks of their own.
+/// Moves the clock of timeouts forward for the test's clients. Members and leases have clocks of
+/// their own.
 pub(crate) async fn skip(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
     tokio::time::resume();
 }
 
-/// Repeats a read that times out until an attempt to connect has ended in time, so that the error has a reason.
+/// Repeats a read that times out until an attempt to connect has ended in time, so that the error
+/// has a reason.
 pub(crate) async fn timeout_with_reason(client: &Client) -> client::Error {
     eventually(async || {
         let error = client.with_timeout(SHORT).get("k").await.expect_err("no server");
@@ -73,7 +75,8 @@ pub(crate) async fn timeout_with_reason(client: &Client) -> client::Error {
     .await
 }
 
-/// `None` if a lease of a few seconds has expired, as it may on a busy machine. The test then begins again.
+/// `None` if a lease of a few seconds has expired, as it may on a busy machine. The test then
+/// begins again.
 pub(crate) fn unless_expired<T>(result: client::Result<T>) -> Option<T> {
     match result {
         Ok(value) => Some(value),

@@ -1,4 +1,5 @@
-//! Authentication: tokens that become invalid at any time, passwords that change, and secrets that are never printed.
+//! Authentication: tokens that become invalid at any time, passwords that change, and secrets that
+//! are never printed.
 
 use std::future::IntoFuture as _;
 

@@ -11,8 +11,8 @@ use tracing::field::{Field, Visit};
 pub struct List(String);
 
 thread_local! {
-    /// Whether the value that was formatted last is a [`List`]. Its text alone does not tell, because a string from a
-    /// client may look like a list.
+    /// Whether the value that was formatted last is a [`List`]. Its text alone does not tell,
+    /// because a string from a client may look like a list.
     static IS_LIST: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -1,4 +1,5 @@
-//! Sends log lines to systemd's journal, in its native protocol: one datagram of fields for each line.
+//! Sends log lines to systemd's journal, in its native protocol: one datagram of fields for each
+//! line.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -21,7 +22,8 @@ impl Journal {
     /// The path at which journald listens.
     pub const SOCKET: &str = "/run/systemd/journal/socket";
 
-    /// Opens the journal at a socket. `identifier` is the name by which `journalctl -t` finds the lines.
+    /// Opens the journal at a socket. `identifier` is the name by which `journalctl -t` finds the
+    /// lines.
     ///
     /// # Errors
     /// If no journal listens there.
@@ -43,7 +45,8 @@ impl Journal {
         }
     }
 
-    /// Encodes etcd's fields. Each value follows its length, so that a line break in it can't begin another field.
+    /// Encodes etcd's fields. Each value follows its length, so that a line break in it can't begin
+    /// another field.
     fn entry(&self, line: &Line) -> Vec<u8> {
         let priority = match line.level {
             "debug" => "7",

@@ -9,7 +9,8 @@ use parking_lot::{Condvar, Mutex};
 
 /// While this much text waits, further lines are dropped. It is about 40,000 lines.
 pub(super) const QUEUE_BYTES_MAX: usize = 8 << 20;
-/// The most text in a batch of several lines. Linux does not mix such a write to a pipe with those of other writers.
+/// The most text in a batch of several lines. Linux does not mix such a write to a pipe with those
+/// of other writers.
 const BATCH_BYTES_MAX: usize = 4096;
 /// The capacity, in lines, that a queue keeps after a burst.
 const CAPACITY_KEPT: usize = 256;
@@ -59,7 +60,8 @@ struct State {
     /// How many of those were written, or refused by the output.
     finished: u64,
     finished_at: Option<Instant>,
-    /// A flush has timed out, and the output has taken nothing since. The next flush need not wait again.
+    /// A flush has timed out, and the output has taken nothing since. The next flush need not wait
+    /// again.
     is_stalled: bool,
     is_closed: bool,
 }
@@ -89,7 +91,8 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// Waits for lines, and takes the oldest ones. Returns `None` once the queue is closed and empty.
+    /// Waits for lines, and takes the oldest ones. Returns `None` once the queue is closed and
+    /// empty.
     pub(super) fn next_batch(&self) -> Option<Vec<Arc<Line>>> {
         let mut state = self.state.lock();
         while state.lines.is_empty() {
@@ -123,8 +126,8 @@ impl Queue {
         self.progressed.notify_all();
     }
 
-    /// Waits until the writer is done with the lines that are queued now. The timeouts count from `begun`, so that those
-    /// of several queues do not add up.
+    /// Waits until the writer is done with the lines that are queued now. The timeouts count from
+    /// `begun`, so that those of several queues do not add up.
     pub(super) fn flush(&self, begun: Instant, timeouts: Timeouts) {
         let mut state = self.state.lock();
         let target = state.accepted;

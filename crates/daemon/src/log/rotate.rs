@@ -112,7 +112,8 @@ impl RotatedFile {
         Ok(())
     }
 
-    /// Begins a new file. The path may have been removed or given to another file since it was opened.
+    /// Begins a new file. The path may have been removed or given to another file since it was
+    /// opened.
     fn rotate(&mut self) -> io::Result<()> {
         match fs::metadata(&self.path) {
             Ok(old) if may_rename(&self.path, &old) => {
@@ -150,9 +151,11 @@ fn open_to_append(path: &Path, mode: u32) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(mode).open(path)
 }
 
-/// Whether `path`, which leads to `target`, is a regular file or a link to one. A link is renamed itself.
+/// Whether `path`, which leads to `target`, is a regular file or a link to one. A link is renamed
+/// itself.
 ///
-/// DIFF(etcd): lumberjack also renames devices, pipes and `/dev/stdout`, which other programs need under their names.
+/// DIFF(etcd): lumberjack also renames devices, pipes and `/dev/stdout`, which other programs need
+/// under their names.
 fn may_rename(path: &Path, target: &Metadata) -> bool {
     let is_standard_stream = || {
         [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().any(|stream| {

@@ -59,7 +59,8 @@ impl Sink {
     }
 }
 
-/// A file descriptor. It is written directly, so that a blocked write does not hold the lock of [`io::stderr`].
+/// A file descriptor. It is written directly, so that a blocked write does not hold the lock of
+/// [`io::stderr`].
 pub(super) struct Stream {
     target: Box<dyn AsFd>,
     /// A failed write has left half a line, which must not spoil the next one.

@@ -108,7 +108,8 @@ impl Server {
     async fn exchange(&self, mut request: DnsRequest) -> Result<Message, Reason> {
         if !self.lookup.settings.is_tcp_only {
             let mut answer = self.in_time(self.over_udp(request.clone())).await?;
-            // DIFF(etcd): Go gives up on a server that does not understand EDNS. The C libraries find its names.
+            // DIFF(etcd): Go gives up on a server that does not understand EDNS. The C libraries
+            // find its names.
             if answer.response_code == ResponseCode::FormErr {
                 request.edns = None;
                 answer = self.in_time(self.over_udp(request.clone())).await?;

@@ -35,7 +35,8 @@ enum Manner {
     Noisy,
     /// Answers with an alias, which it lists after the records.
     Aliases,
-    /// Adds these bytes to each datagram, and counts them as records of the section with this number.
+    /// Adds these bytes to each datagram, and counts them as records of the section with this
+    /// number.
     Adds(usize, u8, &'static [u8]),
 }
 

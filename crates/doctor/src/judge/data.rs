@@ -67,7 +67,8 @@ fn no_space_cause(cluster: &Cluster<'_>, id: u64) -> Option<String> {
     Some(alarm_cause(&seen.name(), Some(&seen.last.status), seen.last.metrics.as_ref().ok()))
 }
 
-/// Reports what a member's scrub has found, and takes the member's `errors` as further evidence. A member of etcd has no scrub.
+/// Reports what a member's scrub has found, and takes the member's `errors` as further evidence. A
+/// member of etcd has no scrub.
 fn corrupted_pages(
     cluster: &Cluster<'_>,
     seen: ObservedMember<'_>,
@@ -149,8 +150,8 @@ fn revisions_differ(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
     report_difference(cluster, &revisions, evidence, results)
 }
 
-/// Adds a finding if the members' values differ, and returns whether they do. The remedy replaces members only if a
-/// majority of all voters agrees against them.
+/// Adds a finding if the members' values differ, and returns whether they do. The remedy replaces
+/// members only if a majority of all voters agrees against them.
 fn report_difference<T: PartialEq>(
     cluster: &Cluster<'_>,
     values: &[(u64, T)],

@@ -16,15 +16,16 @@ const QUOTA_CRITICAL: i64 = 95;
 /// Less growth during the observation is noise: the bytes in use vary by some pages with each
 /// commit.
 const GROWTH_BYTES_MIN: i64 = 1 << 20;
-/// The forecast warns if the quota is this near. With compactions, a database grows and shrinks in turn, so growth counts
-/// only if the next one may come too late.
+/// The forecast warns if the quota is this near. With compactions, a database grows and shrinks in
+/// turn, so growth counts only if the next one may come too late.
 const HORIZON: i64 = DAY;
 const HORIZON_WITH_COMPACTIONS: i64 = 15 * MINUTE;
 
 /// Less free space is not worth a defragmentation, unless it is a tenth of the quota.
 const FREE_BYTES_MIN: i64 = 100 << 20;
 
-/// A disk stays full while its free space and the unused part of the database are less than this together.
+/// A disk stays full while its free space and the unused part of the database are less than this
+/// together.
 const DISK_SPACE_MIN: i64 = 48_000_000;
 
 /// A shorter history is not worth a compaction.
@@ -113,8 +114,8 @@ pub(super) fn disk(seen: ObservedMember<'_>, results: &mut CheckResults) {
     }
 }
 
-/// The whole remedy for NOSPACE of these members, if one of them has a full disk. It does not disarm: writes would take the last
-/// free space, and the alarm would return.
+/// The whole remedy for NOSPACE of these members, if one of them has a full disk. It does not
+/// disarm: writes would take the last free space, and the alarm would return.
 pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Option<Vec<String>> {
     let mut steps = Vec::new();
     let mut can_compaction_help = false;
@@ -139,7 +140,8 @@ pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Opti
     Some(steps)
 }
 
-/// The steps before NOSPACE of these members can be cleared. Members that free space have none left to gain for one that is down.
+/// The steps before NOSPACE of these members can be cleared. Members that free space have none left
+/// to gain for one that is down.
 pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
     // The ID 0 stands for the whole cluster.
     let has_left = |id: &u64| *id != 0 && cluster.members.iter().all(|it| it.entry.id != *id);

@@ -32,10 +32,12 @@ const STALLED: f64 = 1.024;
 const SLOW_OPERATIONS_MIN: u64 = 5;
 
 const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
-/// The bucket nearest to the default interval of heartbeats. A link is slow if more than one in ten probes take longer.
+/// The bucket nearest to the default interval of heartbeats. A link is slow if more than one in ten
+/// probes take longer.
 const SLOW_ROUND_TRIP: f64 = 0.1024;
 
-/// The leader changes too often if it has changed this many times, and more than once in an hour on average.
+/// The leader changes too often if it has changed this many times, and more than once in an hour on
+/// average.
 const LEADER_CHANGES_MIN: i64 = 4;
 
 /// A member lags if it lacks this many of the entries that were committed before the observation.
@@ -73,7 +75,8 @@ fn fast_voter<'a>(cluster: &Cluster<'a>, results: &mut CheckResults) -> Option<O
     })
 }
 
-/// Warns only while lines are being dropped, because the counter stays until a restart. etcd has no such metric.
+/// Warns only while lines are being dropped, because the counter stays until a restart. etcd has no
+/// such metric.
 fn dropped_log_lines(seen: ObservedMember<'_>, results: &mut CheckResults) {
     let [first, last] = [&seen.first, &seen.last]
         .map(|look| look.metrics.as_ref().ok()?.number("etcd_log_dropped_lines_total"));

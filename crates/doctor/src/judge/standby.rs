@@ -9,7 +9,8 @@ use crate::text::span;
 
 const REVISIONS: &str = "etcd_server_standby_lag_revisions";
 
-/// The first advice wherever two clusters are found, since the one that was examined may be the outdated one.
+/// The first advice wherever two clusters are found, since the one that was examined may be the
+/// outdated one.
 pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/tasks/standby.md.";
 
 /// Reports the members that have learned of a failover from their cluster.
@@ -62,7 +63,8 @@ pub(super) fn is_standby(member: &Member) -> Option<bool> {
     Some(metrics.number(LAG_SECONDS).is_some())
 }
 
-/// Whether a member is a standby that raises no NOSPACE. Those of earlier releases do, and lack this metric.
+/// Whether a member is a standby that raises no NOSPACE. Those of earlier releases do, and lack
+/// this metric.
 pub(super) fn ignores_quota(seen: ObservedMember<'_>) -> bool {
     let Ok(metrics) = &seen.last.metrics else { return false };
     is_standby(seen.member) == Some(true) && metrics.series(Shortage::METRIC).next().is_some()
@@ -100,7 +102,8 @@ fn shortage(seen: ObservedMember<'_>) -> Option<Shortage> {
     Shortage::ALL.into_iter().find(|it| raised.label("cause") == Some(it.label()))
 }
 
-/// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can say that there are none.
+/// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can
+/// say that there are none.
 fn revisions(cluster: &Cluster<'_>, seen: ObservedMember<'_>) -> Option<i64> {
     let revision =
         |seen: ObservedMember<'_>| seen.last.status.header.map_or(0, |header| header.revision);

@@ -9,7 +9,8 @@ use super::source::Variables;
 /// The maximum length of a value. Variable expansion could otherwise double it on each line.
 const VALUE_BYTES_MAX: usize = 128 << 10;
 
-/// Adds the assignments in a file to `variables`, and returns warnings. No message has a value, which may be a password.
+/// Adds the assignments in a file to `variables`, and returns warnings. No message has a value,
+/// which may be a password.
 pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String>, String> {
     // The result must apply to what the member really gets, so input that systemd or a shell would
     // misread is not corrected.

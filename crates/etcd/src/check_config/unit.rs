@@ -84,7 +84,8 @@ pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, 
     Ok(launch)
 }
 
-/// The keys and values of the section `[Service]`. A warning names only the start of a line, since the rest may be a password.
+/// The keys and values of the section `[Service]`. A warning names only the start of a line, since
+/// the rest may be a password.
 fn service_section(text: &str, warnings: &mut Vec<String>) -> Vec<(String, String)> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
     let joined = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");

@@ -53,7 +53,8 @@ impl Visit for Problem {
         match field.name() {
             "message" => value.clone_into(&mut self.message),
             "advice" => self.advice = Some(value.to_owned()),
-            // The value of an unknown variable may be a password, as that of Bitnami's ETCD_ROOT_PASSWORD is.
+            // The value of an unknown variable may be a password, as that of Bitnami's
+            // ETCD_ROOT_PASSWORD is.
             "environment-variable" => self.details.extend(value.split('=').next().map(Into::into)),
             name => self.details.push(format!("{name}: {value}")),
         }

@@ -37,7 +37,8 @@ const V2_DISCOVERY: Successor = Successor::None(
     "v2 discovery is gone; a member with data needs none, and a new cluster can use discovery-token and discovery-endpoints",
 );
 
-/// The flags of etcd 3.4 to 3.6 that are gone, except those that have only lost the prefix `experimental-`.
+/// The flags of etcd 3.4 to 3.6 that are gone, except those that have only lost the prefix
+/// `experimental-`.
 #[rustfmt::skip]
 const REMOVED: [(&str, Successor); 20] = [
     ("debug", Successor::LogLevel("debug")),
@@ -62,7 +63,8 @@ const REMOVED: [(&str, Successor); 20] = [
     ("proxy-write-timeout", V2_PROXY),
 ];
 
-/// Says what to do about a name that is not accepted in this place; `None` if it resembles no setting.
+/// Says what to do about a name that is not accepted in this place; `None` if it resembles no
+/// setting.
 pub(crate) fn advice(name: &str, place: Place) -> Option<String> {
     let name = match place {
         Place::Variable => name.strip_prefix("ETCD_")?,
@@ -142,7 +144,8 @@ impl Place {
 mod tests {
     use super::*;
 
-    /// The flags that the last releases of etcd 3.4, 3.5 and 3.6 have with the prefix `experimental-`, and 3.7 without it.
+    /// The flags that the last releases of etcd 3.4, 3.5 and 3.6 have with the prefix
+    /// `experimental-`, and 3.7 without it.
     const STABILISED: &str = "backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes compact-hash-check-time \
         compaction-batch-limit compaction-sleep-interval corrupt-check-time distributed-tracing-address \
         distributed-tracing-instance-id distributed-tracing-sampling-rate distributed-tracing-service-name \

@@ -1,7 +1,8 @@
 //! Keys that are the names of fields in etcd's Go struct, such as `ClientTLSInfo`.
 //!
-//! etcd documents none of them, but its JSON decoder fills them. Some restrict access, and `CRLFile` is the only way to name
-//! a revocation list in etcd's file. Each key that takes effect in etcd does so here, and each other one gets a warning.
+//! etcd documents none of them, but its JSON decoder fills them. Some restrict access, and
+//! `CRLFile` is the only way to name a revocation list in etcd's file. Each key that takes effect
+//! in etcd does so here, and each other one gets a warning.
 
 use server::tls::CipherSuite;
 use settings::types::Urls;
@@ -22,7 +23,8 @@ static URLS: [(&str, &Setting<Urls>); 6] = [
     ("advertiseclienturls", &table::ADVERTISE_CLIENT_URLS),
 ];
 
-/// Fields that etcd overwrites, or adds to a list that allows everything, and the keys to use instead.
+/// Fields that etcd overwrites, or adds to a list that allows everything, and the keys to use
+/// instead.
 const OVERRIDDEN: [(&str, &str); 4] = [
     ("clientautotls", "client-transport-security.auto-tls"),
     ("peerautotls", "peer-transport-security.auto-tls"),
@@ -136,7 +138,8 @@ impl Contents {
         Ok(Some(names.join(",")))
     }
 
-    /// Adds a setting. If another key has given it another value, one of two restrictions would be lost, which is an error.
+    /// Adds a setting. If another key has given it another value, one of two restrictions would be
+    /// lost, which is an error.
     fn set(
         &mut self,
         flag: &'static Declaration,

@@ -1,7 +1,7 @@
 //! Parses YAML, and therefore also JSON, into a tree of strings.
 //!
-//! Scalars keep their original text, because their meaning depends on the setting: `010` can be a name or a number.
-//! Each value has its line number, for error messages.
+//! Scalars keep their original text, because their meaning depends on the setting: `010` can be a
+//! name or a number. Each value has its line number, for error messages.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -52,7 +52,8 @@ pub(crate) fn parse(text: &str) -> Result<Option<Rc<Node>>, String> {
     })
 }
 
-/// A hint for errors in this line or the one before, if one of them has characters that editors do not show.
+/// A hint for errors in this line or the one before, if one of them has characters that editors do
+/// not show.
 pub(super) fn hint(text: &str, line: usize) -> &'static str {
     let mut lines = text.lines().skip(line.saturating_sub(2)).take(2);
     if lines.clone().any(|line| line.trim_start_matches(' ').starts_with('\t')) {

@@ -12,7 +12,8 @@ use super::{Note, default_host, discovery, logging, security, traces};
 /// Minimum timeout for reads and writes between members. As in etcd, lower values are raised to it.
 const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
-/// Starts with the fields that are simply the value of a setting, and adds those that etcd adjusts or that can be invalid.
+/// Starts with the fields that are simply the value of a setting, and adds those that etcd adjusts
+/// or that can be invalid.
 pub(super) fn read(values: &Values, notes: &mut Vec<Note>) -> Result<Config, String> {
     let mut config = Config::from_values(values);
     config.git_sha = env!("GIT_SHA").to_owned();
@@ -63,8 +64,9 @@ fn raise_raft_timeout(timeout: &mut Duration, setting: &Declaration, notes: &mut
     }
 }
 
-/// If the member listens on all addresses and advertises `localhost`, which is the default of `setting`, it advertises the
-/// address of this machine instead, as in etcd. `find_host` determines that address.
+/// If the member listens on all addresses and advertises `localhost`, which is the default of
+/// `setting`, it advertises the address of this machine instead, as in etcd. `find_host` determines
+/// that address.
 fn advertise_default_host(
     advertised: &mut [Url],
     setting: &Declaration,
@@ -75,7 +77,8 @@ fn advertise_default_host(
 ) {
     let Some(("0.0.0.0", port)) = listen.first().and_then(Url::host_port) else { return };
     let [url] = advertised else { return };
-    // If `--initial-cluster` lists the default URL, it is kept. etcd would advertise another one and then not start.
+    // If `--initial-cluster` lists the default URL, it is kept. etcd would advertise another one
+    // and then not start.
     let listed = format!("{}={}", values.text(&table::NAME), setting.default);
     let is_listed = values
         .given(&table::INITIAL_CLUSTER)
@@ -93,7 +96,8 @@ fn advertise_default_host(
     }
 }
 
-/// The member's own name and advertised URLs, with which etcd replaces the default of `--initial-cluster`.
+/// The member's own name and advertised URLs, with which etcd replaces the default of
+/// `--initial-cluster`.
 fn single_member_cluster(config: &Config) -> String {
     // A member with an empty name is not in this list, and is rejected for that reason.
     let name = if config.name.is_empty() { table::NAME.default } else { &config.name };
@@ -101,7 +105,8 @@ fn single_member_cluster(config: &Config) -> String {
     pairs.collect::<Vec<_>>().join(",")
 }
 
-/// The auto-compaction setting. A number without a unit means hours or revisions, depending on the mode.
+/// The auto-compaction setting. A number without a unit means hours or revisions, depending on the
+/// mode.
 fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
     const HOUR: i64 = 3_600_000_000_000;
     let is_periodic = match values.text(&table::AUTO_COMPACTION_MODE) {
@@ -120,7 +125,8 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
     };
     let number = go::parse_int(retention, 10).ok().filter(|&number| number >= 0);
     let unit = if is_periodic { HOUR } else { 1 };
-    // Like etcd, this accepts a duration in revision mode, too, and uses its nanoseconds as the number of revisions.
+    // Like etcd, this accepts a duration in revision mode, too, and uses its nanoseconds as the
+    // number of revisions.
     let amount = match number {
         Some(number) => number.checked_mul(unit),
         None => Some(go::parse_duration(retention).map_err(|why| {

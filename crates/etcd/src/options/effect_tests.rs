@@ -1,6 +1,8 @@
-//! Tests that no setting is accepted and then has no effect. They go through the table, so they cover each new row.
+//! Tests that no setting is accepted and then has no effect. They go through the table, so they
+//! cover each new row.
 //!
-//! The tests of `server` check the next step: that a change of the configuration reaches the threads.
+//! The tests of `server` check the next step: that a change of the configuration reaches the
+//! threads.
 
 use std::fs;
 use std::path::Path;

@@ -83,7 +83,8 @@ fn rotate(outputs: &mut [Output], config: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Parses `{"maxsize": 100, …}`. As in Go, the case of keys does not matter, and unknown keys are ignored.
+/// Parses `{"maxsize": 100, …}`. As in Go, the case of keys does not matter, and unknown keys are
+/// ignored.
 fn rotation(text: &str) -> Result<Rotation, String> {
     let value: Value = serde_json::from_str(text)
         .map_err(|err| format!("improperly formatted log rotation config: {err}: {text}"))?;

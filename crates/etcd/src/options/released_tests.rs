@@ -1,7 +1,8 @@
-//! Tests that the command lines and configuration files of each release still start a member, and keep their meaning.
+//! Tests that the command lines and configuration files of each release still start a member, and
+//! keep their meaning.
 //!
-//! In `command-lines.txt`, each paragraph is a command line with one argument on each line. A line `==` separates two that mean the
-//! same. The first paragraph means the same as `etcd.yml`.
+//! In `command-lines.txt`, each paragraph is a command line with one argument on each line. A line
+//! `==` separates two that mean the same. The first paragraph means the same as `etcd.yml`.
 
 use std::fs;
 use std::path::Path;

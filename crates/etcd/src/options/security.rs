@@ -53,8 +53,8 @@ pub(super) fn complete(
     Ok(())
 }
 
-/// The entries of a list of allowed names. A list that is given never becomes empty, which would allow every name. As
-/// in etcd, `--peer-cert-allowed-cn=` allows only the empty name.
+/// The entries of a list of allowed names. A list that is given never becomes empty, which would
+/// allow every name. As in etcd, `--peer-cert-allowed-cn=` allows only the empty name.
 fn allowed_names(values: &Values, setting: &Setting<Names>) -> Vec<String> {
     let Some(text) = values.given(setting) else { return Vec::new() };
     let names: Vec<String> = serde_json::from_str(text).unwrap_or_else(|_| values.get(setting));

@@ -78,7 +78,8 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// Runs an attack until the honest client has had its calls and each attacker has done all of it at least once.
+/// Runs an attack until the honest client has had its calls and each attacker has done all of it at
+/// least once.
 fn withstand(server: &Server, attack: &Attack) {
     let name = attack.name;
     let address = &*server.address;
@@ -155,8 +156,9 @@ fn request_large(stream: u32) -> Vec<u8> {
     [call(stream, "KV/Range"), message(stream, &range(b"large"), END_STREAM)].concat()
 }
 
-/// Starts a server that has rows of 1 MiB whose keys begin with `large`. It is restarted after the puts: the commit that
-/// follows them needs tens of MiB, which would count as the cost of whatever a test does next.
+/// Starts a server that has rows of 1 MiB whose keys begin with `large`. It is restarted after the
+/// puts: the commit that follows them needs tens of MiB, which would count as the cost of whatever
+/// a test does next.
 pub(crate) fn start_with_large_rows(scratch: &Scratch, rows: u64) -> Server {
     let launch = Launch::new(&scratch.data());
     let server = launch.start();
@@ -309,7 +311,8 @@ fn oversized_request_headers() {
                 frame(if turn == 0 { HEADERS } else { CONTINUATION }, 0, 3, &[])
             }),
             flood!("an HPACK bomb", 150, End::Stays(&[PROTOCOL_ERROR, FRAME_SIZE_ERROR]), |turn| {
-                // A value of 4 kB is stored in the table once, and each head refers to it 16,000 times.
+                // A value of 4 kB is stored in the table once, and each head refers to it 16,000
+                // times.
                 let bomb = frame(HEADERS, END_HEADERS, 2 * turn + 3, &[0xbe; 16_000]);
                 if turn > 0 {
                     return bomb;
@@ -366,7 +369,8 @@ fn windows_that_overflow_or_stay_shut() {
                 attacker.flood(4000, |turn| {
                     let stream = 2 * (turn + 100) + 1;
                     let message = message(stream, &range(&[b'k'; 48_000]), 0);
-                    // The same bytes behind the frame's head, in frames of the size that is allowed.
+                    // The same bytes behind the frame's head, in frames of the size that is
+                    // allowed.
                     let parts = message[9..].chunks(16_000);
                     let parts: Vec<_> = parts.map(|part| frame(DATA, 0, stream, part)).collect();
                     [call(stream, "KV/Range"), parts.concat(), reset(stream)].concat()
@@ -614,7 +618,8 @@ fn a_small_answer_does_not_wait_for_a_large_one() {
     server.terminate();
 }
 
-/// The server is stopped while the clients send, so it finds their frames and the end of their input in one turn.
+/// The server is stopped while the clients send, so it finds their frames and the end of their
+/// input in one turn.
 #[test]
 fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
     let scratch = Scratch::new("half-closed");

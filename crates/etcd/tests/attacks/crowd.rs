@@ -65,7 +65,8 @@ fn is_served(socket: &mut TcpStream, patience: Duration) -> bool {
     socket.read_exact(&mut [0; 9]).is_ok()
 }
 
-/// A part of the crowd in a process of its own, because both ends of a connection need a descriptor.
+/// A part of the crowd in a process of its own, because both ends of a connection need a
+/// descriptor.
 struct Part {
     process: KillOnDrop,
 }

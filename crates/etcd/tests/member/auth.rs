@@ -24,7 +24,8 @@ fn no_token() -> Failure {
     Failure::Status(16, api::Error::InvalidAuthToken.to_string())
 }
 
-/// Adds root, and alice, who may read and write all keys from `a` to `b`. Both have the same password.
+/// Adds root, and alice, who may read and write all keys from `a` to `b`. Both have the same
+/// password.
 pub(crate) fn add_users(client: &Client) {
     for user in ["root", "alice"].map(str::to_owned) {
         let add = pb::AuthUserAddRequest {

@@ -1,4 +1,5 @@
-//! Tests of the changes of members and users that this server refuses, because members of etcd would stop at them or differ.
+//! Tests of the changes of members and users that this server refuses, because members of etcd
+//! would stop at them or differ.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

@@ -42,7 +42,8 @@ fn write(address: &str, writer: usize, round: usize, acknowledged: &mpsc::Sender
 #[test]
 fn acknowledged_writes_survive_kills_under_load() {
     let scratch = Scratch::new("kills");
-    // With snapshots and slow commits of the backend, the kills interrupt writes to all kinds of files.
+    // With snapshots and slow commits of the backend, the kills interrupt writes to all kinds of
+    // files.
     let launch = Launch::new(&scratch.data()).flags(&[
         "--snapshot-count=100",
         "--snapshot-catchup-entries=20",

@@ -257,7 +257,8 @@ fn a_sector_that_was_never_written_ends_the_log() {
     let history = fixture(&scratch, LOG_ONLY, 40, true);
     let frames = frames(&scratch.data().join(SEGMENT));
     let last_entry = frames.iter().rev().find(|frame| frame.is_entry).expect("an entry");
-    // Zeros begin at the last sector boundary inside the last entry, or at the entry's start if it crosses none.
+    // Zeros begin at the last sector boundary inside the last entry, or at the entry's start if it
+    // crosses none.
     let from = last_entry.end.saturating_sub(1) / 512 * 512;
     let from = from.max(last_entry.start);
     let lost = frames.iter().filter(|frame| frame.is_entry && frame.end > from).count() as i64;

@@ -1,5 +1,5 @@
-//! Tests of the method `Downgrade` and of `--max-cluster-version` on clusters of this release. The conformance run has
-//! those with etcd 3.5 and 3.6.
+//! Tests of the method `Downgrade` and of `--max-cluster-version` on clusters of this release. The
+//! conformance run has those with etcd 3.5 and 3.6.
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable, Validate};

@@ -16,7 +16,8 @@ const FLAGS: [&str; 4] = [
     "--self-heal",
     "--feature-gates=AutoPromoteLearners=true,InitialCorruptCheck=true",
     "--snapshot-count=5",
-    // A successor needs a snapshot. A member that only restarts must get none, since that would repair its data.
+    // A successor needs a snapshot. A member that only restarts must get none, since that would
+    // repair its data.
     "--snapshot-catchup-entries=8",
 ];
 pub(crate) const KEYS: usize = 10;

@@ -1,4 +1,5 @@
-//! Tests of `--self-heal` under an operator's mistakes. The simulator draws many more; these cover the server's part.
+//! Tests of `--self-heal` under an operator's mistakes. The simulator draws many more; these cover
+//! the server's part.
 
 use std::fs;
 use std::path::Path;

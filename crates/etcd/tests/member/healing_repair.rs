@@ -23,8 +23,8 @@ fn filled(name: &str, flags: &[&'static str]) -> (Cluster, [u64; 3]) {
     (cluster, ids)
 }
 
-/// Stops the leader last. Its hand-over would add entries, and a member that has missed them may need a snapshot, which it does
-/// not get during a tie.
+/// Stops the leader last. Its hand-over would add entries, and a member that has missed them may
+/// need a snapshot, which it does not get during a tie.
 fn stop_all(cluster: &mut Cluster) {
     let leader = cluster.leader();
     let mut numbers = cluster.running();

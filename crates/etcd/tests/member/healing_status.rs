@@ -1,4 +1,5 @@
-//! Tests what operators see of self-healing: the metrics, `/debug/self-heal`, and the errors of `Status`.
+//! Tests what operators see of self-healing: the metrics, `/debug/self-heal`, and the errors of
+//! `Status`.
 
 use std::collections::BTreeMap;
 

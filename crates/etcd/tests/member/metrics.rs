@@ -126,7 +126,8 @@ fn internal_requests_are_counted() {
         });
         revoked.then_some(())
     });
-    // Reads the metrics again, because the request may have ended while they were read one after the other.
+    // Reads the metrics again, because the request may have ended while they were read one after
+    // the other.
     let metrics = server.metrics();
     let types = ["ClusterMemberAttrSet", "ClusterVersionSet", "LeaseGrant", "LeaseRevoke"];
     let name = "etcd_server_request_duration_seconds_count";

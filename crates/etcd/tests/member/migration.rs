@@ -166,7 +166,8 @@ fn a_member_warns_if_the_way_back_is_about_to_close_or_closed() {
     late.wait_for_text("the cluster's version is above --max-cluster-version");
 }
 
-/// Releases 3.5.1 to 3.5.19 did not store that a learner was promoted, and old releases kept removed members.
+/// Releases 3.5.1 to 3.5.19 did not store that a learner was promoted, and old releases kept
+/// removed members.
 #[test]
 fn members_of_old_releases_are_made_right() {
     let scratch = directory("members", &[]);

@@ -1,4 +1,5 @@
-//! Mistakes that operators make with members. Each is refused in etcd's words, and the other members go on.
+//! Mistakes that operators make with members. Each is refused in etcd's words, and the other
+//! members go on.
 
 use std::collections::BTreeMap;
 use std::fs;

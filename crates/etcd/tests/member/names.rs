@@ -44,8 +44,8 @@ fn drop_packets(port: u16) -> (TcpListener, TcpStream) {
     (socket.into(), TcpStream::connect(address).expect("the only place in the queue"))
 }
 
-/// Each name is found only in a search domain, and its preferred address drops packets. Only a reverse lookup, whose
-/// answer needs TCP, can match the wildcard in the certificate of the peers.
+/// Each name is found only in a search domain, and its preferred address drops packets. Only a
+/// reverse lookup, whose answer needs TCP, can match the wildcard in the certificate of the peers.
 #[test]
 fn members_and_proxies_connect_by_name() {
     if std::env::var_os(IS_INSIDE).is_none() {

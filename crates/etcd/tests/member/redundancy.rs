@@ -1,4 +1,5 @@
-//! Tests `/readyz?include=redundancy`, by which a rolling restart waits until the cluster can lose the next member.
+//! Tests `/readyz?include=redundancy`, by which a rolling restart waits until the cluster can lose
+//! the next member.
 
 use api::etcdserverpb as pb;
 use testkit::etcd::{Cluster, Launch, Server};

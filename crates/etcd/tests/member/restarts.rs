@@ -1,4 +1,5 @@
-//! The restarts that the program makes itself, and starts with `--force-new-cluster` that could not serve.
+//! The restarts that the program makes itself, and starts with `--force-new-cluster` that could not
+//! serve.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,8 @@ fn bare(scratch: &Scratch) -> Launch {
     Launch::bare(scratch.path())
 }
 
-/// The configuration file with which k3s and RKE2 start etcd, including the values that they leave empty.
+/// The configuration file with which k3s and RKE2 start etcd, including the values that they leave
+/// empty.
 #[test]
 fn a_configuration_file_can_set_every_option() {
     let scratch = Scratch::new("file");

@@ -1,4 +1,5 @@
-//! Tests with several servers in one cluster: calls through any member, failures, and changes of the members.
+//! Tests with several servers in one cluster: calls through any member, failures, and changes of
+//! the members.
 
 use std::time::Duration;
 
@@ -51,13 +52,15 @@ fn restart_without_elections(cluster: &mut Cluster, number: usize) {
     cluster.insert(number, cluster.launch(number, 3, "existing").flags(&NO_ELECTIONS).start());
 }
 
-/// Starts three members with [`NO_ELECTIONS`]. They elect their first leader with the usual timeout, and then restart.
+/// Starts three members with [`NO_ELECTIONS`]. They elect their first leader with the usual
+/// timeout, and then restart.
 fn start_without_elections(name: &str) -> Cluster {
     let mut cluster = Cluster::start(name, 3, &[]);
     let first = cluster.follower();
     cluster.stop(first);
     restart_without_elections(&mut cluster, first);
-    // A leader with the usual timeout could step down on a busy machine, and the others would not replace it.
+    // A leader with the usual timeout could step down on a busy machine, and the others would not
+    // replace it.
     let request = pb::MoveLeaderRequest { target_id: cluster.id(first) };
     eventually("the restarted member leads", || {
         let leader = cluster.leader();
@@ -252,7 +255,8 @@ fn leases_work_through_any_member() {
     });
     assert_eq!(renew(short).ttl, 0);
 
-    // The other lease has aged meanwhile. Renewing it through the follower gives it more time at the leader.
+    // The other lease has aged meanwhile. Renewing it through the follower gives it more time at
+    // the leader.
     let aged = eventually("an older lease", || {
         Some(time_to_live(leader, long).ttl).filter(|ttl| *ttl < TTL - 1)
     });

@@ -7,7 +7,8 @@ use testkit::etcd::{Launch, Server};
 
 /// Signals that Go programs ignore, by their numbers on Linux.
 const IGNORED: [i32; 14] = [10, 12, 13, 14, 17, 18, 23, 24, 25, 26, 27, 28, 29, 30];
-/// Signals that end Go programs with code 2. Faults (4, 7, 8, 11) end this server by the signal itself.
+/// Signals that end Go programs with code 2. Faults (4, 7, 8, 11) end this server by the signal
+/// itself.
 const FATAL: [i32; 5] = [3, 5, 6, 16, 31];
 
 fn named(number: i32) -> Signal {
@@ -36,7 +37,8 @@ fn fatal_signals_end_the_process_immediately() {
     }
 }
 
-/// A process inherits which signals are ignored, so the test sets that itself: it may run under `nohup`.
+/// A process inherits which signals are ignored, so the test sets that itself: it may run under
+/// `nohup`.
 #[test]
 fn a_hang_up_ends_the_process_unless_its_parent_has_ignored_it() {
     let scratch = Scratch::new("hang-up");

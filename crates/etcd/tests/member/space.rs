@@ -155,7 +155,8 @@ fn members_without_slots_do_not_hold_up_the_others() {
     set_ratio(&cluster, "0", 404);
 }
 
-/// Writes versions of one key, whose compaction frees enough for an automatic defragmentation of these members.
+/// Writes versions of one key, whose compaction frees enough for an automatic defragmentation of
+/// these members.
 fn fragment(cluster: &Cluster, numbers: &[usize]) {
     let client = cluster.server(0).client();
     for byte in 0..24 {
@@ -166,12 +167,14 @@ fn fragment(cluster: &Cluster, numbers: &[usize]) {
     }
 }
 
-/// Waits until the writes are in the file. A row that is compacted before its commit takes no space, and so frees none.
+/// Waits until the writes are in the file. A row that is compacted before its commit takes no
+/// space, and so frees none.
 fn wait_for_size(client: &Client, bytes: i64) {
     eventually("a large database", || (client.status().db_size >= bytes).then_some(()));
 }
 
-/// Compacts, and writes until these members have small databases. Freed pages count from the next commit on.
+/// Compacts, and writes until these members have small databases. Freed pages count from the next
+/// commit on.
 fn compact_until_defragmented(cluster: &Cluster, numbers: &[usize]) {
     let client = cluster.server(0).client();
     // The read has this member apply all writes.

@@ -1,4 +1,5 @@
-//! Plays stories on small volumes twice: without `--auto-free-retention`, and with it. The setting must make nothing worse.
+//! Plays stories on small volumes twice: without `--auto-free-retention`, and with it. The setting
+//! must make nothing worse.
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
@@ -59,7 +60,8 @@ impl Run {
         Some(Self { client: cluster.server(size - 1).client(), cluster, other })
     }
 
-    /// Follows the story for as long as `put` returns true, and returns whether it has always done so.
+    /// Follows the story for as long as `put` returns true, and returns whether it has always done
+    /// so.
     fn follow(&mut self, story: &Story<'_>, put: impl Fn(&Client, &[u8]) -> bool) -> bool {
         let mut keys = (0..story.keys).cycle().map(|number| format!("k{number}"));
         for deed in story.deeds {
@@ -85,7 +87,8 @@ impl Run {
     }
 }
 
-/// Whether a put is taken or refused for lack of space. One that a change of the leader has ended is repeated.
+/// Whether a put is taken or refused for lack of space. One that a change of the leader has ended
+/// is repeated.
 fn is_taken(client: &Client, key: &[u8]) -> bool {
     eventually("an answer to a put", || match client.put(key, &vec![b'v'; MIB]) {
         Ok(_) => Some(true),
@@ -101,7 +104,8 @@ fn both_serve(story: &Story<'_>) -> Option<Run> {
     Some(run)
 }
 
-/// Checks that the twin dies, and that the run with the setting serves reads and deletions, and recovers. Returns that run.
+/// Checks that the twin dies, and that the run with the setting serves reads and deletions, and
+/// recovers. Returns that run.
 fn only_the_twin_dies(story: &Story<'_>) -> Option<Run> {
     let mut twin = Run::start(story, "0")?;
     twin.follow(story, |client, key| client.put(key, &vec![b'v'; MIB]).is_ok());

@@ -1,4 +1,5 @@
-//! Tests of `--standby` and `etcdctl standby`. `tests/kube` has those with a distant site, Kubernetes and voters of etcd.
+//! Tests of `--standby` and `etcdctl standby`. `tests/kube` has those with a distant site,
+//! Kubernetes and voters of etcd.
 
 mod moving;
 mod serving;

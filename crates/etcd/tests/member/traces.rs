@@ -19,7 +19,8 @@ use testkit::{Port, Scratch};
 /// A batch with this key is a partial success.
 const REJECTED: &[u8] = b"rejected";
 
-/// A collector on `h2`, for what is in the spans. The conformance part `traces` uses OpenTelemetry's own.
+/// A collector on `h2`, for what is in the spans. The conformance part `traces` uses
+/// OpenTelemetry's own.
 struct Collector {
     address: String,
     batches: Receiver<ResourceSpans>,

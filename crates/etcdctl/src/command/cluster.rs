@@ -65,7 +65,8 @@ fn peer_urls(session: &Session) -> Result<(String, Vec<String>), Exit> {
     Ok((urls, list))
 }
 
-/// Checks a URL as etcd's client library does before it adds a member. It does not check the URLs of an update.
+/// Checks a URL as etcd's client library does before it adds a member. It does not check the URLs
+/// of an update.
 fn check_url(url: &str) -> Result<(), &'static str> {
     let (scheme, rest) = url.trim().split_once("://").unwrap_or(("", url));
     match scheme {

@@ -58,7 +58,8 @@ async fn show(session: &Session, client: &Client, key: Vec<u8>, lost: &str) -> R
     session.print(&CommandOutput::Get(&answer))
 }
 
-/// Ends the session after an interrupt while waiting. Revoking the lease also removes the place in the queue.
+/// Ends the session after an interrupt while waiting. Revoking the lease also removes the place in
+/// the queue.
 async fn canceled(held: client::concurrency::Session) -> Result<(), Exit> {
     // If this fails, the lease expires by itself.
     let _ = held.close().await;

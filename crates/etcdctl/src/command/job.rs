@@ -58,7 +58,8 @@ impl Job<'_> {
     /// Runs the job as long as the session is certain to live.
     ///
     /// # Errors
-    /// If the lease was lost or about to expire. The lock must not be released then, since a process may have survived.
+    /// If the lease was lost or about to expire. The lock must not be released then, since a
+    /// process may have survived.
     pub(super) async fn run_while(&self, held: &Session) -> Result<Option<Failure>, Exit> {
         let lost = |what: &str| {
             let cause = "session expired: the lock's lease was revoked or not renewed in time";

@@ -223,7 +223,8 @@ fn read_value() -> Vec<u8> {
     }
 }
 
-/// Makes a put request from flags and arguments. `missing` provides the value if there is no argument for it.
+/// Makes a put request from flags and arguments. `missing` provides the value if there is no
+/// argument for it.
 pub(crate) fn write(input: &Input, missing: impl FnOnce() -> Vec<u8>) -> Result<Put, Exit> {
     let needs =
         || Exit::arguments("put command needs 1 argument and input from stdin or 2 arguments");
@@ -265,8 +266,8 @@ pub(crate) fn delete(session: &mut Session) -> Result<(), Exit> {
     session.print(&CommandOutput::Delete(&answer))
 }
 
-/// Makes a delete request from flags and arguments. For a range without `--range`, it first waits so that the user can
-/// cancel.
+/// Makes a delete request from flags and arguments. For a range without `--range`, it first waits
+/// so that the user can cancel.
 pub(crate) fn removal(input: &Input) -> Result<Delete, Exit> {
     let (key, end) = match input.args.as_slice() {
         [key] => (key, None),

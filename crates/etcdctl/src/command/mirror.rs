@@ -77,7 +77,8 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// Copies all keys, and then every change. If `begin` is a revision, it copies only the changes after it.
+    /// Copies all keys, and then every change. If `begin` is a revision, it copies only the changes
+    /// after it.
     async fn run(&self, source: &Client, begin: i64) -> Result<(), Exit> {
         let mut syncer = Syncer::new(source, self.prefix.clone()).revision(begin);
         if begin == 0 {
@@ -126,7 +127,8 @@ impl Mirror {
         Ok(())
     }
 
-    /// Turns the error of a write into the command's failure. If the destination is full, it says why, and how to continue.
+    /// Turns the error of a write into the command's failure. If the destination is full, it says
+    /// why, and how to continue.
     ///
     /// DIFF(etcd): upstream etcdctl prints only the first line.
     async fn explain(&self, error: client::Error, missing: &str, flags: &str) -> Exit {

@@ -135,8 +135,8 @@ impl Top {
     /// acts immediately even while a member does not respond.
     async fn interact(&self, mut display: FullScreen, mut choice: Choice) -> Result<(), Exit> {
         let mut resized = Resizes::new().map_err(|error| Exit::new(ERROR, error))?;
-        // The overview is always sampled, since its rates need two samples. Hot spots are read only while they are
-        // shown, since a member counts its watchers and leases for each request.
+        // The overview is always sampled, since its rates need two samples. Hot spots are read only
+        // while they are shown, since a member counts its watchers and leases for each request.
         let mut overview = Feed::overview(&self.members, self.pause);
         let mut busy = Feed::idle();
         let mut picture = None;

@@ -38,7 +38,8 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     session.print_done(format!("User {user} created"), answer.header)
 }
 
-/// Reads a new password: typed twice, or with `--interactive=false` the first word of a line on standard input.
+/// Reads a new password: typed twice, or with `--interactive=false` the first word of a line on
+/// standard input.
 fn password(session: &Session, user: &str) -> Result<String, Exit> {
     if !session.input.bool("interactive") {
         let mut line = Vec::new();

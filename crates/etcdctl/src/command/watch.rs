@@ -1,5 +1,5 @@
-//! The command `watch`: prints the events of keys, or runs a command for each. With `-i`, it reads watches line by
-//! line.
+//! The command `watch`: prints the events of keys, or runs a command for each. With `-i`, it reads
+//! watches line by line.
 
 use std::env;
 use std::io::{self, BufRead};
@@ -163,8 +163,8 @@ fn execute(run: &[Vec<u8>], revision: i64, event: &client::Event) -> Result<(), 
     }
 }
 
-/// Separates the watch's arguments from the command. Only the complete command line still has the `--`, which is
-/// missing in the parsed arguments.
+/// Separates the watch's arguments from the command. Only the complete command line still has the
+/// `--`, which is missing in the parsed arguments.
 fn arguments(
     line: &[Vec<u8>],
     args: &[Vec<u8>],
@@ -197,7 +197,8 @@ fn combine(raw: &[Vec<u8>], args: &[Vec<u8>], environment: &Environment) -> Argu
         return Arguments { watch, run: Vec::new() };
     };
     let run = raw[at + 1..].to_vec();
-    // The watch's arguments end where the command begins: at the last word that equals the command's first word.
+    // The watch's arguments end where the command begins: at the last word that equals the
+    // command's first word.
     let first = run.first().map(Vec::as_slice).unwrap_or_default();
     watch.truncate(watch.iter().rposition(|word| word == first).unwrap_or_default());
     Arguments { watch, run }

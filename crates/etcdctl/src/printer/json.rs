@@ -1,5 +1,5 @@
-//! The JSON format, with the result of Go's encoder for etcd's structures: fields in the order of the structure,
-//! without those that are zero, and with bytes in base64.
+//! The JSON format, with the result of Go's encoder for etcd's structures: fields in the order of
+//! the structure, without those that are zero, and with bytes in base64.
 
 use api::authpb::Permission;
 use api::etcdserverpb as pb;

@@ -30,8 +30,8 @@ pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Option<String
         CommandOutput::Done(_, header) => {
             return Ok(pb::AuthRoleAddResponse { header }.encode_to_vec());
         }
-        // In etcd's client library, these types are not messages, but have the methods of the embedded header, and
-        // therefore serialize to its bytes.
+        // In etcd's client library, these types are not messages, but have the methods of the
+        // embedded header, and therefore serialize to its bytes.
         CommandOutput::Grant(output) => return Ok(header(output.header.as_ref())),
         CommandOutput::KeepAlive(output) => return Ok(header(output.header.as_ref())),
         CommandOutput::TimeToLive(output, _) => return Ok(header(output.header.as_ref())),

@@ -15,7 +15,8 @@ pub(super) fn size() -> Option<(u16, u16)> {
     tcgetwinsize(io::stdout()).ok().map(|size| (size.ws_col, size.ws_row))
 }
 
-/// While this exists, keys are received one by one and not shown. Those that send signals still do so.
+/// While this exists, keys are received one by one and not shown. Those that send signals still do
+/// so.
 #[derive(Debug)]
 pub(super) struct SingleKeys {
     before: Termios,

@@ -1,4 +1,5 @@
-//! How the commands that etcd does not have are listed and suggested, and how they end after a wrong command line.
+//! How the commands that etcd does not have are listed and suggested, and how they end after a
+//! wrong command line.
 
 use crate::mock::etcdctl;
 

@@ -1,9 +1,11 @@
-//! Tests the scripts of `etcdctl completion` in their shells: the candidates for unfinished command lines.
+//! Tests the scripts of `etcdctl completion` in their shells: the candidates for unfinished command
+//! lines.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Unfinished command lines, and some of their expected candidates; an empty list means that there must be none.
+/// Unfinished command lines, and some of their expected candidates; an empty list means that there
+/// must be none.
 const LINES: [(&str, &[&str]); 9] = [
     ("etcdctl ", &["get", "put", "lease", "make-mirror", "completion"]),
     ("etcdctl lease k", &["keep-alive"]),
@@ -95,8 +97,8 @@ fn fish_offers_what_fits() {
     }
 }
 
-/// Presses the completion key in a terminal and runs the completed line, which is a valid command only if the
-/// completion worked.
+/// Presses the completion key in a terminal and runs the completed line, which is a valid command
+/// only if the completion worked.
 #[test]
 fn zsh_completes_what_is_typed() {
     let script = "zmodload zsh/zpty || exit 1

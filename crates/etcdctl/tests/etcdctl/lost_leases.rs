@@ -1,4 +1,5 @@
-//! What `lock` and `lease keep-alive` do when their lease is lost. These tests have a member in their own process.
+//! What `lock` and `lease keep-alive` do when their lease is lost. These tests have a member in
+//! their own process.
 
 #![cfg(unix)]
 
@@ -24,7 +25,8 @@ struct Holder {
 }
 
 impl Holder {
-    /// Tries again if a short lease expires before the job has started, as it may on a busy machine.
+    /// Tries again if a short lease expires before the job has started, as it may on a busy
+    /// machine.
     fn start(endpoint: &str, arguments: &[&str], job: &str) -> Self {
         testkit::eventually("the job starts", || {
             let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
@@ -53,7 +55,8 @@ impl Holder {
     }
 }
 
-/// A job that ignores SIGTERM. On Linux it has a child, an orphan, and an orphan in another session.
+/// A job that ignores SIGTERM. On Linux it has a child, an orphan, and an orphan in another
+/// session.
 fn stubborn_job() -> String {
     let others =
         if platform::is_linux() { "sleep 600 & (sleep 600 &); (setsid sleep 600 &);" } else { "" };

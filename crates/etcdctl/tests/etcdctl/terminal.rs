@@ -1,4 +1,5 @@
-//! etcd's commands print the same on a terminal as into a pipe. The program `script` is the terminal.
+//! etcd's commands print the same on a terminal as into a pipe. The program `script` is the
+//! terminal.
 
 #![cfg(unix)]
 
@@ -9,7 +10,8 @@ use testkit::etcd::embedded::{self, Cluster};
 
 use crate::mock::down;
 
-/// Runs a line of the shell. Returns its output without the log and the durations, which differ each time.
+/// Runs a line of the shell. Returns its output without the log and the durations, which differ
+/// each time.
 fn output(shell: &[&str], line: &str) -> Vec<String> {
     let mut command = Command::new(shell[0]);
     command.args(&shell[1..]).arg(format!("exec 2>&1; {line}"));

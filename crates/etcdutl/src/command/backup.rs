@@ -1,4 +1,5 @@
-//! The commands under `backup`. They read flags and print results; the crate `backup` does the work.
+//! The commands under `backup`. They read flags and print results; the crate `backup` does the
+//! work.
 
 mod encryption;
 pub(crate) mod follow;
@@ -84,7 +85,8 @@ impl<'a> Session<'a> {
             Format::Simple | Format::Table => false,
             Format::Fields => return Err(Failure::arguments("use --write-out simple or json")),
         };
-        // A backup holds all secrets of the cluster, and `object_store` has no option for the modes of files.
+        // A backup holds all secrets of the cluster, and `object_store` has no option for the modes
+        // of files.
         platform::keep_new_files_private();
         let options = StoreOptions {
             create,

@@ -1,6 +1,8 @@
-//! The commands of bbolt's own tool, which work on any bbolt file. Their first argument is the file, which they only read.
+//! The commands of bbolt's own tool, which work on any bbolt file. Their first argument is the
+//! file, which they only read.
 //!
-//! DIFF(etcd): if the file is in use, bbolt's tool waits forever in some commands, and takes no lock in the others.
+//! DIFF(etcd): if the file is in use, bbolt's tool waits forever in some commands, and takes no
+//! lock in the others.
 
 pub(crate) mod buckets;
 pub(crate) mod check;

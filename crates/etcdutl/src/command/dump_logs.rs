@@ -1,4 +1,5 @@
-//! The command `dump-logs`, which prints what `etcd-dump-logs` prints. It takes no lock, so the member may be running.
+//! The command `dump-logs`, which prints what `etcd-dump-logs` prints. It takes no lock, so the
+//! member may be running.
 //!
 //! DIFF(etcd): the upstream tool renames corrupted `.snap` files, and prints no entry of a
 //! corrupted WAL. In 3.7 it prints addresses in place of terms and indexes, and panics at normal

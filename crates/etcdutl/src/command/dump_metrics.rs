@@ -1,4 +1,5 @@
-//! The command `dump-metrics`, which prints what `etcd-dump-metrics` prints: all metrics, without their values.
+//! The command `dump-metrics`, which prints what `etcd-dump-metrics` prints: all metrics, without
+//! their values.
 //!
 //! DIFF(etcd): the upstream tool also writes and deletes a key on the member at `--addr`, and has
 //! no flags for TLS.

@@ -1,4 +1,5 @@
-//! The command `migrate`: changes the storage version of a data directory, so that another release opens it.
+//! The command `migrate`: changes the storage version of a data directory, so that another release
+//! opens it.
 
 use std::path::Path;
 
@@ -97,7 +98,8 @@ fn plan(
     }
 }
 
-/// The oldest release that can apply the entries after the last snapshot; `None` if each supported release can.
+/// The oldest release that can apply the entries after the last snapshot; `None` if each supported
+/// release can.
 fn version_needed_by_log(wal_dir: &Path) -> Result<Option<Version>> {
     let failed = |error| Failure::new(format!("failed to read wal: {error}"));
     let snapshot =
@@ -106,7 +108,8 @@ fn version_needed_by_log(wal_dir: &Path) -> Result<Option<Version>> {
     Ok(replay.entries.iter().filter_map(version_needed_by_entry).max())
 }
 
-/// `raft_internal.proto` has one request that is newer than 3.5. It came with 3.6, and names a version itself.
+/// `raft_internal.proto` has one request that is newer than 3.5. It came with 3.6, and names a
+/// version itself.
 fn version_needed_by_entry(entry: &Entry) -> Option<Version> {
     match (entry.entry_type, InternalRequestRef::decode(&entry.data).ok()?.op?) {
         (EntryType::Normal, OpRef::DowngradeVersionTest(message)) => {

@@ -1,4 +1,5 @@
-//! The command `snapshot restore`: makes the data directory of one member of a new cluster from a backup.
+//! The command `snapshot restore`: makes the data directory of one member of a new cluster from a
+//! backup.
 //!
 //! The database keeps its keys, leases and users, and gets new members. The new WAL has one entry
 //! for each member, and a snapshot after them, so all members that are restored from one backup

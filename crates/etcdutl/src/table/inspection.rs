@@ -1,4 +1,5 @@
-//! The commands for inspection and repair, with the names, flags and defaults of etcd's and bbolt's programs.
+//! The commands for inspection and repair, with the names, flags and defaults of etcd's and bbolt's
+//! programs.
 
 use cobra::Arguments::{AtLeast, Between, Exactly, One};
 use cobra::{Arguments, Command, Flag, Input, Kind};

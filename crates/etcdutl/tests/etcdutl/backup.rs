@@ -1,4 +1,5 @@
-//! Tests of `etcdutl backup` with a running member. `cargo xtask conformance backup` adds times, restarts and Go's etcd.
+//! Tests of `etcdutl backup` with a running member. `cargo xtask conformance backup` adds times,
+//! restarts and Go's etcd.
 
 mod age;
 mod faults;

@@ -1,6 +1,7 @@
 use super::*;
 
-/// Evaluates the terms several times; returns what was performed each time (`-` for nothing) and the final count.
+/// Evaluates the terms several times; returns what was performed each time (`-` for nothing) and
+/// the final count.
 fn story(text: &str, times: usize) -> String {
     let Some(terms) = Terms::parse(text) else { return "bad".to_owned() };
     let mut done = Vec::new();

@@ -26,8 +26,8 @@ pub fn compress<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<u8
     Some(frame)
 }
 
-/// Decompresses a message into an empty buffer. Reads at most `max + 1` decompressed bytes, which is enough to
-/// detect an oversized message without inflating it (zip bomb).
+/// Decompresses a message into an empty buffer. Reads at most `max + 1` decompressed bytes, which
+/// is enough to detect an oversized message without inflating it (zip bomb).
 pub(super) fn inflate(message: &[u8], into: &mut Vec<u8>, max: usize) -> Result<(), Status> {
     let limit = max as u64 + 1;
     let read = MultiGzDecoder::new(message).take(limit).read_to_end(into);

@@ -20,7 +20,8 @@ pub struct Head {
     pub requires_leader: bool,
     /// Whether `content-type` was `application/grpc+proto`, which the response repeats.
     pub proto_subtype: bool,
-    /// Whether the request names gzip. Then its messages may be compressed, and those of the response are.
+    /// Whether the request names gzip. Then its messages may be compressed, and those of the
+    /// response are.
     pub allows_gzip: bool,
 }
 
@@ -128,7 +129,8 @@ pub fn is_grpc(head: &HeaderList) -> bool {
     head.get(Name::ContentType).and_then(content_subtype).is_some()
 }
 
-/// What follows `application/grpc` in a content type; `None` for any other type. As in grpc-go, case matters.
+/// What follows `application/grpc` in a content type; `None` for any other type. As in grpc-go,
+/// case matters.
 #[inline]
 fn content_subtype(content_type: &[u8]) -> Option<&[u8]> {
     match content_type.strip_prefix(b"application/grpc")?.split_first() {

@@ -19,8 +19,8 @@ pub struct KeepalivePolicy {
     pub timeout: Duration,
 }
 
-/// Remembers when the client was last heard, and how often its PINGs came too early. `Time` is a reading of the caller's
-/// monotonic clock.
+/// Remembers when the client was last heard, and how often its PINGs came too early. `Time` is a
+/// reading of the caller's monotonic clock.
 #[derive(Debug)]
 pub struct Keepalive<Time> {
     last_read: Time,
@@ -30,7 +30,8 @@ pub struct Keepalive<Time> {
     has_waited: bool,
     last_client_ping: Option<Time>,
     strikes: u32,
-    /// Whether something was sent since the client's last PING, which makes the next one legitimate.
+    /// Whether something was sent since the client's last PING, which makes the next one
+    /// legitimate.
     has_sent: bool,
 }
 

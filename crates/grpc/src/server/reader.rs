@@ -36,7 +36,8 @@ impl MessageReader {
         Self { allows_gzip, ..Self::default() }
     }
 
-    /// Returns the next message, and removes what was read from `data`. `None` means that `data` is used up.
+    /// Returns the next message, and removes what was read from `data`. `None` means that `data` is
+    /// used up.
     ///
     /// # Errors
     /// The status with which the call must end: a message is longer than `max` bytes, or malformed.
@@ -94,8 +95,8 @@ impl MessageReader {
     }
 }
 
-/// A complete frame whose message may still be compressed. It is for a caller that buffers a body and takes messages when
-/// it is ready for them; a [`MessageReader`] returns them as they arrive.
+/// A complete frame whose message may still be compressed. It is for a caller that buffers a body
+/// and takes messages when it is ready for them; a [`MessageReader`] returns them as they arrive.
 #[derive(Debug)]
 pub struct ReceivedFrame {
     format: u8,
@@ -121,7 +122,8 @@ impl ReceivedFrame {
     /// Returns the message, for an RPC with this [`Head::allows_gzip`](super::Head::allows_gzip).
     ///
     /// # Errors
-    /// The status with which the call must end: the message is longer than `max` bytes, or malformed.
+    /// The status with which the call must end: the message is longer than `max` bytes, or
+    /// malformed.
     #[inline]
     pub fn into_message(self, allows_gzip: bool, max: usize) -> Result<Bytes, Status> {
         if self.format == PLAIN {
@@ -146,7 +148,8 @@ pub fn missing_request(kind: Kind) -> Status {
     }
 }
 
-/// Checks the end of a body, whose last `unread` bytes are no complete frame. As in grpc-go, a part of a prefix is ignored.
+/// Checks the end of a body, whose last `unread` bytes are no complete frame. As in grpc-go, a part
+/// of a prefix is ignored.
 ///
 /// # Errors
 /// The status of a call whose body ends in the middle of a message.
@@ -159,7 +162,8 @@ pub fn check_end(kind: Kind, unread: usize) -> Result<(), Status> {
     Err(Status::fixed(code, "unexpected EOF"))
 }
 
-/// The bytes before a message. As in grpc-go, the length is checked at once, and the format when the frame is complete.
+/// The bytes before a message. As in grpc-go, the length is checked at once, and the format when
+/// the frame is complete.
 struct Prefix {
     format: u8,
     len: usize,

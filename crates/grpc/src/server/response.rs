@@ -13,7 +13,8 @@ const GZIP: Field<'static> = Field::indexed("grpc-encoding", b"gzip");
 /// The trailers of a call that succeeded.
 pub const TRAILERS_OK: [Field<'static>; 1] = [Field::indexed("grpc-status", b"0")];
 
-/// The `content-type` of a response, for a request with this [`Head::proto_subtype`](super::Head::proto_subtype).
+/// The `content-type` of a response, for a request with this
+/// [`Head::proto_subtype`](super::Head::proto_subtype).
 #[inline]
 #[must_use]
 pub const fn content_type(proto_subtype: bool) -> Field<'static> {

@@ -8,7 +8,8 @@ use api::{Code, Error};
 /// How late a client's timer may fire. A cgroup's CPU limit pauses a process for up to this long.
 const CLIENT_TIMER_DELAY: Duration = Duration::from_millis(100);
 
-/// Whether clientv3 retries every unary call after this code, even a write, as long as the call's context has not ended.
+/// Whether clientv3 retries every unary call after this code, even a write, as long as the call's
+/// context has not ended.
 #[must_use]
 pub fn is_context_error(code: Code) -> bool {
     matches!(code, Code::Canceled | Code::DeadlineExceeded)
@@ -38,10 +39,11 @@ pub fn may_write(rpc: Rpc) -> bool {
     }
 }
 
-/// The error for a call whose deadline has passed, if the server does not know how far the call has come.
+/// The error for a call whose deadline has passed, if the server does not know how far the call has
+/// come.
 ///
-/// The client may still be waiting, because its clock is slower or it has rounded the timeout down. So a write must not get a
-/// [context error](is_context_error).
+/// The client may still be waiting, because its clock is slower or it has rounded the timeout down.
+/// So a write must not get a [context error](is_context_error).
 // DIFF(etcd): grpc-go resets the stream with CANCEL, after which such a client retries the write.
 #[must_use]
 pub fn deadline_error(rpc: Rpc) -> Error {

@@ -3,8 +3,8 @@ use crate::{Field, hpack::Encoder};
 /// Longer lists are not remembered.
 const LIST_MAX: usize = 1024;
 
-/// The last header list that was encoded, and its block. Clients often repeat a list; if the HPACK table has not
-/// changed either, the block is reused.
+/// The last header list that was encoded, and its block. Clients often repeat a list; if the HPACK
+/// table has not changed either, the block is reused.
 #[derive(Debug, Default)]
 pub(super) struct Repeated {
     /// The list in a serialized form, in which equal lists have equal bytes.

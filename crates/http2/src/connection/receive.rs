@@ -18,7 +18,8 @@ use crate::{
 /// frames.
 pub(crate) const RECEIVED_RETURNS: u32 = 2;
 
-/// Memory of a header list that is kept for the next one. A block of [`REPEATED_BLOCK_MAX`] bytes needs less.
+/// Memory of a header list that is kept for the next one. A block of [`REPEATED_BLOCK_MAX`] bytes
+/// needs less.
 const HEAD_MEMORY_KEPT: usize = 256 << 10;
 
 /// The receiving side of a connection.
@@ -37,8 +38,8 @@ pub(crate) struct Inbound {
     decoder: Decoder,
     pub(crate) head: HeaderList,
     trailers: HeaderList,
-    /// The block that `head` was decoded from, and the table's generation at that time. Clients often repeat a block;
-    /// if the table has not changed either, `head` is still valid.
+    /// The block that `head` was decoded from, and the table's generation at that time. Clients
+    /// often repeat a block; if the table has not changed either, `head` is still valid.
     head_block: Vec<u8>,
     head_generation: Option<u64>,
 }
@@ -124,8 +125,8 @@ impl<H: Half> Connection<H> {
     /// flood protection token buckets.
     ///
     /// # Errors
-    /// A connection error: all streams are dropped without further events, and GOAWAY is queued. From then on,
-    /// [`Connection::wants_close`] is true, and input is dropped unread.
+    /// A connection error: all streams are dropped without further events, and GOAWAY is queued.
+    /// From then on, [`Connection::wants_close`] is true, and input is dropped unread.
     #[inline]
     pub fn receive<'s, 'i>(
         &'s mut self,

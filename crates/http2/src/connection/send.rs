@@ -10,7 +10,8 @@ use crate::{
     streams::{End, OwnedField, Slot},
 };
 
-/// Largest DATA frame that is sent, whatever the peer allows. The next stream is served after each frame.
+/// Largest DATA frame that is sent, whatever the peer allows. The next stream is served after each
+/// frame.
 pub(super) const DATA_FRAME_MAX: usize = 16_384;
 /// Tokens that each sent DATA frame returns to the budget for non-data frames: the peer may answer
 /// it with two WINDOW_UPDATEs and a PING that measures the RTT.
@@ -46,8 +47,8 @@ impl<H: Half> Connection<H> {
         self.after_push(slot, end);
     }
 
-    /// Copies all output and the queued bodies of `streams`, so that they no longer refer to the caller's memory. For
-    /// memory that is lent only until the next write.
+    /// Copies all output and the queued bodies of `streams`, so that they no longer refer to the
+    /// caller's memory. For memory that is lent only until the next write.
     pub fn own_unwritten(&mut self, streams: impl IntoIterator<Item = StreamId>) {
         self.output.own();
         for stream in streams {
@@ -57,8 +58,9 @@ impl<H: Half> Connection<H> {
         }
     }
 
-    /// Queues the trailers after the body, which is then complete. If a server's request is not complete yet, the rest
-    /// of it is checked and dropped; after [`crate::Config::linger_ms`] the stream is reset with NO_ERROR.
+    /// Queues the trailers after the body, which is then complete. If a server's request is not
+    /// complete yet, the rest of it is checked and dropped; after [`crate::Config::linger_ms`] the
+    /// stream is reset with NO_ERROR.
     pub fn send_trailers(&mut self, stream: StreamId, fields: &[Field<'_>]) {
         let Some(slot) = self.find_open(stream) else { return };
         let stream = self.streams.at(slot);
@@ -75,8 +77,8 @@ impl<H: Half> Connection<H> {
         self.streams.at(slot).is_open().then_some(slot)
     }
 
-    /// Frames `data` directly into the output if no other data is waiting and the windows allow it, as for most small
-    /// responses. Returns false if `data` has to be queued.
+    /// Frames `data` directly into the output if no other data is waiting and the windows allow it,
+    /// as for most small responses. Returns false if `data` has to be queued.
     fn try_send_now(&mut self, slot: Slot, data: &[u8], end: bool) -> bool {
         let frame_max = self.data_frame_max();
         let clear =
@@ -201,7 +203,8 @@ pub(crate) fn encode_all<'a>(
     }
 }
 
-/// Appends HEADERS with the block that `encode` writes, and CONTINUATION frames if it is longer than `frame_max`.
+/// Appends HEADERS with the block that `encode` writes, and CONTINUATION frames if it is longer
+/// than `frame_max`.
 pub(crate) fn put_block(
     out: &mut Vec<u8>,
     id: u32,

@@ -10,7 +10,8 @@ pub(crate) struct FieldRef<'a> {
     pub(crate) name: Name,
     pub(crate) text: &'a [u8],
     pub(crate) value: &'a [u8],
-    /// Whether a regular field may have this name. False for pseudo-headers, which `name` identifies.
+    /// Whether a regular field may have this name. False for pseudo-headers, which `name`
+    /// identifies.
     pub(crate) name_allowed: bool,
     pub(crate) value_allowed: bool,
 }
@@ -79,8 +80,8 @@ impl Decoder {
         self.table.memory() + self.name.capacity() + self.value.capacity()
     }
 
-    /// Decodes a whole block and passes each field to `sink`. The work is linear in the length of the block plus the
-    /// sizes of the fields.
+    /// Decodes a whole block and passes each field to `sink`. The work is linear in the length of
+    /// the block plus the sizes of the fields.
     pub(crate) fn decode(
         &mut self,
         block: &[u8],
@@ -114,7 +115,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// The field at `index`, counted through the static and then the dynamic table (RFC 7541 2.3.3).
+    /// The field at `index`, counted through the static and then the dynamic table (RFC 7541
+    /// 2.3.3).
     fn entry(&self, index: usize) -> Result<FieldRef<'_>, DecodeError> {
         match index.checked_sub(table::STATIC.len() + 1) {
             None => table::static_entry(index),
@@ -159,7 +161,8 @@ impl Decoder {
     }
 }
 
-/// Whether a regular field may have this name. Known names only need a check for the colon of pseudo-headers.
+/// Whether a regular field may have this name. Known names only need a check for the colon of
+/// pseudo-headers.
 fn is_allowed(name: Name, text: &[u8]) -> bool {
     match name {
         Name::Other => field::is_name_allowed(text),
@@ -198,7 +201,8 @@ mod tests {
             .collect()
     }
 
-    /// Decodes a block and renders it: one line `name: value` per field, then the dynamic table's size and entries.
+    /// Decodes a block and renders it: one line `name: value` per field, then the dynamic table's
+    /// size and entries.
     fn decode(decoder: &mut Decoder, block: &[u8]) -> Result<String, DecodeError> {
         let mut out = String::new();
         decoder.decode(block, |field| {

@@ -11,7 +11,8 @@ pub(crate) struct Encoder {
     /// Invariant: the sum of the entries' sizes, at most `size_max`.
     size: usize,
     size_max: usize,
-    /// The smallest table size set since the last block, if it changed. The next block begins with it (RFC 7541 4.2).
+    /// The smallest table size set since the last block, if it changed. The next block begins with
+    /// it (RFC 7541 4.2).
     update: Option<usize>,
     generation: u64,
 }
@@ -54,7 +55,8 @@ impl Encoder {
         self.size + self.entries.capacity() * size_of::<Entry>()
     }
 
-    /// Appends the start of a block, which is a table size update if the size changed. The fields follow.
+    /// Appends the start of a block, which is a table size update if the size changed. The fields
+    /// follow.
     pub(crate) fn begin(&mut self, out: &mut Vec<u8>) {
         if let Some(smallest) = self.update.take() {
             self.generation += 1;

@@ -1,5 +1,5 @@
-//! The Huffman code of RFC 7541 Appendix B. The code is canonical, so the code lengths define it; the tables are built
-//! at compile time.
+//! The Huffman code of RFC 7541 Appendix B. The code is canonical, so the code lengths define it;
+//! the tables are built at compile time.
 
 use super::DecodeError;
 
@@ -25,7 +25,8 @@ const LENGTHS: [u8; 256] = [
 ];
 
 const LENGTH_MAX: usize = 30;
-/// Codes up to this length are decoded with one table lookup; they cover the usual bytes of names, paths and tokens.
+/// Codes up to this length are decoded with one table lookup; they cover the usual bytes of names,
+/// paths and tokens.
 const FAST_BITS: usize = 10;
 
 struct Code {
@@ -33,12 +34,14 @@ struct Code {
     codes: [u32; 256],
     /// The bytes, sorted by their codes.
     symbols: [u8; 256],
-    /// For each length: its last code plus one, left-aligned in 32 bits; 0 if no code has this length.
+    /// For each length: its last code plus one, left-aligned in 32 bits; 0 if no code has this
+    /// length.
     limit: [u32; LENGTH_MAX + 1],
     /// For each length: its first code, right-aligned, and that code's position in `symbols`.
     first: [u32; LENGTH_MAX + 1],
     place: [u32; LENGTH_MAX + 1],
-    /// For each value of the next `FAST_BITS` bits: `length << 8 | byte`, or 0 if the code is longer.
+    /// For each value of the next `FAST_BITS` bits: `length << 8 | byte`, or 0 if the code is
+    /// longer.
     fast: [u16; 1 << FAST_BITS],
 }
 
@@ -117,8 +120,8 @@ pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError>
             decode_long((bits >> 32) as u32).unwrap_or((0, u32::MAX))
         };
         if length > held {
-            // No complete code is left, so the remaining bits must be padding. Valid padding always gets here, because
-            // no code consists of up to seven one-bits.
+            // No complete code is left, so the remaining bits must be padding. Valid padding always
+            // gets here, because no code consists of up to seven one-bits.
             let padding_ok = held < 8 && (held == 0 || bits >> (64 - held) == (1 << held) - 1);
             return if padding_ok { Ok(()) } else { Err(DecodeError("bad Huffman code")) };
         }
@@ -128,7 +131,8 @@ pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError>
     }
 }
 
-/// Decodes a code that is too long for the fast table: the symbol and the code's length. `None` for 30 one-bits.
+/// Decodes a code that is too long for the fast table: the symbol and the code's length. `None` for
+/// 30 one-bits.
 fn decode_long(bits: u32) -> Option<(u8, u32)> {
     for length in FAST_BITS + 1..=LENGTH_MAX {
         if bits < CODE.limit[length] {

@@ -46,8 +46,9 @@ pub(super) fn static_entry(index: usize) -> Option<FieldRef<'static>> {
     STATIC_FIELDS.get(index.checked_sub(1)?).copied()
 }
 
-/// The decoder's dynamic table. All names and values are in one buffer, oldest first, so that inserting allocates
-/// nothing and evicting frees nothing. Evicted bytes are removed once there are as many as the table's maximum size.
+/// The decoder's dynamic table. All names and values are in one buffer, oldest first, so that
+/// inserting allocates nothing and evicting frees nothing. Evicted bytes are removed once there are
+/// as many as the table's maximum size.
 #[derive(Debug)]
 pub(super) struct DynamicTable {
     bytes: Vec<u8>,
@@ -62,7 +63,8 @@ pub(super) struct DynamicTable {
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
-    /// Position of the name's first byte, counted over all bytes ever appended; the value follows the name.
+    /// Position of the name's first byte, counted over all bytes ever appended; the value follows
+    /// the name.
     start: u64,
     name_len: usize,
     value_len: usize,
@@ -87,7 +89,8 @@ impl Entry {
 pub(super) enum NewName<'a> {
     /// The text of the name.
     Text(&'a [u8]),
-    /// The name of the dynamic entry with this index (0 is the newest), which the insertion may evict.
+    /// The name of the dynamic entry with this index (0 is the newest), which the insertion may
+    /// evict.
     Entry(usize),
 }
 
@@ -137,8 +140,9 @@ impl DynamicTable {
         self.compact();
     }
 
-    /// Inserts an entry and evicts as many old ones as necessary (RFC 7541 4.4). `about` has the results of the checks
-    /// on the field, which are not repeated. Returns `None` if `name` refers to an entry that does not exist.
+    /// Inserts an entry and evicts as many old ones as necessary (RFC 7541 4.4). `about` has the
+    /// results of the checks on the field, which are not repeated. Returns `None` if `name` refers
+    /// to an entry that does not exist.
     pub(super) fn insert(&mut self, name: NewName<'_>, value: &[u8], about: About) -> Option<()> {
         self.generation += 1;
         let (name_len, old) = match name {

@@ -1,6 +1,6 @@
-//! Tests the server against the client of the `h2` crate: random calls over an in-memory pipe, with windows from one
-//! byte up, large bodies in both directions, resets, pings and trailers. The headers of each call tell the server what
-//! to do.
+//! Tests the server against the client of the `h2` crate: random calls over an in-memory pipe, with
+//! windows from one byte up, large bodies in both directions, resets, pings and trailers. The
+//! headers of each call tell the server what to do.
 
 use std::{collections::HashMap, future::poll_fn};
 
@@ -87,7 +87,8 @@ fn any_scene() -> impl Strategy<Value = Scene> {
     let server = (window(), 65_535u32..200_000, 16_384u32..40_000, 0u32..5000, 1usize..300_000);
     (vec(any_call(), 1..12), client, server, (100usize..100_000, 1usize..70_000)).prop_map(
         |(mut calls, client, server, (pipe, read))| {
-            // With a window of a few bytes, every few bytes are a frame, so the bodies are kept short.
+            // With a window of a few bytes, every few bytes are a frame, so the bodies are kept
+            // short.
             for call in &mut calls {
                 call.sent = call.sent.min(server.0 as usize * 2000);
                 call.length = call.length.min(client.0 as usize * 2000);
@@ -307,7 +308,8 @@ async fn make(mut h2: client::SendRequest<Bytes>, call: Call) {
             send.reserve_capacity(rest.len().min(call.piece));
             let capacity = match poll_fn(|cx| send.poll_capacity(cx)).await {
                 Some(Ok(capacity)) => capacity,
-                // The server has answered and closed the stream, so the rest of the body is not needed.
+                // The server has answered and closed the stream, so the rest of the body is not
+                // needed.
                 _ if early => break,
                 other => panic!("no capacity: {other:?}"),
             };

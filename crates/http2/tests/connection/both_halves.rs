@@ -1,5 +1,5 @@
-//! Our client talks to our server over a wire that cuts the bytes at any place. Every call gets its response, or is
-//! refused and never reaches the server.
+//! Our client talks to our server over a wire that cuts the bytes at any place. Every call gets its
+//! response, or is refused and never reaches the server.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -75,8 +75,8 @@ fn any_scene() -> impl Strategy<Value = Scene> {
     let drain = prop::option::weighted(0.3, 0usize..60);
     (vec(call, 1..14), any_config(), any_config(), cuts, drain).prop_map(
         |(mut calls, client, server, cuts, drain)| {
-            // With a window of a few bytes, every few bytes are a frame, and each small cut takes a turn. So the bodies
-            // are kept short.
+            // With a window of a few bytes, every few bytes are a frame, and each small cut takes a
+            // turn. So the bodies are kept short.
             let cut = cuts.iter().sum::<usize>() / cuts.len();
             for call in &mut calls {
                 call.sent = call.sent.min(server.initial_window as usize * 200).min(cut * 500);
@@ -107,7 +107,8 @@ struct Pair {
     waiting: VecDeque<usize>,
     asked: HashMap<StreamId, Seen>,
     served: HashMap<StreamId, Seen>,
-    /// For each call: how often it reached the server, how often it ended for the client, and how often it was refused.
+    /// For each call: how often it reached the server, how often it ended for the client, and how
+    /// often it was refused.
     reached: Vec<usize>,
     ended: Vec<usize>,
     refused: Vec<usize>,

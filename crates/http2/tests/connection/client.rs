@@ -1,4 +1,5 @@
-//! The client's half, rule by rule, against hand-written frames: what a server may do, and what it may not.
+//! The client's half, rule by rule, against hand-written frames: what a server may do, and what it
+//! may not.
 
 use bytes::Buf;
 use http2::{Client, Config, ErrorCode, Field, Request, StreamId, Unopened};
@@ -42,7 +43,8 @@ fn go_away(last: u32, code: u32) -> Vec<u8> {
     frame(GOAWAY, 0, 0, &[last.to_be_bytes(), code.to_be_bytes()].concat())
 }
 
-/// Feeds a server's frames to a client with open streams 1, 3 and 5, and checks its events and then its frames.
+/// Feeds a server's frames to a client with open streams 1, 3 and 5, and checks its events and then
+/// its frames.
 #[track_caller]
 fn check(bytes: &[Vec<u8>], want: &[&str]) {
     let mut client = client(3);

@@ -1,5 +1,5 @@
-//! Known denial-of-service attacks: each ends with GOAWAY(ENHANCE_YOUR_CALM) once its budget is used up, and memory
-//! stays small until then.
+//! Known denial-of-service attacks: each ends with GOAWAY(ENHANCE_YOUR_CALM) once its budget is
+//! used up, and memory stays small until then.
 
 use http2::{Config, Event, StreamId};
 
@@ -19,7 +19,8 @@ fn config() -> Config {
     }
 }
 
-/// Feeds similar input `times` times. Returns how often it was accepted, and the error that ended the connection.
+/// Feeds similar input `times` times. Returns how often it was accepted, and the error that ended
+/// the connection.
 fn flood(peer: &mut Peer, times: u32, mut bytes: impl FnMut(u32) -> Vec<u8>) -> (u32, String) {
     for turn in 0..times {
         let text = peer.feed(&bytes(turn));

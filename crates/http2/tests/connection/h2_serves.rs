@@ -1,5 +1,5 @@
-//! Tests the client against the server of the `h2` crate: random concurrent calls over an in-memory pipe, with windows
-//! from one byte up. The server echoes the body that it receives.
+//! Tests the client against the server of the `h2` crate: random concurrent calls over an in-memory
+//! pipe, with windows from one byte up. The server echoes the body that it receives.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,8 @@ const WINDOW_DEFAULT: u32 = 65_535;
 
 #[derive(Clone, Debug)]
 struct Scene {
-    /// For each call: the length of its body, and whether the client cancels it when it has the response's headers.
+    /// For each call: the length of its body, and whether the client cancels it when it has the
+    /// response's headers.
     calls: Vec<(usize, bool)>,
     config: Config,
     window: u32,
@@ -175,14 +176,15 @@ async fn play(scene: Scene) {
     };
     let mut buffer = vec![0; scene.read];
     while caller.answered < scene.calls.len() {
-        // If the server's window is smaller than the default, calls start only after its SETTINGS have arrived. `h2`
-        // may never return window for data that came before (its threshold is half of the larger window), and then both
-        // sides would wait.
+        // If the server's window is smaller than the default, calls start only after its SETTINGS
+        // have arrived. `h2` may never return window for data that came before (its threshold is
+        // half of the larger window), and then both sides would wait.
         if scene.window >= WINDOW_DEFAULT || caller.client.is_established() {
             caller.open();
         }
         let output = caller.client.output();
-        // Both sides may have more to send than the pipe holds, so reading and writing go on independently.
+        // Both sides may have more to send than the pipe holds, so reading and writing go on
+        // independently.
         tokio::select! {
             count = from_server.read(&mut buffer) => {
                 let count = count.expect("the server is there");

@@ -1,5 +1,5 @@
-//! Random input: it means the same however it is cut, and nothing that a peer sends breaks the server or makes its
-//! memory grow.
+//! Random input: it means the same however it is cut, and nothing that a peer sends breaks the
+//! server or makes its memory grow.
 
 use bytes::{Buf, Bytes};
 use http2::{Config, ErrorCode, Field, Server, StreamId};
@@ -7,7 +7,8 @@ use proptest::{collection::vec, prelude::*};
 
 use crate::wire::{self, Frame, WINDOW_UPDATE, block, call_block, handshake, joined, render_event};
 
-/// A frame that may be valid or not, on one of a few streams, so that frames often meet on the same stream.
+/// A frame that may be valid or not, on one of a few streams, so that frames often meet on the same
+/// stream.
 fn any_frame() -> impl Strategy<Value = Vec<u8>> {
     let stream = prop_oneof![8 => (0u32..8).prop_map(|n| n * 2 + 1), 1 => 0u32..20];
     let flags = prop_oneof![Just(0u8), Just(1), Just(4), Just(5), Just(9), any::<u8>()];

@@ -375,7 +375,8 @@ fn a_header_list_above_the_limit_is_answered_as_grpc_go_does() {
 
 #[test]
 fn a_repeated_head_is_decoded_anew_when_the_table_changed() {
-    // Entry 62 is the newest of the dynamic table, so the same block means another path after an insertion.
+    // Entry 62 is the newest of the dynamic table, so the same block means another path after an
+    // insertion.
     let insert = |path: &str| [&[0x83, 0x86, 0x44, 2][..], path.as_bytes()].concat();
     let same = [0x83, 0x86, 0xbe];
     let mut peer = Peer::new(&Config::default(), &[]);

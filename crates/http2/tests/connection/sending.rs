@@ -1,4 +1,5 @@
-//! Responses: order, flow control, fairness, back-pressure, returned windows, and the end of a connection.
+//! Responses: order, flow control, fairness, back-pressure, returned windows, and the end of a
+//! connection.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -208,7 +209,8 @@ fn streams_are_served_round_robin() {
         peer.server.send_bytes(StreamId(id), [Bytes::from(vec![0; 400_000])], true);
     }
     let order: Vec<u32> = peer.take().iter().filter(|f| f.kind == 0).map(|f| f.stream).collect();
-    // The first stream was alone until the mark was reached; after that, all three have data for 24 frames.
+    // The first stream was alone until the mark was reached; after that, all three have data for 24
+    // frames.
     let shared = order.get(17..40).unwrap_or_default();
     assert!(
         shared.windows(3).all(|round| [1, 3, 5].iter().all(|id| round.contains(id))),

@@ -1,5 +1,5 @@
-//! Tokens and keys written by golang-jwt 5.3.1 and Go's crypto/x509, for the user `alice` at revision 7, valid until
-//! the year 2100.
+//! Tokens and keys written by golang-jwt 5.3.1 and Go's crypto/x509, for the user `alice` at
+//! revision 7, valid until the year 2100.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

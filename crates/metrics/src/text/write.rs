@@ -115,8 +115,8 @@ impl Display for Escaped<'_> {
     }
 }
 
-/// A number as Go's `strconv` formats it with `'g'` and the shortest precision: with an exponent of two digits or more
-/// below 0.0001 and from a million on.
+/// A number as Go's `strconv` formats it with `'g'` and the shortest precision: with an exponent of
+/// two digits or more below 0.0001 and from a million on.
 struct GoFloat(f64);
 
 impl Display for GoFloat {

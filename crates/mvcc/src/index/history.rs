@@ -60,9 +60,11 @@ pub(crate) struct Origin {
 pub(crate) struct KeyHistory {
     /// Invariant: ascending.
     changes: Vec<Change>,
-    /// The origin of the first change, if earlier changes of its generation may have been compacted.
+    /// The origin of the first change, if earlier changes of its generation may have been
+    /// compacted.
     origin: Option<Origin>,
-    /// The position in `changes` after each tombstone, where the next generation starts. Invariant: ascending.
+    /// The position in `changes` after each tombstone, where the next generation starts. Invariant:
+    /// ascending.
     starts: Vec<usize>,
 }
 
@@ -128,7 +130,8 @@ impl Origin {
 }
 
 impl KeyHistory {
-    /// Replaces the history by `changes`. `origin` is that of the first one; `None` if it creates the key.
+    /// Replaces the history by `changes`. `origin` is that of the first one; `None` if it creates
+    /// the key.
     pub(crate) fn refill(&mut self, origin: Option<Origin>, changes: impl Iterator<Item = Change>) {
         self.changes.clear();
         self.starts.clear();
@@ -156,8 +159,8 @@ impl KeyHistory {
         self.live_start() < self.changes.len()
     }
 
-    /// The main revision since which the key has existed, or not existed. If the put that created the key is compacted, this is
-    /// the oldest one that remains.
+    /// The main revision since which the key has existed, or not existed. If the put that created
+    /// the key is compacted, this is the oldest one that remains.
     pub(super) fn created_or_deleted(&self) -> i64 {
         self.changes.get(self.live_start()).or(self.changes.last()).map_or(0, |change| change.main)
     }

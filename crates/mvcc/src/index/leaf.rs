@@ -8,11 +8,13 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-/// A leaf is full at this many keys or bytes. The limits bound the work of an insertion, which moves the records after it.
+/// A leaf is full at this many keys or bytes. The limits bound the work of an insertion, which
+/// moves the records after it.
 const KEYS_MAX: usize = 128;
 const BYTES_MAX: usize = 4096;
 
-/// The steps in which the buffers grow. Doubling them would leave a third of the index's memory unused.
+/// The steps in which the buffers grow. Doubling them would leave a third of the index's memory
+/// unused.
 const GROWTH_BYTES: usize = 256;
 const GROWTH_KEYS: usize = 16;
 
@@ -87,7 +89,8 @@ impl Leaf {
         self.search(key).unwrap_or_else(|at| at)
     }
 
-    /// Whether `key` can be inserted without making the other records much longer, as a key does that lacks a long prefix.
+    /// Whether `key` can be inserted without making the other records much longer, as a key does
+    /// that lacks a long prefix.
     pub(super) fn suits(&self, key: &[u8]) -> bool {
         (self.start(0) - shared_len(self.prefix(), key)) * self.len() <= BYTES_MAX
     }
@@ -116,8 +119,9 @@ impl Leaf {
         self.resize(place, history.len(), at + 1).copy_from_slice(history);
     }
 
-    /// Replaces the records from position `at` on by those of `records`, which has the same keys without this leaf's prefix.
-    /// Unlike [`Leaf::set_history`] for each of them, this moves the later records only once.
+    /// Replaces the records from position `at` on by those of `records`, which has the same keys
+    /// without this leaf's prefix. Unlike [`Leaf::set_history`] for each of them, this moves the
+    /// later records only once.
     pub(super) fn replace(&mut self, at: usize, records: &Self) {
         let start = self.start(at);
         let end = at + records.len();
@@ -150,7 +154,8 @@ impl Leaf {
         self.starts.clear();
     }
 
-    /// A leaf with the keys at these positions, of which there must be some, in as little memory as possible.
+    /// A leaf with the keys at these positions, of which there must be some, in as little memory as
+    /// possible.
     pub(super) fn part(&self, range: Range<usize>) -> Self {
         let first = self.key(range.start);
         let shared = shared_len(self.record(range.start).0, self.record(range.end - 1).0);
@@ -202,7 +207,8 @@ impl Leaf {
         }
     }
 
-    /// Makes `place` `len` bytes long and returns it. This moves the records from position `moved` on.
+    /// Makes `place` `len` bytes long and returns it. This moves the records from position `moved`
+    /// on.
     fn resize(&mut self, place: Range<usize>, len: usize, moved: usize) -> &mut [u8] {
         if len != place.len() {
             let before = self.bytes.len();

@@ -59,8 +59,8 @@ impl Histories {
         found
     }
 
-    /// Adds the latest change to `packed`, which is empty for a new key. Writes the result to `out`, and returns the state
-    /// of the key that the change replaces.
+    /// Adds the latest change to `packed`, which is empty for a new key. Writes the result to
+    /// `out`, and returns the state of the key that the change replaces.
     pub(super) fn push(
         &mut self,
         packed: &[u8],

@@ -12,7 +12,8 @@ fn scramble(number: u64) -> u64 {
     (mixed ^ (mixed >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 8
 }
 
-/// Keys that change often, keys with long prefixes, keys longer than a leaf, and keys that begin with other keys.
+/// Keys that change often, keys with long prefixes, keys longer than a leaf, and keys that begin
+/// with other keys.
 fn some_key(seed: u64) -> Vec<u8> {
     let number = scramble(seed) as usize;
     match seed % 16 {
@@ -167,7 +168,8 @@ fn a_walk_skips_deleted_keys_only_at_revisions_after_their_deletion() {
             both.check(&ALL, at);
             both.check(&inner, at);
         }
-        // Keys that cannot be skipped count against the limit of a chunk, although they do not exist.
+        // Keys that cannot be skipped count against the limit of a chunk, although they do not
+        // exist.
         for mut cursor in [Cursor::default(), Cursor::backward()] {
             let cost =
                 crate::meter::measure(|| both.index.walk(&ALL, &mut cursor, 1, 50, |_, _| ()));

@@ -5,7 +5,8 @@ use std::ops::{Bound, ControlFlow, Range};
 
 use super::leaf::{Leaf, shared_len};
 
-/// A branch is split beyond this many children, and two are merged if they have half as many together.
+/// A branch is split beyond this many children, and two are merged if they have half as many
+/// together.
 const CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 32 };
 
 /// The live key count of a subtree.
@@ -26,7 +27,8 @@ pub(super) struct Tree {
 
 #[derive(Debug)]
 struct Node {
-    /// The least key that belongs in this node. It means nothing in a first child, which takes all keys before the second.
+    /// The least key that belongs in this node. It means nothing in a first child, which takes all
+    /// keys before the second.
     from: Box<[u8]>,
     tally: Tally,
     below: Below,
@@ -52,7 +54,8 @@ pub(super) struct Route<'a> {
 pub(super) enum Part<'a> {
     /// The key count of a subtree that was not visited.
     Counted(usize),
-    /// The keys at these positions of a leaf, of which there are some. The tally is that of the whole leaf.
+    /// The keys at these positions of a leaf, of which there are some. The tally is that of the
+    /// whole leaf.
     Leaf(&'a Leaf, Range<usize>, Tally),
 }
 
@@ -105,7 +108,8 @@ impl Tree {
         }
     }
 
-    /// Visits the keys of `route` in parts. A node that lies within the route is only counted if its tally `suffices`.
+    /// Visits the keys of `route` in parts. A node that lies within the route is only counted if
+    /// its tally `suffices`.
     pub(super) fn parts<'a>(
         &'a self,
         route: Route<'_>,
@@ -129,7 +133,8 @@ impl Tree {
         }
     }
 
-    /// Removes the leaf in which `key` belongs if it is empty, or if its keys can move to the leaf before it.
+    /// Removes the leaf in which `key` belongs if it is empty, or if its keys can move to the leaf
+    /// before it.
     pub(super) fn merge(&mut self, key: &[u8]) {
         self.root.merge(key, &mut self.leaves);
         while let Below::Branch(children) = &mut self.root.below

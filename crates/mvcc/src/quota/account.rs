@@ -15,7 +15,8 @@ use crate::Rev;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Open,
-    /// It has reached a limit. Keys that exist can still be changed, because Kubernetes updates a pod in order to delete it.
+    /// It has reached a limit. Keys that exist can still be changed, because Kubernetes updates a
+    /// pod in order to delete it.
     UpdatesOnly,
     /// Updates have grown the stored bytes by a further 10 %.
     NoGrowth,
@@ -40,7 +41,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The prefix as in a rule. One that ends with `*` stands for the keys that are in no child with a quota of its own.
+    /// The prefix as in a rule. One that ends with `*` stands for the keys that are in no child
+    /// with a quota of its own.
     #[must_use]
     pub fn name(&self) -> String {
         self.scope.to_string()
@@ -167,7 +169,8 @@ impl Account {
         self.usage.keys += 1;
     }
 
-    /// Counts a put that was made up to `lag` ago as written, unless it may be older than the period.
+    /// Counts a put that was made up to `lag` ago as written, unless it may be older than the
+    /// period.
     #[inline]
     pub(super) fn count_write(&mut self, size: u32, lag: Duration) {
         if self.usage.limits.written.is_some_and(|(_, period)| lag < period) {

@@ -84,7 +84,8 @@ impl Reader {
     /// if it has waited. `check_write` checks the user's permission for a key.
     ///
     /// # Errors
-    /// If a quota does not admit one of the puts: the first error of `check_write`, or else [`Error::NoSpace`].
+    /// If a quota does not admit one of the puts: the first error of `check_write`, or else
+    /// [`Error::NoSpace`].
     #[inline]
     pub fn admit(
         &self,
@@ -113,7 +114,8 @@ impl Reader {
         {
             match ledger.find(put.key) {
                 None => return Ok(Verdict::Go(None)),
-                // Far from the limits it does not matter whether the key exists, which only the index could tell.
+                // Far from the limits it does not matter whether the key exists, which only the
+                // index could tell.
                 Some((account, None)) if has_ample_headroom(account, sharing) => {
                     let claim = Claim::of_put(&account.line, size(put.key, put.value));
                     return Ok(Verdict::Go(Some(claim)));
@@ -149,7 +151,8 @@ impl Reader {
             let line = Arc::clone(&account.line);
             let claimed = line.load();
             let is_next = number.map_or(!line.has_places(), |number| line.is_next(number));
-            // The write that crosses a limit succeeds, but it has only one value that its client has not sent.
+            // The write that crosses a limit succeeds, but it has only one value that its client
+            // has not sent.
             let copies = claimed.copies + demand.load.copies.saturating_sub(1);
             let fits = claimed.puts == 0
                 || has_headroom(account, Load { copies, ..claimed }, demand.effect, sharing);
@@ -165,7 +168,8 @@ impl Reader {
     /// Decides whether to admit a LeaseGrant, which belongs to no prefix but takes space.
     ///
     /// # Errors
-    /// [`Error::NoSpace`] if the user may write only to full prefixes, and so has no new key for the lease.
+    /// [`Error::NoSpace`] if the user may write only to full prefixes, and so has no new key for
+    /// the lease.
     pub fn admit_lease(&self, users: &auth::Reader, user: &auth::Identity) -> Result<(), Error> {
         let ranges = users.writable_ranges(user);
         let Some((first, _)) = ranges.first() else { return Ok(()) };
@@ -215,7 +219,8 @@ fn demands<'a>(
     Ok(demands)
 }
 
-/// Whether the values that a request stores again would use up `written=` even without the largest of them.
+/// Whether the values that a request stores again would use up `written=` even without the largest
+/// of them.
 fn copies_too_much(account: &Account, demand: &Demand<'_>) -> bool {
     let written = account.usage.written + demand.copied - demand.copied_max;
     account.usage.limits.written.is_some_and(|(limit, _)| written >= with_margin(limit))

@@ -15,7 +15,8 @@ pub(super) struct Load {
     /// The bytes of the keys and values in their requests.
     pub(super) bytes: u64,
     pub(super) puts: u64,
-    /// How many of them have `ignore_value`. Each stores a value whose size is not known until it is applied.
+    /// How many of them have `ignore_value`. Each stores a value whose size is not known until it
+    /// is applied.
     pub(super) copies: u64,
 }
 

@@ -11,7 +11,8 @@ use super::prefix_map::PrefixMap;
 use super::rules::{Rules, Scope};
 use crate::Rev;
 
-/// The most children of one rule with accounts of their own. Clients choose their names, so further ones share that of their parent.
+/// The most children of one rule with accounts of their own. Clients choose their names, so further
+/// ones share that of their parent.
 pub const CHILDREN_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -153,7 +154,8 @@ impl Ledger {
         }
     }
 
-    /// The account of this key. If a put would open one, this is the account of its parent, with the prefix of the new child.
+    /// The account of this key. If a put would open one, this is the account of its parent, with
+    /// the prefix of the new child.
     #[inline]
     pub(super) fn find<'a>(&self, key: &'a [u8]) -> Option<(&Account, Option<&'a [u8]>)> {
         if let Some(account) = self.tenants.get(key) {

@@ -5,7 +5,8 @@
 //! transaction which compares the value with the one that this member has now. It stores either
 //! exactly that or nothing, so it reserves only its size.
 //!
-//! A client's transaction is never pinned, because etcd's releases disagree about nested transactions.
+//! A client's transaction is never pinned, because etcd's releases disagree about nested
+//! transactions.
 
 use api::etcdserverpb as pb;
 use api::request::PutRequestRef;
@@ -16,7 +17,8 @@ use pb::request_op::Request;
 use crate::Reader;
 use crate::view::decode;
 
-/// The largest size of a pinned key with its value. The caller reads them, and they go into the WAL.
+/// The largest size of a pinned key with its value. The caller reads them, and they go into the
+/// WAL.
 const PINNED_BYTES_MAX: u32 = 64 << 10;
 
 /// The current value of the key that a put stores again; `None` if the key does not exist.
@@ -24,7 +26,8 @@ const PINNED_BYTES_MAX: u32 = 64 << 10;
 pub struct PinnedValue(Option<Bytes>);
 
 impl Reader {
-    /// Pins the value of a key. Returns `None` if no other write competes for `written=`, or if the value is too large or cannot be read.
+    /// Pins the value of a key. Returns `None` if no other write competes for `written=`, or if the
+    /// value is too large or cannot be read.
     #[must_use]
     pub fn pin_value(&self, key: &[u8]) -> Option<PinnedValue> {
         if self.contended_size(key)? > PINNED_BYTES_MAX {

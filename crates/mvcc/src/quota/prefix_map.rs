@@ -1,4 +1,5 @@
-//! Finds the account whose prefix a key has. Each put does so, and a search that compares whole prefixes would be most of its cost.
+//! Finds the account whose prefix a key has. Each put does so, and a search that compares whole
+//! prefixes would be most of its cost.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

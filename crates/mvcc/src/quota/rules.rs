@@ -1,4 +1,5 @@
-//! The rules of `--prefix-quotas`, such as `/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only`.
+//! The rules of `--prefix-quotas`, such as
+//! `/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only`.
 
 mod list;
 mod marks;
@@ -298,7 +299,8 @@ impl Scope {
         Ok(Self { prefix: prefix.into(), is_per_child })
     }
 
-    /// The prefix of the child that has `key`, which must begin with this prefix. It goes up to the next slash.
+    /// The prefix of the child that has `key`, which must begin with this prefix. It goes up to the
+    /// next slash.
     pub(super) fn child_of<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
         let mut name = key[self.prefix.len()..].iter().take(CHILD_NAME_BYTES_MAX + 1);
         name.position(|byte| *byte == b'/').map(|slash| &key[..=self.prefix.len() + slash])

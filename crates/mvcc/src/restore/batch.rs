@@ -38,7 +38,8 @@ impl Batch {
         self.records.len() + size_of_val(self.places.as_slice())
     }
 
-    /// Empties the batch, and returns its rows in key order; rows of the same key are in revision order.
+    /// Empties the batch, and returns its rows in key order; rows of the same key are in revision
+    /// order.
     pub(super) fn take_sorted(&mut self) -> Run {
         self.sort();
         let run = Run::new(self.places.drain(..).map(|place| {

@@ -19,8 +19,8 @@ const ENDED: u64 = u64::MAX;
 /// runs.
 pub(super) struct Merge {
     runs: Vec<Run>,
-    /// The loser of each match, coded against the winner of that match. Node `n` is the parent of `2n` and `2n + 1`, and
-    /// run `r` is node `runs.len() + r`.
+    /// The loser of each match, coded against the winner of that match. Node `n` is the parent of
+    /// `2n` and `2n + 1`, and run `r` is node `runs.len() + r`.
     losers: Vec<Player>,
     /// The run with the next record, coded against the previous record.
     winner: Player,
@@ -88,7 +88,8 @@ impl Merge {
         Player { code: shared.map_or(ENDED, |shared| code(&self.runs[run].key, shared)), run }
     }
 
-    /// Returns the winner and the loser. If their codes differ, that of the loser also holds against the winner.
+    /// Returns the winner and the loser. If their codes differ, that of the loser also holds
+    /// against the winner.
     #[inline]
     fn play(&self, a: Player, b: Player) -> (Player, Player) {
         if a.code == b.code && a.code != ENDED {
@@ -108,8 +109,9 @@ impl Merge {
     }
 }
 
-/// The code of `key` against a key that is not greater and has the same first `shared` bytes. From the highest bit: the
-/// inverted number of the column (29 bits, since a key is shorter than 2 GiB), its bytes (32), and how many they are (3).
+/// The code of `key` against a key that is not greater and has the same first `shared` bytes. From
+/// the highest bit: the inverted number of the column (29 bits, since a key is shorter than 2 GiB),
+/// its bytes (32), and how many they are (3).
 #[inline]
 fn code(key: &[u8], shared: usize) -> u64 {
     if shared == key.len() {

@@ -17,7 +17,8 @@ use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::{Error, Event};
 
-/// The lanes, the near end of the queue and the whole queue are the groups that are served round-robin, one pass each.
+/// The lanes, the near end of the queue and the whole queue are the groups that are served
+/// round-robin, one pass each.
 const NEAR_GROUP: usize = LANES;
 const QUEUE_GROUP: usize = LANES + 1;
 const GROUPS: usize = LANES + 2;
@@ -80,8 +81,8 @@ impl Hub {
         }
     }
 
-    /// A round goes through the queue from the lowest awaited revision to the one that the hub had when the round began. So
-    /// every watcher is served, however many join.
+    /// A round goes through the queue from the lowest awaited revision to the one that the hub had
+    /// when the round began. So every watcher is served, however many join.
     fn continue_round(&mut self, compact: i64, out: &mut Vec<Response>) -> Result<(), Error> {
         let next = self.queue.range((Bound::Excluded(self.cursor), Bound::Unbounded)).next();
         if next.is_none_or(|(min_revision, _)| *min_revision > self.round_end) {
@@ -151,12 +152,14 @@ impl Hub {
         {
             self.steps.rows += findings.rows;
         }
-        // The events of a retired store may lack their previous values. The watchers catch up from the next store.
+        // The events of a retired store may lack their previous values. The watchers catch up from
+        // the next store.
         Ok((!self.reader.is_retired()).then_some(findings))
     }
 
-    /// Sends the events of a pass that has read all revisions below `end`, and stalls the watchers whose streams are full.
-    /// Returns the others with their `min_revision`, in ascending order. The caller must advance them to `end`.
+    /// Sends the events of a pass that has read all revisions below `end`, and stalls the watchers
+    /// whose streams are full. Returns the others with their `min_revision`, in ascending order.
+    /// The caller must advance them to `end`.
     pub(super) fn deliver(
         &mut self,
         events: &[Event],

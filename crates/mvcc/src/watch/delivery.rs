@@ -11,8 +11,8 @@ use super::{Hub, Kind, Response};
 use crate::{Event, EventBatch};
 
 impl Hub {
-    /// Handles the changes of the next revision. If revisions are missing before it, the watchers catch up from the store. A
-    /// revision that is not newer than the hub's is ignored.
+    /// Handles the changes of the next revision. If revisions are missing before it, the watchers
+    /// catch up from the store. A revision that is not newer than the hub's is ignored.
     pub fn notify(&mut self, batch: &EventBatch, out: &mut Vec<Response>) {
         if batch.revision <= self.revision {
             return;
@@ -62,8 +62,8 @@ impl Hub {
         self.found = found;
     }
 
-    /// Sends a synced watcher its events of `batch`, unless it starts at a later revision or filters them out. If they cannot
-    /// be sent now, the watcher falls behind.
+    /// Sends a synced watcher its events of `batch`, unless it starts at a later revision or
+    /// filters them out. If they cannot be sent now, the watcher falls behind.
     fn send_new(
         &mut self,
         key: WatcherKey,

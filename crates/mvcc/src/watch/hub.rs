@@ -33,7 +33,8 @@ pub struct Hub {
     pub(super) synced: Group,
     /// The sweeps, with the watchers that catch up in them.
     pub(super) lanes: Lanes,
-    /// The other watchers that are behind and not stalled, ordered by the first revision that they lack.
+    /// The other watchers that are behind and not stalled, ordered by the first revision that they
+    /// lack.
     pub(super) queue: BTreeSet<(i64, WatcherKey)>,
     /// The position in `queue` up to which the present round has served it, and the revision at
     /// which that round ends.
@@ -41,7 +42,8 @@ pub struct Hub {
     pub(super) round_end: i64,
     /// The lane or the part of the queue that has had the last pass.
     pub(super) group: usize,
-    /// The streams that have drained and still have stalled watchers, and the last one whose watchers have resumed.
+    /// The streams that have drained and still have stalled watchers, and the last one whose
+    /// watchers have resumed.
     pub(super) resuming: BTreeSet<StreamKey>,
     pub(super) last_resumed: StreamKey,
     /// The number of stalled watchers.
@@ -49,8 +51,8 @@ pub struct Hub {
     /// The number of events in unacknowledged responses.
     pub(super) pending_events: usize,
     pub(super) progress: Progress,
-    /// Buffers of [`Hub::notify`], kept so that it allocates nothing: the watchers of one event, and pairs of a watcher and
-    /// the number of an event.
+    /// Buffers of [`Hub::notify`], kept so that it allocates nothing: the watchers of one event,
+    /// and pairs of a watcher and the number of an event.
     pub(super) found: Vec<WatcherKey>,
     pub(super) hits: Vec<(WatcherKey, usize)>,
     #[cfg(test)]
@@ -127,8 +129,8 @@ impl Hub {
         (keys.collect(), (end < self.watchers.capacity()).then_some(end))
     }
 
-    /// Handles a command. A stream begins with its first [`Command::Create`]; other commands for an unknown stream are
-    /// ignored.
+    /// Handles a command. A stream begins with its first [`Command::Create`]; other commands for an
+    /// unknown stream are ignored.
     pub fn command(&mut self, command: Command, out: &mut Vec<Response>) {
         match command {
             Command::Create(create) => self.create(create, out),
@@ -192,8 +194,9 @@ impl Hub {
         current: i64,
         create: Create,
     ) -> WatcherKey {
-        // Without a start revision, a watcher starts after the store's revision, not after the hub's, which may be older: the
-        // client gets the store's revision with the `created` response.
+        // Without a start revision, a watcher starts after the store's revision, not after the
+        // hub's, which may be older: the client gets the store's revision with the `created`
+        // response.
         let mut min_revision = match create.start_revision {
             0 => current + 1,
             start => start,
@@ -277,8 +280,9 @@ impl Hub {
         };
         let stream = &mut self.streams[key];
         self.pending_events -= stream.acknowledge(responses, &mut self.reserve);
-        // The watchers resume only when the stream has drained, not after each acknowledgement. Otherwise the watchers of a
-        // slow stream would switch between stalled and behind all the time.
+        // The watchers resume only when the stream has drained, not after each acknowledgement.
+        // Otherwise the watchers of a slow stream would switch between stalled and behind all the
+        // time.
         let mut may_resume =
             !stream.stalled.is_empty() && stream.is_drained(&self.options, &self.reserve);
         if known_bug!("slow-watcher-starves") {

@@ -9,8 +9,8 @@ use super::{Command, Response, StreamId};
 /// from watch streams.
 const WATCH_BACKLOG_MAX: usize = 10_000;
 
-/// Acknowledgements wake the hub once they are for this many responses or bytes of events, which is an eighth of a stream's
-/// usual allowance. An urgent one wakes it at once.
+/// Acknowledgements wake the hub once they are for this many responses or bytes of events, which is
+/// an eighth of a stream's usual allowance. An urgent one wakes it at once.
 const HELD_RESPONSES_MAX: usize = 128;
 const HELD_BYTES_MAX: usize = 128 << 10;
 
@@ -54,10 +54,12 @@ impl Unsent {
 #[derive(Debug)]
 pub struct Outbox {
     stream: StreamId,
-    /// Responses that wait until the client has read earlier ones. The hub limits their number. They are not encoded yet,
-    /// because that would take more memory: watchers share the events in them.
+    /// Responses that wait until the client has read earlier ones. The hub limits their number.
+    /// They are not encoded yet, because that would take more memory: watchers share the events in
+    /// them.
     waiting: VecDeque<Response>,
-    /// The responses that went to the connection and are not acknowledged yet, and the bytes of their events.
+    /// The responses that went to the connection and are not acknowledged yet, and the bytes of
+    /// their events.
     sent: u32,
     sent_bytes: usize,
     is_ack_urgent: bool,
@@ -77,7 +79,8 @@ impl Outbox {
         self.stream
     }
 
-    /// Takes a response of the hub. Returns true if the caller must send it now; otherwise a copy waits for [`Outbox::pop`].
+    /// Takes a response of the hub. Returns true if the caller must send it now; otherwise a copy
+    /// waits for [`Outbox::pop`].
     #[must_use]
     #[inline]
     pub fn offer(&mut self, response: &Response, unsent: Unsent) -> bool {
@@ -110,7 +113,8 @@ impl Outbox {
         self.is_ack_urgent |= response.is_ack_urgent;
     }
 
-    /// Acknowledges the responses that were sent. Returns false, and does nothing, while the client does not keep up.
+    /// Acknowledges the responses that were sent. Returns false, and does nothing, while the client
+    /// does not keep up.
     #[inline]
     pub fn acknowledge(&mut self, unsent: Unsent, commands: &mut Commands) -> bool {
         if unsent.has_room() && self.sent > 0 {

@@ -31,7 +31,8 @@ const EVENT_BYTES: usize = 20;
 /// What a pass has found.
 #[derive(Default)]
 pub(super) struct ScanResult {
-    /// The first revision that was not read, which is the one after the hub's revision unless a limit was reached.
+    /// The first revision that was not read, which is the one after the hub's revision unless a
+    /// limit was reached.
     pub(super) end: i64,
     pub(super) rows: usize,
     /// The events of all watchers.
@@ -72,10 +73,11 @@ pub(super) struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    /// Prepares a pass for the watchers of `group`. `fragment` says whether all of them allow fragments.
+    /// Prepares a pass for the watchers of `group`. `fragment` says whether all of them allow
+    /// fragments.
     pub(super) fn new(hub: &'a Hub, compact: i64, group: &'a Group, fragment: bool) -> Self {
-        // DIFF(etcd): etcd puts up to 1,000 revisions of any size into a response, which clients with
-        // gRPC's default limit cannot receive.
+        // DIFF(etcd): etcd puts up to 1,000 revisions of any size into a response, which clients
+        // with gRPC's default limit cannot receive.
         let wanted_bytes =
             if fragment { FRAGMENTED_BYTES_MAX } else { hub.options.response_bytes_max };
         Self {

@@ -10,8 +10,8 @@ use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 
 impl Hub {
-    /// Whether users or roles have changed since [`Hub::set_users`]. Until it is called again, no watcher catches up, since the
-    /// store may have events from after the change.
+    /// Whether users or roles have changed since [`Hub::set_users`]. Until it is called again, no
+    /// watcher catches up, since the store may have events from after the change.
     #[must_use]
     pub fn needs_users(&self) -> bool {
         !self.users.is_latest()

@@ -23,8 +23,8 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 /// The streams that wait for progress responses.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// Streams with unanswered progress requests. Each event looks at all of them, so a stream with a watcher that is behind
-    /// stays out until [`Hub::recall_progress`].
+    /// Streams with unanswered progress requests. Each event looks at all of them, so a stream with
+    /// a watcher that is behind stays out until [`Hub::recall_progress`].
     asking: BTreeSet<StreamKey>,
     /// When the next progress notifications are due, for each stream whose watchers get some.
     deadlines: BTreeSet<(Duration, StreamKey)>,
@@ -103,14 +103,15 @@ impl Hub {
         }
     }
 
-    /// How long the caller may wait for input before it calls [`Hub::sync`]. It is an hour if nothing is due, so a change of
-    /// users must wake the caller as other input does.
+    /// How long the caller may wait for input before it calls [`Hub::sync`]. It is an hour if
+    /// nothing is due, so a change of users must wake the caller as other input does.
     #[must_use]
     pub fn idle_time(&self, now: Duration) -> Duration {
         if self.has_work() {
             return Duration::ZERO;
         }
-        // The users may have changed since the caller has looked, and no watcher catches up until the hub has them.
+        // The users may have changed since the caller has looked, and no watcher catches up until
+        // the hub has them.
         if !self.progress.unscheduled.is_empty() || self.needs_users() {
             return WAIT_MIN;
         }

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use super::{Kind, Options, Response};
 use crate::Event;
 
-/// The weight of the responses for which a stream may borrow. Each of its watchers adds [`RESPONSE_WEIGHT_MAX`], since one change
-/// may concern all of them.
+/// The weight of the responses for which a stream may borrow. Each of its watchers adds
+/// [`RESPONSE_WEIGHT_MAX`], since one change may concern all of them.
 const STREAM_WEIGHT_MAX: usize = 16 << 20;
 /// A response weighs as much as its size, but at most this.
 const RESPONSE_WEIGHT_MAX: usize = 64 << 10;
@@ -34,9 +34,11 @@ const CROWDED_DIVISOR: usize = 32;
 pub(super) struct Reserve {
     bytes_max: usize,
     bytes: usize,
-    /// The bytes of events that all streams have not acknowledged, whether they are borrowed or not.
+    /// The bytes of events that all streams have not acknowledged, whether they are borrowed or
+    /// not.
     pub(super) unacknowledged_bytes: usize,
-    /// The events that loans refer to, by their address. They count once, however many streams wait for them.
+    /// The events that loans refer to, by their address. They count once, however many streams wait
+    /// for them.
     slices: BTreeMap<usize, Slice>,
 }
 

@@ -7,7 +7,8 @@ use super::reserve::{Loans, Reserve};
 use super::watcher::{Watcher, WatcherKey};
 use super::{Kind, Options, Response, StreamId};
 
-/// The key of a stream in [`Hub::streams`](super::Hub). It is used again after the stream was closed.
+/// The key of a stream in [`Hub::streams`](super::Hub). It is used again after the stream was
+/// closed.
 pub(super) type StreamKey = usize;
 
 #[derive(Debug)]
@@ -119,7 +120,8 @@ impl Stream {
             && !reserve.has_capacity(&self.unacknowledged.loans, self.watchers.len(), 1)
     }
 
-    /// Whether enough was acknowledged for stalled watchers to resume: half of the allowance, or of what it may borrow.
+    /// Whether enough was acknowledged for stalled watchers to resume: half of the allowance, or of
+    /// what it may borrow.
     pub(super) fn is_drained(&self, options: &Options, reserve: &Reserve) -> bool {
         self.unacknowledged.sizes.len() <= self.responses_max(options) / 2
             && self.unacknowledged.bytes <= reserve.allowance(options) / 2

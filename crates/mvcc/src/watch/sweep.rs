@@ -6,8 +6,8 @@
 //! cost nothing on the way. A watcher joins the sweep that is in progress if that has not passed
 //! its revision, and otherwise waits for the next one.
 //!
-//! Watchers are sorted into *lanes* by how far they are behind, and each lane has its own sweeps. So a watcher waits only for
-//! those that are about as far behind as itself.
+//! Watchers are sorted into *lanes* by how far they are behind, and each lane has its own sweeps.
+//! So a watcher waits only for those that are about as far behind as itself.
 //!
 //! After a reconnect, a client creates its watchers one after the other. So that the records are
 //! not read again for each few of them, new watchers wait for a *pause* after a sweep that has read
@@ -51,7 +51,8 @@ struct Lane {
     /// The records without an event that the latest sweep has read.
     unwanted_rows: usize,
     pause_end: Option<Duration>,
-    /// Whether the next sweep has a watcher that is not new, and therefore does not wait for the end of the pause.
+    /// Whether the next sweep has a watcher that is not new, and therefore does not wait for the
+    /// end of the pause.
     is_urgent: bool,
 }
 
@@ -64,7 +65,8 @@ struct Sweep {
     unfragmented: usize,
     /// None of them lacks a revision below this one.
     position: i64,
-    /// They leave from this position on, so that the next sweep begins however fast revisions are added.
+    /// They leave from this position on, so that the next sweep begins however fast revisions are
+    /// added.
     end: i64,
 }
 

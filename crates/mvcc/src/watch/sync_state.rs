@@ -9,7 +9,8 @@ use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::Reader;
 
-/// The number of stalled watchers of a stream that resume at a time. If all did, most of them would only stall again.
+/// The number of stalled watchers of a stream that resume at a time. If all did, most of them would
+/// only stall again.
 const RESUMED_MAX: usize = 128;
 
 impl Hub {
@@ -19,14 +20,14 @@ impl Hub {
         self.handle_gap(self.reader.written_revision());
     }
 
-    /// Handles a gap: events up to `revision` may be missing because the queue from apply was full or a snapshot was
-    /// installed. The watchers catch up from the store.
+    /// Handles a gap: events up to `revision` may be missing because the queue from apply was full
+    /// or a snapshot was installed. The watchers catch up from the store.
     pub fn handle_gap(&mut self, revision: i64) {
         if revision <= self.revision {
             return;
         }
-        // A synced watcher is up to date with `old_revision`, even if it received no events, so a compaction at or below that
-        // revision must not cancel it.
+        // A synced watcher is up to date with `old_revision`, even if it received no events, so a
+        // compaction at or below that revision must not cancel it.
         let old_revision = std::mem::replace(&mut self.revision, revision);
         let late: Vec<WatcherKey> = self
             .watchers
@@ -45,8 +46,8 @@ impl Hub {
         }
     }
 
-    /// Handles the replacement of the store by a snapshot: from now on reads go to `reader`, and the watchers catch up from
-    /// it.
+    /// Handles the replacement of the store by a snapshot: from now on reads go to `reader`, and
+    /// the watchers catch up from it.
     pub fn handle_restore(&mut self, reader: Reader) {
         self.reader = reader;
         if known_bug!("watcher-misses-snapshot-events") {
@@ -122,7 +123,8 @@ impl Hub {
         self.stalled += 1;
     }
 
-    /// Lets more stalled watchers of one stream resume. The streams that have drained are served round-robin.
+    /// Lets more stalled watchers of one stream resume. The streams that have drained are served
+    /// round-robin.
     pub(super) fn resume_next_stream(&mut self) {
         let next = self.resuming.range(self.last_resumed + 1..).next();
         if let Some(&stream) = next.or(self.resuming.first()) {
@@ -131,7 +133,8 @@ impl Hub {
         }
     }
 
-    /// Moves some stalled watchers of a stream into the queue, beginning after those that were moved last.
+    /// Moves some stalled watchers of a stream into the queue, beginning after those that were
+    /// moved last.
     pub(super) fn resume(&mut self, key: StreamKey) {
         let stream = &mut self.streams[key];
         let later = stream.stalled.range((Bound::Excluded(stream.resumed), Bound::Unbounded));

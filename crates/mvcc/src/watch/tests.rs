@@ -1,4 +1,5 @@
-//! How the work of the hub grows with the number of watchers, and whether very many of them get their events.
+//! How the work of the hub grows with the number of watchers, and whether very many of them get
+//! their events.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -113,7 +114,8 @@ impl World {
         }
     }
 
-    /// Runs the hub as the server does until no watcher is behind. The clients read only when it can do no more.
+    /// Runs the hub as the server does until no watcher is behind. The clients read only when it
+    /// can do no more.
     fn settle(&mut self) {
         for _ in 0..100_000 {
             self.sync();

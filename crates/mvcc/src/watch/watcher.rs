@@ -7,7 +7,8 @@ use super::stream::StreamKey;
 use super::sweep::SweepKey;
 use crate::EventKind;
 
-/// The key of a watcher in [`Hub::watchers`](super::Hub). It is used again after the watcher was removed.
+/// The key of a watcher in [`Hub::watchers`](super::Hub). It is used again after the watcher was
+/// removed.
 pub(super) type WatcherKey = usize;
 
 #[derive(Debug)]
@@ -18,7 +19,8 @@ pub(super) struct Watcher {
     pub(super) keys: Keys,
     pub(super) user: Option<Arc<str>>,
     pub(super) start_revision: i64,
-    /// The first revision that was not sent to it. In a sweep, the sweep's position counts if that is higher.
+    /// The first revision that was not sent to it. In a sweep, the sweep's position counts if that
+    /// is higher.
     pub(super) min_revision: i64,
     pub(super) no_put: bool,
     pub(super) no_delete: bool,
@@ -57,7 +59,8 @@ impl Watcher {
         matches!(self.state, SyncState::Synced(_))
     }
 
-    /// Whether the watcher has received everything up to `revision`, and does not start at a later revision than the next.
+    /// Whether the watcher has received everything up to `revision`, and does not start at a later
+    /// revision than the next.
     pub(super) fn is_up_to_date(&self, revision: i64) -> bool {
         self.is_synced() && self.min_revision <= revision + 1
     }

@@ -54,7 +54,8 @@ fn a_restart_reads_no_page_inside_a_long_value() {
     committer.commit(backend.freeze().expect("rows")).expect("a commit");
 }
 
-/// A member whose keys are so long that two of them fill a leaf of the index. Each key is written twice.
+/// A member whose keys are so long that two of them fill a leaf of the index. Each key is written
+/// twice.
 fn member_with(keys: usize) -> Member {
     let mut member = Member::open(MemDisk::new());
     for lease in [0, 5] {

@@ -214,7 +214,8 @@ fn read(text: &str) -> Result<Rules, RulesError> {
     Rules::parse(&text.split(',').collect::<Vec<_>>())
 }
 
-/// The checksum of rules in their plain form. Members of different releases compare it, so it must not change.
+/// The checksum of rules in their plain form. Members of different releases compare it, so it must
+/// not change.
 fn checksum(rules: &[impl AsRef<str>]) -> u32 {
     let text: String = rules.iter().flat_map(|rule| [rule.as_ref(), ","]).collect();
     crc32c::crc32c(text.as_bytes())

@@ -1,4 +1,5 @@
-//! Ranges in all orders over enough keys for several chunks of a walk, with many ties and long runs of deleted keys.
+//! Ranges in all orders over enough keys for several chunks of a walk, with many ties and long runs
+//! of deleted keys.
 
 use api::key_value::KeyValueRef;
 use mvcc::{EventKind, RangeArgs, Rev, SortOrder, SortTarget, WriteTxn};
@@ -13,7 +14,8 @@ fn key(number: usize) -> Vec<u8> {
     format!("k{number:04}").into_bytes()
 }
 
-/// Values that are empty, that differ only in their length, in their first bit, or only after many bytes.
+/// Values that are empty, that differ only in their length, in their first bit, or only after many
+/// bytes.
 fn value(seed: usize) -> Vec<u8> {
     let start: [&[u8]; 5] = [b"", b"\0", b"\xff", b"a", b"a long start"];
     [start[seed % 5], &vec![(seed % 7) as u8; seed % 3]].concat()

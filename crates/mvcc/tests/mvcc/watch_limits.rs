@@ -1,4 +1,5 @@
-//! What clients notice of the hub's limits: the size of responses, pauses, and changes of permissions.
+//! What clients notice of the hub's limits: the size of responses, pauses, and changes of
+//! permissions.
 
 use std::time::Duration;
 

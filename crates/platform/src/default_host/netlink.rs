@@ -21,7 +21,8 @@ const RTA_OIF: u16 = 4;
 const RTA_PREFSRC: u16 = 7;
 const IFA_ADDRESS: u16 = 1;
 
-/// The lengths of a message's header, and of the fields before the attributes of a route and of an address.
+/// The lengths of a message's header, and of the fields before the attributes of a route and of an
+/// address.
 const HEADER_LEN: usize = 16;
 const ROUTE_LEN: usize = 12;
 const ADDRESS_LEN: usize = 8;

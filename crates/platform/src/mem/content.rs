@@ -77,7 +77,8 @@ impl Map for MemMap {
 
     unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
         crate::assert_in_map(self, offset, len);
-        // SAFETY: inside the region, which lives as long as `self`; the caller does not let the range change.
+        // SAFETY: inside the region, which lives as long as `self`; the caller does not let the
+        // range change.
         unsafe {
             std::slice::from_raw_parts(self.region.memory.as_mut_ptr().add(offset as usize), len)
         }
@@ -108,8 +109,8 @@ impl Content {
                 assert!(len <= MAP_BYTES_MAX, "mapped file in memory too large");
                 if len < *old {
                     let _access = region.lock();
-                    // SAFETY: inside the region; by the contract of `Map::slice_unchecked`, no bytes past the
-                    // new end are borrowed.
+                    // SAFETY: inside the region; by the contract of `Map::slice_unchecked`, no
+                    // bytes past the new end are borrowed.
                     unsafe { region.memory.as_mut_ptr().add(len).write_bytes(0, *old - len) };
                 }
                 *old = len;
@@ -143,8 +144,8 @@ impl Content {
             None => Arc::make_mut(&mut self.heap)[offset..end].copy_from_slice(buf),
             Some((region, _)) => {
                 let _access = region.lock();
-                // SAFETY: inside the file's part of the region (grown above); by the contract of `Map::slice_unchecked`,
-                // the range is not borrowed.
+                // SAFETY: inside the file's part of the region (grown above); by the contract of
+                // `Map::slice_unchecked`, the range is not borrowed.
                 unsafe {
                     let place = region.memory.as_mut_ptr().add(offset);
                     place.copy_from_nonoverlapping(buf.as_ptr(), buf.len());
@@ -166,7 +167,8 @@ impl Content {
 }
 
 impl Change {
-    /// Applies the change to a copy of the file; of a write, only the sectors for which `keeps` is true.
+    /// Applies the change to a copy of the file; of a write, only the sectors for which `keeps` is
+    /// true.
     pub(super) fn make(&self, bytes: &mut Vec<u8>, mut keeps: impl FnMut(u64) -> bool) {
         let (mut at, buf) = match self {
             Self::SetLen(len) => return bytes.resize(*len, 0),

@@ -10,7 +10,8 @@ use super::{Operation, State};
 use crate::File;
 use crate::copies::Copies;
 
-/// The size of a page. The system copies the data of a write page by page, so that a failing write ends with a whole page.
+/// The size of a page. The system copies the data of a write page by page, so that a failing write
+/// ends with a whole page.
 const PAGE_BYTES: u64 = 4096;
 
 /// An open file of a [`MemDisk`](crate::MemDisk).
@@ -58,7 +59,8 @@ impl File for MemFile {
         let done = match result {
             Ok(()) => buf,
             Err(_) => {
-                // The system copies one page at a time, and checks after each of them whether to continue.
+                // The system copies one page at a time, and checks after each of them whether to
+                // continue.
                 let end = offset + buf.len() as u64 * disk.short.min(100) / 100;
                 let whole = end - end % PAGE_BYTES;
                 &buf[..whole.saturating_sub(offset) as usize]

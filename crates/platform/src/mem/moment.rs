@@ -1,4 +1,5 @@
-//! The state of a [`MemDisk`] before an operation, which tells what a power failure would have left.
+//! The state of a [`MemDisk`] before an operation, which tells what a power failure would have
+//! left.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -57,7 +58,8 @@ impl MemDisk {
         state.moments.take().unwrap_or_default()
     }
 
-    /// Returns a hash of all names and contents, which practically never is the same for disks that differ.
+    /// Returns a hash of all names and contents, which practically never is the same for disks that
+    /// differ.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
@@ -139,8 +141,9 @@ impl Moment {
         names.chain(contents).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// Returns the disk as it is after a power failure. An unsynced sector only survives if `keeps` is true for the number of
-    /// its operation and its position among that operation's sectors, counted from 0.
+    /// Returns the disk as it is after a power failure. An unsynced sector only survives if `keeps`
+    /// is true for the number of its operation and its position among that operation's sectors,
+    /// counted from 0.
     #[must_use]
     pub fn crashed(&self, mut keeps: impl FnMut(u64, u64) -> bool) -> MemDisk {
         let mut names = self.durable_names.clone();

@@ -7,12 +7,14 @@ use std::os::unix::fs::FileExt;
 
 use super::direct::{ALIGNMENT, reopen};
 
-/// Longer appends go through the cache. They reach the disk sooner that way, and followers that fall behind read them again.
+/// Longer appends go through the cache. They reach the disk sooner that way, and followers that
+/// fall behind read them again.
 const DIRECT_BYTES_MAX: usize = 64 << 10;
 
 /// The end of a file that gets [`File::append_for_sync`](crate::File::append_for_sync).
 ///
-/// The disk gets whole blocks, as it would from the cache: the earlier bytes of the first block again, the new bytes, and zeros.
+/// The disk gets whole blocks, as it would from the cache: the earlier bytes of the first block
+/// again, the new bytes, and zeros.
 ///
 /// The first write to a preallocated block makes the file system record in its journal that the
 /// block is used, which takes about three more blocks. So a series of short appends writes zeros
@@ -157,8 +159,8 @@ fn blocks(memory: &mut [u8]) -> &mut [u8] {
     &mut memory[start..]
 }
 
-/// Whether the file is on ext4 or XFS, which keep readers that use the cache up to date with direct writes. Many others accept
-/// the flag, but ignore it or promise less.
+/// Whether the file is on ext4 or XFS, which keep readers that use the cache up to date with direct
+/// writes. Many others accept the flag, but ignore it or promise less.
 fn is_suitable(file: &File) -> bool {
     rustix::fs::fstatfs(file).is_ok_and(|it| {
         let kinds = [i128::from(libc::EXT4_SUPER_MAGIC), i128::from(libc::XFS_SUPER_MAGIC)];
@@ -175,7 +177,8 @@ fn is_refusal(error: &io::Error) -> bool {
 mod tests {
     use super::*;
 
-    /// Makes appends of these lengths. Returns how many of them have reached new blocks, and the end of the last block.
+    /// Makes appends of these lengths. Returns how many of them have reached new blocks, and the
+    /// end of the last block.
     fn reach(name: &str, file_len: usize, lengths: &[usize]) -> (usize, usize) {
         const UNWRITTEN: u8 = 9;
         let path = std::env::temp_dir().join(format!("appender-{name}-{}", std::process::id()));

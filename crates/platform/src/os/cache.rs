@@ -39,7 +39,8 @@ fn may_be_killed_for_asking() -> bool {
 /// the environment is not.
 fn is_harmless(own: &str, first: &str, is_unit: bool) -> bool {
     let Some(mode) = field(own, "Seccomp:") else { return false };
-    // Linux counts filters only since 5.9. Before that, a unit in a container looks like the container's systemd.
+    // Linux counts filters only since 5.9. Before that, a unit in a container looks like the
+    // container's systemd.
     let is_under_systemd = is_unit || field(first, "Name:") == Some("systemd");
     let is_shared = |name: &str| field(own, name) == field(first, name);
     mode == "0" || (!is_under_systemd && is_shared("Seccomp:") && is_shared("Seccomp_filters:"))

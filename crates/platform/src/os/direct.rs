@@ -18,21 +18,24 @@ pub(super) fn reopen(file: &File, is_written: bool) -> io::Result<File> {
     File::options().read(true).write(is_written).custom_flags(libc::O_DIRECT).open(path)
 }
 
-/// Fills `buf` from the disk. Where it comes from a cache instead, or may have, this returns the reason.
+/// Fills `buf` from the disk. Where it comes from a cache instead, or may have, this returns the
+/// reason.
 pub(super) fn read(file: &File, buf: &mut [u8], offset: u64) -> io::Result<Option<CachedRead>> {
     read_with(file, buf, offset, |aligned| {
         reopen(file, false).map(|direct| direct.read_exact_at(aligned, offset))
     })
 }
 
-/// Does the work of [`read`]. `direct` returns an outer error if it cannot open the file, and an inner one if it cannot read it.
+/// Does the work of [`read`]. `direct` returns an outer error if it cannot open the file, and an
+/// inner one if it cannot read it.
 fn read_with(
     file: &File,
     buf: &mut [u8],
     offset: u64,
     direct: impl FnOnce(&mut [u8]) -> io::Result<io::Result<()>>,
 ) -> io::Result<Option<CachedRead>> {
-    // Btrfs reads its cache into memory that was never touched, and the allocator need not touch memory to give zeros.
+    // Btrfs reads its cache into memory that was never touched, and the allocator need not touch
+    // memory to give zeros.
     let mut memory = vec![1; buf.len() + ALIGNMENT];
     let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
     let aligned = &mut memory[start..start + buf.len()];
@@ -45,36 +48,40 @@ fn read_with(
             return Ok(Some(CachedRead::Refused(err)));
         }
     }
-    // Some file systems accept the flag and read their cache all the same, such as ext4 with `data=journal`. Zeros prove
-    // nothing, because a sparse file has no sectors for them.
+    // Some file systems accept the flag and read their cache all the same, such as ext4 with
+    // `data=journal`. Zeros prove nothing, because a sparse file has no sectors for them.
     if sectors_read() == before && buf.iter().any(|byte| *byte != 0) {
         return Ok(Some(CachedRead::Ignored));
     }
     Ok((!has_device(file)).then_some(CachedRead::Indirect))
 }
 
-/// Whether a failed read says nothing about the disk: it is not aligned, not supported, or lacks memory. Every other error counts,
-/// since Linux passes on the status of the device: a medium error is ENODATA, for example, and a failed integrity check EILSEQ.
+/// Whether a failed read says nothing about the disk: it is not aligned, not supported, or lacks
+/// memory. Every other error counts, since Linux passes on the status of the device: a medium error
+/// is ENODATA, for example, and a failed integrity check EILSEQ.
 fn is_refusal(err: &io::Error) -> bool {
     matches!(err.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOMEM))
 }
 
-/// How many sectors this thread has requested from devices; 0 if the kernel does not count them. The call is in systemd's
-/// `@system-service`, so the usual filters allow it.
+/// How many sectors this thread has requested from devices; 0 if the kernel does not count them.
+/// The call is in systemd's `@system-service`, so the usual filters allow it.
 fn sectors_read() -> libc::c_long {
     let mut usage = MaybeUninit::<libc::rusage>::zeroed();
-    // SAFETY: the call writes only to `usage`, which consists of numbers, and so is valid with zeros if the call fails.
+    // SAFETY: the call writes only to `usage`, which consists of numbers, and so is valid with
+    // zeros if the call fails.
     unsafe {
         libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr());
         usage.assume_init().ru_inblock
     }
 }
 
-/// Whether the file system lies on a block device. NFS and others count what they request from a server as sectors, too.
+/// Whether the file system lies on a block device. NFS and others count what they request from a
+/// server as sectors, too.
 fn has_device(file: &File) -> bool {
     const BTRFS: u32 = 0x9123_683e;
     const OVERLAY: u32 = 0x794c_7630;
-    // These two have a device number with the major 0, like those without a device, but pass direct reads on to one.
+    // These two have a device number with the major 0, like those without a device, but pass direct
+    // reads on to one.
     file.metadata().is_ok_and(|it| rustix::fs::major(it.dev()) != 0)
         || rustix::fs::fstatfs(file).is_ok_and(|it| matches!(it.f_type as u32, BTRFS | OVERLAY))
 }

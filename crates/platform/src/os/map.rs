@@ -58,7 +58,8 @@ impl Map for OsMap {
 
     unsafe fn slice_unchecked(&self, offset: u64, len: usize) -> &[u8] {
         crate::assert_in_map(self, offset, len);
-        // SAFETY: the range is inside the mapping, which lives as long as `self`; the caller does not let it change.
+        // SAFETY: the range is inside the mapping, which lives as long as `self`; the caller does
+        // not let it change.
         unsafe { std::slice::from_raw_parts(self.map.as_ptr().add(offset as usize), len) }
     }
 

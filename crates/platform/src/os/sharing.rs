@@ -1,5 +1,5 @@
-//! Finds out whether others still use a file. Only Linux can tell, so elsewhere a lock is held until its last reader ends, and
-//! a removed file is left to the system.
+//! Finds out whether others still use a file. Only Linux can tell, so elsewhere a lock is held
+//! until its last reader ends, and a removed file is left to the system.
 
 use std::io;
 
@@ -42,8 +42,8 @@ mod linux {
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::MetadataExt;
 
-    /// The position of a byte whose shared lock means that a file is still being read after the exclusive lock was released.
-    /// It lies after the end of every file.
+    /// The position of a byte whose shared lock means that a file is still being read after the
+    /// exclusive lock was released. It lies after the end of every file.
     const READERS_LOCK_AT: libc::off_t = 1 << 62;
 
     pub(super) fn is_last_reference(file: &File) -> io::Result<bool> {
@@ -53,8 +53,8 @@ mod linux {
             // SAFETY: the descriptor is open, and these commands take one integer.
             unsafe { libc::fcntl(file.as_raw_fd(), command, argument) == 0 }
         };
-        // Linux grants a write lease only to the sole opener. Another opener would raise a signal while the lease is held,
-        // so one is chosen that is ignored by default.
+        // Linux grants a write lease only to the sole opener. Another opener would raise a signal
+        // while the lease is held, so one is chosen that is ignored by default.
         Ok(file.metadata()?.nlink() == 0
             && control(F_SETSIG, libc::SIGURG)
             && control(libc::F_SETLEASE, libc::F_WRLCK)
@@ -62,7 +62,8 @@ mod linux {
     }
 
     pub(super) fn pass_lock_to_readers(file: &File) -> io::Result<()> {
-        // The system releases this lock when the last map and descriptor of this open file are closed.
+        // The system releases this lock when the last map and descriptor of this open file are
+        // closed.
         readers_lock(file, libc::F_OFD_SETLK, libc::F_RDLCK)?;
         file.unlock()
     }
@@ -73,8 +74,8 @@ mod linux {
         found.is_ok_and(|found| found != libc::F_UNLCK)
     }
 
-    /// Sets or queries a lock on the byte [`READERS_LOCK_AT`]. It belongs to the open file, not to the process. Returns the
-    /// kind of lock that the system reports.
+    /// Sets or queries a lock on the byte [`READERS_LOCK_AT`]. It belongs to the open file, not to
+    /// the process. Returns the kind of lock that the system reports.
     fn readers_lock(file: &File, command: i32, kind: i32) -> io::Result<i32> {
         let mut lock = libc::flock {
             l_type: kind as libc::c_short,

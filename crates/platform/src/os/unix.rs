@@ -11,7 +11,8 @@ use rustix::io::Errno;
 
 use crate::Inode;
 
-/// The most bytes in one request to read ahead. Linux cuts off a request at the device's limit, which is seldom lower.
+/// The most bytes in one request to read ahead. Linux cuts off a request at the device's limit,
+/// which is seldom lower.
 const PREFETCH_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) fn set_file_mode(options: &mut OpenOptions, mode: u32) -> &mut OpenOptions {
@@ -56,7 +57,8 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
     allocate(file, len).or_else(unless_unsupported)
 }
 
-/// Not every file system can reserve space, and on some the call is interrupted by signals again and again.
+/// Not every file system can reserve space, and on some the call is interrupted by signals again
+/// and again.
 fn unless_unsupported(error: Errno) -> io::Result<()> {
     match error {
         Errno::NOTSUP | Errno::NOSYS | Errno::INTR => Ok(()),
@@ -72,7 +74,8 @@ fn allocate(file: &File, len: u64) -> Result<(), Errno> {
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len)
 }
 
-/// rustix's `fallocate` would reserve `len` bytes in addition to those that the file has, and cut off a longer file.
+/// rustix's `fallocate` would reserve `len` bytes in addition to those that the file has, and cut
+/// off a longer file.
 #[cfg(target_os = "macos")]
 fn allocate(file: &File, len: u64) -> Result<(), Errno> {
     use std::os::fd::AsRawFd;

@@ -53,7 +53,8 @@ fn dir_options() -> OpenOptions {
     options
 }
 
-/// Flushing needs the right to add files or the right to add directories. In the root of a drive, users have only the second.
+/// Flushing needs the right to add files or the right to add directories. In the root of a drive,
+/// users have only the second.
 pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
     let open = |right| dir_options().access_mode(right).open(path);
     match open(FILE_ADD_FILE).or_else(|_| open(FILE_ADD_SUBDIRECTORY))?.sync_all() {
@@ -92,8 +93,8 @@ pub(super) fn reserve(_: &File, _: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Locks the last possible byte, as bbolt does. The lock of `std` would not exclude bbolt, and would make reads through other
-/// handles fail.
+/// Locks the last possible byte, as bbolt does. The lock of `std` would not exclude bbolt, and
+/// would make reads through other handles fail.
 pub(super) fn try_lock(file: &File, is_shared: bool) -> io::Result<bool> {
     let flags = LOCKFILE_FAIL_IMMEDIATELY | if is_shared { 0 } else { LOCKFILE_EXCLUSIVE_LOCK };
     let mut position = OVERLAPPED::default();

@@ -1,4 +1,5 @@
-//! Finds the memory limit of this process in Linux's control groups; see cgroups(7). Other systems have none of the files.
+//! Finds the memory limit of this process in Linux's control groups; see cgroups(7). Other systems
+//! have none of the files.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -13,7 +14,8 @@ enum Version {
     Two,
 }
 
-/// The lowest memory limit of the process's group and of those above it. `root` is the root of the file system.
+/// The lowest memory limit of the process's group and of those above it. `root` is the root of the
+/// file system.
 pub(super) fn memory_limit(root: &Path) -> Option<u64> {
     let groups = read(&root.join("proc/self/cgroup"));
     let mounts = read(&root.join("proc/self/mountinfo"));
@@ -46,7 +48,8 @@ fn names_memory(list: &str) -> bool {
 /// A mounted hierarchy that can control memory.
 struct Mount {
     version: Version,
-    /// The group that is visible at the mount point. In a container it is often the container's own.
+    /// The group that is visible at the mount point. In a container it is often the container's
+    /// own.
     group: PathBuf,
     /// The mount point, without the leading slash.
     point: PathBuf,

@@ -81,7 +81,8 @@ fn check_behaviour<D: Disk>(disk: &D, root: &Path, passes_locks: bool) {
     assert!(!disk.exists(&dir).expect("exists"));
 }
 
-/// Held by the tests that lock a file or start a process. Until its `exec`, a child keeps all open files, and so their locks.
+/// Held by the tests that lock a file or start a process. Until its `exec`, a child keeps all open
+/// files, and so their locks.
 static FILE_LOCKS: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 #[test]

@@ -1,4 +1,5 @@
-//! Linux's cache gives up the pages that it is told to, and readers that use it see the appends that bypass it.
+//! Linux's cache gives up the pages that it is told to, and readers that use it see the appends
+//! that bypass it.
 #![cfg(target_os = "linux")]
 #![expect(unsafe_code, reason = "the maps themselves are read, and a filter is installed")]
 

@@ -1,7 +1,8 @@
 //! A cache of recent range responses, which serves serializable reads.
 //!
-//! DIFF(etcd): a response is only used for the token that it was read with, and only for [`AGE_MAX`]. etcd's proxy
-//! gives it to every user, and keeps it until the key is written through the same proxy.
+//! DIFF(etcd): a response is only used for the token that it was read with, and only for
+//! [`AGE_MAX`]. etcd's proxy gives it to every user, and keeps it until the key is written through
+//! the same proxy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,8 +49,8 @@ impl Query {
 pub(super) struct Ticket(u64);
 
 struct Entry {
-    /// The read that made the entry or filled it last. Responses to earlier reads are not stored, because a write may
-    /// have overtaken them.
+    /// The read that made the entry or filled it last. Responses to earlier reads are not stored,
+    /// because a write may have overtaken them.
     ticket: Ticket,
     response: Option<Bytes>,
     /// When the response has arrived.
@@ -104,7 +105,8 @@ impl Cache {
         ticket
     }
 
-    /// Stores the outcome of a read. A failure (`None`) removes the earlier response, since it may be a denial.
+    /// Stores the outcome of a read. A failure (`None`) removes the earlier response, since it may
+    /// be a denial.
     pub(super) fn fill(
         &mut self,
         query: &Query,

@@ -27,7 +27,8 @@ pub(super) const NOT_READING: Status =
 
 /// The maximum size of a batch of requests.
 const BATCH_BYTES: usize = 16 << 10;
-/// The largest response that is compressed for a client that names gzip. All clients wait meanwhile.
+/// The largest response that is compressed for a client that names gzip. All clients wait
+/// meanwhile.
 // DIFF(etcd): etcd's proxy compresses responses of any size.
 const COMPRESSED_BYTES_MAX: usize = 1 << 20;
 
@@ -96,8 +97,8 @@ impl Call {
         request.ok_or_else(|| missing_request(self.head.rpc.method().kind))
     }
 
-    /// Waits for requests of a stream, and takes those that have arrived. Returns none after the last. If the future is
-    /// dropped, no request is lost.
+    /// Waits for requests of a stream, and takes those that have arrived. Returns none after the
+    /// last. If the future is dropped, no request is lost.
     pub(super) async fn requests(&self) -> Result<Vec<Bytes>, Status> {
         // A few compressed bytes can take a lot of CPU time, so yield to other RPCs between
         // batches.

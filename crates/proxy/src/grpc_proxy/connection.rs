@@ -118,7 +118,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         pin!(tokio::task::yield_now()).poll(context).map(Ok)
     }
 
-    /// Handles bytes of the client. After a protocol error, `http2` has queued GOAWAY and wants to close.
+    /// Handles bytes of the client. After a protocol error, `http2` has queued GOAWAY and wants to
+    /// close.
     fn receive(&mut self, mut input: &[u8]) {
         let now = Instant::now();
         self.keepalive.on_read(now);

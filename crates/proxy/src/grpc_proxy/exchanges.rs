@@ -31,18 +31,22 @@ const REQUEST_BYTES_MAX: usize = 256 << 20;
 /// The maximum bytes for the decoded and copied forms of a connection's reads and writes. Further
 /// ones wait.
 const COPY_BYTES_MAX: usize = 64 << 20;
-/// A read or write that needs less than this for its copies does not wait. The other limits bound these.
+/// A read or write that needs less than this for its copies does not wait. The other limits bound
+/// these.
 const COPY_BYTES_FREE: usize = 16 << 10;
 /// The per-stream backpressure threshold, in unsent bytes.
 const STREAM_UNSENT_MAX: usize = 64 << 10;
-/// While an [`Account`] and those before it have this many unsent bytes, its streams get no more and its new calls wait.
+/// While an [`Account`] and those before it have this many unsent bytes, its streams get no more
+/// and its new calls wait.
 const UNSENT_PAUSE: usize = 32 << 20;
 /// While they have this many, the responses to reads are dropped, and the reads are retried later.
 const UNSENT_KEPT: usize = 128 << 20;
-/// While a connection has this many unsent bytes besides those of large reads, its other calls fail when their responses arrive.
+/// While a connection has this many unsent bytes besides those of large reads, its other calls fail
+/// when their responses arrive.
 const UNSENT_MAX: usize = 256 << 20;
 
-/// The memory that a read may take while its response begins to arrive. A connection's reads have at most [`UNSENT_KEPT`] of it.
+/// The memory that a read may take while its response begins to arrive. A connection's reads have
+/// at most [`UNSENT_KEPT`] of it.
 const READ_BYTES: usize = 64 << 10;
 
 /// Why a request that exceeds [`REQUEST_BYTES_MAX`] is rejected.
@@ -84,7 +88,8 @@ struct Request {
     ending: Ending,
     /// The part of the body that the task has not taken yet.
     received: BytesMut,
-    /// The bytes that the task has taken since `received` was allocated. Their memory lasts as long as the rest.
+    /// The bytes that the task has taken since `received` was allocated. Their memory lasts as long
+    /// as the rest.
     taken: usize,
     /// The size of the message that the task is working on.
     in_use: usize,
@@ -294,7 +299,8 @@ fn send_status(
     }
 }
 
-/// Memory that a call holds besides its messages. It counts as part of the request until this is dropped.
+/// Memory that a call holds besides its messages. It counts as part of the request until this is
+/// dropped.
 pub(super) struct Charge<'a> {
     exchange: &'a Exchange,
     bytes: usize,
@@ -368,8 +374,8 @@ impl Exchange {
         Ok(())
     }
 
-    /// Waits until there is memory for the decoded and copied forms of a read or write. The permits must be held until
-    /// these are dropped.
+    /// Waits until there is memory for the decoded and copied forms of a read or write. The permits
+    /// must be held until these are dropped.
     pub(super) async fn copy_permits(&self, bytes: usize) -> Option<[OwnedSemaphorePermit; 2]> {
         if bytes < COPY_BYTES_FREE {
             return None;

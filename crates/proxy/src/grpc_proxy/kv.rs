@@ -23,8 +23,8 @@ use super::metrics::Metrics;
 use super::outline::Outline;
 use crate::flags;
 
-/// The most comparisons and operations of a transaction that is decoded, with those of nested ones. Members have their
-/// own limit, which is 128 for a list by default.
+/// The most comparisons and operations of a transaction that is decoded, with those of nested ones.
+/// Members have their own limit, which is 128 for a list by default.
 // DIFF(etcd): etcd's proxy decodes any transaction.
 const TXN_OPS_MAX: usize = 1 << 16;
 /// The most that the depths of these may add up to.
@@ -42,7 +42,8 @@ pub(super) struct Kv {
     passes_bytes: bool,
     /// The length of the prefixes that options add to keys.
     prefix_bytes: usize,
-    /// With ordering, reads are linearizable until one succeeds, so that revisions don't go back after a restart.
+    /// With ordering, reads are linearizable until one succeeds, so that revisions don't go back
+    /// after a restart.
     recovers_order: Cell<bool>,
     leases: Option<Rc<KeyLeases>>,
 }

@@ -1,7 +1,8 @@
 //! `--experimental-leasing-prefix`: the proxy takes leases on the keys that it reads, and serves
 //! further reads locally.
 //!
-//! Leased keys are shared by all clients without a permission check, so leasing is suspended while authentication is on.
+//! Leased keys are shared by all clients without a permission check, so leasing is suspended while
+//! authentication is on.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -66,7 +66,8 @@ impl Members {
         let connect =
             async |config: Config| Client::connect(config).await.map_err(|error| error.to_string());
         let namespace = Bytes::copy_from_slice(input.bytes("namespace"));
-        // Any number of reads may be at the members, so their responses must not all arrive at once.
+        // Any number of reads may be at the members, so their responses must not all arrive at
+        // once.
         let calls = connect(config.clone().pace_responses()).await?.with_namespace(&namespace);
         let streams = connect(config).await?;
         if let Some(interval) = flags::duration(input, "endpoints-auto-sync-interval") {
@@ -108,14 +109,15 @@ impl Members {
         3 * self.streams.endpoints().len()
     }
 
-    /// Whether a stream that ended with this status is opened again. As for calls, a learner's refusal is final only if
-    /// there is no other endpoint, because a voter may be restarting.
+    /// Whether a stream that ended with this status is opened again. As for calls, a learner's
+    /// refusal is final only if there is no other endpoint, because a voter may be restarting.
     pub(super) fn may_resume(&self, status: &Status) -> bool {
         let is_learner = *status == api::Error::NotSupportedForLearner.into();
         is_temporary(status) && (!is_learner || self.streams.endpoints().len() > 1)
     }
 
-    /// Looks at the connections at this interval, and returns the status for clients once there is none.
+    /// Looks at the connections at this interval, and returns the status for clients once there is
+    /// none.
     pub(super) async fn outage(&self, interval: Duration) -> Status {
         let reason = wait_for_outage(&self.calls, interval).await;
         Status::new(Code::Unavailable, format!("grpc-proxy: no member is reachable: {reason}"))

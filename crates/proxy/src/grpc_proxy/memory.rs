@@ -28,7 +28,8 @@ pub(super) struct Memory {
     /// Numbers the requests in the order in which they began to hold memory.
     last_number: Cell<u64>,
     connections: RefCell<Slab<Weak<RefCell<Exchanges>>>>,
-    /// The task that was aborted last. Its memory is no longer counted, but is in use until the task is dropped.
+    /// The task that was aborted last. Its memory is no longer counted, but is in use until the
+    /// task is dropped.
     last_ended: RefCell<Option<AbortHandle>>,
     /// Has a permit for each byte.
     pub(super) copies: Arc<Semaphore>,

@@ -1,5 +1,5 @@
-//! What the proxy must know about a write or a transaction. It is read without decoding the request, because a decoded
-//! transaction can take a hundred times the memory of its bytes.
+//! What the proxy must know about a write or a transaction. It is read without decoding the
+//! request, because a decoded transaction can take a hundred times the memory of its bytes.
 
 use api::request::{DeleteRangeRequestRef, PutRequestRef, RangeRequestRef};
 use api::service::Rpc;
@@ -25,8 +25,9 @@ const OP_TXN: u32 = 4;
 
 pub(super) struct Outline<'a> {
     request: &'a Bytes,
-    /// The keys that the request writes or compares; `None` stands for all keys. A comparison that fails shows that the
-    /// client has read an old value, so its next read must not come from the cache.
+    /// The keys that the request writes or compares; `None` stands for all keys. A comparison that
+    /// fails shows that the client has read an old value, so its next read must not come from the
+    /// cache.
     pub(super) ranges: Option<Vec<KeyRange>>,
     pub(super) writes: bool,
     /// The comparisons and operations, with those of nested transactions.
@@ -57,7 +58,8 @@ impl<'a> Outline<'a> {
         }
     }
 
-    /// `kind` is the request's field in an operation, and `depth` the number of transactions around it.
+    /// `kind` is the request's field in an operation, and `depth` the number of transactions around
+    /// it.
     fn add_request(&mut self, kind: u32, request: &[u8], depth: usize) -> Result<(), DecodeError> {
         self.writes |= matches!(kind, OP_PUT | OP_DELETE);
         match kind {
@@ -104,7 +106,8 @@ impl<'a> Outline<'a> {
         let mut has_request = false;
         while let Some(Field { number, value }) = reader.next_field()? {
             if let (OP_RANGE..=OP_TXN, Value::Bytes(request)) = (number, value) {
-                // A member merges the requests of one operation, so the range of neither may be the one that it uses.
+                // A member merges the requests of one operation, so the range of neither may be the
+                // one that it uses.
                 if std::mem::replace(&mut has_request, true) {
                     self.ranges = None;
                 }

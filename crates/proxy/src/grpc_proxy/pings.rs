@@ -1,4 +1,5 @@
-//! The flags `--grpc-keepalive-*`: when a client is pinged, and how often it may ping. The rules are those of a member.
+//! The flags `--grpc-keepalive-*`: when a client is pinged, and how often it may ping. The rules
+//! are those of a member.
 
 use std::time::Duration;
 

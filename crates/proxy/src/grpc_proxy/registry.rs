@@ -1,4 +1,5 @@
-//! The member list that clients get. It names proxies, so that clients which update their endpoints stay with them.
+//! The member list that clients get. It names proxies, so that clients which update their endpoints
+//! stay with them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

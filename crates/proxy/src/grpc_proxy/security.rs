@@ -73,7 +73,8 @@ fn for_members(input: &Input, blank: &Options) -> Result<Option<Options>, String
     Ok(Some(options))
 }
 
-/// Reads the flags for a certificate, its key and a CA bundle into a clone of `blank`; `None` if all are empty.
+/// Reads the flags for a certificate, its key and a CA bundle into a clone of `blank`; `None` if
+/// all are empty.
 fn files(input: &Input, blank: &Options, names: [&str; 3]) -> Option<Options> {
     let paths = names.map(|name| flags::text(input, name).map(PathBuf::from));
     let is_given = paths.iter().any(Option::is_some);

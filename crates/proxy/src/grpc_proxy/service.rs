@@ -86,8 +86,9 @@ async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
     }
 }
 
-/// Changes the code of an upstream failure after which the client would retry a write that may have taken effect. For example, a
-/// load balancer in front of the member may reset the stream with CANCEL.
+/// Changes the code of an upstream failure after which the client would retry a write that may have
+/// taken effect. For example, a load balancer in front of the member may reset the stream with
+/// CANCEL.
 fn status_for_client(rpc: Rpc, status: Status) -> Status {
     // The proxy sends no deadline, so a member returns this only if it has found no leader to
     // propose the write to.

@@ -1,6 +1,8 @@
-//! The streaming methods other than Watch: keep-alives of leases, observers of elections, and snapshots.
+//! The streaming methods other than Watch: keep-alives of leases, observers of elections, and
+//! snapshots.
 //!
-//! DIFF(etcd): an observer is served with its token. etcd's proxy ends its stream whenever authentication is on.
+//! DIFF(etcd): an observer is served with its token. etcd's proxy ends its stream whenever
+//! authentication is on.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,7 +26,8 @@ use super::members::{Members, RETRY_PAUSE};
 const KEEP_ALIVE_BYTES: usize = 128;
 /// While the unanswered keep-alives of a stream have this much memory, its further ones wait.
 const KEEP_ALIVES_BYTES_MAX: usize = 8 << 20;
-/// The most snapshots that are sent at a time. Each has its own connection to a member, with megabytes of buffers.
+/// The most snapshots that are sent at a time. Each has its own connection to a member, with
+/// megabytes of buffers.
 const SNAPSHOTS_MAX: usize = 16;
 /// How long the client of a snapshot may read nothing.
 const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
@@ -151,7 +154,8 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
                 };
                 failover.refusals = 0;
                 if !std::mem::replace(&mut has_responded, true) {
-                    // The round trip to the member is not part of the time for which the stream has worked.
+                    // The round trip to the member is not part of the time for which the stream has
+                    // worked.
                     begun = Instant::now();
                 }
                 // A new stream begins with the current leader, which the client may know already.
@@ -189,7 +193,8 @@ impl Snapshots {
         Self(Semaphore::new(SNAPSHOTS_MAX))
     }
 
-    /// Forwards a snapshot as fast as the client reads. It can't continue at another member, whose file differs.
+    /// Forwards a snapshot as fast as the client reads. It can't continue at another member, whose
+    /// file differs.
     pub(super) async fn serve(&self, members: &Members, call: &Call) -> Result<(), Status> {
         let relay = members.for_streams(&call.caller);
         let request = call.request().await?;

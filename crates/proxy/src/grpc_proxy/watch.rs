@@ -10,7 +10,8 @@
 //! changes members. A watcher that no feed reaches back to starts a new one, and returns to the
 //! shared one when it has caught up. Events are encoded for a client only as fast as it reads.
 //!
-//! Feeds are shared between users. Before a watcher is created, a member confirms that its own token may read the range.
+//! Feeds are shared between users. Before a watcher is created, a member confirms that its own
+//! token may read the range.
 
 mod check;
 mod feed;
@@ -47,15 +48,19 @@ pub(super) use hub::Hub;
 const NO_WATCHER: i64 = -1;
 /// The most watchers of a stream.
 const WATCHERS_MAX: usize = 1 << 20;
-/// The part of a watcher's keys that does not count as memory of its stream's request. [`WATCHERS_MAX`] bounds it.
+/// The part of a watcher's keys that does not count as memory of its stream's request.
+/// [`WATCHERS_MAX`] bounds it.
 const KEY_BYTES_FREE: usize = 256;
-/// The copies of a watcher's keys: in its feed, and in the request to a member before and after it is encoded.
+/// The copies of a watcher's keys: in its feed, and in the request to a member before and after it
+/// is encoded.
 const KEY_COPIES: usize = 3;
 /// How many bytes of responses are collected before they go to the connection.
 const CHUNK_BYTES: usize = 32 << 10;
-/// How long a progress request first holds events back for watchers that are behind, besides two round trips.
+/// How long a progress request first holds events back for watchers that are behind, besides two
+/// round trips.
 const HOLD_MIN: Duration = Duration::from_secs(1);
-/// The most progress requests that wait for their responses, which are all sent at once. Further ones share these.
+/// The most progress requests that wait for their responses, which are all sent at once. Further
+/// ones share these.
 const PROGRESS_REQUESTS_MAX: usize = 4096;
 
 pub(super) async fn serve(hub: &Rc<Hub>, members: &Rc<Members>, call: &Call) -> Result<(), Status> {
@@ -284,7 +289,8 @@ impl Stream<'_> {
         self.watchers.borrow().values().map(|watcher| watcher.cursor().next.get() - 1).max()
     }
 
-    /// The header for a progress response. As at a member, there is none without watchers or if one starts later.
+    /// The header for a progress response. As at a member, there is none without watchers or if one
+    /// starts later.
     async fn progress_header(&self) -> Option<ResponseHeader> {
         let feed = Rc::clone(self.watchers.borrow().values().next()?.feed());
         // If the token has expired, the last revision that the feed has heard of must do.
@@ -306,7 +312,8 @@ fn decode_request(request: Bytes) -> Result<Option<RequestUnion>, Status> {
     Ok(request)
 }
 
-/// Names each filter once. A request can have millions of them, which take four times their encoded size.
+/// Names each filter once. A request can have millions of them, which take four times their encoded
+/// size.
 fn known_filters(filters: &[i32]) -> Vec<i32> {
     let known = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
     known.into_iter().filter(|filter| filters.contains(filter)).collect()

@@ -1,5 +1,5 @@
-//! Members that are far away, lag behind, or have no quorum. A link that holds the member's bytes back stands for a round trip
-//! of any length.
+//! Members that are far away, lag behind, or have no quorum. A link that holds the member's bytes
+//! back stands for a round trip of any length.
 
 use std::time::Duration;
 
@@ -172,7 +172,8 @@ fn a_progress_request_is_answered_however_late_and_holds_up_no_other_request() {
         let reads = received(setup, Rpc::KvRange).await?;
         let questions = received(setup, Rpc::Watch).await?;
 
-        // The first round trip brings the revision. The second, in which the feed asks for progress, takes half a minute.
+        // The first round trip brings the revision. The second, in which the feed asks for
+        // progress, takes half a minute.
         link.hold();
         stream.send(ProgressRequest(WatchProgressRequest {}));
         expect_received(setup, Rpc::KvRange, reads + 1).await?;

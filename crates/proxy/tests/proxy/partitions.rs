@@ -1,4 +1,5 @@
-//! Watchers while members are cut off. Two clusters of one member stand for two members that cannot reach each other.
+//! Watchers while members are cut off. Two clusters of one member stand for two members that cannot
+//! reach each other.
 
 use api::etcdserverpb::watch_request::RequestUnion::{CreateRequest, ProgressRequest};
 use api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
@@ -170,7 +171,8 @@ fn a_frozen_endpoint_delays_no_watcher_while_a_majority_answers() {
         reach_both(&client, healthy, frozen).await?;
         let before = started(frozen, "Range").await?;
         link.hold();
-        // If each watcher waited two seconds for the frozen endpoint, the test would count as hanging.
+        // If each watcher waited two seconds for the frozen endpoint, the test would count as
+        // hanging.
         for revision in 3..100 {
             healthy.direct.put("k", "v").await?;
             let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;

@@ -5,7 +5,8 @@ use client::{Client, Config, EtcdError, Tls};
 
 use crate::support::{Link, Result, Watches, eventually, page, proxy, run, run_with, watch_of};
 
-/// Turns on authentication, and returns the tokens of root, of alice, who may read `secret`, and of bob, who may not.
+/// Turns on authentication, and returns the tokens of root, of alice, who may read `secret`, and of
+/// bob, who may not.
 pub(crate) async fn add_users(client: &Client) -> Result<[String; 3]> {
     for name in ["root", "alice", "bob"] {
         client.user_add(name, "password").await?;

@@ -197,7 +197,8 @@ async fn carry(
     }
 }
 
-/// A watch stream that neither resumes nor reads ahead, so that tests see exactly what the proxy sends.
+/// A watch stream that neither resumes nor reads ahead, so that tests see exactly what the proxy
+/// sends.
 pub(crate) struct Watches(Stream);
 
 impl Watches {

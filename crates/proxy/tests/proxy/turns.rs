@@ -19,7 +19,8 @@ const VALUE_BYTES: usize = 50_000;
 const RANGES: usize = 12;
 /// So many of them exceed the 32 MiB at which further large ranges wait.
 const CLOGGING_RANGES: u64 = 7;
-/// The bytes that may be ahead of a small message: the framed output, the kernel's queues on both sides, and a few frames.
+/// The bytes that may be ahead of a small message: the framed output, the kernel's queues on both
+/// sides, and a few frames.
 const AHEAD_MAX: usize = 1 << 20;
 
 /// A client that reads only when it is told to, and whose flow control holds nothing back.
@@ -165,8 +166,8 @@ async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) ->
     Ok(())
 }
 
-/// Opens a connection with too many unread responses for a further large range. A member reads `large/` and `few/` at once,
-/// and `many/` on a worker thread.
+/// Opens a connection with too many unread responses for a further large range. A member reads
+/// `large/` and `few/` at once, and `many/` on a worker thread.
 async fn clogged_connection(setup: &Setup, metrics: (&str, &str)) -> Result<Connection> {
     fill(setup, "large", 100, VALUE_BYTES).await?;
     fill(setup, "many", 1100, 150).await?;
@@ -180,7 +181,8 @@ async fn clogged_connection(setup: &Setup, metrics: (&str, &str)) -> Result<Conn
     Ok(connection)
 }
 
-/// Checks that the small calls end first, and that the large ones are answered as soon as the client reads.
+/// Checks that the small calls end first, and that the large ones are answered as soon as the
+/// client reads.
 async fn expect_small_first(
     connection: &mut Connection,
     small: &[StreamId],
@@ -193,7 +195,8 @@ async fn expect_small_first(
     Ok(())
 }
 
-/// Asks a clogged connection for large ranges and then for small ones. Returns the number of all its ranges.
+/// Asks a clogged connection for large ranges and then for small ones. Returns the number of all
+/// its ranges.
 async fn small_ranges_overtake_large_ones(setup: &Setup, metrics: (&str, &str)) -> Result<u64> {
     let mut connection = clogged_connection(setup, metrics).await?;
     let mut large = vec![list("many"); 65];

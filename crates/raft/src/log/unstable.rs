@@ -9,8 +9,8 @@ use crate::pb::{Entry, Snapshot};
 /// Entries and a snapshot that wait to be passed to the application in a `Ready`, or for the
 /// acknowledgement of their write.
 ///
-/// `offset` may be at or below the storage's last index. The next write then replaces the storage's entries from there
-/// on.
+/// `offset` may be at or below the storage's last index. The next write then replaces the storage's
+/// entries from there on.
 #[derive(Debug)]
 pub(crate) struct Unstable {
     /// A snapshot received from the leader. Invariant: `entries` start right after it.
@@ -91,9 +91,9 @@ impl Unstable {
         self.snapshot_in_progress = self.snapshot.is_some();
     }
 
-    /// Removes the entries up to `id`, which are now on stable storage. The caller guarantees that no pending write can
-    /// overwrite them, see `RawNode::storage_append_resp`. Does nothing if the entry `id` is no longer in the unstable
-    /// log.
+    /// Removes the entries up to `id`, which are now on stable storage. The caller guarantees that
+    /// no pending write can overwrite them, see `RawNode::storage_append_resp`. Does nothing if the
+    /// entry `id` is no longer in the unstable log.
     pub(crate) fn stable_to(&mut self, id: EntryId, logger: &mut Logger) {
         let EntryId { term, index } = id;
         let Some(ours) = self.term(index) else {
@@ -118,7 +118,8 @@ impl Unstable {
         self.release_memory();
     }
 
-    /// Frees memory after a burst of entries, but keeps enough capacity that a steady load does not allocate.
+    /// Frees memory after a burst of entries, but keeps enough capacity that a steady load does not
+    /// allocate.
     fn release_memory(&mut self) {
         const KEPT: usize = 1024;
         if self.entries.capacity() > KEPT && self.entries.len() < self.entries.capacity() / 4 {

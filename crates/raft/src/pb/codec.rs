@@ -22,7 +22,8 @@ fn to_enum<T>(
 macro_rules! decode {
     ($($message:ty),*) => {$(
         impl $message {
-            /// Decodes a message that fills `buf`. Payloads share the buffer instead of being copied.
+            /// Decodes a message that fills `buf`. Payloads share the buffer instead of being
+            /// copied.
             pub fn decode(buf: Bytes) -> Result<Self, DecodeError> {
                 wire::decode(&buf)
             }

@@ -1,9 +1,10 @@
-//! The wire format of protobuf: varints, fields and nesting. [`codec`](super::codec) says which fields each message has.
+//! The wire format of protobuf: varints, fields and nesting. [`codec`](super::codec) says which
+//! fields each message has.
 
 use bytes::Bytes;
 
-/// Maximum depth of nested messages. The library's own messages have at most four levels below them: a response, its
-/// snapshot, the snapshot's metadata, and the configuration in it.
+/// Maximum depth of nested messages. The library's own messages have at most four levels below
+/// them: a response, its snapshot, the snapshot's metadata, and the configuration in it.
 const DEPTH_MAX: u32 = 32;
 /// Largest field number of protobuf.
 const FIELD_NUMBER_MAX: u64 = (1 << 29) - 1;
@@ -183,7 +184,8 @@ fn deeper(depth: u32) -> Result<u32, DecodeError> {
     depth.checked_sub(1).ok_or(DecodeError::TooDeep)
 }
 
-/// The buffer that is being decoded, so that payloads can share it, and how many more levels of nesting are allowed.
+/// The buffer that is being decoded, so that payloads can share it, and how many more levels of
+/// nesting are allowed.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     whole: &'a Bytes,
@@ -215,8 +217,8 @@ pub(super) fn decode<T: Codec>(buf: &Bytes) -> Result<T, DecodeError> {
     Ok(message)
 }
 
-/// Decodes a message field by field. A field with an unexpected wire type counts as unknown, and unknown fields are
-/// skipped.
+/// Decodes a message field by field. A field with an unexpected wire type counts as unknown, and
+/// unknown fields are skipped.
 pub(super) trait Codec: Default {
     fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError>;
 }

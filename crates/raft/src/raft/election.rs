@@ -20,12 +20,13 @@ pub(crate) enum Campaign {
     PreElection,
     /// A real election, after a timeout or a successful pre-vote.
     Election,
-    /// A real election for a leadership transfer. Other members must not ignore it because they still hear from the
-    /// leader.
+    /// A real election for a leadership transfer. Other members must not ignore it because they
+    /// still hear from the leader.
     Transfer,
 }
 
-/// Context of the vote requests for a leadership transfer, which members answer even if they hear from their leader.
+/// Context of the vote requests for a leadership transfer, which members answer even if they hear
+/// from their leader.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
 impl<S: Storage> Raft<S> {
@@ -33,8 +34,8 @@ impl<S: Storage> Raft<S> {
         if self.config.pre_vote { Campaign::PreElection } else { Campaign::Election }
     }
 
-    /// Whether this member may become leader: it is a voter in its own configuration, and its state is not about to be
-    /// replaced by a snapshot.
+    /// Whether this member may become leader: it is a voter in its own configuration, and its state
+    /// is not about to be replaced by a snapshot.
     pub(super) fn is_promotable(&self) -> bool {
         let progress = self.trk.progress.get(self.config.id);
         progress.is_some_and(|progress| !progress.is_learner)
@@ -114,8 +115,8 @@ impl<S: Storage> Raft<S> {
 
     // ---- voting ----
 
-    /// Whether to ignore a vote request because this member has heard from its leader within an election timeout:
-    /// thesis §4.2.3.
+    /// Whether to ignore a vote request because this member has heard from its leader within an
+    /// election timeout: thesis §4.2.3.
     pub(super) fn is_in_lease_against(&mut self, m: &Message) -> bool {
         if !matches!(m.msg_type, MessageType::Vote | MessageType::PreVote) {
             return false;
@@ -132,8 +133,9 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// Grants or rejects a vote: thesis §3.4 and §3.6.1. A learner votes as well, because it may have been made a voter
-    /// without knowing it yet. The candidate's configuration decides whether the vote counts.
+    /// Grants or rejects a vote: thesis §3.4 and §3.6.1. A learner votes as well, because it may
+    /// have been made a voter without knowing it yet. The candidate's configuration decides whether
+    /// the vote counts.
     pub(super) fn handle_vote_request(&mut self, m: &Message) {
         let can_vote = self.vote == m.from
             || (self.vote == NONE && self.lead == NONE)
@@ -142,8 +144,8 @@ impl<S: Storage> Raft<S> {
             return self.reject_vote(m);
         }
         self.log_vote(m, "cast", "for", format_args!(""));
-        // Respond with the term of the request. For a pre-vote it is later than this member's own term, and the
-        // candidate would ignore a response of an earlier term.
+        // Respond with the term of the request. For a pre-vote it is later than this member's own
+        // term, and the candidate would ignore a response of an earlier term.
         self.send(Message {
             msg_type: vote_response(m.msg_type),
             to: m.from,
@@ -250,11 +252,12 @@ impl<S: Storage> Raft<S> {
             VoteResult::Won if self.state == StateType::PreCandidate => {
                 self.campaign(Campaign::Election);
             }
-            // The member needs its own vote, because then its term and vote are durable. A leader elected only by
-            // others could crash, forget the term, be elected in it again by the same votes, and replace its own
-            // entries.
+            // The member needs its own vote, because then its term and vote are durable. A leader
+            // elected only by others could crash, forget the term, be elected in it again by the
+            // same votes, and replace its own entries.
             //
-            // DIFF(etcd): in etcd any quorum is enough, which is unsafe with `async_storage_writes`.
+            // DIFF(etcd): in etcd any quorum is enough, which is unsafe with
+            // `async_storage_writes`.
             VoteResult::Won
                 if self.trk.progress.contains(id)
                     && (self.trk.has_vote_of(id) || !self.needs_own_vote) =>

@@ -37,7 +37,8 @@ impl<S: Storage> Raft<S> {
             }
             MessageType::ForgetLeader => {
                 if self.config.read_only_option == ReadOnlyOption::LeaseBased {
-                    // the leader's lease relies on this member not voting for another candidate before the lease ends
+                    // the leader's lease relies on this member not voting for another candidate
+                    // before the lease ends
                     log_line!(
                         self.logger,
                         Error,
@@ -60,7 +61,8 @@ impl<S: Storage> Raft<S> {
                     "{id:x} [term {term}] received MsgTimeoutNow from {:x} and starts an election to get leadership.",
                     m.from
                 );
-                // No pre-vote is needed, because this member has just been in contact with the leader.
+                // No pre-vote is needed, because this member has just been in contact with the
+                // leader.
                 self.hup(Campaign::Transfer);
             }
             MessageType::ReadIndexResp => match <[_; 1]>::try_from(m.entries) {
@@ -141,7 +143,8 @@ impl<S: Storage> Raft<S> {
             self.config.id,
             self.log.term_or_zero(index)
         );
-        // Return the highest index at which the logs may match, so that the leader need not probe every index.
+        // Return the highest index at which the logs may match, so that the leader need not probe
+        // every index.
         let hint = EntryId { term: log_term, index: index.min(self.log.last_index()) };
         let EntryId { term: log_term, index: reject_hint } = self.log.find_conflict_by_term(hint);
         self.send(Message { index, reject: true, reject_hint, log_term, ..answer });
@@ -191,8 +194,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Replaces the log and the configuration by a snapshot. Returns false if the snapshot is ignored, and an error if
-    /// its configuration is invalid.
+    /// Replaces the log and the configuration by a snapshot. Returns false if the snapshot is
+    /// ignored, and an error if its configuration is invalid.
     fn restore(&mut self, snapshot: Snapshot) -> Result<bool, &'static str> {
         let id = self.config.id;
         let index = snapshot.metadata.index;

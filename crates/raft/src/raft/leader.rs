@@ -85,8 +85,8 @@ impl<S: Storage> Raft<S> {
 
     /// Whether a configuration change may go into the log at `index`.
     ///
-    /// The check is a best effort, because the current configuration reflects only applied entries. The one strict
-    /// rule, a single change at a time, is enforced by `pending_conf_index`.
+    /// The check is a best effort, because the current configuration reflects only applied entries.
+    /// The one strict rule, a single change at a time, is enforced by `pending_conf_index`.
     fn admit_conf_change(&mut self, entry: &Entry, index: u64) -> bool {
         let change = decode_conf_change(entry).expect("validated before it is stepped");
         let pending = self.leader_state.pending_conf_index;
@@ -141,8 +141,8 @@ impl<S: Storage> Raft<S> {
         }
         let last = first + entries.len() as u64 - 1;
         self.log.append(entries, first, &mut self.logger);
-        // The leader's own log counts towards the quorum, but only once it is durable. So the leader sends itself an
-        // acknowledgement, which waits for the write.
+        // The leader's own log counts towards the quorum, but only once it is durable. So the
+        // leader sends itself an acknowledgement, which waits for the write.
         self.send(Message {
             msg_type: MessageType::AppResp,
             to: self.config.id,
@@ -152,9 +152,9 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// Adds `payload` to the uncommitted size, or returns false if that would exceed the limit. The first proposal may
-    /// have any size. Empty entries are always accepted: they are a new leader's first entry and the one that leaves a
-    /// joint configuration.
+    /// Adds `payload` to the uncommitted size, or returns false if that would exceed the limit. The
+    /// first proposal may have any size. Empty entries are always accepted: they are a new leader's
+    /// first entry and the one that leaves a joint configuration.
     fn add_uncommitted(&mut self, payload: u64) -> bool {
         let uncommitted = self.leader_state.uncommitted_size;
         let sum = uncommitted.saturating_add(payload);
@@ -165,8 +165,8 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// Proposes to leave a joint configuration that has `auto_leave`. The proposal may be dropped during a leadership
-    /// transfer; the leader tries again whenever entries are applied.
+    /// Proposes to leave a joint configuration that has `auto_leave`. The proposal may be dropped
+    /// during a leadership transfer; the leader tries again whenever entries are applied.
     pub(super) fn leave_joint_automatically(&mut self) {
         let leave = Entry { entry_type: EntryType::ConfChangeV2, ..Entry::default() };
         match self.handle_proposal(vec![leave]) {
@@ -202,8 +202,9 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Sends `to` the next entries, or a snapshot if they are compacted. An append without entries carries just the
-    /// commit index, and is sent only with `send_if_empty`. Returns whether anything was sent.
+    /// Sends `to` the next entries, or a snapshot if they are compacted. An append without entries
+    /// carries just the commit index, and is sent only with `send_if_empty`. Returns whether
+    /// anything was sent.
     pub(super) fn maybe_send_append(&mut self, to: u64, send_if_empty: bool) -> bool {
         let Some(progress) = self.trk.progress.get_mut(to) else { return false };
         if progress.is_paused() {
@@ -218,8 +219,8 @@ impl<S: Storage> Raft<S> {
             log_term = Ok(0);
         }
         let Ok(log_term) = log_term else { return self.maybe_send_snapshot(to) };
-        // While the window is full, only empty appends are sent. Eventually one arrives, and the response frees the
-        // window even if all messages in it were lost.
+        // While the window is full, only empty appends are sent. Eventually one arrives, and the
+        // response frees the window even if all messages in it were lost.
         let throttled = progress.state == ProgressState::Replicate && progress.inflights.is_full();
         let is_loaded = self.log.storage.is_loaded(progress.next_index);
         let entries = if throttled || !is_loaded {
@@ -311,7 +312,8 @@ impl<S: Storage> Raft<S> {
         let context = self.read_only.heartbeat_context();
         self.for_each_follower(|raft, to| {
             let Some(progress) = raft.trk.progress.get_mut(to) else { return };
-            // The follower commits up to this index without comparing logs, so it must not exceed the match index.
+            // The follower commits up to this index without comparing logs, so it must not exceed
+            // the match index.
             let commit = progress.match_index.min(raft.log.committed);
             progress.sent_commit(commit);
             raft.send(Message {
@@ -372,8 +374,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Handles the acknowledgement that the log of `from` matches this one up to `index`. The leader calls this for its
-    /// own log too.
+    /// Handles the acknowledgement that the log of `from` matches this one up to `index`. The
+    /// leader calls this for its own log too.
     fn handle_append_ack(&mut self, from: u64, index: u64) {
         let id = self.config.id;
         let Some(progress) = self.trk.progress.get_mut(from) else { return };
@@ -384,8 +386,8 @@ impl<S: Storage> Raft<S> {
         }
         match progress.state {
             ProgressState::Probe => progress.become_replicate(),
-            // The follower may have applied another snapshot than the one sent, even one from another member. It is
-            // enough that this log contains the entries that follow it.
+            // The follower may have applied another snapshot than the one sent, even one from
+            // another member. It is enough that this log contains the entries that follow it.
             ProgressState::Snapshot if progress.match_index + 1 >= self.log.first_index() => {
                 log_line!(
                     self.logger,
@@ -437,7 +439,8 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = self.trk.progress.get_mut(m.from) else { return Ok(()) };
         progress.recent_active = true;
         progress.msg_app_flow_paused = false;
-        // The follower may have missed appends. While probing, even an empty append is needed to end the probe.
+        // The follower may have missed appends. While probing, even an empty append is needed to
+        // end the probe.
         if progress.match_index < last || progress.state == ProgressState::Probe {
             self.maybe_send_append(m.from, true);
         }
@@ -467,8 +470,8 @@ impl<S: Storage> Raft<S> {
             "{:x} snapshot {outcome}, resumed sending replication messages to {from:x} [{progress}]",
             self.config.id
         );
-        // After a success, wait for the follower's own response; after a failure, wait for a heartbeat response before
-        // trying again.
+        // After a success, wait for the follower's own response; after a failure, wait for a
+        // heartbeat response before trying again.
         progress.msg_app_flow_paused = true;
     }
 
@@ -491,7 +494,8 @@ impl<S: Storage> Raft<S> {
     }
 }
 
-/// Decodes the configuration change in an entry of either format. `None` if there is no valid change.
+/// Decodes the configuration change in an entry of either format. `None` if there is no valid
+/// change.
 pub(super) fn decode_conf_change(entry: &Entry) -> Option<ConfChangeV2> {
     match entry.entry_type {
         EntryType::Normal => None,

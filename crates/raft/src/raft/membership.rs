@@ -41,7 +41,8 @@ impl<S: Storage> Raft<S> {
             return conf_state;
         }
         if !is_member || self.is_learner {
-            // A leader that was removed or demoted continues to lead, unless it is configured to step down.
+            // A leader that was removed or demoted continues to lead, unless it is configured to
+            // step down.
             if self.config.step_down_on_removal {
                 self.become_follower(self.term, NONE);
             }

@@ -10,10 +10,11 @@ use crate::storage::Storage;
 
 impl<S: Storage> Raft<S> {
     pub(super) fn handle_read_index(&mut self, m: Message) {
-        // Until a leader has committed an entry in its term, it does not know what its predecessors had committed.
+        // Until a leader has committed an entry in its term, it does not know what its predecessors
+        // had committed.
         //
-        // DIFF(etcd): here a single voter waits too. Right after a restart its commit index is the last one that it
-        // saved, which may be lower than what it had acknowledged.
+        // DIFF(etcd): here a single voter waits too. Right after a restart its commit index is the
+        // last one that it saved, which may be lower than what it had acknowledged.
         if self.has_committed_in_term() {
             self.confirm_read(m);
         } else {
@@ -39,8 +40,8 @@ impl<S: Storage> Raft<S> {
 
     fn confirm_read(&mut self, m: Message) {
         let commit = self.log.committed;
-        // DIFF(etcd): etcd does not check that the single voter is this member. A removed leader then answers with an
-        // index that the voter has long passed.
+        // DIFF(etcd): etcd does not check that the single voter is this member. A removed leader
+        // then answers with an index that the voter has long passed.
         if self.trk.is_singleton() && self.trk.config.voters.contains(self.config.id) {
             return self.answer_read(m, commit);
         }

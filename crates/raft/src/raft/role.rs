@@ -73,7 +73,8 @@ impl<S: Storage> Raft<S> {
         self.trace(TraceEventType::BecomeCandidate);
     }
 
-    /// Becomes a pre-candidate. Neither the term nor the vote changes, so other members are not affected.
+    /// Becomes a pre-candidate. Neither the term nor the vote changes, so other members are not
+    /// affected.
     pub(super) fn become_pre_candidate(&mut self) {
         assert!(self.state != StateType::Leader, "invalid transition [leader -> pre-candidate]");
         self.trk.reset_votes();
@@ -99,8 +100,8 @@ impl<S: Storage> Raft<S> {
         };
         progress.become_replicate();
         progress.recent_active = true;
-        // The tail of the log may contain a configuration change. Rather than search for it, wait until the whole tail
-        // is applied.
+        // The tail of the log may contain a configuration change. Rather than search for it, wait
+        // until the whole tail is applied.
         self.leader_state.pending_conf_index = self.log.last_index();
         self.trace(TraceEventType::BecomeLeader);
         // Entries of earlier terms commit only along with one of this term: thesis §3.6.2.

@@ -1,4 +1,5 @@
-//! Acknowledgements of the storage and the state machine: which entries and snapshots are durable or applied.
+//! Acknowledgements of the storage and the state machine: which entries and snapshots are durable
+//! or applied.
 
 use super::{Raft, StateType};
 use crate::log::EntryId;
@@ -25,8 +26,8 @@ impl EntrySizes {
 }
 
 impl<S: Storage> Raft<S> {
-    /// Handles the acknowledgement that the entries up to `id` are stable. `term` is the term in which the write was
-    /// requested.
+    /// Handles the acknowledgement that the entries up to `id` are stable. `term` is the term in
+    /// which the write was requested.
     pub(crate) fn stable_entries(&mut self, term: u64, id: EntryId) {
         if term == self.term {
             self.log.stable_to(id, &mut self.logger);
@@ -35,8 +36,9 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Logs that an acknowledgement of an earlier term is ignored. The entries may have been replaced since, and the
-    /// write of the replacement may still be pending; see `RawNode::storage_append_resp`.
+    /// Logs that an acknowledgement of an earlier term is ignored. The entries may have been
+    /// replaced since, and the write of the replacement may still be pending; see
+    /// `RawNode::storage_append_resp`.
     pub(super) fn ignore_stable_entries(&mut self, term: u64) {
         log_line!(
             self.logger,

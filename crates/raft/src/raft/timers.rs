@@ -10,11 +10,11 @@ use crate::storage::Storage;
 pub(super) struct Timers {
     pub(super) election_timeout: u32,
     pub(super) heartbeat_timeout: u32,
-    /// Chosen at random from `election_timeout..2 * election_timeout` whenever the member becomes follower, candidate
-    /// or leader.
+    /// Chosen at random from `election_timeout..2 * election_timeout` whenever the member becomes
+    /// follower, candidate or leader.
     pub(super) randomized_election_timeout: u32,
-    /// Ticks since the last election timeout (leader, candidate), or since the last message from the leader or granted
-    /// vote (follower).
+    /// Ticks since the last election timeout (leader, candidate), or since the last message from
+    /// the leader or granted vote (follower).
     pub(super) election_elapsed: u32,
     /// Ticks since the last heartbeat; leader only.
     pub(super) heartbeat_elapsed: u32,

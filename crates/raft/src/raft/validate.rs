@@ -1,5 +1,5 @@
-//! Checks messages before they may change anything. Peers are not trusted, and the code that handles messages relies on
-//! these checks.
+//! Checks messages before they may change anything. Peers are not trusted, and the code that
+//! handles messages relies on these checks.
 
 use super::Raft;
 use super::leader::decode_conf_change;
@@ -29,8 +29,8 @@ impl<S: Storage> Raft<S> {
             return Err("its term cannot be incremented");
         }
         match m.msg_type {
-            // Requests made for clients. Their sender may be this very member, if a request was forwarded in a circle,
-            // or the member to which leadership is to be transferred.
+            // Requests made for clients. Their sender may be this very member, if a request was
+            // forwarded in a circle, or the member to which leadership is to be transferred.
             MessageType::Prop => return validate_proposal(m),
             MessageType::ReadIndex if m.entries.len() != 1 => {
                 return Err("expected exactly one read request");
@@ -45,7 +45,8 @@ impl<S: Storage> Raft<S> {
         }
         match m.msg_type {
             MessageType::Snap => validate_snapshot(m),
-            // etcd's tests send snapshots without a term, and a member that has no term yet sends responses without one
+            // etcd's tests send snapshots without a term, and a member that has no term yet sends
+            // responses without one
             _ if m.term == 0 && !(self.term == 0 && m.msg_type.is_response()) => Err("no term"),
             MessageType::App => validate_append(m),
             _ => Ok(()),
@@ -65,8 +66,8 @@ pub(crate) fn validate_proposal(m: &Message) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Checks that the entries continue `index` and `log_term` without a gap, and that their terms neither decrease nor
-/// exceed the leader's.
+/// Checks that the entries continue `index` and `log_term` without a gap, and that their terms
+/// neither decrease nor exceed the leader's.
 fn validate_append(m: &Message) -> Result<(), &'static str> {
     // The index after the last entry must be a valid number too.
     if m.index.checked_add(m.entries.len() as u64).is_none_or(|last| last == u64::MAX) {

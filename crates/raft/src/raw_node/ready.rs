@@ -16,9 +16,10 @@ use crate::trace::TraceEventType;
 /// fsync before the next step if `must_sync` is set or there is a snapshot. A leader may send its
 /// `messages` while it writes (thesis §10.2.1), a follower must not.
 ///
-/// With `async_storage_writes`, `messages` contains all storage work, and the other fields except `read_states` and
-/// `soft_state` are just for information. A snapshot may then be installed while older entries still wait to be
-/// applied; the application must skip those at or before the snapshot's index.
+/// With `async_storage_writes`, `messages` contains all storage work, and the other fields except
+/// `read_states` and `soft_state` are just for information. A snapshot may then be installed while
+/// older entries still wait to be applied; the application must skip those at or before the
+/// snapshot's index.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     /// The leader and this member's role, if either has changed.
@@ -29,17 +30,18 @@ pub struct Ready {
     pub read_states: Vec<ReadState>,
     /// Entries to persist. They replace stored entries with the same or a higher index.
     pub entries: Vec<Entry>,
-    /// A snapshot to persist and apply. `committed_entries` is then empty, and `entries`, if there are any, follow the
-    /// snapshot.
+    /// A snapshot to persist and apply. `committed_entries` is then empty, and `entries`, if there
+    /// are any, follow the snapshot.
     pub snapshot: Option<Snapshot>,
     /// Committed entries to apply. Some may also be in `entries`, so persist those first.
     pub committed_entries: Vec<Entry>,
     /// Messages to send.
     pub messages: Vec<Message>,
-    /// Whether `entries` and `hard_state` must be durable before `messages` are sent; a `snapshot` always must. This is
-    /// false if only the commit index has changed, which may be lost in a crash. But if entries that are written later
-    /// become durable, the commit index must be durable too. Otherwise a member could restart with a second
-    /// configuration change in its log without knowing that the first is committed, and win an election in an outdated
+    /// Whether `entries` and `hard_state` must be durable before `messages` are sent; a `snapshot`
+    /// always must. This is false if only the commit index has changed, which may be lost in a
+    /// crash. But if entries that are written later become durable, the commit index must be
+    /// durable too. Otherwise a member could restart with a second configuration change in its log
+    /// without knowing that the first is committed, and win an election in an outdated
     /// configuration.
     pub must_sync: bool,
 }
@@ -71,11 +73,12 @@ impl<S: Storage> RawNode<S> {
             || !raft.read_states.is_empty()
     }
 
-    /// Returns the work that has accumulated. Without `async_storage_writes` the `Ready` must be passed to
-    /// [`advance`](Self::advance) when its work is done, before the next call of `ready`.
+    /// Returns the work that has accumulated. Without `async_storage_writes` the `Ready` must be
+    /// passed to [`advance`](Self::advance) when its work is done, before the next call of `ready`.
     ///
     /// # Panics
-    /// If the previous `Ready` was not passed to `advance`, or if the storage breaks the rules of [`Storage`].
+    /// If the previous `Ready` was not passed to `advance`, or if the storage breaks the rules of
+    /// [`Storage`].
     pub fn ready(&mut self) -> Ready {
         assert!(!self.is_ready_out, "two accepted Ready structs without call to Advance");
         let mut ready = std::mem::take(&mut self.spare);
@@ -118,8 +121,8 @@ impl<S: Storage> RawNode<S> {
         ready
     }
 
-    /// Acknowledges that all work in `ready` is done. `ready` is passed back only to reuse its memory, so fields may
-    /// have been moved out of it.
+    /// Acknowledges that all work in `ready` is done. `ready` is passed back only to reuse its
+    /// memory, so fields may have been moved out of it.
     ///
     /// # Panics
     /// If there is no `Ready` to acknowledge, or with `async_storage_writes`.
@@ -130,8 +133,8 @@ impl<S: Storage> RawNode<S> {
         );
         assert!(self.is_ready_out, "Advance without a Ready");
         self.is_ready_out = false;
-        // Step these messages before the entries are marked as stable, so that the terms of the entries are still in
-        // memory.
+        // Step these messages before the entries are marked as stable, so that the terms of the
+        // entries are still in memory.
         let mut to_self = std::mem::take(&mut self.pending_advance.to_self);
         for m in to_self.drain(..) {
             // A message to itself may be outdated by now, which is not an error.
@@ -174,7 +177,8 @@ impl<S: Storage> RawNode<S> {
         !self.async_storage_writes
     }
 
-    /// Remembers what `advance` will acknowledge, and adds the messages that must wait until this `Ready` is written.
+    /// Remembers what `advance` will acknowledge, and adds the messages that must wait until this
+    /// `Ready` is written.
     fn hand_out(&mut self, ready: &mut Ready, sizes: EntrySizes) {
         let raft = &mut self.raft;
         let id = raft.id();

@@ -1,4 +1,5 @@
-//! The work for the storage as messages, for [`Config::async_storage_writes`](crate::Config::async_storage_writes).
+//! The work for the storage as messages, for
+//! [`Config::async_storage_writes`](crate::Config::async_storage_writes).
 
 use super::{RawNode, Ready};
 use crate::config::{LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD};
@@ -57,14 +58,16 @@ impl<S: Storage> RawNode<S> {
 
     /// Creates the acknowledgement of an append message.
     ///
-    /// It contains the last entry of the log and the term in which the append was requested. The entry's own term and
-    /// index are not enough. While writes are queued, leaders can replace entry A by B and later by the same A again.
-    /// The first acknowledgement of A must then not allow reads from storage, where B is about to appear. But a member
-    /// accepts entries of another leader only in a later term. So if an acknowledgement has the current term, no write
+    /// It contains the last entry of the log and the term in which the append was requested. The
+    /// entry's own term and index are not enough. While writes are queued, leaders can replace
+    /// entry A by B and later by the same A again. The first acknowledgement of A must then not
+    /// allow reads from storage, where B is about to appear. But a member accepts entries of
+    /// another leader only in a later term. So if an acknowledgement has the current term, no write
     /// that replaces its entries is queued. All others are ignored.
     ///
-    /// An ignored acknowledgement must not leave entries in memory for ever. So each one contains the last entry of the
-    /// log, not just of its append, and each new term causes an append, because the term must be persisted.
+    /// An ignored acknowledgement must not leave entries in memory for ever. So each one contains
+    /// the last entry of the log, not just of its append, and each new term causes an append,
+    /// because the term must be persisted.
     fn storage_append_resp(&self, ready: &Ready) -> Option<Message> {
         let has_entries = self.raft.log.has_next_or_in_progress_unstable_entries();
         if !has_entries && ready.snapshot.is_none() {

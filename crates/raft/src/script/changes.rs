@@ -9,7 +9,8 @@ use crate::tracker::ProgressTracker;
 #[derive(Debug)]
 pub(super) struct Changes {
     tracker: ProgressTracker,
-    /// Number of commands so far. It serves as the last log index, so that new members start at different indexes.
+    /// Number of commands so far. It serves as the last log index, so that new members start at
+    /// different indexes.
     last_index: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The cluster of an interaction script: members, their storage, messages in flight, and the output.
+//! The cluster of an interaction script: members, their storage, messages in flight, and the
+//! output.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -53,7 +54,8 @@ impl Output {
 #[derive(Debug)]
 pub(super) struct HistoryStorage {
     log: MemoryStorage,
-    /// The state after each applied entry. Its data is the concatenation of all payloads and change contexts so far.
+    /// The state after each applied entry. Its data is the concatenation of all payloads and change
+    /// contexts so far.
     history: Vec<Snapshot>,
 }
 
@@ -272,7 +274,8 @@ impl Cluster {
 
     // ---- messages ----
 
-    /// Delivers or drops the messages to each recipient, either of one type or all. Returns their number.
+    /// Delivers or drops the messages to each recipient, either of one type or all. Returns their
+    /// number.
     pub(super) fn deliver(
         &mut self,
         msg_type: Option<MessageType>,
@@ -292,8 +295,9 @@ impl Cluster {
                 if is_dropped {
                     continue;
                 }
-                // Only responses to itself are local. Other messages with equal sender and recipient, such as a
-                // forwarded leadership transfer that names the transferee, come through the network.
+                // Only responses to itself are local. Other messages with equal sender and
+                // recipient, such as a forwarded leadership transfer that names the transferee,
+                // come through the network.
                 let is_own =
                     is_local_target(m.from) || (m.from == m.to && m.msg_type.is_response());
                 let result = self
@@ -372,7 +376,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Prints a message of a storage thread, and takes the responses that are due when it is processed.
+    /// Prints a message of a storage thread, and takes the responses that are due when it is
+    /// processed.
     fn begin_processing(&mut self, m: &mut Message) -> Vec<Message> {
         let responses = std::mem::take(&mut m.responses);
         self.output.write(&format!("Processing:\n{}\n", describe_message(m, &quoted)));

@@ -1,5 +1,6 @@
-//! The format of a script: `command arg key=value key=(value, value)`, input lines, `----`, and the expected output up
-//! to a blank line. Output that itself contains blank lines is enclosed in two doubled `----`.
+//! The format of a script: `command arg key=value key=(value, value)`, input lines, `----`, and the
+//! expected output up to a blank line. Output that itself contains blank lines is enclosed in two
+//! doubled `----`.
 
 use super::{Failure, Mismatch};
 
@@ -170,8 +171,8 @@ fn split_before<'a>(text: &'a str, stops: &[char]) -> (&'a str, &'a str) {
     text.split_at(text.find(stops).unwrap_or(text.len()))
 }
 
-/// Parses values up to the closing parenthesis, separated by commas outside of inner parentheses. Returns the text
-/// after it.
+/// Parses values up to the closing parenthesis, separated by commas outside of inner parentheses.
+/// Returns the text after it.
 fn parse_list<'a>(list: &'a str, values: &mut Vec<String>) -> Option<&'a str> {
     let mut start = 0;
     let mut depth = 0;

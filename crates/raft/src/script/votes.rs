@@ -1,5 +1,5 @@
-//! Scripts for quorums: `committed` and `vote`. Each result is compared with those of other computations that must
-//! agree.
+//! Scripts for quorums: `committed` and `vote`. Each result is compared with those of other
+//! computations that must agree.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,7 +8,8 @@ use super::Failure;
 use super::directive::{Directive, parse_number};
 use crate::quorum::{JointConfig, MajorityConfig};
 
-/// The index that each voter has acknowledged, or its vote: 1 for no, 2 for yes. Voters without either are absent.
+/// The index that each voter has acknowledged, or its vote: 1 for no, 2 for yes. Voters without
+/// either are absent.
 type Acked = BTreeMap<u64, u64>;
 
 #[derive(Debug, Default)]
@@ -16,7 +17,8 @@ struct Case {
     ids: Vec<u64>,
     joint_ids: Vec<u64>,
     is_joint: bool,
-    /// In the order of `ids` and `joint_ids`, without duplicates; 0 for a voter that has acknowledged nothing.
+    /// In the order of `ids` and `joint_ids`, without duplicates; 0 for a voter that has
+    /// acknowledged nothing.
     indexes: Vec<u64>,
     votes: Vec<u64>,
 }
@@ -92,7 +94,8 @@ fn show(index: u64) -> String {
     if index == u64::MAX { "∞".to_owned() } else { index.to_string() }
 }
 
-/// Computes the commit index directly from its definition: the highest acknowledged index that a majority has reached.
+/// Computes the commit index directly from its definition: the highest acknowledged index that a
+/// majority has reached.
 fn committed_by_definition(config: &MajorityConfig, acked: &Acked) -> u64 {
     if config.is_empty() {
         return u64::MAX;

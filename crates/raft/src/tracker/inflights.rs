@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 /// Limits the append messages in flight to a follower, by number and by bytes.
 ///
-/// The limit on bytes is soft: the message that exceeds it is still sent. Otherwise a message larger than the limit
-/// would block the follower for ever.
+/// The limit on bytes is soft: the message that exceeds it is still sent. Otherwise a message
+/// larger than the limit would block the follower for ever.
 #[derive(Clone, Debug)]
 pub struct Inflights {
     /// Invariant: the indexes do not decrease.
@@ -36,7 +36,8 @@ impl Inflights {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Removes the messages whose last entry is at or before `index`, because the follower has acknowledged them.
+    /// Removes the messages whose last entry is at or before `index`, because the follower has
+    /// acknowledged them.
     pub fn free_le(&mut self, index: u64) {
         while let Some(&Inflight { last_index, bytes }) = self.window.front() {
             if index < last_index {

@@ -7,13 +7,14 @@ use super::Inflights;
 /// How the leader sends entries to a follower.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProgressState {
-    /// It is unknown where the follower's log matches: the leader sends one append at a time until one is accepted.
+    /// It is unknown where the follower's log matches: the leader sends one append at a time until
+    /// one is accepted.
     #[default]
     Probe,
     /// The follower's log matches: the leader pipelines appends without waiting for responses.
     Replicate,
-    /// The follower needs entries that are compacted: the leader has sent a snapshot, and sends no appends until the
-    /// follower has it.
+    /// The follower needs entries that are compacted: the leader has sent a snapshot, and sends no
+    /// appends until the follower has it.
     Snapshot,
 }
 
@@ -29,10 +30,11 @@ impl fmt::Display for ProgressState {
 pub struct Progress {
     /// The follower's log is known to match the leader's up to this index.
     pub match_index: u64,
-    /// Index of the next entry to send; the entries between `match_index` and this are in flight. Invariant: greater
-    /// than `match_index`.
+    /// Index of the next entry to send; the entries between `match_index` and this are in flight.
+    /// Invariant: greater than `match_index`.
     pub next_index: u64,
-    /// Highest commit index sent to the follower. It is lowered again when the message was probably lost.
+    /// Highest commit index sent to the follower. It is lowered again when the message was probably
+    /// lost.
     sent_commit: u64,
     /// How the leader sends entries to the follower.
     pub state: ProgressState,
@@ -79,8 +81,8 @@ impl Progress {
         self.inflights.reset();
     }
 
-    /// Switches to `Probe`, starting after the match index or, coming from `Snapshot`, after that snapshot if it is
-    /// later.
+    /// Switches to `Probe`, starting after the match index or, coming from `Snapshot`, after that
+    /// snapshot if it is later.
     pub(crate) fn become_probe(&mut self) {
         let pending = if self.state == ProgressState::Snapshot { self.pending_snapshot } else { 0 };
         self.reset_state(ProgressState::Probe);
@@ -102,7 +104,8 @@ impl Progress {
         self.sent_commit = index;
     }
 
-    /// Records that an append was sent with `entries` entries from `next_index` on, and a payload of `bytes` bytes.
+    /// Records that an append was sent with `entries` entries from `next_index` on, and a payload
+    /// of `bytes` bytes.
     pub(crate) fn sent_entries(&mut self, entries: usize, bytes: u64) {
         match self.state {
             ProgressState::Replicate => {
@@ -122,7 +125,8 @@ impl Progress {
         }
     }
 
-    /// Whether sending `commit` could advance the follower's commit index further than the messages in flight do.
+    /// Whether sending `commit` could advance the follower's commit index further than the messages
+    /// in flight do.
     pub(crate) const fn can_bump_commit(&self, commit: u64) -> bool {
         commit > self.sent_commit && self.sent_commit < self.next_index - 1
     }
@@ -131,7 +135,8 @@ impl Progress {
         self.sent_commit = commit;
     }
 
-    /// Records that the follower's log matches up to `index`. Returns false if that was known already.
+    /// Records that the follower's log matches up to `index`. Returns false if that was known
+    /// already.
     pub(crate) fn maybe_update(&mut self, index: u64) -> bool {
         if index <= self.match_index {
             return false;
@@ -142,9 +147,9 @@ impl Progress {
         true
     }
 
-    /// Handles the rejection of the append that was to follow index `rejected`; `match_hint` says where the logs may
-    /// match. Returns false if the rejection is stale: reordered, duplicated, or about entries that were acknowledged
-    /// since.
+    /// Handles the rejection of the append that was to follow index `rejected`; `match_hint` says
+    /// where the logs may match. Returns false if the rejection is stale: reordered, duplicated, or
+    /// about entries that were acknowledged since.
     pub(crate) fn maybe_decrease_to(&mut self, rejected: u64, match_hint: u64) -> bool {
         if self.state == ProgressState::Replicate {
             if rejected <= self.match_index {
@@ -154,7 +159,8 @@ impl Progress {
             self.sent_commit = self.sent_commit.min(self.next_index - 1);
             return true;
         }
-        // Only one append at a time is in flight while probing, so a rejection of any other is stale.
+        // Only one append at a time is in flight while probing, so a rejection of any other is
+        // stale.
         if self.next_index - 1 != rejected {
             return false;
         }

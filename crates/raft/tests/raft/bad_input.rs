@@ -415,7 +415,8 @@ fn a_change_while_another_is_pending_becomes_an_empty_entry() {
     let types: Vec<_> = committed.iter().map(|entry| entry.entry_type).collect();
     assert_eq!(types, [EntryType::ConfChange, EntryType::Normal]);
     assert!(committed[1].data.is_empty());
-    // a change that leaves a joint configuration also becomes an empty entry if there is no joint configuration
+    // a change that leaves a joint configuration also becomes an empty entry if there is no joint
+    // configuration
     node.propose_conf_change_v2(&ConfChangeV2::default()).expect("no error says so");
     assert_eq!(handle(&mut node)[0].entry_type, EntryType::Normal);
 }

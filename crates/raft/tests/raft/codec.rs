@@ -245,7 +245,8 @@ fn bytes_are_those_of_etcd() {
     let proposal = Message { term: 0, entries: vec![entry], ..with(MessageType::Prop) };
     check(proposal, &[8, 2, 16, 2, 24, 1, 58, 3, 34, 1, b'x']);
 
-    // the first entry of a leader, a configuration change at bootstrap, the hard state of a joining member
+    // the first entry of a leader, a configuration change at bootstrap, the hard state of a joining
+    // member
     let empty = Entry { term: 2, index: 5, ..Entry::default() };
     assert_eq!(empty.encode_to_vec(), [16, 2, 24, 5]);
     let change = ConfChange { node_id: 7, ..ConfChange::default() };

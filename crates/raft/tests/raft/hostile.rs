@@ -29,7 +29,8 @@ fn entry() -> impl Strategy<Value = Entry> {
     )
 }
 
-/// Generates entries, and whether they are adjusted to continue the message's index as those of a correct leader do.
+/// Generates entries, and whether they are adjusted to continue the message's index as those of a
+/// correct leader do.
 fn entries() -> impl Strategy<Value = (bool, Vec<Entry>)> {
     (any::<bool>(), vec(entry(), 0..4))
 }
@@ -133,7 +134,8 @@ fn handle_ready(node: &mut RawNode<MemoryStorage>) {
         if let Some(hard_state) = ready.hard_state {
             storage.set_hard_state(hard_state);
         }
-        // This application rejects configuration changes, because the simulated peers could commit impossible ones.
+        // This application rejects configuration changes, because the simulated peers could commit
+        // impossible ones.
         node.advance(ready);
     }
 }

@@ -1,4 +1,5 @@
-//! Tests of the library through its public API: scripts, random schedules, bad input and the encodings.
+//! Tests of the library through its public API: scripts, random schedules, bad input and the
+//! encodings.
 
 mod bad_input;
 mod codec;

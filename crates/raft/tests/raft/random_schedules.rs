@@ -1,6 +1,7 @@
-//! Tests with random schedules. Messages are lost, duplicated and reordered; members crash and lose data that was not
-//! durable; the configuration changes; storage is written synchronously and asynchronously. The properties of thesis
-//! figure 3.2, and those that reads and storage rely on, must hold at every step.
+//! Tests with random schedules. Messages are lost, duplicated and reordered; members crash and lose
+//! data that was not durable; the configuration changes; storage is written synchronously and
+//! asynchronously. The properties of thesis figure 3.2, and those that reads and storage rely on,
+//! must hold at every step.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,7 +21,8 @@ use rng::Rng;
 #[path = "../../src/rng.rs"]
 mod rng;
 
-/// Number of seeds in a normal run. `RAFT_SEEDS` sets another number, `RAFT_FIRST_SEED` their start, and `RAFT_SEED` runs a single seed.
+/// Number of seeds in a normal run. `RAFT_SEEDS` sets another number, `RAFT_FIRST_SEED` their
+/// start, and `RAFT_SEED` runs a single seed.
 const SEEDS: u64 = 2000;
 const STEPS: u32 = 5000;
 const MEMBERS: u64 = 5;
@@ -74,7 +76,8 @@ struct Sim {
     leaders: BTreeMap<u64, u64>,
     /// The state machine's digest after each index that any member has applied.
     digests: BTreeMap<u64, u64>,
-    /// For each committed index the term of its entry, and the term in which it was first seen as committed.
+    /// For each committed index the term of its entry, and the term in which it was first seen as
+    /// committed.
     committed: BTreeMap<u64, (u64, u64)>,
     /// Commit index of each member at its last check.
     commits: BTreeMap<u64, u64>,
@@ -96,7 +99,8 @@ fn digest(before: u64, entry: &Entry) -> u64 {
 }
 
 impl Member {
-    /// Writes the content of a `Ready` or append message, both to the disk and to the storage that the node reads.
+    /// Writes the content of a `Ready` or append message, both to the disk and to the storage that
+    /// the node reads.
     fn write(
         &mut self,
         hard_state: Option<HardState>,
@@ -124,8 +128,8 @@ impl Member {
         }
     }
 
-    /// Leaves on disk what a crash in the middle of a write leaves. The file is written in order with the new hard
-    /// state last, so this is the earlier hard state and a part of the new data.
+    /// Leaves on disk what a crash in the middle of a write leaves. The file is written in order
+    /// with the new hard state last, so this is the earlier hard state and a part of the new data.
     fn write_torn(&mut self, snapshot: Option<&Snapshot>, entries: &[Entry], kept: usize) {
         let Some(node) = &self.node else { return };
         let (hard_state, _) = node.storage().initial_state().expect("in memory");
@@ -192,9 +196,9 @@ impl Sim {
         };
         for id in 1..=MEMBERS {
             let is_async = sim.rng.below(2) == 0;
-            // Pre-vote may be enabled or disabled one member at a time, so members may differ. (`check_quorum` must be
-            // the same everywhere: a member without it does not tell the leader of an earlier term that it is
-            // outdated.)
+            // Pre-vote may be enabled or disabled one member at a time, so members may differ.
+            // (`check_quorum` must be the same everywhere: a member without it does not tell the
+            // leader of an earlier term that it is outdated.)
             let pre_vote = sim.config.pre_vote ^ (sim.rng.below(8) == 0);
             sim.members.push(Member {
                 id,
@@ -215,7 +219,8 @@ impl Sim {
         for id in 1..=3 {
             let node = sim.member(id).node.as_mut().expect("just started");
             node.bootstrap(&peers).expect("an empty storage");
-            // an initial member that crashes before this is written would have to be bootstrapped again
+            // an initial member that crashes before this is written would have to be bootstrapped
+            // again
             sim.handle_ready(id, false);
             while !sim.member(id).append_work.is_empty() {
                 sim.handle_append(id, false);
@@ -519,8 +524,9 @@ impl Sim {
     fn read(&mut self, id: u64) {
         self.proposals += 1;
         let context = Bytes::from(self.proposals.to_be_bytes().to_vec());
-        // A lease is safe only if clocks agree and messages are not late. This is not so here, so another leader may
-        // have been elected. But a leader knows at least what was committed in terms up to its own.
+        // A lease is safe only if clocks agree and messages are not late. This is not so here, so
+        // another leader may have been elected. But a leader knows at least what was committed in
+        // terms up to its own.
         let known_in = match self.config.read_only_option {
             ReadOnlyOption::Safe => u64::MAX,
             ReadOnlyOption::LeaseBased => {
@@ -656,8 +662,8 @@ impl Sim {
         }
     }
 
-    /// Checks log matching: if two durable logs have an entry with the same index and term, all entries up to there are
-    /// equal.
+    /// Checks log matching: if two durable logs have an entry with the same index and term, all
+    /// entries up to there are equal.
     fn check_log_matching(&self) {
         let entries = |member: &Member| {
             let first = member.disk.first_index();
@@ -714,8 +720,9 @@ impl Sim {
         newest.expect("there are members").conf_state.clone()
     }
 
-    /// Stops removed members, as an operator would. A member that does not know of its removal keeps starting elections
-    /// (thesis §4.2.3). Without both pre-vote and `check_quorum`, these can keep the cluster from making progress.
+    /// Stops removed members, as an operator would. A member that does not know of its removal
+    /// keeps starting elections (thesis §4.2.3). Without both pre-vote and `check_quorum`, these
+    /// can keep the cluster from making progress.
     fn stop_removed(&mut self) {
         let conf_state = self.newest_conf_state();
         let lists = [&conf_state.voters, &conf_state.voters_outgoing, &conf_state.learners];

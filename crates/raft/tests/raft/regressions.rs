@@ -263,7 +263,8 @@ fn a_hard_state_older_than_the_snapshot_is_brought_up() {
     assert!(matches!(error, ConfigError::OutOfRange { name: "state.commit", .. }), "{error}");
 }
 
-/// A member that starts from just a snapshot has no term yet. It must be able to reject a pre-vote; etcd panics.
+/// A member that starts from just a snapshot has no term yet. It must be able to reject a pre-vote;
+/// etcd panics.
 #[test]
 fn a_member_without_a_term_refuses_a_pre_vote() {
     let mut storage = MemoryStorage::new();

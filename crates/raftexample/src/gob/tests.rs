@@ -30,7 +30,8 @@ fn as_go_writes_it() {
     }
 }
 
-/// Older versions of Go number types from 65 on, and another program may have the fields in another order.
+/// Older versions of Go number types from 65 on, and another program may have the fields in another
+/// order.
 #[test]
 fn other_descriptions_of_the_type() {
     let older = b"\x1f\xff\x81\x03\x01\x01\x02kv\x01\xff\x82\x00\x01\x02\x01\x03Key\x01\x0c\x00\x01\x03Val\x01\x0c\x00\x00\x00";

@@ -6,8 +6,8 @@
 //! with the ID for a short time, and calls with the same token share an ID, so that a check costs a
 //! few comparisons.
 //!
-//! While authentication is off, nothing is checked. The credentials are kept all the same, because a call may still
-//! be open when authentication is enabled.
+//! While authentication is off, nothing is checked. The credentials are kept all the same, because
+//! a call may still be open when authentication is enabled.
 
 mod credentials;
 
@@ -179,8 +179,8 @@ impl Users {
         }
     }
 
-    /// The user on whose behalf a call is made. It is empty if there are no credentials, or while authentication is
-    /// off.
+    /// The user on whose behalf a call is made. It is empty if there are no credentials, or while
+    /// authentication is off.
     pub(crate) fn identify(&mut self, id: CredentialsId) -> Result<&Identity, UnknownUser> {
         static ANONYMOUS: std::sync::LazyLock<Identity> =
             std::sync::LazyLock::new(Identity::default);
@@ -231,7 +231,8 @@ impl Users {
         self.reader.check_admin(Some(&user))
     }
 
-    /// Whether a call's user may lack a permission when its entry is applied. A signed token can be newer than this member's state.
+    /// Whether a call's user may lack a permission when its entry is applied. A signed token can be
+    /// newer than this member's state.
     pub(crate) fn is_restricted(&mut self, id: CredentialsId) -> bool {
         self.is_enabled() && (self.check_admin(id).is_err() || self.check_unchanged(id).is_err())
     }

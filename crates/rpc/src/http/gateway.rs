@@ -100,7 +100,8 @@ impl Gateway {
                 self.call_with_permits(rpc, origin, request, &body, permits).await?
             }
             (rpc, _) => {
-                // The request is complete, and must not count as incomplete while a lock is waited for.
+                // The request is complete, and must not count as incomplete while a lock is waited
+                // for.
                 drop(body);
                 match rpc {
                     Rpc::KvRange => self.client.range(origin, request).await?,
@@ -188,15 +189,16 @@ impl Gateway {
     }
 }
 
-/// Waits for a permit. Until then the request counts as incomplete, and is ended if such requests hold too much memory.
+/// Waits for a permit. Until then the request counts as incomplete, and is ended if such requests
+/// hold too much memory.
 async fn wait_queued<T>(body: &impl Source, permit: impl Future<Output = T>) -> Result<T, Status> {
     let permit = body.claim().unless_ended(permit).await.ok_or(TOO_MANY_INCOMPLETE)?;
     body.claim().update(|_| 0);
     Ok(permit)
 }
 
-/// Sends each JSON value of a body as a request. A malformed value ends the requests, but not the call, unless
-/// it is the first.
+/// Sends each JSON value of a body as a request. A malformed value ends the requests, but not the
+/// call, unless it is the first.
 async fn send_requests(mut body: Reader<impl Source>, requests: &Requests) -> Result<(), Status> {
     let mut is_first = true;
     while !body.claim().is_ended() {

@@ -269,7 +269,8 @@ impl HttpStreams {
         self.used_permits.clear();
     }
 
-    /// Drops a request that has ended, or that the client has cancelled. Returns whether there was one.
+    /// Drops a request that has ended, or that the client has cancelled. Returns whether there was
+    /// one.
     pub(crate) fn forget(&mut self, stream: StreamId) -> bool {
         self.open.remove(&stream).inspect(|page| self.held_bytes -= page.held_bytes).is_some()
     }

@@ -1,7 +1,8 @@
 //! Serves the HTTP endpoints (version, health, metrics, hot spots, settings and self-healing) and
 //! routes to the JSON gateway, depending on the port.
 //!
-//! HTTP/1 requests come from hyper, HTTP/2 requests from the connection's own engine (`connection::page_streams`).
+//! HTTP/1 requests come from hyper, HTTP/2 requests from the connection's own engine
+//! (`connection::page_streams`).
 
 mod access;
 mod admin;
@@ -68,7 +69,8 @@ pub(crate) struct HttpEndpoints {
 struct Shared {
     state: Arc<State>,
     metrics: Arc<Metrics>,
-    /// The reader of the current state. It is replaced after a snapshot, so that the old state is not kept.
+    /// The reader of the current state. It is replaced after a snapshot, so that the old state is
+    /// not kept.
     reader: RwLock<mvcc::Reader>,
     leases: lease::Reader,
     to_reactor: mpsc::UnboundedSender<TaskMessage>,
@@ -100,7 +102,8 @@ impl HttpEndpoints {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Uses this reader from now on, because the state was replaced. This holds for open connections, too.
+    /// Uses this reader from now on, because the state was replaced. This holds for open
+    /// connections, too.
     pub(crate) fn handle_restore(&self, reader: mvcc::Reader) {
         *self.shared.reader.write() = reader;
     }
@@ -126,7 +129,8 @@ impl HttpEndpoints {
             let served = http1::Builder::new()
                 .timer(TokioTimer::new())
                 .title_case_headers(true)
-                // Otherwise hyper copies each message, and keeps that memory as long as the connection lasts.
+                // Otherwise hyper copies each message, and keeps that memory as long as the
+                // connection lasts.
                 .writev(true)
                 .header_read_timeout(header_timeout)
                 .max_buf_size(HEAD_BYTES_MAX)

@@ -22,7 +22,8 @@ impl DebugPages {
         Self { is_disabled: !is_enabled, ..self }
     }
 
-    /// `--allow-tls-path-changes`: with `true`, clients may change the paths of TLS files while authentication is off.
+    /// `--allow-tls-path-changes`: with `true`, clients may change the paths of TLS files while
+    /// authentication is off.
     #[must_use]
     pub fn allowing_tls_path_changes(self, is_allowed: bool) -> Self {
         Self { allows_tls_path_changes: is_allowed, ..self }

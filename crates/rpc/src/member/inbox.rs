@@ -1,4 +1,5 @@
-//! The queue of messages to a reactor: any thread adds to it, and the reactor takes everything at once.
+//! The queue of messages to a reactor: any thread adds to it, and the reactor takes everything at
+//! once.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -49,8 +50,8 @@ pub enum ReactorMessage {
     Socket(Socket, ConnectionPermit, crate::Port),
     /// The same for a port with TLS. The client must complete the handshake first.
     SecureSocket(Socket, ConnectionPermit, crate::Port, Handshake),
-    /// Accept no more connections or calls. [`crate::Reactor::run`] returns when the open calls are done, or after
-    /// [`crate::Limits::drain_timeout`].
+    /// Accept no more connections or calls. [`crate::Reactor::run`] returns when the open calls are
+    /// done, or after [`crate::Limits::drain_timeout`].
     Shutdown,
 }
 
@@ -99,7 +100,8 @@ pub struct Inbox {
 #[derive(Debug, Default)]
 struct Queue {
     messages: Vec<ReactorMessage>,
-    /// The reactor's waker, from when the reactor has emptied the queue until the next message arrives.
+    /// The reactor's waker, from when the reactor has emptied the queue until the next message
+    /// arrives.
     reactor: Option<Waker>,
 }
 
@@ -110,7 +112,8 @@ impl Inbox {
         Self::default()
     }
 
-    /// Adds a message. Wakes the reactor if this is the first one since the reactor has emptied the queue.
+    /// Adds a message. Wakes the reactor if this is the first one since the reactor has emptied the
+    /// queue.
     pub fn push(&self, message: ReactorMessage) {
         let reactor = {
             let mut queue = self.queue.lock();

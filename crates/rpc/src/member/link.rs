@@ -17,7 +17,8 @@ pub struct Link {
     pub consensus: tokio::sync::mpsc::Sender<replica::Event>,
     /// The task behind that queue. A lightly loaded reactor runs it inline.
     pub consensus_task: SharedTask,
-    /// To the apply thread. If this queue is full, a limited number of commands waits in the reactor.
+    /// To the apply thread. If this queue is full, a limited number of commands waits in the
+    /// reactor.
     pub apply: SyncSender<apply::Input>,
     /// To the watch hub. If this queue is full, watch requests wait in the reactor.
     pub watch: SyncSender<WatchInput>,

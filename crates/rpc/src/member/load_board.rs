@@ -1,8 +1,9 @@
 //! Shares resource usage between reactors, so that the [`Limits`] hold for the whole member, and
 //! one connection gets as much with many reactors as with one.
 //!
-//! A reactor reports its usage when it has changed by a step, and once a second. Ordinary requests stay below a step, so they
-//! write to no shared memory. The steps of all reactors together are a sixteenth of a limit.
+//! A reactor reports its usage when it has changed by a step, and once a second. Ordinary requests
+//! stay below a step, so they write to no shared memory. The steps of all reactors together are a
+//! sixteenth of a limit.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -136,7 +137,8 @@ impl Reporter {
         }
     }
 
-    /// Wakes the other reactor whose report has the lowest `rank`. Reports without a rank are left out.
+    /// Wakes the other reactor whose report has the lowest `rank`. Reports without a rank are left
+    /// out.
     pub(crate) fn wake_first<R: Ord>(&self, rank: impl Fn(&Usage) -> Option<R>) {
         let entries = self.board.entries.lock();
         let others = entries.iter().enumerate().filter(|(index, _)| *index != self.index);

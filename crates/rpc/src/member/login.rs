@@ -137,8 +137,8 @@ impl Login {
         while prefix.len() < PREFIX_LETTERS {
             let mut bytes = [0; 2 * PREFIX_LETTERS];
             random(&mut bytes)?;
-            // Only bytes below 208, four times the number of letters, are used. With the others, some letters would
-            // be more likely.
+            // Only bytes below 208, four times the number of letters, are used. With the others,
+            // some letters would be more likely.
             let letters = bytes.iter().filter(|byte| **byte < 208);
             let letters =
                 letters.filter_map(|byte| LETTERS.get(usize::from(*byte) % LETTERS.len()));

@@ -24,7 +24,8 @@ use loom::thread;
 use self::inbox::{Inbox, ReactorMessage};
 use self::sync::{AtomicBool, block_on};
 
-/// Runs `test` in each schedule with up to so many preemptions, unless `LOOM_MAX_PREEMPTIONS` has another number.
+/// Runs `test` in each schedule with up to so many preemptions, unless `LOOM_MAX_PREEMPTIONS` has
+/// another number.
 fn model(preemptions: usize, test: impl Fn() + Send + Sync + 'static) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound.get_or_insert(preemptions);

@@ -41,7 +41,8 @@ impl PeerReleases {
         })
     }
 
-    /// Whether this member has seen [`Condition::NestedTransactions`] since its start. Only the server calls this.
+    /// Whether this member has seen [`Condition::NestedTransactions`] since its start. Only the
+    /// server calls this.
     #[doc(hidden)]
     #[must_use]
     pub fn has_nested_transactions(&self) -> bool {

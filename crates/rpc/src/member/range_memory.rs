@@ -1,8 +1,9 @@
 //! Bounds the memory of large ranges under a memory limit, from their first key-value pair until
 //! their client has read them.
 //!
-//! Only its response shows the size of a range. So a range takes memory while it is read. If none is left, the range gives
-//! back what it has and only measures the rest. Then it waits until its whole response fits, and is read again.
+//! Only its response shows the size of a range. So a range takes memory while it is read. If none
+//! is left, the range gives back what it has and only measures the rest. Then it waits until its
+//! whole response fits, and is read again.
 //!
 //! One slow client can hold all of that memory. So paginated and single-key ranges have a spare
 //! budget, which long lists cannot use.
@@ -36,7 +37,8 @@ const NO_MEMORY: Status = Status::fixed(
 /// The memory that all reactors share for the responses of large ranges.
 #[derive(Clone, Debug)]
 pub struct RangeMemory {
-    /// Has a permit for each free byte. Ranges get them in the order in which they have begun to wait.
+    /// Has a permit for each free byte. Ranges get them in the order in which they have begun to
+    /// wait.
     free: Arc<Semaphore>,
     bytes: usize,
     /// The same for the spare memory.
@@ -65,7 +67,8 @@ impl AsRef<[u8]> for CountedChunk {
 }
 
 impl RangeMemory {
-    /// All long responses together may have `bytes`, but less than 4 GiB. One that is alone may have twice as many.
+    /// All long responses together may have `bytes`, but less than 4 GiB. One that is alone may
+    /// have twice as many.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
@@ -133,8 +136,8 @@ fn permits(bytes: usize) -> u32 {
 }
 
 impl RangeReservation {
-    /// Takes the memory for a response of this size, and returns whether it was free. Small responses need none.
-    /// A share of the spare memory does not grow.
+    /// Takes the memory for a response of this size, and returns whether it was free. Small
+    /// responses need none. A share of the spare memory does not grow.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
         let all = self.memory.bytes;
         let held = self.permit.num_permits();

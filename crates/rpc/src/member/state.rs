@@ -56,7 +56,8 @@ pub struct State {
     pub alarms: RwLock<Vec<apply::Alarm>>,
     /// The cluster's members, as of the last applied change.
     pub cluster: RwLock<Arc<Cluster>>,
-    /// When the connection to each other member was established. Members without a connection are not listed.
+    /// When the connection to each other member was established. Members without a connection are
+    /// not listed.
     pub active_since: RwLock<BTreeMap<u64, Instant>>,
     peer_releases: PeerReleases,
     standby: Option<Arc<Standby>>,
@@ -138,7 +139,8 @@ impl State {
         }
     }
 
-    /// The same state for a member with `--standby`, if `standby` is set. Only the server calls this.
+    /// The same state for a member with `--standby`, if `standby` is set. Only the server calls
+    /// this.
     #[doc(hidden)]
     #[must_use]
     pub fn with_standby(self, standby: Option<Arc<Standby>>) -> Self {
@@ -175,7 +177,8 @@ impl State {
         }
     }
 
-    /// Whether this member is a learner without `--standby`, which serves only a few kinds of requests.
+    /// Whether this member is a learner without `--standby`, which serves only a few kinds of
+    /// requests.
     pub(crate) fn is_plain_learner(&self) -> bool {
         self.is_learner.load(Ordering::Relaxed) && self.standby.is_none()
     }
@@ -202,7 +205,8 @@ impl State {
         *self.repairs.write() = repairs;
     }
 
-    /// Publishes how many bytes of applied values are not in the database's file yet. Returns the former number.
+    /// Publishes how many bytes of applied values are not in the database's file yet. Returns the
+    /// former number.
     pub fn set_unwritten_bytes(&self, bytes: usize) -> usize {
         self.unwritten_bytes.swap(bytes, Ordering::Relaxed)
     }
@@ -213,8 +217,8 @@ impl State {
         self.apply_nanos.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
     }
 
-    /// Publishes a change of users and roles, or that authentication was enabled or disabled. This must happen before
-    /// any client can learn of the log entry that caused it.
+    /// Publishes a change of users and roles, or that authentication was enabled or disabled. This
+    /// must happen before any client can learn of the log entry that caused it.
     pub fn set_auth(&self, reader: auth::Reader) {
         *self.auth.write() = reader;
         self.auth_version.fetch_add(1, Ordering::Release);
@@ -233,8 +237,8 @@ impl State {
         }
     }
 
-    /// Checks that a request that another member forwards with this token was made by a user with the role root, if
-    /// authentication is on.
+    /// Checks that a request that another member forwards with this token was made by a user with
+    /// the role root, if authentication is on.
     ///
     /// # Errors
     /// etcd's errors: the token is missing or invalid, or its user does not have the role.
@@ -274,7 +278,8 @@ impl State {
         &self.redundancy
     }
 
-    /// Waits until a call has ended with "database space exceeded" since the last wait. Only the server calls this.
+    /// Waits until a call has ended with "database space exceeded" since the last wait. Only the
+    /// server calls this.
     #[doc(hidden)]
     pub async fn space_refusal(&self) {
         self.space_refusals.notified().await;
@@ -292,8 +297,9 @@ impl State {
         self.leader.load(Ordering::Relaxed) != 0
     }
 
-    /// The last committed and the last applied index. Two threads publish them, and the one that applies entries may be
-    /// the first. What is applied is committed, so the first index is never below the second.
+    /// The last committed and the last applied index. Two threads publish them, and the one that
+    /// applies entries may be the first. What is applied is committed, so the first index is never
+    /// below the second.
     #[must_use]
     pub fn progress(&self) -> (u64, u64) {
         let applied = self.applied.load(Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! The types with which `inbox` and `shared_task` synchronise. `loom_tests` compiles both again with others.
+//! The types with which `inbox` and `shared_task` synchronise. `loom_tests` compiles both again
+//! with others.
 
 pub(super) use std::sync::atomic::AtomicBool;
 

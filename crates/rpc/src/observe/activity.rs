@@ -1,7 +1,9 @@
-//! Records who makes which requests: all of them for the hot spots, and those that the access log wants.
+//! Records who makes which requests: all of them for the hot spots, and those that the access log
+//! wants.
 //!
-//! The observer of a reactor tells its [`Recorder`] when a request has arrived and when its call ends. The recorder adds
-//! to that reactor's part of the [`Activity`], from which `/debug/busy` is made, and its logger to the queue of the [`AccessLog`].
+//! The observer of a reactor tells its [`Recorder`] when a request has arrived and when its call
+//! ends. The recorder adds to that reactor's part of the [`Activity`], from which `/debug/busy` is
+//! made, and its logger to the queue of the [`AccessLog`].
 
 mod access_log;
 mod budget;

@@ -21,7 +21,8 @@ pub(crate) enum Source {
     Connection,
     /// A client of the JSON gateway.
     Gateway,
-    /// The server itself, usually as a step of a lock or an election. Such a call does not count in the metrics of calls.
+    /// The server itself, usually as a step of a lock or an election. Such a call does not count in
+    /// the metrics of calls.
     Server,
 }
 
@@ -47,7 +48,8 @@ pub(crate) struct EndedCall<'a> {
 }
 
 impl Observer {
-    /// Begins a client's call, which has arrived at `local`. `parent` is only called if tracing is on.
+    /// Begins a client's call, which has arrived at `local`. `parent` is only called if tracing is
+    /// on.
     #[inline]
     pub(crate) fn begin_call(
         &mut self,
@@ -60,8 +62,8 @@ impl Observer {
         self.counters.started(rpc);
     }
 
-    /// Begins an internal call that is a step of `parent`. Returns the method and the client of `parent` if the access log is
-    /// on.
+    /// Begins an internal call that is a step of `parent`. Returns the method and the client of
+    /// `parent` if the access log is on.
     pub(crate) fn begin_step(&mut self, call: CallKey, parent: CallKey) -> Option<(Rpc, Remote)> {
         self.traces.begin_step(call, parent);
         self.activity.logger.as_ref()?.task(parent)
@@ -134,7 +136,8 @@ impl Observer {
         }
     }
 
-    /// Takes the result for which a call has waited, before its owner does. The call may have ended.
+    /// Takes the result for which a call has waited, before its owner does. The call may have
+    /// ended.
     #[inline]
     pub(crate) fn on_result(&mut self, call: CallKey, result: Result<&Frame, &Status>) {
         if let Some(logger) = &mut self.activity.logger {
@@ -142,7 +145,8 @@ impl Observer {
         }
     }
 
-    /// Ends a unary call whose response is about to be sent. `request` is only used if the call has kept just its place.
+    /// Ends a unary call whose response is about to be sent. `request` is only used if the call has
+    /// kept just its place.
     #[inline]
     pub(crate) fn end_with_response(
         &mut self,
@@ -173,7 +177,8 @@ impl Observer {
         }
     }
 
-    /// Ends a stream, or a call that has failed or was cancelled. A proposal of the call must be withdrawn only after this.
+    /// Ends a stream, or a call that has failed or was cancelled. A proposal of the call must be
+    /// withdrawn only after this.
     pub(crate) fn end_with_status(
         &mut self,
         call: EndedCall<'_>,
@@ -202,7 +207,8 @@ impl Observer {
         }
         let took = self.count_handled(info, status.code);
         let is_logged = match stage {
-            // A gRPC client that opens many calls and never sends their requests must not fill the log.
+            // A gRPC client that opens many calls and never sends their requests must not fill the
+            // log.
             Stage::Opened => source == Source::Gateway,
             Stage::Waiting => true,
             Stage::Running => false,

@@ -52,7 +52,8 @@ impl RequestType {
     }
 }
 
-/// The histograms and their children. A child is created at its first use, because a new member shows none, as in etcd.
+/// The histograms and their children. A child is created at its first use, because a new member
+/// shows none, as in etcd.
 #[derive(Debug)]
 pub(super) struct Durations {
     requests: prometheus::HistogramVec,
@@ -79,7 +80,8 @@ impl Durations {
             .observe(took.as_secs_f64());
     }
 
-    /// Records how long a proposal took that was applied. It counts as a success, whatever its result.
+    /// Records how long a proposal took that was applied. It counts as a success, whatever its
+    /// result.
     #[inline]
     pub(super) fn record_applied(&mut self, rpc: Rpc, took: Duration) {
         self.record_proposal(rpc, true, took);
@@ -97,7 +99,8 @@ impl Durations {
         }
     }
 
-    /// Records a request about users and roles. These are rare, so that the child is looked up each time.
+    /// Records a request about users and roles. These are rare, so that the child is looked up each
+    /// time.
     fn record_auth(&self, rpc: Rpc, success: bool, took: Duration) {
         let method = rpc.method();
         if method.service != "etcdserverpb.Auth" {

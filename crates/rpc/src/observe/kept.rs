@@ -1,4 +1,5 @@
-//! What the owner of a call keeps of its request until the call ends, for the hot spots and the access log.
+//! What the owner of a call keeps of its request until the call ends, for the hot spots and the
+//! access log.
 
 use std::ops::Range;
 
@@ -19,8 +20,9 @@ pub(crate) enum Kept {
     Place(RequestPlace, usize),
 }
 
-/// Where the reactor has a request while it waits for consensus. The hot spots look at few requests, so a copy of each would
-/// be most of their cost. The owner of the call keeps the place instead, and gets the request together with the outcome.
+/// Where the reactor has a request while it waits for consensus. The hot spots look at few
+/// requests, so a copy of each would be most of their cost. The owner of the call keeps the place
+/// instead, and gets the request together with the outcome.
 #[derive(Debug)]
 pub(crate) enum RequestPlace {
     /// In the log entry of the proposal with this ID.
@@ -75,7 +77,8 @@ impl Observer {
         Some(Kept::Request(kept))
     }
 
-    /// Like [`Observer::keep`], for a request that its handler has just made wait. If its place is enough, only that is kept.
+    /// Like [`Observer::keep`], for a request that its handler has just made wait. If its place is
+    /// enough, only that is kept.
     #[inline]
     pub(crate) fn keep_waiting(
         &mut self,

@@ -1,4 +1,5 @@
-//! What is reported about a request: that its handler begins it, that it goes to another thread, and how it ends.
+//! What is reported about a request: that its handler begins it, that it goes to another thread,
+//! and how it ends.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -64,8 +65,8 @@ pub(crate) enum ProposalFailure {
 }
 
 impl Observer {
-    /// Begins a request that has passed its handler's checks. `operation` is only called if the call is traced. The request
-    /// ends with its call at the latest.
+    /// Begins a request that has passed its handler's checks. `operation` is only called if the
+    /// call is traced. The request ends with its call at the latest.
     #[inline]
     pub(crate) fn begin_request(&mut self, call: &CallInfo, operation: impl FnOnce() -> Operation) {
         self.traces.begin(call.key, operation);
@@ -99,7 +100,8 @@ impl Observer {
         }
     }
 
-    /// Whether a read whose read index has just come has waited so long that [`Observer::on_late_read_index`] should be told.
+    /// Whether a read whose read index has just come has waited so long that
+    /// [`Observer::on_late_read_index`] should be told.
     #[inline]
     pub(crate) fn has_waited_long(&self, call: &CallInfo) -> bool {
         self.age(call) > LONG_STEP
@@ -166,8 +168,8 @@ impl Observer {
         }
     }
 
-    /// Ends a proposal that was applied. `entry` is the data of its log entry, and `response` what the handler has written.
-    /// `in_apply` is how long it took to apply, if that was long.
+    /// Ends a proposal that was applied. `entry` is the data of its log entry, and `response` what
+    /// the handler has written. `in_apply` is how long it took to apply, if that was long.
     #[inline]
     pub(crate) fn end_proposal(
         &mut self,

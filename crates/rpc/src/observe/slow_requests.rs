@@ -1,5 +1,5 @@
-//! Logs slow requests in etcd's words: "request stats" for unary calls, and "apply request took too long" for reads,
-//! which do not pass the apply thread.
+//! Logs slow requests in etcd's words: "request stats" for unary calls, and "apply request took too
+//! long" for reads, which do not pass the apply thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use crate::message::Frame;
 use crate::transport::Remote;
 use crate::{Limits, Metrics, State};
 
-/// What the line "request stats" tells about a request and its response. For most kinds of calls there is nothing to
-/// tell.
+/// What the line "request stats" tells about a request and its response. For most kinds of calls
+/// there is nothing to tell.
 #[derive(Debug)]
 struct RequestStats {
     took: Duration,
@@ -122,7 +122,8 @@ impl SlowRequests {
         self.keep_stats(call, txn_stats(took, branch, size, content), limits);
     }
 
-    /// Keeps the statistics of a proposal with this log entry. `applied` is its response and its outcome, unless it has failed.
+    /// Keeps the statistics of a proposal with this log entry. `applied` is its response and its
+    /// outcome, unless it has failed.
     pub(super) fn on_write(
         &mut self,
         call: CallKey,
@@ -169,7 +170,8 @@ impl SlowRequests {
         self.keep_stats(call, stats, limits);
     }
 
-    /// The size of a response as etcd logs it: the revision is the only field of its header that counts.
+    /// The size of a response as etcd logs it: the revision is the only field of its header that
+    /// counts.
     fn bare_size(&self, size: usize) -> usize {
         size.saturating_sub(prost::Message::encoded_len(&self.state.header(0)))
     }
@@ -207,8 +209,8 @@ impl SlowRequests {
         }
     }
 
-    /// Logs "request stats" for a unary call that has ended: all calls at the debug level if that is enabled, else
-    /// slow ones as warnings.
+    /// Logs "request stats" for a unary call that has ended: all calls at the debug level if that
+    /// is enabled, else slow ones as warnings.
     pub(super) fn log_call(
         &mut self,
         call: &CallInfo,

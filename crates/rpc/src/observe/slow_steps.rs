@@ -1,7 +1,8 @@
 //! Logs etcd's line "trace", which tells in which steps a slow request has spent its time.
 //!
-//! DIFF(etcd): etcd has finer steps inside the store, and traces compactions and rounds of reads, too. Here the steps are made from
-//! the times that are measured for each request anyway. etcd also writes more of these lines in a second.
+//! DIFF(etcd): etcd has finer steps inside the store, and traces compactions and rounds of reads,
+//! too. Here the steps are made from the times that are measured for each request anyway. etcd also
+//! writes more of these lines in a second.
 
 use std::time::Duration;
 
@@ -24,8 +25,8 @@ use crate::message::Frame;
 const SLOW: Duration = Duration::from_millis(100);
 /// A step that takes longer is shown. A request has at most three, so a slow one always shows some.
 pub(super) const LONG_STEP: Duration = Duration::from_millis(25);
-/// The most lines of a reactor in a second. With the most reactors that a member has by default, that stays below the 100 from which
-/// on etcd leaves lines out.
+/// The most lines of a reactor in a second. With the most reactors that a member has by default,
+/// that stays below the 100 from which on etcd leaves lines out.
 const LINES_PER_TICK_MAX: u32 = 6;
 
 // Scripts search for the first two, which are etcd's.
@@ -41,14 +42,16 @@ type Step = (&'static str, Duration);
 /// Writes the lines of one reactor.
 #[derive(Debug, Default)]
 pub(super) struct SlowSteps {
-    /// How old the calls of reads were when their read index came, if that was more than [`LONG_STEP`].
+    /// How old the calls of reads were when their read index came, if that was more than
+    /// [`LONG_STEP`].
     agreements: FxHashMap<CallKey, Duration>,
     /// The number of lines since the last tick.
     lines: u32,
 }
 
 impl SlowSteps {
-    /// Keeps how long a read has waited for its read index, until it ends or [`SlowSteps::forget`] is called.
+    /// Keeps how long a read has waited for its read index, until it ends or [`SlowSteps::forget`]
+    /// is called.
     pub(super) fn on_agreement(&mut self, call: CallKey, took: Duration) {
         if took > LONG_STEP {
             self.agreements.insert(call, took);
@@ -109,7 +112,8 @@ impl SlowSteps {
         }
     }
 
-    /// Ends a write with this log entry, which has spent `in_apply` of its time being applied. As in etcd, a deletion gets no line.
+    /// Ends a write with this log entry, which has spent `in_apply` of its time being applied. As
+    /// in etcd, a deletion gets no line.
     pub(super) fn on_write(
         &mut self,
         entry: &[u8],

@@ -1,9 +1,11 @@
-//! Distributed tracing: records a span for each sampled call, and one below it for each operation, as etcd does.
+//! Distributed tracing: records a span for each sampled call, and one below it for each operation,
+//! as etcd does.
 //!
-//! Spans are kept beside the calls, not in them, so that a call that is not sampled pays only for lookups in a map.
-//! Without tracing that map is empty.
+//! Spans are kept beside the calls, not in them, so that a call that is not sampled pays only for
+//! lookups in a map. Without tracing that map is empty.
 //!
-//! DIFF(etcd): etcd also records spans that belong to no call, and `server.address` for the gateway and Unix sockets.
+//! DIFF(etcd): etcd also records spans that belong to no call, and `server.address` for the gateway
+//! and Unix sockets.
 
 mod context;
 pub(crate) mod operation;
@@ -56,7 +58,8 @@ impl Traces {
         Self { tracer, calls: FxHashMap::default() }
     }
 
-    /// Begins a client's call, which has arrived at `local`. `parent` is only called if tracing is on.
+    /// Begins a client's call, which has arrived at `local`. `parent` is only called if tracing is
+    /// on.
     pub(super) fn begin_call(
         &mut self,
         call: CallKey,

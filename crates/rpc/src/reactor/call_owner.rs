@@ -19,7 +19,8 @@ pub(crate) enum CallEvent<'a> {
     /// The response of another part of the member, as a handler has processed it. The request comes
     /// with it if the reactor has held that until now.
     Result(Result<Next, Status>, Option<KeptMessage>),
-    /// This member's state is now fresh enough for a linearizable read. Its request is in the batch's arena.
+    /// This member's state is now fresh enough for a linearizable read. Its request is in the
+    /// batch's arena.
     ReadReady(PendingRead, &'a [u8]),
     /// Another thread has read more of a snapshot.
     Snapshot(Result<Box<SnapshotCursor>, Status>),
@@ -52,7 +53,8 @@ pub(crate) trait CallOwner {
     /// Whether the client keeps up with the responses of a stream, so that it gets more.
     fn takes_responses(&self, id: Self::Id) -> bool;
 
-    /// Lets the client of a stream send more requests, unless too many requests or responses are pending.
+    /// Lets the client of a stream send more requests, unless too many requests or responses are
+    /// pending.
     fn allow_requests(&mut self, id: Self::Id, reactor: &mut ReactorState);
 
     /// Serves a linearizable read.
@@ -72,7 +74,8 @@ pub(crate) trait CallOwner {
         reactor: &mut ReactorState,
     );
 
-    /// Like [`CallOwner::on_result`], for a unary call whose request the reactor has held until now.
+    /// Like [`CallOwner::on_result`], for a unary call whose request the reactor has held until
+    /// now.
     fn on_outcome(
         &mut self,
         id: Self::Id,
@@ -194,7 +197,8 @@ pub(crate) trait CallOwner {
         self.send_stream(id, reactor);
     }
 
-    /// Sends the next responses of a stream until it has none for now, or the client does not keep up.
+    /// Sends the next responses of a stream until it has none for now, or the client does not keep
+    /// up.
     fn send_stream(&mut self, id: Self::Id, reactor: &mut ReactorState) {
         while self.takes_responses(id) {
             let Some((info, CallState::Stream(stream))) = self.call(id) else { return };

@@ -21,8 +21,8 @@ pub(crate) use http2::Http2;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The longest first line of an HTTP/1 request in bytes.
 const FIRST_LINE_MAX: usize = 4096;
-/// How long a connection is read after its end. The kernel would drop the last output if the socket were closed with
-/// unread input.
+/// How long a connection is read after its end. The kernel would drop the last output if the socket
+/// were closed with unread input.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often one connection is read in one iteration.
 const READS_MAX: usize = 16;
@@ -52,7 +52,8 @@ pub(crate) struct Connection {
     pub(crate) waker: Waker,
     transport: Transport,
     pub(crate) port: Port,
-    /// Answers HTTP/2 requests that are not gRPC calls. `None` without TLS, as in etcd, and on ports for gRPC only.
+    /// Answers HTTP/2 requests that are not gRPC calls. `None` without TLS, as in etcd, and on
+    /// ports for gRPC only.
     pages: Option<HttpEndpoints>,
     pub(crate) phase: Phase,
     /// Whether this connection is on the reactor's list of connections to write.
@@ -132,8 +133,9 @@ impl Connection {
             let read = match self.transport.poll_read(&mut cx, buffer) {
                 Poll::Pending => return NextAction::Wait,
                 Poll::Ready(Ok(0)) => {
-                    // A client that has only closed its sending side still reads. It gets what its last bytes have
-                    // caused, such as a GOAWAY, as far as the socket takes it at once.
+                    // A client that has only closed its sending side still reads. It gets what its
+                    // last bytes have caused, such as a GOAWAY, as far as the socket takes it at
+                    // once.
                     self.write_some(reactor);
                     return NextAction::Close;
                 }

@@ -1,5 +1,5 @@
-//! Internal calls, which tasks of this reactor make for requests of the JSON gateway and for the steps of locks and
-//! elections. They go to the same handlers as the calls of connections.
+//! Internal calls, which tasks of this reactor make for requests of the JSON gateway and for the
+//! steps of locks and elections. They go to the same handlers as the calls of connections.
 
 use api::service::Rpc;
 use api::{Code, Error, Status};
@@ -153,7 +153,8 @@ impl InternalCalls {
         }
     }
 
-    /// Begins a call. `task` is the method and the client of the call of which it is a step, if the access log is on.
+    /// Begins a call. `task` is the method and the client of the call of which it is a step, if the
+    /// access log is on.
     fn open(
         &mut self,
         key: CallKey,
@@ -369,7 +370,8 @@ impl CallOwner for InternalCalls {
 
     fn finish(&mut self, key: CallKey, mut status: Status, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get(&key) else { return };
-        // Only the gateway's calls have deadlines here. They end with 504 as in etcd, because in HTTP it is 503 that invites a retry.
+        // Only the gateway's calls have deadlines here. They end with 504 as in etcd, because in
+        // HTTP it is 503 that invites a retry.
         if call.info.is_late(reactor.now) && status == Error::Timeout.into() {
             status = Error::ContextDeadlineExceeded.into();
         }

@@ -66,7 +66,8 @@ impl EventLoop {
             };
             let call = proposal.call;
             counted += i64::from(proposal.is_counted());
-            // As in etcd, a proposal has failed if its client has given up, even if it takes effect.
+            // As in etcd, a proposal has failed if its client has given up, even if it takes
+            // effect.
             if may_have_orphans && proposal.is_counted() && !self.is_open(call.key) {
                 self.reactor.link.metrics.server_proposals_failed_total.inc();
             }
@@ -227,7 +228,8 @@ impl EventLoop {
         self.reactor.pending.reads.recycle(batch);
     }
 
-    /// Tells the observer that the wait for the read index is over, since a read may then wait for other things.
+    /// Tells the observer that the wait for the read index is over, since a read may then wait for
+    /// other things.
     #[cold]
     fn report_late_read_index(&mut self, batch: &ReadBatch) {
         for read in &batch.waiters {

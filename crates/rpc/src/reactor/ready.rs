@@ -6,8 +6,8 @@ use std::task::{Wake, Waker};
 
 use parking_lot::Mutex;
 
-/// The connections that were woken, by index. A waker must work on any thread, hence the lock, but in practice only
-/// the reactor's own thread takes it.
+/// The connections that were woken, by index. A waker must work on any thread, hence the lock, but
+/// in practice only the reactor's own thread takes it.
 #[derive(Debug, Default)]
 pub(super) struct ReadyList {
     list: Mutex<List>,
@@ -16,7 +16,8 @@ pub(super) struct ReadyList {
 #[derive(Debug, Default)]
 struct List {
     indexes: Vec<Arc<Entry>>,
-    /// The reactor's waker, from when the reactor has emptied the list until the next connection is woken.
+    /// The reactor's waker, from when the reactor has emptied the list until the next connection is
+    /// woken.
     reactor: Option<Waker>,
 }
 

@@ -27,7 +27,8 @@ pub(crate) struct Load {
     pub(crate) unwritten_bytes: usize,
     /// What the other reactors use. The limits hold for the sum.
     pub(crate) others: Others,
-    /// Requests that were incomplete at some time, the oldest first, with that time. Some of them are complete by now.
+    /// Requests that were incomplete at some time, the oldest first, with that time. Some of them
+    /// are complete by now.
     incomplete: VecDeque<(Instant, Holder)>,
     /// The length at which complete requests are removed from that list.
     prune_at: usize,
@@ -47,7 +48,8 @@ enum Holder {
     Claim { id: usize, number: u64 },
 }
 
-/// The list of incomplete requests may grow to this length before complete ones are removed from it.
+/// The list of incomplete requests may grow to this length before complete ones are removed from
+/// it.
 const PRUNE_MIN: usize = 1024;
 
 impl Load {
@@ -75,8 +77,8 @@ impl Load {
         self.unwritten_bytes + self.others.total.unwritten_bytes >= limits.unwritten_bytes_max
     }
 
-    /// The most unwritten bytes with which a connection still gets more: `max`, or its share if that is less and
-    /// memory is short.
+    /// The most unwritten bytes with which a connection still gets more: `max`, or its share if
+    /// that is less and memory is short.
     pub(crate) fn unwritten_max(&self, limits: &Limits, max: usize) -> usize {
         if self.is_unwritten_too_much(limits) {
             max.min(self.share(limits.unwritten_bytes_max))
@@ -102,8 +104,9 @@ impl Load {
         self.incomplete_bytes + self.others.total.incomplete_bytes > limits.incomplete_bytes_max
     }
 
-    /// Buffers that connections only keep are spared, because their clients wait for nothing. But they get at most half
-    /// of the limit when memory is short, so that idle connections cannot keep all large requests out.
+    /// Buffers that connections only keep are spared, because their clients wait for nothing. But
+    /// they get at most half of the limit when memory is short, so that idle connections cannot
+    /// keep all large requests out.
     fn are_buffers_too_much(&self, limits: &Limits) -> bool {
         self.buffer_bytes + self.others.total.buffer_bytes > limits.incomplete_bytes_max / 2
     }
@@ -118,9 +121,9 @@ impl Load {
         own > max || excess > max / 2 && own > max / (self.others.reactors + 1)
     }
 
-    /// Removes and returns the oldest call of the list of incomplete requests, if these use too much memory. Claims
-    /// that are older are ended first. It is `None` if another reactor has an older request, or larger buffers; see
-    /// [`Load::wake_next_to_end`].
+    /// Removes and returns the oldest call of the list of incomplete requests, if these use too
+    /// much memory. Claims that are older are ended first. It is `None` if another reactor has an
+    /// older request, or larger buffers; see [`Load::wake_next_to_end`].
     pub(crate) fn next_to_end(&mut self, limits: &Limits) -> Option<CallKey> {
         while self.is_incomplete_too_much(limits) {
             let cannot_wait = self.cannot_wait(limits);

@@ -12,8 +12,8 @@ use crate::reactor_state::{ReactorState, ReadOp};
 pub(crate) enum RequiredAccess {
     /// Nothing. The caller's token is not looked at, even if it is invalid.
     Nothing,
-    /// The permissions depend on the keys or on the rest of the request. The handler checks them, or the apply thread
-    /// when it applies the change. The handler also refuses an invalid token.
+    /// The permissions depend on the keys or on the rest of the request. The handler checks them,
+    /// or the apply thread when it applies the change. The handler also refuses an invalid token.
     Rights,
     /// The caller must have logged in.
     User,
@@ -21,8 +21,8 @@ pub(crate) enum RequiredAccess {
     Root,
 }
 
-/// What each method requires, as in etcd. There is no default, so that a new method is not served until it is listed
-/// here.
+/// What each method requires, as in etcd. There is no default, so that a new method is not served
+/// until it is listed here.
 pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
     match rpc {
         Rpc::KvRange
@@ -66,7 +66,8 @@ pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
         | Rpc::MaintenanceSnapshot
         | Rpc::MaintenanceMoveLeader
         | Rpc::MaintenanceDowngrade => RequiredAccess::Root,
-        // These consist of internal calls, which are made for the same caller and are checked themselves.
+        // These consist of internal calls, which are made for the same caller and are checked
+        // themselves.
         Rpc::Lock
         | Rpc::LockUnlock
         | Rpc::ElectionCampaign

@@ -140,8 +140,9 @@ pub(crate) fn change_password(
     })
 }
 
-/// Spells a client's hash so that members of the first build of 0.2.0, which accept other forms of base64 than etcd, read it as etcd does.
-/// Apply still refuses an invalid one, after the checks that come first in etcd.
+/// Spells a client's hash so that members of the first build of 0.2.0, which accept other forms of
+/// base64 than etcd, read it as etcd does. Apply still refuses an invalid one, after the checks
+/// that come first in etcd.
 fn unambiguous(hashed: &str) -> String {
     let Some(hash) = auth::decode_hash(hashed.as_bytes()) else { return "!".to_owned() };
     let mut text = String::new();
@@ -161,7 +162,8 @@ fn hash(
         let text = "bcrypt: password length exceeds 72 bytes";
         return Err(Status::fixed(Code::Unknown, text));
     }
-    // The entry of any other user is refused when it is applied, but then the password was hashed in vain.
+    // The entry of any other user is refused when it is applied, but then the password was hashed
+    // in vain.
     reactor.users.check_admin(call.credentials)?;
     let cost = reactor.link.state.login.bcrypt_cost;
     let mut salt = [0; 16];
@@ -179,7 +181,8 @@ fn hash(
 }
 
 /// `Authenticate`: the password is checked when this member knows the current users.
-// DIFF(etcd): etcd's learners refuse it, so a client with a password cannot make even the calls that they serve.
+// DIFF(etcd): etcd's learners refuse it, so a client with a password cannot make even the calls
+// that they serve.
 pub(crate) fn authenticate(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -194,7 +197,8 @@ pub(crate) fn authenticate(
     ask::read_holding(reactor, call, request.len(), ReadOp::Authenticate(Box::new(login)))
 }
 
-/// Compares a password with that of the user, on another thread. This takes the same time if the user does not exist.
+/// Compares a password with that of the user, on another thread. This takes the same time if the
+/// user does not exist.
 pub(crate) fn check_password(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -283,8 +287,8 @@ pub(crate) fn on_password(reactor: &mut ReactorState, password: PasswordResult) 
     }
 }
 
-/// Completes a login whose log entry was applied. If users or roles have changed since the password was checked, it
-/// is checked again; else the user gets a token.
+/// Completes a login whose log entry was applied. If users or roles have changed since the password
+/// was checked, it is checked again; else the user gets a token.
 pub(crate) fn on_authenticated(
     reactor: &mut ReactorState,
     proposed: &mut PendingProposal,

@@ -129,7 +129,8 @@ impl CallStream {
         }
     }
 
-    /// Writes the next response into the reactor's frame, for streams that produce responses by themselves.
+    /// Writes the next response into the reactor's frame, for streams that produce responses by
+    /// themselves.
     pub(crate) fn advance(
         &mut self,
         reactor: &mut ReactorState,
@@ -167,7 +168,8 @@ pub(crate) enum StreamProgress {
     End,
     /// There is nothing to send for now.
     Idle,
-    /// The stream has proved too large for its congested connection. It is idle until its owner resumes it.
+    /// The stream has proved too large for its congested connection. It is idle until its owner
+    /// resumes it.
     Paused,
 }
 

@@ -1,7 +1,7 @@
 //! `etcdserverpb.Cluster`: lists and changes the membership.
 //!
-//! Before a change is proposed, it is checked against what this member knows, in etcd's order. Every member checks it
-//! again when it is applied.
+//! Before a change is proposed, it is checked against what this member knows, in etcd's order.
+//! Every member checks it again when it is applied.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -37,7 +37,8 @@ pub(crate) fn member_list(
     serve_member_list(reactor)
 }
 
-/// Serves `MemberList`, once the state is fresh enough. The response's header has no revision, as in etcd.
+/// Serves `MemberList`, once the state is fresh enough. The response's header has no revision, as
+/// in etcd.
 pub(crate) fn serve_member_list(reactor: &mut ReactorState) -> Result<Next> {
     let header = Some(reactor.header(0));
     let members = members(reactor);
@@ -102,14 +103,16 @@ pub(crate) fn member_remove(
             );
         })?;
     }
-    // DIFF(etcd): without --strict-reconfig-check, etcd proposes this, and its members stop at the entry.
+    // DIFF(etcd): without --strict-reconfig-check, etcd proposes this, and its members stop at the
+    // entry.
     if reactor.link.state.cluster().is_last_voter(id) {
         return Err(Error::MemberNotEnoughStarted.into());
     }
     ask::propose_conf_change(reactor, call, change, Attachment::None)
 }
 
-/// Proposes a change. If it is safe only with certain members, this member first finds out which it has.
+/// Proposes a change. If it is safe only with certain members, this member first finds out which it
+/// has.
 fn propose(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -136,7 +139,8 @@ fn await_members(
 }
 
 /// Proposes a change, once this member knows the current members.
-// DIFF(etcd): etcd proposes any learner and any update of one, also if other members apply it differently.
+// DIFF(etcd): etcd proposes any learner and any update of one, also if other members apply it
+// differently.
 pub(crate) fn propose_if_safe(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -184,7 +188,8 @@ pub(crate) fn member_update(
     request: &[u8],
 ) -> Result<Next> {
     let pb::MemberUpdateRequest { id, peer_urls } = decode_for_voter(reactor, request)?;
-    // DIFF(etcd): etcd proposes the URLs as they are, and its other members stop at an invalid URL or an empty list.
+    // DIFF(etcd): etcd proposes the URLs as they are, and its other members stop at an invalid URL
+    // or an empty list.
     let parsed = peer_urls.iter().map(|url| Some(cluster::Url::parse(url).ok()?.to_string()));
     let parsed = parsed.collect::<Option<Vec<_>>>().filter(|urls| !urls.is_empty());
     let peer_urls = parsed.ok_or(Error::MemberBadUrls)?;

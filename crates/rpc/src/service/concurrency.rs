@@ -1,5 +1,5 @@
-//! What locks and elections have in common, like etcd's package `concurrency`: a client that makes internal calls, and
-//! the requests for them.
+//! What locks and elections have in common, like etcd's package `concurrency`: a client that makes
+//! internal calls, and the requests for them.
 
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
@@ -18,11 +18,12 @@ use prost::Message;
 use super::Result;
 use crate::task::internal_client::{InternalClient, Origin, Responses};
 
-/// TTL in seconds of the session lease that is created if a request for a lock or an election names none.
+/// TTL in seconds of the session lease that is created if a request for a lock or an election names
+/// none.
 const SESSION_TTL: i64 = 60;
 
-/// Makes the calls of which a lock or an election consists. If one fails, the client gets the code `Unknown`, as in
-/// etcd, where the error of the inner client is no longer a gRPC status.
+/// Makes the calls of which a lock or an election consists. If one fails, the client gets the code
+/// `Unknown`, as in etcd, where the error of the inner client is no longer a gRPC status.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
     calls: InternalClient,
@@ -87,9 +88,11 @@ impl Client {
         Watch { responses }
     }
 
-    /// Waits until `key`, which was created at `revision`, is the oldest with `prefix`. Returns the header of the read
-    /// that has shown it, or `None` if the key has lost its place: it is gone, or was created again.
-    // DIFF(etcd): etcd's Campaign does not look at its own key again, and its Lock accepts one that was created again.
+    /// Waits until `key`, which was created at `revision`, is the oldest with `prefix`. Returns the
+    /// header of the read that has shown it, or `None` if the key has lost its place: it is gone,
+    /// or was created again.
+    // DIFF(etcd): etcd's Campaign does not look at its own key again, and its Lock accepts one that
+    // was created again.
     pub(super) async fn wait_for_predecessors(
         &self,
         prefix: &Bytes,
@@ -101,7 +104,8 @@ impl Client {
         Ok(found.kv.filter(|kv| kv.create_revision == revision).map(|_| found.header))
     }
 
-    /// Waits until all keys with `prefix` that were created at this revision or before it are deleted.
+    /// Waits until all keys with `prefix` that were created at this revision or before it are
+    /// deleted.
     async fn wait_deletes(&self, prefix: &Bytes, max_create_revision: i64) -> Result<()> {
         loop {
             let request = pb::RangeRequest {

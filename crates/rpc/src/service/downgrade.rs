@@ -16,7 +16,8 @@ use super::{Next, Result, ask, decode_for_voter, write_response};
 use crate::call::CallInfo;
 use crate::reactor_state::{Downgrade, ReactorState, ReadOp};
 
-/// Reads the request. It then waits for a read index, since another member may just have enabled a downgrade.
+/// Reads the request. It then waits for a read index, since another member may just have enabled a
+/// downgrade.
 pub(crate) fn downgrade(
     reactor: &mut ReactorState,
     call: &CallInfo,

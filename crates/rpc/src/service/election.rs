@@ -1,5 +1,5 @@
-//! `v3electionpb.Election`: the client that has created the oldest key under a name is the leader. The key's value is
-//! what other clients see.
+//! `v3electionpb.Election`: the client that has created the oldest key under a name is the leader.
+//! The key's value is what other clients see.
 
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
@@ -124,7 +124,8 @@ async fn win(
             Ok(None) => return Err(Status::fixed(Code::Unknown, "election: session is expired")),
             // An earlier call has created the key, and its client may rely on being the leader.
             Err(status) if !response.succeeded => return Err(status),
-            // DIFF(etcd): etcd leaves the key, which then leads although its client was told otherwise.
+            // DIFF(etcd): etcd leaves the key, which then leads although its client was told
+            // otherwise.
             Err(status) => status,
         },
         () = cancelled.wait() => Error::ContextCanceled.into(),
@@ -164,7 +165,8 @@ async fn give_up(client: &Client, key: &Bytes, revision: i64) -> Result<pb::Resp
     Ok(response.header.unwrap_or_default())
 }
 
-/// Sends each leader and its values until the client is gone. `found` is the oldest key with the prefix.
+/// Sends each leader and its values until the client is gone. `found` is the oldest key with the
+/// prefix.
 async fn follow(
     client: &Client,
     prefix: &Bytes,

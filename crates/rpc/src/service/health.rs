@@ -43,7 +43,8 @@ pub(crate) fn watch(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> 
 }
 
 impl HealthWatch {
-    /// Writes a response into the reactor's frame if the status has changed. Returns whether it has.
+    /// Writes a response into the reactor's frame if the status has changed. Returns whether it
+    /// has.
     pub(crate) fn advance(&mut self, reactor: &mut ReactorState) -> Result<bool> {
         let status =
             if self.is_known { serving_status(reactor) } else { ServingStatus::ServiceUnknown };

@@ -1,4 +1,5 @@
-//! `grpc.testing.TestService`, with which implementations of gRPC test each other; only in builds for tests.
+//! `grpc.testing.TestService`, with which implementations of gRPC test each other; only in builds
+//! for tests.
 //!
 //! Its calls use the same connections, headers, frames, windows and statuses as those of etcd.
 //! Calls with many requests are handled by a task each.

@@ -24,7 +24,8 @@ use crate::observe::{ReadEnd, operation};
 use crate::reactor_state::{Attachment, ReactorState, ReadOp};
 use crate::task::{Demand, WorkerResult, cancelled};
 
-/// `Range`: served at once if it is serializable, which means that this member's own state is good enough.
+/// `Range`: served at once if it is serializable, which means that this member's own state is good
+/// enough.
 pub(crate) fn range(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let range = RangeRequestRef::decode(request).map_err(undecodable)?;
     if !range.serializable {

@@ -12,7 +12,8 @@ use crate::call::CallInfo;
 use crate::observe::operation;
 use crate::reactor_state::{CONSENSUS_IS_FULL, PendingCommand, ReactorState, ReadOp};
 
-/// The revocation of a lease with more keys is assumed to take time, like the deletion of a long range.
+/// The revocation of a lease with more keys is assumed to take time, like the deletion of a long
+/// range.
 const SHORT_LEASE_KEYS_MAX: usize = 128;
 
 /// `LeaseGrant`: this member chooses the ID if the client has not. A TTL that is too long is
@@ -54,7 +55,8 @@ pub(crate) fn time_to_live(
     ask::leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys })
 }
 
-/// Continues `LeaseTimeToLive` for a user who may not read all keys, when this member knows those of the lease.
+/// Continues `LeaseTimeToLive` for a user who may not read all keys, when this member knows those
+/// of the lease.
 pub(super) fn time_to_live_if_permitted(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -110,7 +112,8 @@ pub(crate) fn on_time_to_live(
     write_response(reactor, &response)
 }
 
-/// Continues `LeaseLeases` with apply's list. A leader puts the next lease to expire first, as in etcd.
+/// Continues `LeaseLeases` with apply's list. A leader puts the next lease to expire first, as in
+/// etcd.
 pub(crate) fn on_listed(
     reactor: &mut ReactorState,
     call: &CallInfo,

@@ -60,7 +60,8 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
         };
         errors.push(format!("memberID:{} alarm:{kind}", alarm.member_id));
     }
-    // DIFF(etcd): etcd has no self-healing. Its alarm is listed here so that etcd's own etcdctl shows it.
+    // DIFF(etcd): etcd has no self-healing. Its alarm is listed here so that etcd's own etcdctl
+    // shows it.
     let alarm = state.self_heal().and_then(|status| status.alarm);
     errors.extend(alarm.map(|alarm| format!("self-heal: {alarm}")));
     if state.is_superseded() {
@@ -246,8 +247,8 @@ impl SnapshotStream {
     }
 }
 
-/// Writes each message that the cursor has read into the reactor's frame, and calls `send` for it. Returns whether that was the
-/// last one.
+/// Writes each message that the cursor has read into the reactor's frame, and calls `send` for it.
+/// Returns whether that was the last one.
 pub(crate) fn respond_with_snapshot(
     reactor: &mut ReactorState,
     cursor: &mut SnapshotCursor,

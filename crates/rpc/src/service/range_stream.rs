@@ -19,14 +19,16 @@ use crate::observe::operation;
 use crate::reactor_state::{ReactorState, ReadOp};
 use crate::task::TaskMessage;
 
-/// The state of a `RangeStream`. Its chunks all have the same revision, and are sent as fast as the client reads.
+/// The state of a `RangeStream`. Its chunks all have the same revision, and are sent as fast as the
+/// client reads.
 #[derive(Debug)]
 pub(crate) struct RangeStream {
     credentials: CredentialsId,
     cursor: Cursor,
     /// The chunk that a worker thread is reading.
     pending: Option<oneshot::Receiver<Result<Option<Chunk>>>>,
-    /// Whether the next chunk has proved too large, and the stream waits for [`RangeStream::resume`].
+    /// Whether the next chunk has proved too large, and the stream waits for
+    /// [`RangeStream::resume`].
     is_paused: bool,
     /// Whether the next chunk is counted in the metrics already.
     is_counted: bool,
@@ -205,7 +207,8 @@ impl Cursor {
         }
     }
 
-    /// Reads the next chunk; `None` if it exceeds `bytes_left`. Later chunks approach the size `chunk_bytes`.
+    /// Reads the next chunk; `None` if it exceeds `bytes_left`. Later chunks approach the size
+    /// `chunk_bytes`.
     fn read(
         mut self,
         reader: &Reader,
@@ -260,7 +263,8 @@ impl Cursor {
         reader.range(&args, |_| ()).map_err(|error| store_error(&error))
     }
 
-    /// Doubles the size of the next chunk if the last one was small, and halves it if the last one was large.
+    /// Doubles the size of the next chunk if the last one was small, and halves it if the last one
+    /// was large.
     fn adapt(&mut self, last_bytes: usize, chunk_bytes: usize) {
         if last_bytes < chunk_bytes / 2 {
             self.chunk_rows = self.chunk_rows.saturating_mul(2);

@@ -64,7 +64,8 @@ impl TaskStream {
     }
 }
 
-/// Computes a response on a worker thread, so that this reactor's other connections need not wait; see [`Job::new`].
+/// Computes a response on a worker thread, so that this reactor's other connections need not wait;
+/// see [`Job::new`].
 pub(crate) fn blocking(
     reactor: &ReactorState,
     call: &CallInfo,
@@ -97,7 +98,8 @@ where
     Next::Task(cancel)
 }
 
-/// Starts a task that produces the responses of a streaming call. The task is dropped when the call ends.
+/// Starts a task that produces the responses of a streaming call. The task is dropped when the call
+/// ends.
 pub(crate) fn stream<F>(
     reactor: &ReactorState,
     call: &CallInfo,

@@ -82,8 +82,8 @@ pub(super) fn needs_compatibility_checks(
     precautions::is_due_for_txn(txn, is_restricted, version, || may_have_3_7_0(reactor))
 }
 
-/// Whether a member of a cluster at version 3.7 may run etcd 3.7.0. One that is away may return with that release. It counts
-/// only under an alarm, so that other clusters pay nothing.
+/// Whether a member of a cluster at version 3.7 may run etcd 3.7.0. One that is away may return
+/// with that release. It counts only under an alarm, so that other clusters pay nothing.
 fn may_have_3_7_0(reactor: &ReactorState) -> bool {
     let state = &reactor.link.state;
     let cluster = state.cluster();
@@ -119,7 +119,8 @@ fn read_status(error: Error) -> api::Status {
     if error == Error::Corrupt { super::damaged() } else { error.into() }
 }
 
-/// Runs a long transaction that only reads on another thread. Its outcome does not count as the memory of ranges.
+/// Runs a long transaction that only reads on another thread. Its outcome does not count as the
+/// memory of ranges.
 #[cold]
 fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: &pb::TxnRequest) -> Next {
     let reader = reactor.link.reader.clone();
@@ -195,7 +196,8 @@ fn has_range(txn: &pb::TxnRequest) -> bool {
         })
 }
 
-/// How many reads of the store a read-only transaction has needed: one for each condition and each range.
+/// How many reads of the store a read-only transaction has needed: one for each condition and each
+/// range.
 fn store_reads(request: &pb::TxnRequest, succeeded: bool, responses: &[OpOutcome]) -> u64 {
     let branch = if succeeded { &request.success } else { &request.failure };
     let ops = branch.iter().zip(responses);
@@ -208,8 +210,8 @@ fn store_reads(request: &pb::TxnRequest, succeeded: bool, responses: &[OpOutcome
     request.compare.len() as u64 + inner.sum::<u64>()
 }
 
-/// Checks a transaction for errors that do not depend on the state, in etcd's order: the number of operations, each
-/// compare, each operation by itself, and then keys that are put twice.
+/// Checks a transaction for errors that do not depend on the state, in etcd's order: the number of
+/// operations, each compare, each operation by itself, and then keys that are put twice.
 fn check(txn: &pb::TxnRequest, max_ops: usize) -> Result<()> {
     check_ops(txn, max_ops)?;
     for branch in [&txn.success, &txn.failure] {
@@ -252,7 +254,8 @@ struct Intervals<'a> {
 }
 
 impl<'a> Intervals<'a> {
-    /// Collects the keys and ranges of a branch. It is an error if a key is put twice, or put and deleted.
+    /// Collects the keys and ranges of a branch. It is an error if a key is put twice, or put and
+    /// deleted.
     ///
     /// As in etcd, a key that one nested transaction puts may be deleted by a later one.
     fn of(branch: &'a [pb::RequestOp]) -> Result<Self> {
@@ -264,7 +267,8 @@ impl<'a> Intervals<'a> {
         }
         for op in branch {
             let Some(Request::RequestTxn(txn)) = &op.request else { continue };
-            // Only one of the two branches runs. Both may put the same key, but not a key that other operations put.
+            // Only one of the two branches runs. Both may put the same key, but not a key that
+            // other operations put.
             let then = Self::of(&txn.success)?;
             let other = Self::of(&txn.failure)?;
             all.check_apart(&then.puts)?;
@@ -289,7 +293,8 @@ impl<'a> Intervals<'a> {
     }
 }
 
-/// Disjoint ranges of deleted keys: the first key of each, and its end. `None` is the end of the key space.
+/// Disjoint ranges of deleted keys: the first key of each, and its end. `None` is the end of the
+/// key space.
 #[derive(Debug, Default)]
 struct Deletes<'a> {
     ranges: BTreeMap<&'a [u8], Option<Cow<'a, [u8]>>>,

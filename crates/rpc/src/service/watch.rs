@@ -21,7 +21,8 @@ use crate::call::users::UnknownUser;
 use crate::observe::operation;
 use crate::reactor_state::{ReactorState, ReadOp};
 
-/// Fragments stay below this size even if larger requests are allowed, because gRPC's clients receive 4 MiB by default.
+/// Fragments stay below this size even if larger requests are allowed, because gRPC's clients
+/// receive 4 MiB by default.
 const FRAGMENT_BYTES_MAX: usize = 2 << 20;
 
 /// The state of a watch stream.
@@ -78,7 +79,8 @@ pub(crate) fn request_again(
             let user =
                 reactor.users.identify(call.credentials).ok().filter(|user| !user.is_nobody());
             let user = user.map(|user| Arc::clone(&user.name));
-            // No user has the empty name, so the hub ends such a watcher when authentication is turned on.
+            // No user has the empty name, so the hub ends such a watcher when authentication is
+            // turned on.
             let user = user.or_else(|| {
                 (reactor.has_gate() && reactor.link.state.gate().ends_anonymous_watchers())
                     .then(|| Arc::from(""))
@@ -113,8 +115,8 @@ pub(crate) fn request_again(
     Ok(Next::Wait)
 }
 
-/// Whether the user may watch these keys. The end of the range is taken as the client has sent it: a single zero byte
-/// means all keys from `key` on.
+/// Whether the user may watch these keys. The end of the range is taken as the client has sent it:
+/// a single zero byte means all keys from `key` on.
 fn check(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -144,7 +146,8 @@ fn refuse(reactor: &mut ReactorState, error: Error) -> Result<Next> {
     Ok(Next::Respond)
 }
 
-/// Encodes the messages of a response one after another into the reactor's frame, and calls `send` after each of them.
+/// Encodes the messages of a response one after another into the reactor's frame, and calls `send`
+/// after each of them.
 pub(crate) fn respond(
     reactor: &mut ReactorState,
     response: &Response,
@@ -246,8 +249,8 @@ impl<'a> Iterator for EventRefs<'a> {
     }
 }
 
-/// Cuts a response into messages of less than `max` bytes, as etcd does: a single one if it is small enough, else as
-/// many events as fit into each message, but at least one.
+/// Cuts a response into messages of less than `max` bytes, as etcd does: a single one if it is
+/// small enough, else as many events as fit into each message, but at least one.
 fn fragments(
     message: &Message<'_>,
     events: &[Event],

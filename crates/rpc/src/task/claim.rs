@@ -18,7 +18,8 @@ pub(crate) const TOO_MANY_INCOMPLETE: Status =
 pub(crate) enum Purpose {
     /// A request that has not arrived in full, or is queued.
     Request,
-    /// Buffers that a connection keeps from requests that are complete. They share the limit of incomplete requests.
+    /// Buffers that a connection keeps from requests that are complete. They share the limit of
+    /// incomplete requests.
     Buffer,
     /// A response that the client has not read.
     Response,

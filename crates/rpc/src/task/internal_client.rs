@@ -50,7 +50,8 @@ pub(crate) enum Origin {
         remote: Remote,
         /// The client's span.
         trace_parent: Option<trace::Context>,
-        /// The client's token. As in etcd, the certificate of the connection does not identify the user here.
+        /// The client's token. As in etcd, the certificate of the connection does not identify the
+        /// user here.
         credentials: Option<Arc<Credentials>>,
     },
     /// A call of the server's own, as a step of a client's call that was admitted already.
@@ -121,7 +122,8 @@ impl InternalClient {
         Self { credentials, step_of: Some(call), ..self.clone() }
     }
 
-    /// Returns a client for steps that take back earlier ones of this client; see [`Credentials::for_undoing`].
+    /// Returns a client for steps that take back earlier ones of this client; see
+    /// [`Credentials::for_undoing`].
     pub(crate) fn for_undoing(&self) -> Self {
         Self { credentials: self.credentials.clone().map(Credentials::for_undoing), ..self.clone() }
     }
@@ -181,8 +183,8 @@ impl InternalClient {
         Responses { call, client: self.clone(), messages }
     }
 
-    /// Sends a command to the reactor. An error needs no handling: if the reactor is gone, the channel on which the task
-    /// waits is closed.
+    /// Sends a command to the reactor. An error needs no handling: if the reactor is gone, the
+    /// channel on which the task waits is closed.
     fn send(&self, command: InternalCallCommand) {
         let _ = self.to_reactor.send(TaskMessage::InternalCall(command));
     }

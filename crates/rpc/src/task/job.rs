@@ -114,7 +114,8 @@ pub(crate) struct Demand {
     bytes_max: usize,
     /// The memory in which the response counts, if any.
     memory: Option<RangeMemory>,
-    /// The response's part of `memory`. Once that has run out, this is `None`, and the job only measures the rest.
+    /// The response's part of `memory`. Once that has run out, this is `None`, and the job only
+    /// measures the rest.
     share: RefCell<Option<RangeReservation>>,
 }
 

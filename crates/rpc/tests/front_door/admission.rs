@@ -100,7 +100,8 @@ async fn writes_with_ranges_are_charged_for_their_time() {
     let member = Member::with_limits(patient());
     let client = Client::connect(member.address).await;
     fill(&client).await;
-    // Both stay open, since a client that reconnects may inherit what its closed connection was charged.
+    // Both stay open, since a client that reconnects may inherit what its closed connection was
+    // charged.
     let first = Client::connect(member.address).await;
     let second = Client::connect(member.address).await;
     for (client, key, range_end, unknown) in [(&first, "a", "b", 20), (&second, "k", "l", 8)] {

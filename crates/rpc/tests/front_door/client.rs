@@ -1,4 +1,5 @@
-//! The gRPC client of `testkit`, for tests in which only a status may end a call. Anything else fails the test.
+//! The gRPC client of `testkit`, for tests in which only a status may end a call. Anything else
+//! fails the test.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -129,7 +130,8 @@ impl Call {
     }
 
     pub(crate) fn send_bytes(&mut self, bytes: Bytes, end: bool) {
-        // An error means that the server has already answered and reset the stream, which the answer shows.
+        // An error means that the server has already answered and reset the stream, which the
+        // answer shows.
         let _ = self.0.send_bytes(bytes, end);
     }
 

@@ -152,7 +152,8 @@ async fn a_stream_ends_at_its_deadline() {
     }
 }
 
-/// Large ranges are read on a few other threads, so sooner or later one of them misses its deadline.
+/// Large ranges are read on a few other threads, so sooner or later one of them misses its
+/// deadline.
 #[tokio::test]
 async fn a_large_range_ends_at_its_deadline_and_is_read_no_further() {
     const AT_ONCE: usize = 8;

@@ -81,7 +81,8 @@ async fn a_defragmentation_is_told_and_its_end() {
     assert_eq!((end.code, end.message.as_str()), (14, "etcdserver: server stopped"));
 }
 
-/// As in etcd, only a defragmentation changes the status. A member without space or leader still serves reads.
+/// As in etcd, only a defragmentation changes the status. A member without space or leader still
+/// serves reads.
 #[tokio::test]
 async fn neither_alarms_nor_a_lost_leader_are_told() {
     for (member, is_gated) in [(Member::start(), false), (gated(), true)] {
@@ -94,7 +95,8 @@ async fn neither_alarms_nor_a_lost_leader_are_told() {
             defragment(&member, true);
         }
         assert_eq!(asked(&client).await, Serving);
-        // Streams are checked once a second, so when a call with a deadline ends, that check has taken place.
+        // Streams are checked once a second, so when a call with a deadline ends, that check has
+        // taken place.
         let late = client.open(WATCH, &[("grpc-timeout", "1m")]).await.answer().await;
         assert_eq!(late.code, 4);
         member.begin_shutdown();

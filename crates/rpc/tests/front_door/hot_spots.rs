@@ -1,4 +1,5 @@
-//! Tests that a request which waits for consensus counts once and with its key, however its call ends.
+//! Tests that a request which waits for consensus counts once and with its key, however its call
+//! ends.
 
 use api::Error;
 use api::etcdserverpb as pb;

@@ -1,5 +1,5 @@
-//! Tests that the limits on incomplete requests and unread responses hold for HTTP clients, too, and that others are
-//! served meanwhile.
+//! Tests that the limits on incomplete requests and unread responses hold for HTTP clients, too,
+//! and that others are served meanwhile.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -42,7 +42,8 @@ fn websocket(first: u8, len: usize, payload: &str) -> Vec<u8> {
         .concat()
 }
 
-/// Sends `request`, and returns what arrives until the member closes the connection or sends [`REFUSAL`].
+/// Sends `request`, and returns what arrives until the member closes the connection or sends
+/// [`REFUSAL`].
 async fn exchange(address: SocketAddr, request: Vec<u8>) -> String {
     let mut socket = TcpStream::connect(address).await.expect("the member listens");
     // The member may end the request before it is written.
@@ -323,7 +324,8 @@ async fn a_burst_on_one_connection_of_http2_waits_for_consensus_together() {
     for (path, body) in kinds.repeat(200) {
         responses.push(send_http2(&client, path, body.into(), true).await.0);
     }
-    // A range without a key reaches its handler after all the others, although consensus has answered none of them.
+    // A range without a key reaches its handler after all the others, although consensus has
+    // answered none of them.
     let (last, _) = send_http2(&client, "/v3/kv/range", "{}".into(), true).await;
     assert_eq!(last.await.expect("an answer").status(), 400);
     member.machine.resume();

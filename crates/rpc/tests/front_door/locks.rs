@@ -99,7 +99,8 @@ async fn leaders_are_observed_until_the_client_leaves() {
     assert_eq!(found.kv.map(|kv| kv.value), Some("b".into()));
 }
 
-/// A lock or an election with the name `k`, which root holds with lease 1 while bob waits with lease 2.
+/// A lock or an election with the name `k`, which root holds with lease 1 while bob waits with
+/// lease 2.
 struct Line {
     member: Member,
     users: Users,

@@ -118,7 +118,8 @@ async fn a_password_opens_and_its_change_closes() {
     assert_eq!(get(client, &users.bob, "k").await, "16 etcdserver: invalid auth token");
     assert_eq!(try_login(client, "bob", "bob").await.error(), failed);
     assert_eq!(try_login(client, "bob", &longest).await.error(), "0 ");
-    // As in etcd, bcrypt uses only the first 72 bytes, so a longer password that begins with them is accepted.
+    // As in etcd, bcrypt uses only the first 72 bytes, so a longer password that begins with them
+    // is accepted.
     assert_eq!(try_login(client, "bob", &format!("{longest}x")).await.error(), "0 ");
     let headers = [("token", users.root.as_str())];
     let change = frame(&change(&format!("{longest}x")));
@@ -261,7 +262,8 @@ async fn many_logins_at_once_hold_nobody_up() {
         }
         flood.push((client, calls));
     }
-    // Clients are served round-robin, so another client is served long before the calls that wait here.
+    // Clients are served round-robin, so another client is served long before the calls that wait
+    // here.
     assert_eq!(get(&users.client, &users.bob, "k").await, "0 ");
     let token = login(&users.client, "bob").await;
     assert_eq!(get(&users.client, &token, "k").await, "0 ");

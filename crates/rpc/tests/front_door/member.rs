@@ -148,8 +148,8 @@ impl Member {
         let accepted = Arc::clone(&inbox);
         let permit = connections.clone();
         std::thread::spawn(move || {
-            // This loop ends with the test's process. Connections that it accepts may go to a reactor
-            // that has ended.
+            // This loop ends with the test's process. Connections that it accepts may go to a
+            // reactor that has ended.
             while let Ok((stream, _)) = listener.accept() {
                 accepted.push(ReactorMessage::Socket(
                     Socket::Tcp(stream),
@@ -174,7 +174,8 @@ impl Member {
         }
     }
 
-    /// Starts another reactor, and connects a client to it. That reactor gets no replies, so it serves only serializable reads.
+    /// Starts another reactor, and connects a client to it. That reactor gets no replies, so it
+    /// serves only serializable reads.
     pub(crate) async fn connect_to_new_reactor(&mut self) -> Client {
         let inbox = Arc::new(Inbox::new());
         self.other_reactors.push(Arc::clone(&inbox));
@@ -341,7 +342,8 @@ impl Machine {
             reads: 0,
             batches: Vec::new(),
         };
-        // Here `State` has the member's name and the cluster's version, so the proposals of both are dropped.
+        // Here `State` has the member's name and the cluster's version, so the proposals of both
+        // are dropped.
         inner.applier.handle(
             Input::LeaderChanged { term: 2, leader: 1 },
             Duration::ZERO,

@@ -1,4 +1,5 @@
-//! Tests of changes of the members and of the leader, and of requests that are passed on to the leader.
+//! Tests of changes of the members and of the leader, and of requests that are passed on to the
+//! leader.
 
 use std::sync::atomic::Ordering;
 

@@ -12,7 +12,8 @@ const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const ACK: u8 = 1;
-/// Ping and request are mostly answered in one write. A stalled thread may cause two, but not in every try.
+/// Ping and request are mostly answered in one write. A stalled thread may cause two, but not in
+/// every try.
 const TRIES: u32 = 100;
 
 /// A ping and a complete put in one write, as grpc-go sends them.

@@ -1,4 +1,5 @@
-//! Tests of writes that exceed the quota of the backend or of a prefix. The member does not publish alarms by itself, so each test chooses when one appears.
+//! Tests of writes that exceed the quota of the backend or of a prefix. The member does not publish
+//! alarms by itself, so each test chooses when one appears.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -54,7 +55,8 @@ async fn begin(client: &Client, path: &str, request: Bytes) -> Call {
     call
 }
 
-/// Waits until the member has handled this client's earlier writes. Deletions serve for that, because a full member accepts them.
+/// Waits until the member has handled this client's earlier writes. Deletions serve for that,
+/// because a full member accepts them.
 async fn catch_up(client: &Client) {
     let delete = pb::DeleteRangeRequest { key: "other".into(), ..Default::default() };
     for _ in 0..2 {
@@ -150,7 +152,8 @@ async fn writes_at_once_get_the_answers_that_they_would_get_one_after_the_other(
     settle(&member).await;
 }
 
-/// Sends `first`, and then puts with `ignore_value` of the same key, before anything is applied. Returns the calls of the latter.
+/// Sends `first`, and then puts with `ignore_value` of the same key, before anything is applied.
+/// Returns the calls of the latter.
 async fn copy_behind(member: &Member, client: &Client, first: &pb::PutRequest) -> Vec<Call> {
     assert_eq!(client.call(PUT, &put_of("t/1".to_owned())).await.code, 0);
     member.machine.pause();

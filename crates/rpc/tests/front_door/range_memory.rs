@@ -1,4 +1,5 @@
-//! Tests that large ranges share the memory that a memory limit leaves them, and that other requests are served meanwhile.
+//! Tests that large ranges share the memory that a memory limit leaves them, and that other
+//! requests are served meanwhile.
 
 use api::etcdserverpb as pb;
 
@@ -6,7 +7,8 @@ use crate::client::{Call, Client, PUT, RANGE, frame, get};
 use crate::member::Member;
 
 const MEMORY_BYTES: usize = 4 << 20;
-/// Two ways to store 3 MB, as rows and bytes of a row. A reactor reads few rows itself, and leaves many to a worker thread.
+/// Two ways to store 3 MB, as rows and bytes of a row. A reactor reads few rows itself, and leaves
+/// many to a worker thread.
 const SHAPES: [(usize, usize); 2] = [(3, 1_000_000), (1000, 3000)];
 
 async fn put(client: &Client, key: String, bytes: usize) -> i64 {

@@ -64,7 +64,8 @@ async fn only_memory_limits_the_renewals_under_way_and_a_flood_leaves_others_the
     }
 }
 
-/// With a later revision, a client could see its lease alive at a revision after the deletion of its keys.
+/// With a later revision, a client could see its lease alive at a revision after the deletion of
+/// its keys.
 #[tokio::test]
 async fn a_response_has_the_revision_from_before_the_renewal() {
     let (member, client) = Member::start_with_client().await;

@@ -108,7 +108,8 @@ async fn requests_that_do_not_come_to_their_end_give_way_to_others() {
     for call in left.drain(..4) {
         assert_eq!(call.answer().await.error(), "8 too many incomplete requests");
     }
-    // The incomplete requests are older than any request of the honest client, so they are ended first.
+    // The incomplete requests are older than any request of the honest client, so they are ended
+    // first.
     for _ in 0..8 {
         put(&honest, 1_000_000).await;
     }
@@ -295,7 +296,8 @@ async fn long_lists_are_read_only_as_fast_as_their_client_takes_them() {
         call.send_bytes(frame(&list), true);
         calls.push(call);
     }
-    // Workers take jobs in order, so all lists that were passed to them are begun before these are answered.
+    // Workers take jobs in order, so all lists that were passed to them are begun before these are
+    // answered.
     for _ in 0..2 {
         assert_eq!(writer.call(RANGE, &list).await.code, 0);
     }

@@ -193,7 +193,8 @@ async fn a_watch_that_is_not_read_does_not_fill_the_memory() {
     let (member, client) = Member::start_with_client().await;
     let reader = Client::connect(member.address).await;
     let mut watch = watch_a(&client).await;
-    // The client's window is 64 KiB. What exceeds it and the limit of the hub has to wait in the store.
+    // The client's window is 64 KiB. What exceeds it and the limit of the hub has to wait in the
+    // store.
     let value = "x".repeat(100 << 10);
     for _ in 0..300 {
         put(&reader, "a", &value).await;

@@ -155,8 +155,8 @@ async fn a_transaction_answers_each_operation() {
     assert_eq!(txn.header, Some(pb::ResponseHeader::default()));
 }
 
-/// After a conflict, Kubernetes 1.38 waits until its watch has reached this revision. It fails the request if the watch has not
-/// brought the conflicting change by then.
+/// After a conflict, Kubernetes 1.38 waits until its watch has reached this revision. It fails the
+/// request if the watch has not brought the conflicting change by then.
 #[tokio::test]
 async fn a_failed_transaction_without_else_has_the_current_revision() {
     let (_member, client) = Member::start_with_client().await;

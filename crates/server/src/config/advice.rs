@@ -9,7 +9,8 @@ use super::Config;
 use crate::{LaunchError, Url};
 
 impl Config {
-    /// [`LaunchError::advice`], with the name, the paths and the URLs of this member in place of their placeholders.
+    /// [`LaunchError::advice`], with the name, the paths and the URLs of this member in place of
+    /// their placeholders.
     #[must_use]
     pub fn advice_for(&self, error: &LaunchError) -> String {
         let data_dir = self.data_dir();

@@ -7,7 +7,8 @@ const AUTO_PROMOTE_LEARNERS: &str = "AutoPromoteLearners";
 pub struct FeatureGates {
     /// As the leader, promote learners that have caught up.
     ///
-    /// DIFF(etcd): etcd does not have this gate, so `AllAlpha` does not set it and [`FeatureGates::list`] leaves it out.
+    /// DIFF(etcd): etcd does not have this gate, so `AllAlpha` does not set it and
+    /// [`FeatureGates::list`] leaves it out.
     pub auto_promote_learners: bool,
     /// Compare compaction hashes with the other members.
     pub compact_hash_check: bool,
@@ -21,7 +22,8 @@ pub struct FeatureGates {
     ///
     /// DIFF(etcd): has no effect here, because each keep-alive waits for a read index.
     pub fast_lease_keep_alive: bool,
-    /// Accept lease revocations while other requests are refused because too many entries wait to be applied.
+    /// Accept lease revocations while other requests are refused because too many entries wait to
+    /// be applied.
     pub priority_request: bool,
     /// Connect to peers from the advertised address.
     pub set_member_local_addr: bool,
@@ -49,7 +51,8 @@ impl Default for FeatureGates {
 }
 
 impl FeatureGates {
-    /// The name and the stage of every gate, and whether it is on, in etcd's order; for `etcd_server_feature_enabled`.
+    /// The name and the stage of every gate, and whether it is on, in etcd's order; for
+    /// `etcd_server_feature_enabled`.
     #[must_use]
     pub fn list(&self) -> [(&'static str, &'static str, bool); 11] {
         [
@@ -67,7 +70,8 @@ impl FeatureGates {
         ]
     }
 
-    /// Like [`FeatureGates::list`], followed by the gates that etcd does not have, as far as they are on.
+    /// Like [`FeatureGates::list`], followed by the gates that etcd does not have, as far as they
+    /// are on.
     pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
         let own = self.auto_promote_learners.then_some((AUTO_PROMOTE_LEARNERS, "ALPHA", true));
         self.list().into_iter().chain(own)

@@ -1,5 +1,6 @@
-//! The feature gate `SetMemberLocalAddr`: chooses the address from which this member connects to its peers. On a
-//! machine with several addresses, the system might choose one that is not in the member's certificate.
+//! The feature gate `SetMemberLocalAddr`: chooses the address from which this member connects to
+//! its peers. On a machine with several addresses, the system might choose one that is not in the
+//! member's certificate.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,7 +9,8 @@ use tracing::{info, warn};
 
 use crate::Config;
 
-/// The first IP address among the advertised peer URLs that other machines can reach, if the gate is on.
+/// The first IP address among the advertised peer URLs that other machines can reach, if the gate
+/// is on.
 pub(crate) fn choose(config: &Config) -> Option<IpAddr> {
     if !config.feature_gates.set_member_local_addr {
         return None;

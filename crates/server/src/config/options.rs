@@ -20,7 +20,8 @@ const BYTES_PER_THREAD: u64 = 128 << 20;
 /// Under a memory limit, one in-flight RPC is allowed per this many bytes. An RPC needs about a
 /// quarter of them.
 const BYTES_PER_CALL: u64 = 4 << 10;
-/// The memory limit divided by this number is [`replica::Options::log_bytes`], and as many bytes of entries cause a snapshot.
+/// The memory limit divided by this number is [`replica::Options::log_bytes`], and as many bytes of
+/// entries cause a snapshot.
 const LOG_PARTS: u64 = 32;
 /// The same without a memory limit, or with a high one.
 const LOG_BYTES_MAX: usize = 64 << 20;
@@ -195,13 +196,14 @@ fn watch_reserve_bytes(resources: Resources) -> usize {
     memory_part(resources, 16).map_or(BYTES_MAX, |bytes| bytes.min(BYTES_MAX))
 }
 
-/// The memory for the responses of large ranges. A single one may take half of the limit; etcd holds each response twice.
+/// The memory for the responses of large ranges. A single one may take half of the limit; etcd
+/// holds each response twice.
 pub(crate) fn range_memory(resources: Resources) -> Option<RangeMemory> {
     memory_part(resources, 4).map(RangeMemory::new)
 }
 
-/// Lowers the limits so that clients cannot make the member exceed its memory limit. Two requests of the largest size
-/// always fit.
+/// Lowers the limits so that clients cannot make the member exceed its memory limit. Two requests
+/// of the largest size always fit.
 ///
 /// DIFF(etcd): etcd accepts requests until it is OOM-killed.
 fn fit_into_memory(limits: Limits, resources: Resources) -> Limits {

@@ -32,17 +32,20 @@ pub struct Reconfigurer {
 }
 
 impl Reconfigurer {
-    /// Takes the changeable settings from `wanted`, and ignores all others. These are the quota, the settings of compaction
-    /// and automatic defragmentation, the durations for warnings, [`Config::access_log_reads`], and the paths of the files
-    /// for TLS. They hold for requests and handshakes that begin after this call.
+    /// Takes the changeable settings from `wanted`, and ignores all others. These are the quota,
+    /// the settings of compaction and automatic defragmentation, the durations for warnings,
+    /// [`Config::access_log_reads`], and the paths of the files for TLS. They hold for requests and
+    /// handshakes that begin after this call.
     ///
     /// # Errors
-    /// If a file cannot be used or is not a regular file, or TLS or its check of certificates would be turned on or off. Nothing changes then.
+    /// If a file cannot be used or is not a regular file, or TLS or its check of certificates would
+    /// be turned on or off. Nothing changes then.
     pub fn reconfigure(&mut self, wanted: &Config) -> Result<(), String> {
         self.reconfigure_with(wanted, &self.extra.clone())
     }
 
-    /// Like [`Reconfigurer::reconfigure`], and also takes the changeable ones of the `extra` settings.
+    /// Like [`Reconfigurer::reconfigure`], and also takes the changeable ones of the `extra`
+    /// settings.
     ///
     /// # Errors
     /// As [`Reconfigurer::reconfigure`], and if one of them is not valid.
@@ -70,7 +73,8 @@ impl Reconfigurer {
         Ok(())
     }
 
-    /// The configuration that [`Reconfigurer::reconfigure`] would make of `wanted`. This reads no file and changes nothing.
+    /// The configuration that [`Reconfigurer::reconfigure`] would make of `wanted`. This reads no
+    /// file and changes nothing.
     ///
     /// # Errors
     /// If the change needs a restart.
@@ -105,8 +109,8 @@ impl Reconfigurer {
         self.metrics.mvcc_db_total_size_in_bytes.get().unsigned_abs()
     }
 
-    /// Writes a change of settings into the access log, if there is one. Each of `settings` is a name, or `name=value`.
-    /// `error` is why the change was refused.
+    /// Writes a change of settings into the access log, if there is one. Each of `settings` is a
+    /// name, or `name=value`. `error` is why the change was refused.
     pub fn record(&self, requester: &Requester, settings: &[String], error: Option<&str>) {
         let refused = |error: &str| Status::new(Code::InvalidArgument, error.to_owned());
         if let Some(log) = &self.access_log {
@@ -117,7 +121,8 @@ impl Reconfigurer {
 
 const NEEDS_RESTART: &str = "a certificate, key or CA file can be replaced by another, but adding or removing one needs a restart";
 
-/// Whether both configurations enable TLS and certificate verification alike, for clients and peers.
+/// Whether both configurations enable TLS and certificate verification alike, for clients and
+/// peers.
 fn has_same_tls_mode(old: &Config, new: &Config) -> bool {
     let files_set =
         |tls: &tls::Options| [&tls.cert, &tls.key, &tls.trusted_ca].map(Option::is_some);

@@ -17,15 +17,16 @@ const PROTOCOLS: &[&str] = &["h2", "http/1.1"];
 pub(crate) struct Security {
     /// `None` without a certificate.
     pub(crate) clients: Option<Acceptor>,
-    /// The same for the ports for metrics, where etcd also checks the address from which a client connects.
+    /// The same for the ports for metrics, where etcd also checks the address from which a client
+    /// connects.
     pub(crate) metrics: Option<Acceptor>,
     /// For both directions. Without a certificate, this member can only connect to others.
     pub(crate) peers: Tls,
 }
 
 impl Security {
-    /// Reads the certificates, or creates them, checks that the URLs can be served, and warns about certificates that
-    /// expire soon.
+    /// Reads the certificates, or creates them, checks that the URLs can be served, and warns about
+    /// certificates that expire soon.
     pub(crate) fn load(config: &Config) -> Result<Self, LaunchError> {
         let failed = |error: tls::Error| LaunchError::Tls(error.to_string());
         let peers = peer_options(config)?;
@@ -54,7 +55,8 @@ impl Security {
         self.peers.certificates().with_acceptor(self.clients.as_ref())
     }
 
-    /// Makes all ports use the files of this configuration from the next handshake on, if all files can be used.
+    /// Makes all ports use the files of this configuration from the next handshake on, if all files
+    /// can be used.
     pub(crate) fn replace(&self, config: &Config) -> Result<(), LaunchError> {
         let new = Self::load(config)?;
         if let (Some(clients), Some(new)) = (&self.clients, &new.clients) {

@@ -8,7 +8,8 @@ use settings::table;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tracing {
-    /// `host:port` of a collector that takes OTLP over gRPC without TLS, or `unix://` and the path of its socket.
+    /// `host:port` of a collector that takes OTLP over gRPC without TLS, or `unix://` and the path
+    /// of its socket.
     pub address: String,
     /// The attributes that describe this member, such as `service.name`.
     pub resource: BTreeMap<String, String>,

@@ -57,7 +57,8 @@ impl VersionHold {
         self.0.is_none() && (Version::STORAGE_MIN..VERSION.cluster()).contains(&current)
     }
 
-    /// Adds the metric `etcd_server_max_cluster_version`, if there is a limit. `etcdctl migrate plan` reads it.
+    /// Adds the metric `etcd_server_max_cluster_version`, if there is a limit.
+    /// `etcdctl migrate plan` reads it.
     pub(crate) fn show(self, metrics: &Metrics) {
         let Some(version) = self.0 else { return };
         let help =

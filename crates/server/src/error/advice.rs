@@ -48,7 +48,8 @@ impl LaunchError {
     }
 }
 
-/// The matches in this file list every case, so that a new error does not compile without its remedy.
+/// The matches in this file list every case, so that a new error does not compile without its
+/// remedy.
 fn remedy(error: &LaunchError) -> String {
     use LaunchError as E;
     let advice = match error {
@@ -185,8 +186,8 @@ pub(super) fn about_initial_cluster(error: &InitialError) -> &'static str {
     }
 }
 
-/// Whether the permissions of a file are the cause. [`ErrorKind::PermissionDenied`] also stands for `EPERM`, against which
-/// another owner does not help.
+/// Whether the permissions of a file are the cause. [`ErrorKind::PermissionDenied`] also stands for
+/// `EPERM`, against which another owner does not help.
 fn is_access_denied(error: &LaunchError) -> bool {
     os_errors(error).any(|error| Errno::from_io_error(error) == Some(Errno::ACCESS))
 }

@@ -120,7 +120,8 @@ impl StartError {
         }
     }
 
-    /// What the operator can do about a common mistake; `None` for other errors. [`LaunchError::advice`] covers all of them.
+    /// What the operator can do about a common mistake; `None` for other errors.
+    /// [`LaunchError::advice`] covers all of them.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
         let text = self.to_string();

@@ -23,7 +23,8 @@ pub(super) struct HashChecker {
 }
 
 impl HashChecker {
-    /// Returns the findings. Unless `hears_all` is set, it does not wait for voters that cannot change a confirmation.
+    /// Returns the findings. Unless `hears_all` is set, it does not wait for voters that cannot
+    /// change a confirmation.
     pub(super) async fn audit(&self, revisions: Vec<i64>, hears_all: bool) -> Audit {
         let read =
             timeout(self.querier.peer_client.timeout, self.requests.linearizable_read()).await;

@@ -30,7 +30,8 @@ use crate::{Config, LaunchError};
 
 /// The pause between two rounds of peer queries.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// The pause is at least this many times as long as the others have hashed their databases for the last round.
+/// The pause is at least this many times as long as the others have hashed their databases for the
+/// last round.
 const PAUSE_PER_HASHING: u32 = 4;
 /// How many incoming peer requests are queued until a round ends. Each peer sends many per second.
 const CALLS_MAX: usize = 256;
@@ -183,7 +184,8 @@ fn join_options(config: &Config, extra: &ExtraSettings) -> Join {
     }
 }
 
-/// Whether the URLs of this member in the initial cluster are the advertised ones, perhaps with names for addresses.
+/// Whether the URLs of this member in the initial cluster are the advertised ones, perhaps with
+/// names for addresses.
 fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> bool {
     let names = resolve::look_up(initial.names_to_resolve(&config.name, urls));
     initial.verify_bootstrap(&config.name, urls, false, &names).is_ok()
@@ -275,7 +277,8 @@ impl Rounds<'_> {
         clearance.mend(query).map(|mended| log_repaired(&mended))
     }
 
-    /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction seldom comes in between.
+    /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction
+    /// seldom comes in between.
     fn copy(&mut self, url: &str) -> io::Result<Step> {
         self.report.working("self-heal: copying the database of another member");
         let fetching = async {

@@ -186,8 +186,8 @@ impl PeerQuerier {
         Ok(PeerResponse { body: answer, is_fenced })
     }
 
-    /// Like [`PeerHttpClient::members`], with the barred URLs, and with whether the member knows of a
-    /// failover.
+    /// Like [`PeerHttpClient::members`], with the barred URLs, and with whether the member knows of
+    /// a failover.
     async fn members(&self, url: &str) -> Result<PeerResponse<Cluster>, PeerHttpError> {
         let page = expect_status(self.peer_client.get(url, PeerPage::Members).await?, 200)?;
         let id = page.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());

@@ -81,7 +81,8 @@ impl Launch<'_> {
         let mut publisher = Publisher::new(shared, if heals { to_monitor } else { admit.clone() });
         publisher.publish_all(&applier);
         if standby.is_some() {
-            // A standby is ready with what an earlier run has published, since it may get no leader.
+            // A standby is ready with what an earlier run has published, since it may get no
+            // leader.
             publisher.report_ready(&applier);
         }
 

@@ -1,6 +1,6 @@
-//! The leader maintains the cluster version. It raises it to the lowest version of all members once it knows them all,
-//! lowers it when a downgrade is requested, and ends the downgrade when all members have the lower version. A member
-//! with a [`VersionHold`] counts as one of that version.
+//! The leader maintains the cluster version. It raises it to the lowest version of all members once
+//! it knows them all, lowers it when a downgrade is requested, and ends the downgrade when all
+//! members have the lower version. A member with a [`VersionHold`] counts as one of that version.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -90,7 +90,8 @@ fn warn_about_rollback(cluster: &Cluster, hold: VersionHold) -> bool {
     true
 }
 
-/// Checks at each `interval` whether a downgrade is complete, and ends it then. Runs as long as the runtime.
+/// Checks at each `interval` whether a downgrade is complete, and ends it then. Runs as long as the
+/// runtime.
 pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Duration) {
     let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
     let mut timer = LeaderTimer::new(interval);
@@ -118,8 +119,8 @@ fn may_change(cluster: &Cluster, highest: Version) -> bool {
     cluster.downgrade().enabled || cluster.version().is_some_and(|it| it < highest)
 }
 
-/// The version that the cluster should have, if that is another one. `versions` has those of all members, or is empty
-/// if one is unknown. The version does not rise above `highest`.
+/// The version that the cluster should have, if that is another one. `versions` has those of all
+/// members, or is empty if one is unknown. The version does not rise above `highest`.
 fn decide(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<Version> {
     let current = cluster.version()?;
     let lowest = versions.iter().min()?.cluster();
@@ -252,8 +253,8 @@ mod tests {
     fn a_downgrade_is_followed_and_ended() {
         let mut backend = backend();
         let mut cluster = Cluster::from_members(1, []);
-        // The target, the cluster's version, the members' versions, the version to set, and whether the downgrade is
-        // over.
+        // The target, the cluster's version, the members' versions, the version to set, and whether
+        // the downgrade is over.
         let cases = [
             ("3.6.0", v(7, 0), vec![v(7, 4), v(7, 4)], Some(v(6, 0)), false),
             ("3.6.0", v(6, 0), vec![v(7, 4), v(6, 8)], None, false),

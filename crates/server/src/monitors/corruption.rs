@@ -42,7 +42,8 @@ impl Intervals {
     }
 }
 
-/// Compares the members at intervals while this one leads. Runs as long as the runtime, if any check is on.
+/// Compares the members at intervals while this one leads. Runs as long as the runtime, if any
+/// check is on.
 pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals, metrics: Arc<Metrics>) {
     if intervals.revisions.is_none() && intervals.compactions.is_none() {
         return;

@@ -1,7 +1,8 @@
 //! The timer of a check that only the leader makes.
 //!
-//! Each member has its own timer. If the leader changes often, each timer may always end while another member leads. So after an
-//! interval with a leader change, the check stays due until this member leads, or one leader has lasted for a whole interval.
+//! Each member has its own timer. If the leader changes often, each timer may always end while
+//! another member leads. So after an interval with a leader change, the check stays due until this
+//! member leads, or one leader has lasted for a whole interval.
 // DIFF(etcd): there a follower always drops the check.
 
 use std::sync::atomic::Ordering;
@@ -56,7 +57,8 @@ impl LeaderTimer {
 mod tests {
     use super::*;
 
-    /// The seconds at which a member checks with an interval of a minute. It leads the second of every three terms.
+    /// The seconds at which a member checks with an interval of a minute. It leads the second of
+    /// every three terms.
     fn checks(term_seconds: u64) -> Vec<u64> {
         let mut timer = LeaderTimer::new(Duration::from_secs(60));
         let start = timer.ends_at - timer.interval;

@@ -1,4 +1,5 @@
-//! Finds out what the other members run, and warns of releases that can apply this cluster's entries differently from this one.
+//! Finds out what the other members run, and warns of releases that can apply this cluster's
+//! entries differently from this one.
 //!
 //! A member changes its release only by a restart. So it is queried when it connects, and when a
 //! request depends on its release.
@@ -62,7 +63,8 @@ impl Gauges {
 struct Usage {
     /// The peer URLs of the learners at the last look.
     learners: BTreeMap<u64, Vec<String>>,
-    /// The members that have got new peer URLs as learners. A promotion does not end that, since old releases refuse it.
+    /// The members that have got new peer URLs as learners. A promotion does not end that, since
+    /// old releases refuse it.
     updated: BTreeSet<u64>,
 }
 
@@ -110,7 +112,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         });
         let answers = query_releases(due.cloned().collect(), &answered, &requests).await;
         answered.extend(answers.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
-        record_non_standbys(&requests, &answers, &connections);
+        record_ordinary_peers(&requests, &answers, &connections);
 
         // A member that does not respond keeps its last known release.
         let before = state.peer_releases().known();
@@ -171,7 +173,7 @@ async fn query_releases(
     in_flight.join_all().await.into_iter().flatten().collect()
 }
 
-fn record_non_standbys(
+fn record_ordinary_peers(
     requests: &PeerRequests,
     answers: &Responses,
     connections: &BTreeMap<u64, std::time::Instant>,

@@ -128,7 +128,8 @@ impl Prefixes {
         }
     }
 
-    /// Logs a warning if one is due. Returns whether any prefix has refused writes since the last warning.
+    /// Logs a warning if one is due. Returns whether any prefix has refused writes since the last
+    /// warning.
     fn warn(&mut self, requests: &PeerRequests) -> bool {
         let before = std::mem::take(&mut self.counts);
         let usages = requests.reader().quotas().into_iter().flat_map(|report| report.usages);

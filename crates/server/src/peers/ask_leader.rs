@@ -265,7 +265,8 @@ async fn until_replaced(leader: u64, requests: &PeerRequests) {
     }
 }
 
-/// Promotes here, because this member has become the leader. Returns `None` if that is not possible now.
+/// Promotes here, because this member has become the leader. Returns `None` if that is not possible
+/// now.
 async fn promote_locally(id: u64, requests: &PeerRequests) -> Option<Promoted> {
     match requests.promote(id).await {
         Err(Error::NotLeader | Error::NoLeader) => None,

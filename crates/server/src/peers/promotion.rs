@@ -45,7 +45,8 @@ impl OwnPromotions {
         }
     }
 
-    /// Makes a learner a voter, and returns all members. The caller must limit the time, because the proposal may be lost.
+    /// Makes a learner a voter, and returns all members. The caller must limit the time, because
+    /// the proposal may be lost.
     pub(super) async fn promote(&self, id: u64) -> Result<Vec<Member>, Error> {
         let result = self.check_and_propose(id).await;
         match &result {

@@ -125,8 +125,8 @@ impl PeerRequests {
         let _ = self.consensus.try_send(event);
     }
 
-    /// Proposes the CORRUPT alarm for a member whose data differs from that of the others; 0 means that it is not known
-    /// which one.
+    /// Proposes the CORRUPT alarm for a member whose data differs from that of the others; 0 means
+    /// that it is not known which one.
     pub(crate) fn raise_corrupt_alarm(&self, member_id: u64) {
         self.propose_corrupt_alarm(AlarmAction::Activate, member_id);
     }
@@ -153,7 +153,8 @@ impl PeerRequests {
         self.reader.lock().clone()
     }
 
-    /// Computes this member's hash at a revision, 0 for the current one. Also returns the current revision.
+    /// Computes this member's hash at a revision, 0 for the current one. Also returns the current
+    /// revision.
     pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(mvcc::KvHash, i64), String> {
         let reader = self.reader();
         let hashing = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
@@ -184,7 +185,8 @@ impl PeerRequests {
         since.is_some() && self.ordinary_peers.lock().get(&id).copied() == since
     }
 
-    /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in etcd.
+    /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in
+    /// etcd.
     pub(crate) async fn promote(&self, id: u64) -> Result<Arc<cluster::Cluster>, Error> {
         let result = self.try_to_promote(id).await;
         match &result {

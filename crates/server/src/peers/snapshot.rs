@@ -27,7 +27,8 @@ struct Database {
 }
 
 impl Drop for Database {
-    /// As in etcd, the duration of a snapshot is the time that its database is open, even if sending fails.
+    /// As in etcd, the duration of a snapshot is the time that its database is open, even if
+    /// sending fails.
     fn drop(&mut self) {
         let took = self.opened.elapsed();
         self.metrics.disk_backend_snapshot_duration_seconds.observe(took.as_secs_f64());

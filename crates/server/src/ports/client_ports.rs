@@ -26,8 +26,8 @@ pub(crate) struct ClientPorts {
     metrics: Vec<(Listener, Protocols)>,
 }
 
-/// What is served at an address, and whether in plain text or over TLS. Both are possible, if there are URLs of both
-/// kinds.
+/// What is served at an address, and whether in plain text or over TLS. Both are possible, if there
+/// are URLs of both kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Protocols {
     port: Port,
@@ -58,13 +58,14 @@ impl ClientPorts {
         Ok(Self { clients, metrics: metrics.collect::<Result<_, _>>()? })
     }
 
-    /// The addresses of all listeners: first those of `--listen-client-urls`, last those for metrics.
+    /// The addresses of all listeners: first those of `--listen-client-urls`, last those for
+    /// metrics.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.clients.iter().chain(&self.metrics).map(|(listener, _)| listener.address()).collect()
     }
 
-    /// Starts the acceptor for clients, which serves once `became_ready` says so, and the acceptor for metrics if it has
-    /// ports.
+    /// Starts the acceptor for clients, which serves once `became_ready` says so, and the acceptor
+    /// for metrics if it has ports.
     pub(crate) fn start(
         self,
         shared: &Shared<'_>,
@@ -141,8 +142,8 @@ fn announce_ready(
     true
 }
 
-/// The URLs for clients, each address once, with what is served there. If there are URLs for HTTP alone, the others
-/// serve only gRPC.
+/// The URLs for clients, each address once, with what is served there. If there are URLs for HTTP
+/// alone, the others serve only gRPC.
 fn client_ports<'a>(
     urls: &'a [Url],
     http_urls: &'a [Url],

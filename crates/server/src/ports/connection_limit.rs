@@ -13,17 +13,19 @@ use crate::{Config, LaunchError};
 
 /// etcd does not start with this many descriptors or fewer.
 const TOO_FEW_FDS: usize = 150;
-/// The descriptors for the member's files, the runtimes of its other threads, name lookups, and the connections that it
-/// opens to other members. An idle member has about 30 of these.
+/// The descriptors for the member's files, the runtimes of its other threads, name lookups, and the
+/// connections that it opens to other members. An idle member has about 30 of these.
 const OWN_FDS: usize = 80;
 /// The descriptors of the runtime of each client I/O thread.
 const THREAD_FDS: usize = 4;
-/// The connections that are reserved for other members, which need about a dozen each, unless descriptors are very scarce.
+/// The connections that are reserved for other members, which need about a dozen each, unless
+/// descriptors are very scarce.
 const PEER_CONNECTIONS_RESERVED: usize = 100;
-/// The most connections to the leader that borrow a descriptor. Each takes memory, and one of the system's ports.
+/// The most connections to the leader that borrow a descriptor. Each takes memory, and one of the
+/// system's ports.
 const BORROWED_TO_LEADER_MAX: usize = 8192;
-/// The connections that are reserved for the metrics port, so that probes are answered when clients have used up their own
-/// limit.
+/// The connections that are reserved for the metrics port, so that probes are answered when clients
+/// have used up their own limit.
 const METRICS_CONNECTIONS_MIN: usize = 20;
 /// With fewer descriptors for connections of all kinds, the member does not start.
 const CONNECTIONS_MIN: usize = 60;
@@ -35,7 +37,8 @@ pub(crate) struct Descriptors {
     clients_max: usize,
     /// The reserve of the peer port for connections that may stay open.
     kept_reserved: usize,
-    /// Its reserve for those that end after one request or stream. They keep the port moving when nothing can be borrowed.
+    /// Its reserve for those that end after one request or stream. They keep the port moving when
+    /// nothing can be borrowed.
     brief_max: usize,
     /// Counts the connections of clients, and those to the metrics port.
     clients: ConnectionPermit,
@@ -71,7 +74,8 @@ impl Descriptors {
     }
 }
 
-/// The limit on open connections of one kind of port. Further ones wait in the kernel's queue until one is closed.
+/// The limit on open connections of one kind of port. Further ones wait in the kernel's queue until
+/// one is closed.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimit {
     pub(crate) descriptors: Arc<Descriptors>,
@@ -97,7 +101,8 @@ impl ConnectionLimit {
         if self.is_of_peers { all.peers.clone() } else { all.clients.clone() }
     }
 
-    /// Counts the last connection to the peer port as a brief one, if there is no descriptor that it may keep.
+    /// Counts the last connection to the peer port as a brief one, if there is no descriptor that
+    /// it may keep.
     pub(crate) fn count_if_brief(&self) -> Option<ConnectionPermit> {
         let all = &self.descriptors;
         (all.kept() > all.kept_reserved && all.spare().is_none()).then(|| all.brief.clone())

@@ -16,10 +16,11 @@ use tracing::{info, warn};
 use super::connection_limit::ConnectionLimit;
 use crate::{LaunchError, Url};
 
-/// The pause before the next attempt when no connection can be accepted, for example because the process has run out of
-/// descriptors.
+/// The pause before the next attempt when no connection can be accepted, for example because the
+/// process has run out of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How often a port that is full looks whether a connection has ended. Those of a full peer port end after one request.
+/// How often a port that is full looks whether a connection has ended. Those of a full peer port
+/// end after one request.
 const FULL_PAUSE: Duration = Duration::from_millis(5);
 
 /// A bound address.
@@ -101,8 +102,8 @@ impl Stopper {
     }
 }
 
-/// Accepts connections until it is stopped, within the limit. `take` gets each connection, with the permit that counts
-/// it and the data of its listener.
+/// Accepts connections until it is stopped, within the limit. `take` gets each connection, with the
+/// permit that counts it and the data of its listener.
 pub(crate) fn accept_loop<A: Copy>(
     listeners: &[(Listener, A)],
     limit: &ConnectionLimit,

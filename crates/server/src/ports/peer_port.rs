@@ -68,7 +68,8 @@ impl PeerPort {
         })
     }
 
-    /// Starts the thread that accepts connections. `serve` gets each, with its permit and whether it speaks TLS.
+    /// Starts the thread that accepts connections. `serve` gets each, with its permit and whether
+    /// it speaks TLS.
     pub(crate) fn accept(
         self,
         limit: ConnectionLimit,

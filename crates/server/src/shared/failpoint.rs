@@ -1,8 +1,10 @@
-//! The failpoints of the server, at which a build with the feature `failpoints` can be made to wait, to fail or to
-//! exit. They are on the server's threads and in the disk below the storage. What happens inside the deterministic
-//! crates shows there: in the batches that they return, and in their calls to the disk.
+//! The failpoints of the server, at which a build with the feature `failpoints` can be made to
+//! wait, to fail or to exit. They are on the server's threads and in the disk below the storage.
+//! What happens inside the deterministic crates shows there: in the batches that they return, and
+//! in their calls to the disk.
 
-/// Reaches the points with these names, and waits there for as long as they say. Does nothing in a normal build.
+/// Reaches the points with these names, and waits there for as long as they say. Does nothing in a
+/// normal build.
 macro_rules! reach {
     ($($name:ident),+) => {
         $(
@@ -24,8 +26,8 @@ macro_rules! reach_in_task {
 
 pub(crate) use {reach, reach_in_task};
 
-/// The steps of a compaction that a batch contains. etcd commits after each step. Here a step is committed with the
-/// rest of its batch, so its points are before and after that commit.
+/// The steps of a compaction that a batch contains. etcd commits after each step. Here a step is
+/// committed with the rest of its batch, so its points are before and after that commit.
 #[cfg(feature = "failpoints")]
 #[derive(Debug)]
 pub(crate) struct CompactionSteps {

@@ -16,7 +16,8 @@ pub(crate) struct HealRecord {
     pub(crate) history: Mutex<History>,
     /// See [`replica::heal::Testimony::is_sound`].
     pub(crate) is_sound: AtomicBool,
-    /// The member whose message was last refused because of its history; 0 once the thread `self-heal` has seen that.
+    /// The member whose message was last refused because of its history; 0 once the thread
+    /// `self-heal` has seen that.
     pub(crate) refused: AtomicU64,
     /// The repaired pages that the thread `self-heal` has not counted yet.
     pub(crate) mended: AtomicU64,

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use rpc::{Inbox, ReactorMessage};
 
-/// Delivers a message to a reactor. The server's own requests have reactor numbers without an inbox.
+/// Delivers a message to a reactor. The server's own requests have reactor numbers without an
+/// inbox.
 pub(crate) fn deliver(inboxes: &[Arc<Inbox>], reactor: u8, message: ReactorMessage) {
     if let Some(inbox) = inboxes.get(usize::from(reactor)) {
         inbox.push(message);

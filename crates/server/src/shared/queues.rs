@@ -18,14 +18,16 @@ pub(crate) const APPLY_INPUTS_MAX: usize = 4096;
 /// How many inputs apply takes before it passes its output on.
 pub(crate) const APPLY_BATCH_MAX: usize = 256;
 
-/// Transactions whose long ranges wait for the thread `scans`. When it is full, apply reads the ranges itself.
+/// Transactions whose long ranges wait for the thread `scans`. When it is full, apply reads the
+/// ranges itself.
 pub(crate) const SCANS_MAX: usize = 256;
 
 /// Inputs for the watch hub. When it is full, apply buffers its events, and the RPC layer its
 /// requests.
 pub(crate) const WATCH_INPUTS_MAX: usize = 1024;
 
-/// The events that apply keeps then. Beyond that they are left out, and the hub reads them from the store later.
+/// The events that apply keeps then. Beyond that they are left out, and the hub reads them from the
+/// store later.
 pub(crate) const UNSENT_EVENT_BYTES_MAX: usize = 32 << 20;
 
 /// The limit on in-flight requests that this member forwards to the leader, and on those that a

@@ -23,7 +23,8 @@ pub(crate) fn new_runtime() -> Result<Runtime, LaunchError> {
     build_runtime().map_err(|err| LaunchError::Resources(format!("cannot start a runtime: {err}")))
 }
 
-/// Waits for requests to other members while the member has no runtime yet. No connection outlives the call.
+/// Waits for requests to other members while the member has no runtime yet. No connection outlives
+/// the call.
 pub(crate) fn block_on<T>(requests: impl Future<Output = T>) -> io::Result<T> {
     Ok(build_runtime()?.block_on(requests))
 }

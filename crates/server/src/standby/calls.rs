@@ -52,7 +52,8 @@ async fn handle_request(role: Arc<Role>, requests: Arc<PeerRequests>, call: Stan
             let list = || requests.state.cluster().members().cloned().map(Seat::from).collect();
             let members: Vec<Seat> = list();
             let mut answer = report(&role, &requests, members.clone()).await;
-            // The command ranks the lists by the applied index, so a list must not be older than that.
+            // The command ranks the lists by the applied index, so a list must not be older than
+            // that.
             if list() != members {
                 answer = report(&role, &requests, list()).await;
             }

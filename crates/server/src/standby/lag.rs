@@ -13,7 +13,8 @@ use tracing::warn;
 use super::Role;
 use crate::peers::requests::PeerRequests;
 
-/// How often the time of a read is written to the disk. After a restart, the lag seems up to this much greater.
+/// How often the time of a read is written to the disk. After a restart, the lag seems up to this
+/// much greater.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
 /// The longest pause after a read that has failed. Clients are refused until one succeeds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,7 +38,8 @@ pub(super) async fn measure(role: Arc<Role>, requests: Arc<PeerRequests>) {
     }
 }
 
-/// Makes a linearizable read. Returns whether it has succeeded, and the member has started, so that a client's would succeed, too.
+/// Makes a linearizable read. Returns whether it has succeeded, and the member has started, so that
+/// a client's would succeed, too.
 pub(super) async fn read(role: &Role, requests: &PeerRequests) -> bool {
     let begun = role.standby.now();
     let hears_leader = requests.state.has_leader() || role.lookout.lock().is_holding();

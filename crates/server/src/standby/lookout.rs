@@ -61,7 +61,8 @@ impl SharedLookout {
         is_admitted
     }
 
-    /// Starts the task. What an earlier run has stored takes effect at once, before any client is served.
+    /// Starts the task. What an earlier run has stored takes effect at once, before any client is
+    /// served.
     pub(crate) fn start(
         self: Arc<Self>,
         requests: Arc<PeerRequests>,

@@ -45,7 +45,8 @@ pub(crate) fn warnings(config: &Config) {
     }
 }
 
-/// Warns of simple tokens. They are the default even without authentication, so a check of the settings does not call this.
+/// Warns of simple tokens. They are the default even without authentication, so a check of the
+/// settings does not call this.
 pub(crate) fn tokens(config: &Config) {
     let kind = config.auth_token.split(',').next();
     if kind == Some("simple") && warns_of_defaults(config) {
@@ -53,8 +54,8 @@ pub(crate) fn tokens(config: &Config) {
     }
 }
 
-/// Whether the member warns of etcd's default settings. The shadow of a migration does not, because `etcdctl` shows its
-/// last warnings as the cause of a failure.
+/// Whether the member warns of etcd's default settings. The shadow of a migration does not, because
+/// `etcdctl` shows its last warnings as the cause of a failure.
 ///
 /// DIFF(etcd): a name means nothing to etcd.
 fn warns_of_defaults(config: &Config) -> bool {
@@ -229,7 +230,8 @@ pub(crate) fn quota(config: &Config) {
     }
 }
 
-/// Logs who starts, and at which addresses, once all listeners are bound and the data directory is open.
+/// Logs who starts, and at which addresses, once all listeners are bound and the data directory is
+/// open.
 pub(crate) fn starting(config: &Config, cluster: &Cluster, member_id: u64) {
     let local_id = hex(member_id);
     let version = cluster.version();

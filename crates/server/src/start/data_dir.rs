@@ -21,8 +21,9 @@ use crate::config::options;
 use crate::storage::defrag;
 use crate::{Config, LaunchError};
 
-/// Opens the data directory, or creates it. The database may be opened through a disk of its own, because another
-/// thread writes to it. With `joins_only_once`, a member that has run and lost its directory is refused.
+/// Opens the data directory, or creates it. The database may be opened through a disk of its own,
+/// because another thread writes to it. With `joins_only_once`, a member that has run and lost its
+/// directory is refused.
 pub(crate) fn load<D: Disk>(
     disk: &D,
     backend_disk: &D,

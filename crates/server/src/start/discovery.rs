@@ -1,4 +1,5 @@
-//! Finds the members of the initial cluster if the configuration does not list them. Only the first start needs this.
+//! Finds the members of the initial cluster if the configuration does not list them. Only the first
+//! start needs this.
 
 mod dns;
 mod registry;

@@ -61,7 +61,8 @@ pub(crate) fn join(
     Ok(Beginning::join(&existing, local))
 }
 
-/// Says in plain words how the members of the running cluster differ from those that the flags name.
+/// Says in plain words how the members of the running cluster differ from those that the flags
+/// name.
 fn log_other_members(config: &Config, existing: &Cluster) {
     let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let theirs: Vec<&String> = existing.members().flat_map(|member| &member.peer_urls).collect();
@@ -145,8 +146,8 @@ fn log_failure(url: &str, error: &PeerHttpError) {
     warn!(address = format!("{url}/members"), %error, "{message}");
 }
 
-/// Whether at least one other member reports a cluster version, and this server can serve all versions that are
-/// reported.
+/// Whether at least one other member reports a cluster version, and this server can serve all
+/// versions that are reported.
 async fn is_compatible(
     config: &Config,
     cluster: &Cluster,
@@ -191,8 +192,8 @@ fn log_incompatible(config: &Config, is_downgrading: bool) {
     }
 }
 
-/// The cluster versions that this server may join. During a downgrade that is only the next minor version, which the
-/// cluster still has while it goes down to the version of this server.
+/// The cluster versions that this server may join. During a downgrade that is only the next minor
+/// version, which the cluster still has while it goes down to the version of this server.
 fn versions_to_join(is_downgrading: bool) -> RangeInclusive<Version> {
     let own = VERSION.cluster();
     if is_downgrading {
@@ -222,7 +223,8 @@ async fn is_downgrading(others: &[&Member], peer_client: &PeerHttpClient) -> boo
     hedged_request(&urls, query).await.is_ok_and(|answer| answer.is_downgrading)
 }
 
-/// The cluster version that each member reports. One is enough, so each further one has only [`TimeLimits::GRACE`].
+/// The cluster version that each member reports. One is enough, so each further one has only
+/// [`TimeLimits::GRACE`].
 async fn cluster_versions(
     others: &[&Member],
     peer_client: &PeerHttpClient,

@@ -1,9 +1,10 @@
 //! Reports startup progress to systemd, and extends the start timeout while the member makes
 //! progress.
 //!
-//! systemd stops a service that is not ready after `TimeoutStartSec`. A member would then begin its replay, its snapshot
-//! or its pause anew, and might never get through. Waiting for other members is different: a restart loses nothing, and
-//! `systemctl start` and the boot must not hang for a quorum that may never come. So waiting does not extend the limit.
+//! systemd stops a service that is not ready after `TimeoutStartSec`. A member would then begin its
+//! replay, its snapshot or its pause anew, and might never get through. Waiting for other members
+//! is different: a restart loses nothing, and `systemctl start` and the boot must not hang for a
+//! quorum that may never come. So waiting does not extend the limit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -99,7 +100,8 @@ struct Reporter {
 }
 
 impl Reporter {
-    /// A failure to send is not logged here, because the report that the member is ready will meet it, too.
+    /// A failure to send is not logged here, because the report that the member is ready will meet
+    /// it, too.
     fn run(mut self, stages: &Receiver<Stage>) {
         let begun = Instant::now();
         let mut stage = Stage::Working("starting".to_owned());
@@ -134,7 +136,8 @@ fn received_bytes(snap_dir: &Path) -> u64 {
 /// Decides what is reported.
 #[derive(Default)]
 struct Messages {
-    /// The largest size that a snapshot has reached, and when. Transfers that keep failing are no progress.
+    /// The largest size that a snapshot has reached, and when. Transfers that keep failing are no
+    /// progress.
     most_received: u64,
     grown_at: Duration,
 }

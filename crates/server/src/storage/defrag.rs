@@ -13,7 +13,8 @@ use transport::human_size;
 use super::step_size::StepSize;
 
 const STEP_BYTES: RangeInclusive<usize> = 128 << 10..=4 << 20;
-/// Without a commit for this long, the member counts as idle: steps are as large as they can be, and have no pauses.
+/// Without a commit for this long, the member counts as idle: steps are as large as they can be,
+/// and have no pauses.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -25,7 +26,8 @@ pub(crate) struct CommitTimes {
 }
 
 impl CommitTimes {
-    /// The times after one more commit. The usual time follows quick commits at once and slow ones gradually.
+    /// The times after one more commit. The usual time follows quick commits at once and slow ones
+    /// gradually.
     pub(crate) fn after(before: Option<Self>, begin: Duration, end: Duration) -> Self {
         let most = before.map_or(Duration::MAX, |before| before.usual + before.usual / 4);
         Self { last_end: end, usual: most.min(end - begin) }

@@ -1,4 +1,5 @@
-//! Keeps a member that [watches its disks](Applier::watches_disks) alive when they are full. [`Reserve`] makes the decisions.
+//! Keeps a member that [watches its disks](Applier::watches_disks) alive when they are full.
+//! [`Reserve`] makes the decisions.
 //!
 //! The guard wraps the disks of the WAL and the backend. A write that fails for lack of space is
 //! retried after the ballast file and old WAL segments are deleted. It then blocks until there is
@@ -25,7 +26,8 @@ const LOGGED_FAILURES: u32 = 5;
 /// How long the disk counts as full after an attempt of a write.
 const FULL_AFTER_WRITE: Duration = Duration::from_secs(1);
 
-/// What apply, the disk thread and the commit thread share about the disks. It does nothing until the member watches its disks.
+/// What apply, the disk thread and the commit thread share about the disks. It does nothing until
+/// the member watches its disks.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskGuard(Arc<Inner>);
 

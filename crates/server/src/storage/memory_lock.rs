@@ -1,6 +1,8 @@
-//! `--memory-mlock`: keeps the pages of the database in RAM, so that a read never waits for the disk.
+//! `--memory-mlock`: keeps the pages of the database in RAM, so that a read never waits for the
+//! disk.
 //!
-//! The lock has a map of its own. All maps of a file share its pages, so the storage crates need not know of it.
+//! The lock has a map of its own. All maps of a file share its pages, so the storage crates need
+//! not know of it.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +13,8 @@ use tracing::warn;
 
 const HINT: &str = "--memory-mlock needs a limit for locked memory above the size of the database (ulimit -l, LimitMEMLOCK), or CAP_IPC_LOCK";
 
-/// Locks the part of the database's file that has pages. The space that is reserved after them is left out.
+/// Locks the part of the database's file that has pages. The space that is reserved after them is
+/// left out.
 #[derive(Debug)]
 pub(crate) struct MemoryLock {
     path: PathBuf,

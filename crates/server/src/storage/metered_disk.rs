@@ -26,7 +26,8 @@ struct Sums {
     syncs: AtomicU64,
 }
 
-/// Reads the time that was spent since the last reading. Each thread that writes has a disk of its own.
+/// Reads the time that was spent since the last reading. Each thread that writes has a disk of its
+/// own.
 #[derive(Debug)]
 pub(crate) struct Meter {
     sums: Arc<Sums>,

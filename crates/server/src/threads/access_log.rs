@@ -1,4 +1,5 @@
-//! The thread that writes the access log. A log that cannot be written loses lines and says so, and the member goes on.
+//! The thread that writes the access log. A log that cannot be written loses lines and says so, and
+//! the member goes on.
 
 use std::io;
 use std::sync::Arc;
@@ -99,7 +100,8 @@ impl<F> Output<F> {
         Self { file, gap: 0, warned_at: None }
     }
 
-    /// Writes lines with `write`, which writes all that it is given or nothing. Returns how many were lost.
+    /// Writes lines with `write`, which writes all that it is given or nothing. Returns how many
+    /// were lost.
     fn write(&mut self, lines: &Lines, write: impl Fn(&mut F, &[u8]) -> io::Result<()>) -> u64 {
         let mut rest = lines.text.as_bytes();
         let mut write_all = || {

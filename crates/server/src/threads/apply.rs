@@ -1,4 +1,5 @@
-//! The apply thread: applies committed entries to the state, and passes the results to the other threads.
+//! The apply thread: applies committed entries to the state, and passes the results to the other
+//! threads.
 
 mod slow_entries;
 
@@ -37,8 +38,8 @@ use crate::shared::spawn::start_thread;
 use crate::storage::disk_guard::DiskGuard;
 use crate::storage::progress_file::SAVE_INTERVAL;
 
-/// How long a removed member keeps running, as in etcd. A removed leader must still tell the other members that its
-/// removal is committed; if only one is left, that one can't find out otherwise.
+/// How long a removed member keeps running, as in etcd. A removed leader must still tell the other
+/// members that its removal is committed; if only one is left, that one can't find out otherwise.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 
 /// How soon the thread retries a send to a full queue.
@@ -47,7 +48,8 @@ const RETRY: Duration = Duration::from_millis(1);
 /// How often the gauge of open read transactions is set while another thread has one.
 const READERS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the ages of revisions are saved in one `--auto-free-retention`. A crash loses the time since the last record.
+/// How often the ages of revisions are saved in one `--auto-free-retention`. A crash loses the time
+/// since the last record.
 const SAVES_PER_RETENTION: u32 = 64;
 
 /// With up to this many replies and watch responses, apply runs a reactor inline. With more it only
@@ -66,8 +68,8 @@ pub(crate) struct Outputs {
     pub(crate) disk_guard: DiskGuard,
 }
 
-/// Starts the thread, whose queue is `inputs`. It ends at [`Input::Stop`], after it has written what is still in memory into the
-/// backend's file.
+/// Starts the thread, whose queue is `inputs`. It ends at [`Input::Stop`], after it has written
+/// what is still in memory into the backend's file.
 pub(crate) fn start(
     shared: &Shared<'_>,
     inputs: Receiver<Input>,
@@ -142,7 +144,8 @@ impl ApplyStage {
         info!("applied-index" = self.applier.applied_index(), "stopped applying");
     }
 
-    /// Handles inputs, and what is due. Returns how long the thread may wait for the next input, or `None` after the last one.
+    /// Handles inputs, and what is due. Returns how long the thread may wait for the next input, or
+    /// `None` after the last one.
     fn run_turn(
         &mut self,
         inputs: impl Iterator<Item = Input>,
@@ -279,7 +282,8 @@ impl ApplyStage {
             let took = self.clock.monotonic() - begin;
             self.publisher.on_applied(&self.applier, entries, took);
         }
-        // The applier freezes a batch only after the previous one was committed, so there is at most one here.
+        // The applier freezes a batch only after the previous one was committed, so there is at
+        // most one here.
         self.submit_commit(out);
     }
 
@@ -291,7 +295,8 @@ impl ApplyStage {
             let _ = self.outputs.commit.send(CommitInput::Install(snapshot));
         }
         if std::mem::take(&mut out.defragment) {
-            // An automatic one does not count: all members would report NOT_SERVING at the same time.
+            // An automatic one does not count: all members would report NOT_SERVING at the same
+            // time.
             self.publisher
                 .state
                 .defragmenting
@@ -342,8 +347,8 @@ impl ApplyStage {
             // is applied.
             self.notify_consensus(out);
         }
-        // Events are sent before replies: a client that gets the reply to its write and then starts a watch must not
-        // see that write again.
+        // Events are sent before replies: a client that gets the reply to its write and then starts
+        // a watch must not see that write again.
         let notified = self.watchers.notify(&mut out.events);
         let responses = notified.as_ref().map_or(&[][..], Notified::responses);
         let _visit = reactor_to_run_inline(&self.inboxes, out, responses).and_then(Inbox::visit);
@@ -462,7 +467,8 @@ fn reactor_to_run_inline<'a>(
     out: &Output,
     responses: &[Response],
 ) -> Option<&'a Inbox> {
-    // Apply may have to read the ranges of unfinished replies, and the reactor must not wait for that.
+    // Apply may have to read the ranges of unfinished replies, and the reactor must not wait for
+    // that.
     if out.replies.len() + responses.len() > VISIT_MESSAGES_MAX || !out.unfinished.is_empty() {
         return None;
     }
@@ -490,7 +496,8 @@ fn close(
     out: &mut Output,
 ) {
     loop {
-        // The last commit may have frozen another batch, for an operation that waits for it, like a snapshot.
+        // The last commit may have frozen another batch, for an operation that waits for it, like a
+        // snapshot.
         out.commit = out.commit.take().or_else(|| applier.close());
         if out.commit.is_none() && !applier.is_committing() {
             return;

@@ -40,7 +40,8 @@ pub(crate) enum CommitInput {
     RevisionAges(Vec<u8>),
 }
 
-/// Starts the thread. Returns its queue. The thread ends when apply has ended and its last batch is written.
+/// Starts the thread. Returns its queue. The thread ends when apply has ended and its last batch is
+/// written.
 pub(crate) fn start<D: Disk>(
     shared: &Shared<'_>,
     disk: &MeteredDisk<D, OsClock>,
@@ -173,8 +174,8 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         let end = self.clock.monotonic();
         self.measure(end - begin, merged - rows_set);
         self.commit_times = Some(CommitTimes::after(self.commit_times, begin, end));
-        // etcd opens its next transaction here. This thread does so with the next batch, and has nothing to do between
-        // the points.
+        // etcd opens its next transaction here. This thread does so with the next batch, and has
+        // nothing to do between the points.
         reach!(beforeStartDBTxn, afterStartDBTxn);
         done
     }
@@ -216,7 +217,8 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
                     "incoming-leader-snapshot-term" = incoming.term,
                     "applied snapshot"
                 );
-                // A member that lives on the leader's snapshots takes none of its own, which would remove these.
+                // A member that lives on the leader's snapshots takes none of its own, which would
+                // remove these.
                 if let Err(err) = self.snapshotter.release_dbs(incoming.index) {
                     warn!(error = %err, "failed to remove the databases of earlier snapshots");
                 }

@@ -57,7 +57,8 @@ const APPLY_RETRY: Duration = Duration::from_millis(1);
 pub(crate) struct ConsensusHandle {
     runtime: Handle,
     events: tokio::sync::mpsc::Sender<Event>,
-    /// Closed when the task has ended. The lock is never taken: it only lets threads share a [`crate::Member`].
+    /// Closed when the task has ended. The lock is never taken: it only lets threads share a
+    /// [`crate::Member`].
     running: Mutex<mpsc::Receiver<()>>,
 }
 
@@ -72,7 +73,8 @@ impl ConsensusHandle {
     }
 }
 
-/// Starts the task. `events` is its queue, `disk` that of the disk thread, which writes to `wal_dir`.
+/// Starts the task. `events` is its queue, `disk` that of the disk thread, which writes to
+/// `wal_dir`.
 pub(crate) fn start(
     shared: &Shared<'_>,
     events: tokio::sync::mpsc::Receiver<Event>,
@@ -121,7 +123,8 @@ struct Consensus<C> {
     tick: Duration,
     events: tokio::sync::mpsc::Receiver<Event>,
     timer: Timer,
-    /// Messages that follow each other among the effects. They leave together, in one write for each stream.
+    /// Messages that follow each other among the effects. They leave together, in one write for
+    /// each stream.
     messages: Vec<raft::Message>,
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
@@ -180,8 +183,8 @@ impl<C: Clock> Consensus<C> {
             let now = self.clock.monotonic();
             let tick_at = *next_tick.get_or_insert(now + self.tick);
             if now >= tick_at {
-                // Ticks that were missed while the process was suspended are not made up for: the leader could not be
-                // heard in that time, so it must not count against the leader.
+                // Ticks that were missed while the process was suspended are not made up for: the
+                // leader could not be heard in that time, so it must not count against the leader.
                 next_tick = Some((tick_at + self.tick).max(now));
                 self.replica.handle(Event::Tick, &mut effects);
                 self.publish_connections();
@@ -194,7 +197,8 @@ impl<C: Clock> Consensus<C> {
             self.replica.flush(&mut effects);
             self.replica.keep_leases(now, &mut effects);
             self.dispatch(&mut effects, &mut observer).await;
-            // The ticks end only after one that has followed the last event, because it publishes the connections.
+            // The ticks end only after one that has followed the last event, because it publishes
+            // the connections.
             if now >= tick_at && !had_events && !self.replica.needs_ticks() {
                 next_tick = None;
             }
@@ -238,17 +242,19 @@ impl<C: Clock> Consensus<C> {
             Poll::Pending
         })
         .await;
-        // Read before the queue is emptied, so that the batch has the changes of members up to this index.
+        // Read before the queue is emptied, so that the batch has the changes of members up to this
+        // index.
         let index = self.applied.get();
         batch.extend(std::iter::from_fn(|| self.events.try_recv().ok()).take(CONSENSUS_BATCH_MAX));
-        // Events may be left in the queue after a full batch. The index then waits for the next one.
+        // Events may be left in the queue after a full batch. The index then waits for the next
+        // one.
         if index > known && batch.len() < CONSENSUS_BATCH_MAX {
             lazy::add_applied(batch, index);
         }
     }
 
-    /// Brings the first election forward. A restarted member need not wait for a whole election timeout, only long
-    /// enough to hear from a leader.
+    /// Brings the first election forward. A restarted member need not wait for a whole election
+    /// timeout, only long enough to hear from a leader.
     fn advance(&mut self, effects: &mut Vec<Effect>) {
         if self.peers.transport.active_peers() < 2 {
             return;
@@ -324,8 +330,8 @@ impl<C: Clock> Consensus<C> {
         reach_in_task!(raftBeforeAdvance);
     }
 
-    /// Reaches the failpoints before sending. A leader sends while its disk writes, a follower when its disk has
-    /// written.
+    /// Reaches the failpoints before sending. A leader sends while its disk writes, a follower when
+    /// its disk has written.
     #[cfg(feature = "failpoints")]
     async fn reach_sends(&mut self, effects: &[Effect]) {
         let has = |what: fn(&Effect) -> bool| effects.iter().any(what);
@@ -344,10 +350,11 @@ impl<C: Clock> Consensus<C> {
     )]
     async fn perform(&mut self, effect: Effect) {
         match effect {
-            // The receiving threads end only after this one. A closed queue means that one of them has failed, and has
-            // logged why.
+            // The receiving threads end only after this one. A closed queue means that one of them
+            // has failed, and has logged why.
             Effect::Persist(persist) => {
-                // In etcd, consensus itself waits for the disk, so a sleep at this point must delay consensus.
+                // In etcd, consensus itself waits for the disk, so a sleep at this point must delay
+                // consensus.
                 reach_in_task!(raftBeforeSave);
                 self.unwritten.add(persist, |it| drop(self.disk.send(DiskInput::Persist(it))));
             }
@@ -363,7 +370,8 @@ impl<C: Clock> Consensus<C> {
                 None => self.apply.send(apply::Input::SendSnapshot(message)),
             },
             Effect::Install(snapshot) => {
-                // `Publisher::publish_all` sets this to 0 again when it publishes the state of the snapshot.
+                // `Publisher::publish_all` sets this to 0 again when it publishes the state of the
+                // snapshot.
                 self.metrics.server_snapshot_apply_in_progress_total.set(1);
                 self.apply.send(apply::Input::Install(snapshot));
             }

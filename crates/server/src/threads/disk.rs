@@ -83,7 +83,8 @@ struct DiskThread<D: Disk, C> {
     disk: Layered<D, Reclaimer>,
     meter: Meter,
     writer: LogWriter<D>,
-    /// Saves the member's own snapshots. It does not wait for space, which would hold up appends to a preallocated segment.
+    /// Saves the member's own snapshots. It does not wait for space, which would hold up appends to
+    /// a preallocated segment.
     own_snapshots: Snapshotter<MeteredDisk<SystemDisk, OsClock>>,
     postponed: Option<PostponedSnapshot>,
     guard: DiskGuard,
@@ -235,7 +236,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         }
     }
 
-    /// Saves the file first and then its record, because a record without a file could not be opened.
+    /// Saves the file first and then its record, because a record without a file could not be
+    /// opened.
     fn save_snapshot(&mut self, snapshot: raft::Snapshot, keep_from: u64) {
         let begin = self.clock.monotonic();
         self.meter.take();
@@ -291,7 +293,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     }
 }
 
-/// Waits for an input. Unlike [`Receiver::recv_timeout`], it reports the deadline even if the queue is never empty.
+/// Waits for an input. Unlike [`Receiver::recv_timeout`], it reports the deadline even if the queue
+/// is never empty.
 fn receive_before<T>(
     inputs: &Receiver<T>,
     deadline: Duration,

@@ -1,5 +1,5 @@
-//! The thread `peers`: starts the transport and the tasks that talk to other members, and passes its events on.
-//! Consensus runs here, too, if there are any.
+//! The thread `peers`: starts the transport and the tasks that talk to other members, and passes
+//! its events on. Consensus runs here, too, if there are any.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +37,8 @@ pub(crate) struct Presence {
     pub(crate) lookout: Arc<SharedLookout>,
 }
 
-/// Starts the thread. `named` has the members that the flags or the running cluster name, with their URLs.
+/// Starts the thread. `named` has the members that the flags or the running cluster name, with
+/// their URLs.
 pub(crate) fn start<D: Disk>(
     shared: &Shared<'_>,
     tls: &Tls,

@@ -197,7 +197,8 @@ impl Publisher {
         is_waiting.then_some(self.warn_at)
     }
 
-    /// Reports, once, that the member is ready: this process's publication is applied, and the cluster has a version.
+    /// Reports, once, that the member is ready: this process's publication is applied, and the
+    /// cluster has a version.
     pub(crate) fn report_ready(&mut self, applier: &Applier) {
         let cluster = applier.cluster();
         let member = cluster.member(cluster.local_id()).filter(|member| member.is_started());

@@ -38,7 +38,8 @@ pub(crate) struct OldFile {
     view: Option<bolt::ReadTx>,
 }
 
-/// Starts the thread. It ends after the last [`Reclaimer`], and need not be awaited: it only has files without a name.
+/// Starts the thread. It ends after the last [`Reclaimer`], and need not be awaited: it only has
+/// files without a name.
 pub(crate) fn start(clock: OsClock) -> Result<Reclaimer, LaunchError> {
     let (queue, files) = mpsc::sync_channel(RECLAIM_FILES_MAX);
     start_thread("reclaim", move || {

@@ -1,4 +1,5 @@
-//! The thread `scans`: reads the long ranges of applied transactions, so that later entries need not wait for them.
+//! The thread `scans`: reads the long ranges of applied transactions, so that later entries need
+//! not wait for them.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};

@@ -1,4 +1,5 @@
-//! Clients that write many or large values at once, and the check that their lost requests hold up no other client.
+//! Clients that write many or large values at once, and the check that their lost requests hold up
+//! no other client.
 
 use super::PendingRequest;
 use super::request::Op;
@@ -13,9 +14,11 @@ pub(super) const BULK_CLIENT: usize = 100;
 const MODEST_CLIENT: usize = 200;
 /// Bursts are sized for the window, but at most for one of this size.
 pub(super) const WINDOW_MAX: u64 = 32 << 10;
-/// The ticks within which a member with a healthy quorum must serve a client. Lost writes time out much later.
+/// The ticks within which a member with a healthy quorum must serve a client. Lost writes time out
+/// much later.
 const SERVED_TICKS: u64 = 30;
-/// The ticks after which that client writes again. Its write may be hidden by a snapshot, or dropped by a leader with little memory.
+/// The ticks after which that client writes again. Its write may be hidden by a snapshot, or
+/// dropped by a leader with little memory.
 const RETRY_TICKS: u64 = 5;
 /// The keep-alives in a burst.
 const LOST_KEEP_ALIVES: usize = 8;

@@ -133,13 +133,15 @@ impl World {
         let settings = &mut self.plan.settings;
         settings.tick = Duration::from_nanos((distance.round_trip + distance.sync).max(100 * MS));
         settings.election_ticks = 10;
-        // A plan may have limits that are far below the server's, and priorities that move the leadership.
+        // A plan may have limits that are far below the server's, and priorities that move the
+        // leadership.
         settings.inflight_messages = INFLIGHT_MESSAGES_MAX;
         settings.log_bytes = None;
         settings.has_priorities = false;
     }
 
-    /// Waits until the members are quiet in the term of their leader, and their files have caught up.
+    /// Waits until the members are quiet in the term of their leader, and their files have caught
+    /// up.
     fn await_calm(&mut self) {
         let end = self.now + SETTLED_TICKS * self.plan.settings.tick.as_nanos() as u64;
         self.step_until(end, "agree at a distance", |world| {

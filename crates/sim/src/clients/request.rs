@@ -36,7 +36,8 @@ pub(super) enum Op {
     PutTwo(u64, u64, u64),
     /// Puts a value of this number and size into a key that no client reads.
     PutBulk(u64, u64),
-    /// Puts a key, and reads all keys as of a revision, in one transaction. With revision 0 it reads what the put has left.
+    /// Puts a key, and reads all keys as of a revision, in one transaction. With revision 0 it
+    /// reads what the put has left.
     PutAndLook(u64, u64, i64),
     /// Puts a key, and then one with a lease that does not exist, in one transaction, which must
     /// fail.

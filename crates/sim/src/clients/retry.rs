@@ -20,7 +20,8 @@ impl World {
         Some(self.clock(pending.node) + timeout)
     }
 
-    /// Sends a write again as a new request, if clientv3 would do so after this error. Returns whether it was sent.
+    /// Sends a write again as a new request, if clientv3 would do so after this error. Returns
+    /// whether it was sent.
     pub(crate) fn retry(&mut self, node: usize, id: u64, error: Error) -> bool {
         let Some(pending) = self.clients.pending.get(&id) else { return false };
         let is_context_error = matches!(error.code(), Code::Canceled | Code::DeadlineExceeded);
@@ -30,7 +31,8 @@ impl World {
             return false;
         }
         let Some(pending) = self.take(node, id) else { return false };
-        // An entry with an outdated token is committed, and the observer checks that it changes nothing.
+        // An entry with an outdated token is committed, and the observer checks that it changes
+        // nothing.
         if is_context_error {
             self.clients.without_effect.push(id);
         }

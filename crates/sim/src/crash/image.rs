@@ -4,8 +4,8 @@ use platform::{MemDisk, Moment, Unsynced};
 
 use crate::rng::Rng;
 
-/// In a long series of unsynced operations, only this many of the last and of the first are examined
-/// one by one.
+/// In a long series of unsynced operations, only this many of the last and of the first are
+/// examined one by one.
 const LAST_ALONE: usize = 8;
 const FIRST_ALONE: usize = 3;
 /// How many random selections of operations are examined.

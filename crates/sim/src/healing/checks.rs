@@ -12,7 +12,8 @@ use super::{corrupt_alarms, has_stray_row};
 use crate::plan::SECOND;
 use crate::world::{Action, Node, World};
 
-/// How long the members may take to heal after the faults have ended. The pauses between replacements count.
+/// How long the members may take to heal after the faults have ended. The pauses between
+/// replacements count.
 const HEAL_WITHIN: u64 = 120 * SECOND;
 /// How long a tie of hashes lasts before an operator acts.
 const TIE_MAX: u64 = 20 * SECOND;
@@ -151,7 +152,8 @@ impl World {
             && members.iter().all(is_sound)
     }
 
-    /// Whether the leader finds no majority for a hash, which happens if a deciding voter needs a snapshot.
+    /// Whether the leader finds no majority for a hash, which happens if a deciding voter needs a
+    /// snapshot.
     pub(crate) fn is_tied(&self) -> bool {
         let leader = self.leader().and_then(|leader| self.nodes[leader].monitor());
         leader.is_some_and(|(monitor, _)| monitor.verdict() == Some(Verdict::Disputed))

@@ -7,7 +7,8 @@ use crate::plan::{Plan, SECOND};
 use crate::rng::Rng;
 
 impl Plan {
-    /// Lets members lose data among the other faults. Flipped bits are among the losses of [`Fault::Wipe`].
+    /// Lets members lose data among the other faults. Flipped bits are among the losses of
+    /// [`Fault::Wipe`].
     pub(crate) fn add_healing(&mut self, rng: &mut Rng) {
         let others: u64 = self.weights.kinds.iter().sum();
         self.leave_out_operator();

@@ -45,7 +45,8 @@ impl World {
         writes
     }
 
-    /// The other nodes that count for `node`: those that run, and those that did until a moment ago.
+    /// The other nodes that count for `node`: those that run, and those that did until a moment
+    /// ago.
     fn present_beside(&self, node: usize) -> Vec<usize> {
         let is_present = |other: &usize| {
             let place = &self.nodes[*other];
@@ -85,7 +86,8 @@ impl World {
         }
     }
 
-    /// A member that could go on must not stop while the quorum needs it, or if it has writes that the others lack.
+    /// A member that could go on must not stop while the quorum needs it, or if it has writes that
+    /// the others lack.
     pub(crate) fn check_stop(&mut self, node: usize, loss: Loss) {
         if !self.has_mistakes() {
             return;
@@ -129,8 +131,8 @@ impl World {
         }
     }
 
-    /// A process must remove only its own member, and only for a cluster that has all its writes. `witnesses` are the members
-    /// that have just shown it a quorum.
+    /// A process must remove only its own member, and only for a cluster that has all its writes.
+    /// `witnesses` are the members that have just shown it a quorum.
     pub(crate) fn check_proposal(&mut self, node: usize, message: &Message, witnesses: &[usize]) {
         let change = message.entries.first().map(|entry| ConfChange::decode(entry.data.clone()));
         let Some(Ok(ConfChange { change_type: ConfChangeType::RemoveNode, node_id, .. })) = change

@@ -22,7 +22,8 @@ const TRY_INTERVAL: u64 = 400 * MS;
 #[derive(Debug, Default)]
 pub struct Operator {
     pub(super) receipts: Acknowledgements,
-    /// The databases of the snapshots by number, each with the writes whose values were wrong in its source.
+    /// The databases of the snapshots by number, each with the writes whose values were wrong in
+    /// its source.
     backups: BTreeMap<usize, (Vec<u8>, Writes)>,
     /// The member that each removal was meant for, by the number of the act.
     targets: BTreeMap<usize, u64>,
@@ -48,7 +49,8 @@ pub struct Machine {
     pub(crate) says_existing: bool,
     /// The nodes in `--initial-cluster`, if they are not the initial members.
     pub(crate) initial_nodes: Option<Vec<usize>>,
-    /// Whether `--force-new-cluster` is in the configuration, and whether the process was started with it.
+    /// Whether `--force-new-cluster` is in the configuration, and whether the process was started
+    /// with it.
     pub(crate) says_force: bool,
     pub(super) runs_forced: bool,
     /// The writes that the WAL had before the last forced start.
@@ -60,7 +62,8 @@ pub struct Machine {
     pub(super) is_cut: bool,
     /// When something other than self-healing last took the process away from the others.
     pub(super) struck_at: u64,
-    /// Whether self-healing has stopped the member or proposed to remove it, and no member votes in its place yet.
+    /// Whether self-healing has stopped the member or proposed to remove it, and no member votes in
+    /// its place yet.
     pub(super) is_being_replaced: bool,
     /// Whether another member was lost for good during that time.
     pub(super) is_hit_in_replacement: bool,
@@ -94,9 +97,11 @@ pub(super) struct VolumeMetadata {
     pub(super) owed: Writes,
     /// The writes that a corrupted page has taken.
     pub(super) erased: Writes,
-    /// The writes whose values the hardware has changed, here or where no voter could contradict them.
+    /// The writes whose values the hardware has changed, here or where no voter could contradict
+    /// them.
     pub(super) rotten: Writes,
-    /// Whether its data is a successor's copy, or a restored backup, that no majority has confirmed yet.
+    /// Whether its data is a successor's copy, or a restored backup, that no majority has confirmed
+    /// yet.
     pub(super) is_copied: bool,
     pub(super) is_restored: bool,
 }

@@ -14,7 +14,8 @@ use crate::world::{Node, World};
 
 /// After the faults, members that heal get at least this long, so that a hash check takes place.
 const SETTLE_MIN: u64 = 3 * SECOND;
-/// A run in which some member does not serve ends after this long, unless self-healing is still at work.
+/// A run in which some member does not serve ends after this long, unless self-healing is still at
+/// work.
 const SETTLE_IDLE: u64 = 5 * SECOND;
 /// Without a quorum the members get longer, since they return one at a time.
 const SETTLE_WITHOUT_QUORUM: u64 = 10 * SECOND;
@@ -45,22 +46,22 @@ impl fmt::Display for Harm {
     }
 }
 
-/// An exemption that allows a run to end worse than its control run. The list is exhaustive, and the
-/// summary counts each.
+/// An exemption that allows a run to end worse than its control run. The list is exhaustive, and
+/// the summary counts each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
-    /// Members wait, and the control run serves only because it has lost acknowledged writes or serves a state that never existed.
-    /// Waiting with the data intact is the better end.
+    /// Members wait, and the control run serves only because it has lost acknowledged writes or
+    /// serves a state that never existed. Waiting with the data intact is the better end.
     TwinServesWrongData,
-    /// Members wait, and in the control run a wiped member votes under its old ID. That can lose any
-    /// acknowledged write, and a wiped member cannot know that it will not.
+    /// Members wait, and in the control run a wiped member votes under its old ID. That can lose
+    /// any acknowledged write, and a wiped member cannot know that it will not.
     TwinVotesWithoutLog,
-    /// A member stays out with acknowledged writes that the cluster lacks, or with a restored backup that no majority has
-    /// confirmed. Only an operator may give those up.
+    /// A member stays out with acknowledged writes that the cluster lacks, or with a restored
+    /// backup that no majority has confirmed. Only an operator may give those up.
     KeepsItsData,
     /// The operator has deleted the last copy, and so those of the whole quorum that had
-    /// acknowledged the write. If the control run has one left, it was in flight to a member that had
-    /// none.
+    /// acknowledged the write. If the control run has one left, it was in flight to a member that
+    /// had none.
     OperatorDeleted,
     /// A known limitation. The operator has put a majority back to older data, which it serves,
     /// while a member with newer data was waiting for its replacement. That member keeps the writes
@@ -75,7 +76,8 @@ pub(super) enum Excuse {
     /// A known limitation. The volume was exchanged between a member's removal and its return, so
     /// it looks like one that the operator has removed.
     JournalLost,
-    /// A removal or an addition was done in the run and in none of its twins, or the reverse. They are different clusters.
+    /// A removal or an addition was done in the run and in none of its twins, or the reverse. They
+    /// are different clusters.
     OtherMembers,
     /// A known limitation. From a stop until the successor's promotion the cluster has one voter
     /// less, and another member was lost for good just then.
@@ -87,8 +89,8 @@ pub(super) enum Excuse {
     /// A known limitation. The quorum needs a member that stays out with a restored backup. In the
     /// twin, a snapshot overwrites that.
     QuorumWaits,
-    /// The control run has the same regression with different random timing, for example with another
-    /// election winner.
+    /// The control run has the same regression with different random timing, for example with
+    /// another election winner.
     Luck,
     /// Most reruns do not have the regression, and no action of this run has violated an invariant.
     /// There are then too few twins to show that they would never have it.
@@ -126,7 +128,8 @@ pub(super) struct Outcome {
     /// The nodes that acknowledge writes.
     serving: BTreeSet<usize>,
     acknowledged: Writes,
-    /// The acknowledged writes that none of these nodes has. Without such nodes, those that no running one has.
+    /// The acknowledged writes that none of these nodes has. Without such nodes, those that no
+    /// running one has.
     unserved: Writes,
     /// The serving nodes with a mix of two histories or a wrong value.
     unreal: BTreeSet<usize>,
@@ -201,7 +204,8 @@ impl Outcome {
         }
     }
 
-    /// The known limitation that explains such a regression. The run does end worse than its control run.
+    /// The known limitation that explains such a regression. The run does end worse than its
+    /// control run.
     pub(super) fn known_limit(&self, harm: Harm, twin: &Self) -> Option<Excuse> {
         let absent = &twin.serving - &self.serving;
         let causes = &self.evidence.causes;
@@ -359,7 +363,8 @@ impl World {
 mod tests {
     use super::*;
 
-    /// A control run that serves the writes 1 to 3 on three nodes, and a run that serves none of them on two.
+    /// A control run that serves the writes 1 to 3 on three nodes, and a run that serves none of
+    /// them on two.
     fn forgetful() -> (Outcome, Outcome) {
         let all = Writes::from([1, 2, 3]);
         let twin =

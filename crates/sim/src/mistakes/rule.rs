@@ -15,7 +15,8 @@ pub(super) const UNCONTRADICTED: &str =
 /// What the operator and the hardware have done to writes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Causes {
-    /// The writes of which they have taken a copy out of use. The rest of a quorum may then lack them.
+    /// The writes of which they have taken a copy out of use. The rest of a quorum may then lack
+    /// them.
     pub(super) taken: Writes,
     /// Those of which they have left no copy that is known to be committed.
     pub(super) deleted: Writes,

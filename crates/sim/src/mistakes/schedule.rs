@@ -1,4 +1,5 @@
-//! The schedule of a run with mistakes. It names only nodes and times, so it means the same with and without self-healing.
+//! The schedule of a run with mistakes. It names only nodes and times, so it means the same with
+//! and without self-healing.
 
 use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
@@ -9,7 +10,8 @@ const FIRST_SCENARIO: u64 = 3 * SECOND;
 /// How long clients go on writing after the last act of the operator.
 const AFTERMATH: u64 = SECOND;
 
-/// What the operator, a client or the hardware does. An act on a disk restarts the process, unless the operator has stopped it.
+/// What the operator, a client or the hardware does. An act on a disk restarts the process, unless
+/// the operator has stopped it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     /// A client writes a new key through this node, or through the next one that serves.
@@ -42,7 +44,8 @@ pub enum Act {
     Backup(usize, usize),
     /// The operator replaces the data directory by a restore of that snapshot.
     Restore(usize, usize),
-    /// The flags contain `--force-new-cluster` from now on, or no longer. A running process keeps its own.
+    /// The flags contain `--force-new-cluster` from now on, or no longer. A running process keeps
+    /// its own.
     Force(usize, bool),
     /// A second process starts with the flags of this node, and with a copy of its data or without.
     Copy(usize, bool),

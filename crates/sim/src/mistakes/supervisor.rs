@@ -1,5 +1,5 @@
-//! How processes start and end in a run with mistakes. The flags and the disk decide under which id a process runs, and a
-//! supervisor starts it again whenever it ends.
+//! How processes start and end in a run with mistakes. The flags and the disk decide under which id
+//! a process runs, and a supervisor starts it again whenever it ends.
 
 use cluster::{Cluster, Member};
 use known_bugs::known_bug;
@@ -26,7 +26,8 @@ impl World {
         })
     }
 
-    /// Whether the start that is due has `--force-new-cluster`. A program that restarts itself drops the flag.
+    /// Whether the start that is due has `--force-new-cluster`. A program that restarts itself
+    /// drops the flag.
     pub(crate) fn take_force_flag(&mut self, node: usize) -> bool {
         let machine = &mut self.nodes[node].machine;
         if known_bug!("heal-repeats-force-new-cluster") && machine.restarts_itself {
@@ -36,7 +37,8 @@ impl World {
         machine.runs_forced
     }
 
-    /// Does what the server does by its flags before it opens its files. Returns whether it forces a new cluster, or why it exits.
+    /// Does what the server does by its flags before it opens its files. Returns whether it forces
+    /// a new cluster, or why it exits.
     pub(crate) fn read_flags(&mut self, node: usize, start: &Start) -> Result<bool, Exit> {
         let is_successor = matches!(start, Start::Successor(_));
         let initial = self.initial_cluster();
@@ -121,7 +123,8 @@ impl World {
         self.after(100 * MS, Action::Boot(node));
     }
 
-    /// Ends a process that dials a member which knows of its removal. A learner finds out in no other way.
+    /// Ends a process that dials a member which knows of its removal. A learner finds out in no
+    /// other way.
     pub(crate) fn dial_peers(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
         let refuses = |other: usize| {

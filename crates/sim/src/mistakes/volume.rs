@@ -88,8 +88,9 @@ pub(super) fn has_corrupted_page(disk: &MemDisk) -> bool {
     view.is_some_and(|view| !view.is_ok_and(|view| bolt::check(&view).is_empty()))
 }
 
-/// Changes the value of one write in the database, and returns that write. `choice` is a random number. The unused end of the
-/// page changes so that its checksum stays, which stands for a fault of the memory before the page was written.
+/// Changes the value of one write in the database, and returns that write. `choice` is a random
+/// number. The unused end of the page changes so that its checksum stays, which stands for a fault
+/// of the memory before the page was written.
 pub(super) fn corrupt_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> {
     let mut bytes = read(disk, Path::new(DATABASE))?;
     let marks = find_marks(&bytes);
@@ -111,7 +112,8 @@ pub(super) fn corrupt_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>>
     Ok(Some(chosen.write))
 }
 
-/// Zeroes a page with old writes of a running member, and returns those. `choice` is a random number.
+/// Zeroes a page with old writes of a running member, and returns those. `choice` is a random
+/// number.
 pub(super) fn corrupt_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> Outcome<Writes> {
     let size = view.page_size() as usize;
     let free = bolt::free_pages(view)?;
@@ -128,7 +130,8 @@ pub(super) fn corrupt_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> 
     Ok(marks.iter().filter(|mark| mark.end / size == page).map(|mark| mark.write).collect())
 }
 
-/// Makes a data directory for the local member of `cluster` from a snapshot, as `etcdutl snapshot restore` does.
+/// Makes a data directory for the local member of `cluster` from a snapshot, as
+/// `etcdutl snapshot restore` does.
 pub(crate) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) -> Outcome<MemDisk> {
     let disk = MemDisk::new();
     let index = cluster.members().len() as u64;

@@ -1,5 +1,6 @@
-//! The clients of a run with mistakes. Each write has a key of its own and a mark in its value, so the simulator can tell of
-//! any store or file which writes it holds, whatever history it comes from.
+//! The clients of a run with mistakes. Each write has a key of its own and a mark in its value, so
+//! the simulator can tell of any store or file which writes it holds, whatever history it comes
+//! from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +86,8 @@ pub(super) fn rows(process: &Process) -> Option<Vec<Row>> {
 pub(super) struct Acknowledgements {
     /// The node that each write was sent to, and its incarnation.
     asked: BTreeMap<u64, (usize, u64)>,
-    /// The revision of each acknowledged write, and the write before it if the member could read that.
+    /// The revision of each acknowledged write, and the write before it if the member could read
+    /// that.
     acknowledged: BTreeMap<u64, (i64, Option<u64>)>,
 }
 
@@ -102,7 +104,8 @@ impl Acknowledgements {
         self.acknowledged.contains_key(&write)
     }
 
-    /// Whether a store has an acknowledged write in another place than its client was told, so that it mixes two histories.
+    /// Whether a store has an acknowledged write in another place than its client was told, so that
+    /// it mixes two histories.
     pub(super) fn is_mixed(&self, rows: &[Row]) -> bool {
         rows.iter().enumerate().any(|(place, row)| {
             let Some((revision, before)) = self.acknowledged.get(&row.write) else { return false };

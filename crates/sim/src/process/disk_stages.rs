@@ -30,7 +30,8 @@ impl Process {
         self.log.log.snapshot_index()
     }
 
-    /// If there are more WAL segments or snapshots than the member keeps: the index in the name of the first file beyond the limit.
+    /// If there are more WAL segments or snapshots than the member keeps: the index in the name of
+    /// the first file beyond the limit.
     pub(crate) fn surplus_files_since(&self) -> Option<u64> {
         let first_surplus = |dir: &Path, suffix: &str| {
             let names = self.disk.list(dir).expect("the folder can be listed");
@@ -120,7 +121,8 @@ impl Process {
                     Input::Committed(self.committer.commit(batch).map_err(disk_error)?)
                 }
                 CommitInput::Defragment => {
-                    // Even a small database takes several steps, with commits and faults between them.
+                    // Even a small database takes several steps, with commits and faults between
+                    // them.
                     match self.committer.defrag_step(self.committer.view().size() as usize / 64) {
                         Ok(DefragProgress::Finished(done)) => Input::Defragmented(Ok(done)),
                         Err(err) => Input::Defragmented(Err(err.to_string())),

@@ -10,7 +10,8 @@ use replica::invariants::{Directory, Finding, check_directory, check_rows_from};
 use super::Process;
 use crate::observer::Observer;
 
-/// The rows of a database that were checked already. Reading all rows after each commit would nearly double the time of a run.
+/// The rows of a database that were checked already. Reading all rows after each commit would
+/// nearly double the time of a run.
 #[derive(Debug, Default)]
 pub(super) struct CheckedRows {
     /// The last key of bucket `key`. A commit adds rows only after it.
@@ -54,7 +55,8 @@ impl CheckedRows {
     }
 }
 
-/// Checks the files that a start finds. It reads a copy, because the disk counts the reads that fail.
+/// Checks the files that a start finds. It reads a copy, because the disk counts the reads that
+/// fail.
 pub(super) fn in_directory(disk: &MemDisk, snap_dir: &Path, wal_dir: &Path) -> Vec<Finding> {
     let disk = &disk.crashed_with(Survival::All, |_| 0);
     let Ok(file) = bolt::open_read_only(disk, &snap_dir.join("db")) else { return Vec::new() };

@@ -87,7 +87,8 @@ impl Layer for Guard {
 }
 
 impl Process {
-    /// Gives the process its settings. With `looks_full` its disk shows no free space, but still takes writes.
+    /// Gives the process its settings. With `looks_full` its disk shows no free space, but still
+    /// takes writes.
     pub fn configure_space(&mut self, settings: &apply::Settings, looks_full: bool) {
         self.inputs.push_back(Input::Reconfigure(settings.clone()));
         self.looks_full = looks_full;
@@ -136,7 +137,8 @@ impl Process {
         self.waiting_writes.iter().any(|write| write.stage == stage)
     }
 
-    /// Whether the database of a snapshot is refused for its size. Without the setting, the full disk is left to end the process.
+    /// Whether the database of a snapshot is refused for its size. Without the setting, the full
+    /// disk is left to end the process.
     pub(crate) fn refuses_database(&self, bytes: usize) -> bool {
         self.guard.lock().is_some() && !self.has_free_space(bytes as u64)
     }

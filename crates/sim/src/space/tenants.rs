@@ -178,7 +178,8 @@ impl Tenants {
         self.submit(world, node, Request::RequestTxn(txn), None, denied);
     }
 
-    /// Creates several keys at once, or stores one value several times. Together they must get no more than one could take.
+    /// Creates several keys at once, or stores one value several times. Together they must get no
+    /// more than one could take.
     fn burst(&mut self, world: &mut World, node: usize, key: &str) {
         let Some(reader) = reader_of(world, node) else { return };
         let sizes: BTreeMap<String, u64> = stored(&reader).into_iter().collect();

@@ -152,7 +152,8 @@ impl Run<'_> {
                 let shown = if disk.volume.is_hidden { 1 << 40 } else { capacity };
                 place.disk.set_capacity(Some(capacity));
                 place.disk.show_capacity(Some(shown));
-                // Restarts would let the control run serve although it has lost its quorum for a while.
+                // Restarts would let the control run serve although it has lost its quorum for a
+                // while.
                 place.is_gone |= is_control && place.incarnation > 0 && place.process.is_none();
             }
             if self.world.now >= self.slots_taken_at + super::STEP {
@@ -183,8 +184,8 @@ impl Run<'_> {
         }
     }
 
-    /// Runs the control run. A member that has kept disk space from the other application does not count,
-    /// because its scenario was another one.
+    /// Runs the control run. A member that has kept disk space from the other application does not
+    /// count, because its scenario was another one.
     fn serves_to_the_end(&mut self, scenario: &Story) -> bool {
         if self.follow(&scenario.deeds, false) > 0 || self.follow(&scenario.spare, false) > 0 {
             return false;
@@ -194,8 +195,8 @@ impl Run<'_> {
         self.is_quorum(running.filter(|node| !self.disks[*node].has_refused).count())
     }
 
-    /// Returns how many puts have failed. The control run ends at the first, and each run at one that gets
-    /// no response.
+    /// Returns how many puts have failed. The control run ends at the first, and each run at one
+    /// that gets no response.
     fn follow(&mut self, deeds: &[Operation], must_serve: bool) -> u64 {
         let mut failures = 0;
         for operation in deeds {

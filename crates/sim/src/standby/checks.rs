@@ -45,12 +45,14 @@ impl World {
         self.nodes[node].process.as_ref().is_some_and(|it| it.applier.applied_index() >= committed)
     }
 
-    /// Whether the keys, users and roles of a node are no older than this on its own clock, which may be slow by a twentieth.
+    /// Whether the keys, users and roles of a node are no older than this on its own clock, which
+    /// may be slow by a twentieth.
     fn is_within(&self, node: usize, age: Duration) -> bool {
         self.has_all_before(node, self.now.saturating_sub((age + age / 16).as_nanos() as u64))
     }
 
-    /// Whether a node is neither in the cluster that the clients were last told to use, nor in one that takes over from that.
+    /// Whether a node is neither in the cluster that the clients were last told to use, nor in one
+    /// that takes over from that.
     fn is_astray(&self, node: usize) -> bool {
         let own = self.cluster_of(node);
         let told = self.two_sites.told.as_ref();
@@ -76,7 +78,8 @@ impl World {
             && !self.reachable(node).into_iter().any(can_tell)
     }
 
-    /// Checks that a standby does not understate its lag, keep a silent leader or raise NOSPACE, and that a removed voter has not come back by itself.
+    /// Checks that a standby does not understate its lag, keep a silent leader or raise NOSPACE,
+    /// and that a removed voter has not come back by itself.
     pub(super) fn check_member(&mut self, node: usize) {
         let now = self.clock(node);
         let silence = self.plan.settings.timeouts().lookout().silence.as_nanos() as u64;
@@ -163,7 +166,8 @@ impl World {
         (1..voters.len()).contains(&given)
     }
 
-    /// Checks that these nodes are in one cluster, and that those with the same entries list the same members.
+    /// Checks that these nodes are in one cluster, and that those with the same entries list the
+    /// same members.
     pub(super) fn check_lists(&mut self, when: &str, nodes: &[usize]) {
         let state = |node: usize| {
             let applier = &self.nodes[node].process.as_ref()?.applier;
@@ -197,7 +201,8 @@ impl World {
         });
     }
 
-    /// Checks that a command has named all that is lost if the member with this report accepts the plan.
+    /// Checks that a command has named all that is lost if the member with this report accepts the
+    /// plan.
     pub(super) fn check_offer(&mut self, plan: &Plan, report: &Report, named: &[takeover::Loss]) {
         use takeover::Loss::{After, Answers, LeftOut, Newer};
         let kept = plan.kept_revision;
@@ -225,8 +230,8 @@ impl World {
         self.require(is_best, || format!("{} is not the most recent standby", plan.source_name()));
     }
 
-    /// Checks that a source reaches no member that it leaves behind, and that a follower gives up newer data only for a cluster that has a
-    /// majority without it.
+    /// Checks that a source reaches no member that it leaves behind, and that a follower gives up
+    /// newer data only for a cluster that has a majority without it.
     pub(super) fn check_acceptance(&mut self, node: usize, plan: &Plan) {
         let Some(process) = &self.nodes[node].process else { return };
         if process.id == plan.source {
@@ -266,8 +271,9 @@ impl World {
         });
     }
 
-    /// Checks that a member which starts in a new cluster has kept its old files. If it is the source, the new cluster gets its records
-    /// from those of the old one, and must begin with all that the plan has promised to keep.
+    /// Checks that a member which starts in a new cluster has kept its old files. If it is the
+    /// source, the new cluster gets its records from those of the old one, and must begin with all
+    /// that the plan has promised to keep.
     pub(super) fn check_takeover(&mut self, node: usize, process: &Process, plan: &Plan) {
         let disk = &self.nodes[node].disk;
         let aside = StandbyFiles(self.nodes[node].files()).aside(plan);

@@ -24,7 +24,8 @@ pub(super) struct Flags {
     pub(super) without: Vec<String>,
 }
 
-/// One run of `standby takeover`. It is taken step by step, so that it can be interrupted, suspended, and run beside another.
+/// One run of `standby takeover`. It is taken step by step, so that it can be interrupted,
+/// suspended, and run beside another.
 #[derive(Debug, Default)]
 pub(super) struct Command {
     flags: Flags,
@@ -157,7 +158,8 @@ impl World {
         for _ in 0..steps {
             let (view, since) = self.view(&plan.participants(&survey));
             match plan.next_step(&survey, &view) {
-                // As in etcd, the last of two voters may forget the removal of the other if its power fails.
+                // As in etcd, the last of two voters may forget the removal of the other if its
+                // power fails.
                 Ok(Some(relocation::Step::Remove(_)))
                     if self.is_hostile && plan.staying.len() == 1 =>
                 {

@@ -10,12 +10,14 @@ use crate::plan::SECOND;
 use crate::space::{FREED_WITHIN, QUOTA};
 
 impl Run<'_> {
-    /// Whether a standby has a lower `--max-learners`. The end of any faults would correct that before a command has met it.
+    /// Whether a standby has a lower `--max-learners`. The end of any faults would correct that
+    /// before a command has met it.
     fn has_short_list(&self) -> bool {
         self.world.nodes.iter().any(|node| node.host.max_learners.is_some())
     }
 
-    /// Lets voters and standbys lose data among the other faults. They must heal without the operator.
+    /// Lets voters and standbys lose data among the other faults. They must heal without the
+    /// operator.
     pub(super) fn heal_beside_standbys(&mut self) {
         let plan = &self.world.plan;
         if plan.heals() && plan.members > 1 && !self.has_short_list() && self.rng.chance(600_000) {

@@ -44,7 +44,8 @@ pub(crate) struct Role {
     /// When the last read began that has succeeded.
     read_at: Option<Duration>,
     read_due: Duration,
-    /// The turns since the last message in which it was a standby, and its consensus stage was idle.
+    /// The turns since the last message in which it was a standby, and its consensus stage was
+    /// idle.
     pub(super) silent_turns: u64,
     /// The plan that it is busy with.
     pub(super) offer: Option<(Plan, Decision)>,

@@ -1,4 +1,5 @@
-//! What the operator does to machines and members. Without faults, the advice of the commands must lead to a working cluster.
+//! What the operator does to machines and members. Without faults, the advice of the commands must
+//! lead to a working cluster.
 
 use std::mem;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::mistakes::member_at;
 use crate::plan::{MS, SECOND};
 use crate::world::{Action, World};
 
-/// How long something is tried without faults before the run counts as stuck. A stage that was stalled may take half a minute to go on.
+/// How long something is tried without faults before the run counts as stuck. A stage that was
+/// stalled may take half a minute to go on.
 const INSIST_FOR: u64 = 90 * SECOND;
 /// How long a member that has lost data may take to recover before the operator gives it up.
 const RECOVERY_TIMEOUT: u64 = 3 * SECOND;
@@ -30,7 +32,8 @@ impl World {
         Some((leader, member_at(cluster, node).map(|member| member.id)))
     }
 
-    /// Whether the member at a node has started in the cluster in focus, has caught up once, and has the leader's members.
+    /// Whether the member at a node has started in the cluster in focus, has caught up once, and
+    /// has the leader's members.
     pub(super) fn is_in_order(&self, node: usize) -> bool {
         let leader = self.leader().and_then(|leader| self.nodes[leader].process.as_ref());
         let (Some(leader), Some((role, process))) = (leader, self.nodes[node].role()) else {
@@ -46,7 +49,8 @@ impl World {
             && own.removed().eq(right.removed())
     }
 
-    /// Returns whether the leader lists no member at a node. Otherwise asks it to remove that member.
+    /// Returns whether the leader lists no member at a node. Otherwise asks it to remove that
+    /// member.
     fn try_removal(&mut self, node: usize) -> bool {
         let Some((leader, listed)) = self.listed(node) else { return false };
         if let Some(id) = listed {
@@ -121,7 +125,8 @@ impl Run<'_> {
         world.after(world.plan.weights.interval / 2, Action::Fault);
     }
 
-    /// Removes the members that are stopped, or have lost data and do not recover. Adds those of them anew that are endpoints.
+    /// Removes the members that are stopped, or have lost data and do not recover. Adds those of
+    /// them anew that are endpoints.
     pub(super) fn enlist(&mut self) {
         self.world.stop_strays();
         self.world.wait_for(RECOVERY_TIMEOUT, |world| {

@@ -1,4 +1,5 @@
-//! What the flags and the data directory of a node decide at the start of its process, and at its end.
+//! What the flags and the data directory of a node decide at the start of its process, and at its
+//! end.
 
 use replica::boot::accepts_learners;
 use replica::heal::Start;

@@ -1,4 +1,5 @@
-//! What happens to the two sites. Each part begins among faults and mistakes, and is finished without them.
+//! What happens to the two sites. Each part begins among faults and mistakes, and is finished
+//! without them.
 
 use std::ops::Range;
 
@@ -101,7 +102,8 @@ impl Run<'_> {
         *self.rng.pick(&self.flags.endpoints)
     }
 
-    /// Restarts a node with its earlier data directory, if it has one and `keeps_earlier` is set, or else with an empty one.
+    /// Restarts a node with its earlier data directory, if it has one and `keeps_earlier` is set,
+    /// or else with an empty one.
     fn lose_directory(&mut self, node: usize, keeps_earlier: bool) {
         let world = &mut *self.world;
         let loss = match world.nodes[node].host.earlier.take() {
@@ -285,7 +287,8 @@ impl Run<'_> {
         }
     }
 
-    /// Lets all nodes return with the flags that they have had. One may have lost its directory, unless the quorum needs it.
+    /// Lets all nodes return with the flags that they have had. One may have lost its directory,
+    /// unless the quorum needs it.
     fn restart_all_nodes(&mut self) {
         self.resume_faults();
         let victim = self.rng.below(self.world.nodes.len() as u64) as usize;

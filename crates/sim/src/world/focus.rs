@@ -1,7 +1,8 @@
 //! Lets one simulation check several clusters. Each failover creates a new one.
 //!
-//! Each cluster has its own [`Observer`], and the clients have their own [`ClusterView`] of it. Those of the cluster *in focus* are in the
-//! world's fields, so the checks are written as if there were no other. Each action first puts the cluster of its node in focus.
+//! Each cluster has its own [`Observer`], and the clients have their own [`ClusterView`] of it.
+//! Those of the cluster *in focus* are in the world's fields, so the checks are written as if there
+//! were no other. Each action first puts the cluster of its node in focus.
 
 use std::mem;
 
@@ -53,7 +54,8 @@ impl World {
         self.focus(self.cluster_of(node));
     }
 
-    /// Chooses the cluster that a client turns to. Clients do not keep to the endpoints that they were given.
+    /// Chooses the cluster that a client turns to. Clients do not keep to the endpoints that they
+    /// were given.
     pub(crate) fn focus_on_any(&mut self) {
         let running = if self.has_standbys() { self.running() } else { Vec::new() };
         if !running.is_empty() {

@@ -150,7 +150,8 @@ impl World {
         }
     }
 
-    /// Starts a process, or schedules another attempt. Returns whether the start failed although the disk worked.
+    /// Starts a process, or schedules another attempt. Returns whether the start failed although
+    /// the disk worked.
     pub(crate) fn start_process(&mut self, node: usize, start: &Start) -> bool {
         let is_forced = match self.has_mistakes() {
             true => self.read_flags(node, start),

@@ -85,7 +85,8 @@ impl World {
         self.after_step(node, out, result);
     }
 
-    /// Makes the apply stage busy with the entries that wait for it, if they take time. Returns whether they do.
+    /// Makes the apply stage busy with the entries that wait for it, if they take time. Returns
+    /// whether they do.
     fn begin_applying(&mut self, node: usize) -> bool {
         let place = &mut self.nodes[node];
         if !self.is_hostile || self.plan.apply_time + place.applying.extra == 0 {

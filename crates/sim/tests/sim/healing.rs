@@ -1,4 +1,5 @@
-//! Runs some seeds with self-healing, and shows that the checks catch members that return without it.
+//! Runs some seeds with self-healing, and shows that the checks catch members that return without
+//! it.
 
 use sim::plan::{Plan, SECOND};
 use sim::rng::Rng;

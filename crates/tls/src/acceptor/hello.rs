@@ -1,7 +1,8 @@
 //! Reads the `ClientHello`, even if rustls rejects its server name (SNI).
 //!
-//! Go's server accepts any bytes as the server name, and clients send `host:port`, the name of a Unix socket, or a host
-//! name such as `node.1`. rustls ends the handshake unless the name is a DNS name or an address, and has no option for this.
+//! Go's server accepts any bytes as the server name, and clients send `host:port`, the name of a
+//! Unix socket, or a host name such as `node.1`. rustls ends the handshake unless the name is a DNS
+//! name or an address, and has no option for this.
 //!
 //! The server name is not used here, so such a `ClientHello` is given to rustls again, with the
 //! type of the name's extension swapped for one that rustls ignores. [`super::transcript`] swaps it

@@ -79,7 +79,8 @@ pub(super) async fn check(
     Err(format!("tls: \"{from}\" does not match any of DNSNames [{names}]{why}"))
 }
 
-/// Whether `found` is among the certificate's names. As in etcd, an asterisk matches any number of labels here.
+/// Whether `found` is among the certificate's names. As in etcd, an asterisk matches any number of
+/// labels here.
 fn is_named(names: &[String], found: &str) -> bool {
     names.iter().any(|name| match name.strip_prefix('*') {
         Some(domain) if domain.starts_with('.') => found.ends_with(domain),

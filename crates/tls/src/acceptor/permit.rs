@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 thread_local! {
-    /// The handshake that holds the only permit may compute. It keeps the permit until the runtime has polled its
-    /// sockets again.
+    /// The handshake that holds the only permit may compute. It keeps the permit until the runtime
+    /// has polled its sockets again.
     static PERMIT: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
@@ -32,7 +32,8 @@ impl Wake for WakeSignal {
     }
 }
 
-/// Runs `future`. Each poll waits for the thread's permit, and the future is polled again only after it was woken.
+/// Runs `future`. Each poll waits for the thread's permit, and the future is polled again only
+/// after it was woken.
 pub(super) async fn run<T>(mut future: Pin<Box<impl Future<Output = T>>>) -> T {
     let bell = Arc::new(WakeSignal::default());
     let waker = Waker::from(Arc::clone(&bell));

@@ -127,7 +127,8 @@ fn a_broken_file_replaces_nothing() {
     folder.write("server.crt", cert);
     assert!(running.is_served());
     folder.write("server.key", key);
-    // The existing client would resume its session, so the new certificate is checked with a new client.
+    // The existing client would resume its session, so the new certificate is checked with a new
+    // client.
     side(folder, "client", &params("client", &[]), &authority, &authority);
     let text = running.meet().1;
     assert!(

@@ -1,4 +1,5 @@
-//! Keys, certificates and server names in the forms that other tools produce. Most of these tests need `openssl`.
+//! Keys, certificates and server names in the forms that other tools produce. Most of these tests
+//! need `openssl`.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -159,7 +160,8 @@ fn a_server_accepts_any_name_and_still_verifies_the_client() {
             name
         })
     };
-    // With X448 first, the server asks for a second hello. The long protocol name makes a hello of several records.
+    // With X448 first, the server asks for a second hello. The long protocol name makes a hello of
+    // several records.
     let split = format!("-max_send_frag 512 -alpn {0},{0},{0}", "a".repeat(200));
     for way in ["-tls1_3", "-tls1_2", "-groups X448:X25519", &split] {
         for name in ODD_NAMES.into_iter().chain(["127.0.0.1"]) {

@@ -1,4 +1,5 @@
-//! Handshakes between clients and servers over the loopback address, with certificates made in the test.
+//! Handshakes between clients and servers over the loopback address, with certificates made in the
+//! test.
 
 mod expiry;
 mod files;

@@ -198,7 +198,8 @@ fn versions_and_suites_must_meet() {
     assert_eq!(seen.client_text(), "remote error: tls: handshake failure");
 }
 
-/// A client may send any number of CA certificates, but the search does not follow them without limit.
+/// A client may send any number of CA certificates, but the search does not follow them without
+/// limit.
 #[test]
 fn an_overlong_certificate_chain_is_refused() {
     let folder = Folder::new();

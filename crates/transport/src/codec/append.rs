@@ -6,8 +6,8 @@
 //! 02 | length u64 | Message                                   any other MsgApp, or a link heartbeat with a context
 //! ```
 //!
-//! Both ends remember the term and the last index of the previous message. A message that continues there, in the
-//! leader's own term, is sent without them.
+//! Both ends remember the term and the last index of the previous message. A message that continues
+//! there, in the leader's own term, is sent without them.
 
 use raft::{Entry, Message, MessageType};
 

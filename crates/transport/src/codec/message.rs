@@ -1,4 +1,5 @@
-//! The format of the stream `message`, and of the message before a database: a length, then the message.
+//! The format of the stream `message`, and of the message before a database: a length, then the
+//! message.
 
 use bytes::Bytes;
 use raft::Message;
@@ -47,14 +48,15 @@ impl MessageDecoder {
     /// The next message; `None` while it is not complete.
     ///
     /// # Errors
-    /// [`CodecError::LimitExceeded`], [`CodecError::Malformed`]. The stream can't be decoded any further then.
+    /// [`CodecError::LimitExceeded`], [`CodecError::Malformed`]. The stream can't be decoded any
+    /// further then.
     pub fn next_message(&mut self) -> Result<Option<Message>, CodecError> {
         let Some(bytes) = self.arrived.sized(self.bytes_max)? else { return Ok(None) };
         Ok(Some(Message::decode(bytes)?))
     }
 
-    /// Whether neither a length nor a message has been received in part. If the bytes end here, Go reports `EOF`, and
-    /// otherwise `unexpected EOF`.
+    /// Whether neither a length nor a message has been received in part. If the bytes end here, Go
+    /// reports `EOF`, and otherwise `unexpected EOF`.
     #[must_use]
     pub fn is_between(&self) -> bool {
         matches!(self.arrived.0.len(), 0 | 8)

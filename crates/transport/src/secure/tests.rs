@@ -41,8 +41,8 @@ fn issue(
     }
 }
 
-/// Connects `client` to `server` at `host`, and sends a few bytes each way. Returns the results of the server and of
-/// the client.
+/// Connects `client` to `server` at `host`, and sends a few bytes each way. Returns the results of
+/// the server and of the client.
 fn exchange(server: &Tls, client: &Tls, host: &str) -> (io::Result<()>, io::Result<()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {

@@ -33,7 +33,8 @@ pub(crate) const OFFSET: HeaderName = HeaderName::from_static("x-snapshot-offset
 /// log meanwhile.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the receiver keeps a partial file. The sender may notice a broken connection much later than the receiver.
+/// How long the receiver keeps a partial file. The sender may notice a broken connection much later
+/// than the receiver.
 pub(super) const KEEP_TIME: Duration = Duration::from_secs(120);
 
 /// Identifies the sending of one snapshot, over any number of connections.
@@ -53,8 +54,8 @@ pub(crate) enum TransferState {
     At(u64),
 }
 
-/// The transfer that the receiver began last. No other can be resumed, so at most one partial file waits on the disk.
-/// Files that the methods return are the caller's to continue or to remove.
+/// The transfer that the receiver began last. No other can be resumed, so at most one partial file
+/// waits on the disk. Files that the methods return are the caller's to continue or to remove.
 #[derive(Default)]
 pub(crate) struct Latest(Mutex<Slot>);
 
@@ -96,7 +97,8 @@ impl Latest {
         self.0.lock().transfer.take_if(|latest| Some(*latest) == transfer);
     }
 
-    /// Keeps the file of a transfer whose connection broke, or returns it if the transfer can't be resumed.
+    /// Keeps the file of a transfer whose connection broke, or returns it if the transfer can't be
+    /// resumed.
     pub(super) fn park(&self, transfer: Option<Transfer>, partial: Partial) -> Option<Partial> {
         let mut slot = self.0.lock();
         if transfer.is_none() || slot.transfer != transfer || slot.parked.is_some() {

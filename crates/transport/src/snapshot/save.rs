@@ -164,8 +164,8 @@ impl Partial {
         Ok(())
     }
 
-    /// Checks that the file is whole, and begins with the meta page of a database. DIFF(etcd): etcd accepts any file, and
-    /// stops when it can't open it.
+    /// Checks that the file is whole, and begins with the meta page of a database. DIFF(etcd): etcd
+    /// accepts any file, and stops when it can't open it.
     fn check(&self) -> Result<(), SaveError> {
         if self.head.get(DATABASE_HEAD - DATABASE_MAGIC.len()..) != Some(&DATABASE_MAGIC) {
             return Err(SaveError::Invalid);

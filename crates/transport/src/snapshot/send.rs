@@ -43,13 +43,14 @@ impl std::fmt::Debug for OutSnapshot {
     }
 }
 
-/// The database of a snapshot that can be read from any position, so that a transfer can be resumed.
+/// The database of a snapshot that can be read from any position, so that a transfer can be
+/// resumed.
 pub trait SnapshotDb: Send + 'static {
     /// The size in bytes.
     fn size(&self) -> u64;
 
-    /// Reads at `offset`, on a thread that may block; returns how many bytes, 0 only at the end. All calls must read the
-    /// same state of the database.
+    /// Reads at `offset`, on a thread that may block; returns how many bytes, 0 only at the end.
+    /// All calls must read the same state of the database.
     ///
     /// # Errors
     /// If the disk fails; the snapshot is then aborted.
@@ -87,8 +88,8 @@ impl Outgoing {
         }
     }
 
-    /// Passes on the message and then the database from `offset` on, until its end or until the channel is closed. Returns
-    /// the snapshot for another attempt, unless it can't be read.
+    /// Passes on the message and then the database from `offset` on, until its end or until the
+    /// channel is closed. Returns the snapshot for another attempt, unless it can't be read.
     fn read_chunks(
         mut self,
         mut offset: u64,
@@ -177,7 +178,8 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus 
     }
 }
 
-/// Posts the snapshot, and after each broken connection the rest of it, for as long as that makes progress.
+/// Posts the snapshot, and after each broken connection the rest of it, for as long as that makes
+/// progress.
 async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), PostError> {
     let transfer = snapshot.transfer();
     let mut offset = None;
@@ -194,7 +196,8 @@ async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), Post
         let may_have_part = match err {
             PostError::Refused(_) => false,
             PostError::Unsent(_) => offset.is_some(),
-            // A proxy reports a broken connection with a status, and so does a receiver that has waited too long.
+            // A proxy reports a broken connection with a status, and so does a receiver that has
+            // waited too long.
             PostError::Io(_) | PostError::Status { .. } => true,
         };
         if !may_have_part {

@@ -11,8 +11,8 @@ use tracing::warn;
 /// The maximum number of threads that read and write databases, one for each transfer.
 const DISK_THREADS_MAX: usize = 64;
 
-/// The runtime of the transfers. Its threads have the usual priority, because the receiver's clients wait for a transfer,
-/// and all writes do if the quorum needs the receiver.
+/// The runtime of the transfers. Its threads have the usual priority, because the receiver's
+/// clients wait for a transfer, and all writes do if the quorum needs the receiver.
 pub(crate) struct SnapshotThread {
     handle: Handle,
     /// The thread ends when this is dropped.
@@ -31,7 +31,8 @@ impl SnapshotThread {
         let (running, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("snapshots".to_owned()).spawn(move || {
             let _ = runtime.block_on(stopped);
-            // Does not wait for threads that read or write databases, because they may be waiting for a disk.
+            // Does not wait for threads that read or write databases, because they may be waiting
+            // for a disk.
             runtime.shutdown_background();
         })?;
         Ok(Self { handle, running, thread })

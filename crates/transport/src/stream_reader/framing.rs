@@ -67,13 +67,14 @@ impl Framing {
         Self::Gap { expected, size: 0, len: 0 }
     }
 
-    /// Whether the body is complete. Trailers are never read, because the connection carries nothing after the body.
+    /// Whether the body is complete. Trailers are never read, because the connection carries
+    /// nothing after the body.
     pub(super) fn is_ended(self) -> bool {
         self == Self::ENDED
     }
 
-    /// Takes `bytes` up to the end of their first run of data, and returns where that run is. It is empty if all bytes are
-    /// taken without data, or if the body has ended.
+    /// Takes `bytes` up to the end of their first run of data, and returns where that run is. It is
+    /// empty if all bytes are taken without data, or if the body has ended.
     pub(super) fn next_data(&mut self, bytes: &[u8]) -> io::Result<Range<usize>> {
         let mut start = 0;
         while let (Self::Gap { expected, size, len }, Some(&byte)) = (*self, bytes.get(start)) {

@@ -134,7 +134,8 @@ struct Input {
     unread: Range<usize>,
     timeout: Duration,
     checks: Grid,
-    /// Reads never move it. It fires at the points of `checks`, when the thread wakes anyway, and at the end of the timeout.
+    /// Reads never move it. It fires at the points of `checks`, when the thread wakes anyway, and
+    /// at the end of the timeout.
     timer: Pin<Box<Sleep>>,
 }
 
@@ -143,10 +144,11 @@ impl Input {
         &self.buffer[self.unread.clone()]
     }
 
-    /// Reads more bytes after the unread ones, and returns their number. The timeout counts from `begun`.
+    /// Reads more bytes after the unread ones, and returns their number. The timeout counts from
+    /// `begun`.
     ///
-    /// After a read that does not fill the buffer, tokio waits for the socket's next event without another system call. That
-    /// holds under TLS too.
+    /// After a read that does not fill the buffer, tokio waits for the socket's next event without
+    /// another system call. That holds under TLS too.
     async fn read(&mut self, begun: Instant) -> io::Result<usize> {
         if self.unread.end == self.buffer.len() {
             self.buffer.resize(BUFFER_BYTES_MAX.min(2 * self.buffer.len()), 0);
@@ -183,7 +185,8 @@ mod tests {
     const LONG: Duration = Duration::from_secs(3600);
     const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
 
-    /// Requests a response that arrives in reads of at most `step` bytes. The connection is closed after it if `ends` is set.
+    /// Requests a response that arrives in reads of at most `step` bytes. The connection is closed
+    /// after it if `ends` is set.
     async fn request(
         bytes: &str,
         step: usize,

@@ -112,7 +112,8 @@ impl Wire {
         }
     }
 
-    /// Adds the owner's introduction if it has changed. It travels in a link heartbeat, which etcd drops unread.
+    /// Adds the owner's introduction if it has changed. It travels in a link heartbeat, which etcd
+    /// drops unread.
     pub(super) fn introduce(&mut self, context: Bytes) {
         if context != self.introduction {
             self.introduction = context.clone();

@@ -1,4 +1,5 @@
-//! Decodes streams that etcd 3.7.3 and 3.5.1 sent to a member of this project, captured with `cargo xtask peers`.
+//! Decodes streams that etcd 3.7.3 and 3.5.1 sent to a member of this project, captured with
+//! `cargo xtask peers`.
 
 use raft::{Message, MessageType, Snapshot};
 use transport::codec::{AppendDecoder, AppendEncoder, MessageDecoder, MessageEncoder};
@@ -113,7 +114,8 @@ fn message(captured: &str) -> Message {
     decoder.next_message().expect("a message").expect("a whole one")
 }
 
-/// Checks that each message continues the previous one, and that no commit index exceeds the entries that were sent.
+/// Checks that each message continues the previous one, and that no commit index exceeds the
+/// entries that were sent.
 fn check_appends(messages: &[Message], ours: u64, etcd: u64) {
     let mut last = messages[0].index;
     for message in messages {

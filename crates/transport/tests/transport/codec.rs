@@ -1,5 +1,5 @@
-//! Tests of the stream formats: messages are read back however the bytes are cut, the encoding equals etcd's where that
-//! is known, and no input makes a decoder panic or take much memory.
+//! Tests of the stream formats: messages are read back however the bytes are cut, the encoding
+//! equals etcd's where that is known, and no input makes a decoder panic or take much memory.
 
 use bytes::Bytes;
 use proptest::collection::vec;

@@ -271,8 +271,8 @@ fn a_silent_stream_is_given_up_and_asked_for_again() {
 
 #[test]
 fn a_stream_of_garbage_is_given_up_and_asked_for_again() {
-    // An unknown message type; bytes that are an unknown type on one stream and a length of 2^63 on the other; and a
-    // body that is not chunked.
+    // An unknown message type; bytes that are an unknown type on one stream and a length of 2^63 on
+    // the other; and a body that is not chunked.
     for stream in [b"1\r\n\x09\r\n".as_slice(), b"9\r\n\x80\0\0\0\0\0\0\0\0\r\n", b"junk"] {
         let fake = Fake::start(stream);
         let one = Node::start(1);
@@ -282,7 +282,8 @@ fn a_stream_of_garbage_is_given_up_and_asked_for_again() {
     }
 }
 
-/// Reads a request that posts a message, and returns the message; `None` for any other request and at the end.
+/// Reads a request that posts a message, and returns the message; `None` for any other request and
+/// at the end.
 fn read_post(connection: &mut TcpStream) -> Option<Message> {
     let mut request = Vec::new();
     let mut part = [0; 2048];

@@ -1,4 +1,5 @@
-//! The rates and latencies of the last minutes, and which members run quorate, from the members' `/metrics`.
+//! The rates and latencies of the last minutes, and which members run quorate, from the members'
+//! `/metrics`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -108,7 +109,8 @@ fn per_second(before: &Readings, now: &Readings, time: Duration) -> Option<Rates
 }
 
 impl Point {
-    /// A read is served by one member, so reads are added up. A write is applied by all, so it counts once.
+    /// A read is served by one member, so reads are added up. A write is applied by all, so it
+    /// counts once.
     fn new(time: i64, members: &[Rates]) -> Self {
         let each = |name| members.iter().filter_map(move |rates| rates.get(name).copied());
         let sum = |name| each(name).reduce(|a, b| a + b);

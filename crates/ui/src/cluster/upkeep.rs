@@ -1,4 +1,5 @@
-//! The three steps that free space: compacting, defragmenting a member, and disarming the alarm `NOSPACE`.
+//! The three steps that free space: compacting, defragmenting a member, and disarming the alarm
+//! `NOSPACE`.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Executes a previewed plan, and reports its progress.
 //!
-//! A large folder takes many transactions. So the whole plan is checked first, and a change that was made between the
-//! preview and the start leaves the folder untouched instead of half done.
+//! A large folder takes many transactions. So the whole plan is checked first, and a change that
+//! was made between the preview and the start leaves the folder untouched instead of half done.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

@@ -26,7 +26,8 @@ pub(super) async fn commit(
     let mut txn = client.txn();
     let mut writes = false;
     if let Some(span) = &batch.span {
-        // This fails for a key that was changed or created after the preview, but not for a deleted one.
+        // This fails for a key that was changed or created after the preview, but not for a deleted
+        // one.
         let is_old = Compare::mod_revision(span.start.clone(), Comparison::Less, plan.revision + 1);
         let keys = Get::new(span.start.clone()).range(span.range_end()).keys_only();
         let limit = i64::try_from(batch.items.len() + NAMED_MAX).unwrap_or(i64::MAX);

@@ -1,4 +1,5 @@
-//! Goes through the keys of a plan in batches that fit into a transaction, and finds the action for each.
+//! Goes through the keys of a plan in batches that fit into a transaction, and finds the action for
+//! each.
 
 use std::collections::VecDeque;
 
@@ -9,13 +10,16 @@ use super::plan::{Action, Operation, Plan};
 use crate::error::Result;
 use crate::store::{Fields, Scan, Span, Store};
 
-/// A transaction may have 128 comparisons and 128 operations. A renamed key takes two of each, and the span one more.
+/// A transaction may have 128 comparisons and 128 operations. A renamed key takes two of each, and
+/// the span one more.
 const BATCH_KEYS: usize = 63;
-/// A deletion takes one comparison and one operation, but the member reads each value for the comparison.
+/// A deletion takes one comparison and one operation, but the member reads each value for the
+/// comparison.
 const DELETE_BATCH_KEYS: usize = 256;
 /// Below the 1.5 MiB that a member accepts by default.
 const BATCH_BYTES: usize = 1 << 20;
-/// After the first batch, the source is read ahead up to this many keys or bytes, since each read opens a stream.
+/// After the first batch, the source is read ahead up to this many keys or bytes, since each read
+/// opens a stream.
 const AHEAD_KEYS: usize = 4096;
 const AHEAD_BYTES: usize = 4 << 20;
 
@@ -81,7 +85,8 @@ impl<'a> Walk<'a> {
         let mut bytes = 0;
         while let Some(source) = self.ahead.pop_front() {
             let target = self.plan.target_of(&source.key);
-            // A key appears in a comparison, in an operation, and in the read after a failed comparison.
+            // A key appears in a comparison, in an operation, and in the read after a failed
+            // comparison.
             bytes +=
                 source.value.len() + 3 * (source.key.len() + target.as_ref().map_or(0, Bytes::len));
             if items.len() == keys_max || (bytes > BATCH_BYTES && !items.is_empty()) {
@@ -122,7 +127,8 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// The span from the end of the last batch to the next key. The spans leave no gap in which a new key could hide.
+    /// The span from the end of the last batch to the next key. The spans leave no gap in which a
+    /// new key could hide.
     fn take_span(&mut self) -> Span {
         let mut span = self.rest.clone();
         if let Some(next) = self.ahead.front().map(|kv| &kv.key).or(self.scan.position()) {

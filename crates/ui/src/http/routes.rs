@@ -207,7 +207,8 @@ async fn preview_import(app: Arc<App>, request: Request<Incoming>) -> Result<Res
 fn apply(app: Arc<App>, request: &folder::ApplyRequest) -> Result<Response> {
     let (sink, response) = app.stream(reply::JSON_LINES)?;
     let job = app.plans.start(request)?;
-    // The job watches the sink itself, because it must not be dropped in the middle of a transaction.
+    // The job watches the sink itself, because it must not be dropped in the middle of a
+    // transaction.
     tokio::spawn(async move {
         let outcome = Box::pin(job.run(&app.store, &sink)).await;
         sink.line(outcome).await;

@@ -13,9 +13,11 @@ use crate::wire::Base64;
 
 const LIMIT: usize = 20;
 const LIMIT_MAX: usize = 200;
-/// A page ends after this time, which matters for large values; but not before it has two versions to compare.
+/// A page ends after this time, which matters for large values; but not before it has two versions
+/// to compare.
 const BUDGET: Duration = Duration::from_millis(100);
-/// The search for a deleted key tries each of this many revisions, and then goes back in growing steps.
+/// The search for a deleted key tries each of this many revisions, and then goes back in growing
+/// steps.
 const RECENT_REVISIONS: i64 = 8;
 
 #[derive(Debug, Deserialize)]
@@ -83,7 +85,8 @@ pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Va
 
 /// Looks for a revision that deleted `key`, which does not exist at `absent`.
 ///
-/// Only a watch from the oldest revision would find it for certain, and that makes the member read its whole history.
+/// Only a watch from the oldest revision would find it for certain, and that makes the member read
+/// its whole history.
 async fn find_deletion(store: &Store, key: &[u8], mut absent: i64) -> Result<Option<i64>> {
     // No revision up to `oldest` can be read or has keys.
     let newest = absent;

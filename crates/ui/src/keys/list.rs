@@ -16,9 +16,11 @@ const LIMIT: usize = 200;
 const LIMIT_MAX: usize = 1000;
 /// A page ends this long after its first keys have arrived.
 const BUDGET: Duration = Duration::from_millis(80);
-/// The budget of a search within names or values. It reads every key, so it opens fewer streams this way.
+/// The budget of a search within names or values. It reads every key, so it opens fewer streams
+/// this way.
 const BUDGET_PARTS: Duration = Duration::from_millis(400);
-/// After this many keys of one folder, the rest is skipped. Reading through smaller folders is cheaper than a request.
+/// After this many keys of one folder, the rest is skipped. Reading through smaller folders is
+/// cheaper than a request.
 const FOLDER_KEYS_READ: usize = 64;
 
 /// Whether the keys below a slash are folded into a folder.

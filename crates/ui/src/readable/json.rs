@@ -1,4 +1,5 @@
-//! Indents JSON. Only white space changes, so keys keep their order, and numbers and strings their spelling.
+//! Indents JSON. Only white space changes, so keys keep their order, and numbers and strings their
+//! spelling.
 
 use serde::de::IgnoredAny;
 

@@ -1,5 +1,5 @@
-//! Shows Kubernetes' protobuf as YAML. A value is `k8s\0` and an envelope, which has the object's type in field 1 and
-//! the object in field 2.
+//! Shows Kubernetes' protobuf as YAML. A value is `k8s\0` and an envelope, which has the object's
+//! type in field 1 and the object in field 2.
 
 use std::fmt::Write as _;
 
@@ -41,7 +41,8 @@ impl Yaml {
         self.0.len() > CONTENT_BYTES_MAX
     }
 
-    /// Begins an entry of a mapping or a list. The first entry of a list's element shares the line of its dash.
+    /// Begins an entry of a mapping or a list. The first entry of a list's element shares the line
+    /// of its dash.
     fn entry(&mut self, depth: usize, label: &str) {
         let follows_dash = self.0.ends_with(" -");
         let _ = match follows_dash {
@@ -120,7 +121,8 @@ impl Yaml {
             (Field::Number(number), _) => return self.0 += &format!(" {}", number.cast_signed()),
             (Field::Bytes(bytes), _) => bytes,
         };
-        // Printable bytes can also be a well-formed message, but real messages nearly always have a control byte.
+        // Printable bytes can also be a well-formed message, but real messages nearly always have a
+        // control byte.
         let is_text = match shape {
             Shape::Text => true,
             Shape::Unknown => as_text(bytes).is_some_and(|text| !text.contains(char::is_control)),

@@ -1,7 +1,8 @@
-//! The names of the most read fields of Kubernetes' objects, by their numbers in its `generated.proto` files.
+//! The names of the most read fields of Kubernetes' objects, by their numbers in its
+//! `generated.proto` files.
 //!
-//! Kubernetes never gives a number another meaning within a version of its API, so the table cannot go out of date. A
-//! field that it lacks is shown by its number.
+//! Kubernetes never gives a number another meaning within a version of its API, so the table cannot
+//! go out of date. A field that it lacks is shown by its number.
 
 use Shape::{
     Bool, Flag, Inline, IntOrText, List, Map, Message, NonZero, Number, Quantity, Text, Time,

@@ -1,11 +1,13 @@
 //! Decides whether a value may be a secret of a known kind, which the web UI shows only on request.
 //!
-//! The text is searched word by word, whatever its syntax, so that one format inside another hides nothing. In doubt it is a secret.
-//! This guards against onlookers and shared screens. It is not a permission: the token allows reading every value.
+//! The text is searched word by word, whatever its syntax, so that one format inside another hides
+//! nothing. In doubt it is a secret. This guards against onlookers and shared screens. It is not a
+//! permission: the token allows reading every value.
 
 use super::{Kind, Readable};
 
-/// The parts of names that announce a secret. Names are compared in lower case, with only their letters.
+/// The parts of names that announce a secret. Names are compared in lower case, with only their
+/// letters.
 const PARTS: [&str; 8] = [
     "password",
     "passwd",
@@ -43,7 +45,8 @@ const KUBERNETES_SECRET: &str = "It is a Kubernetes Secret.";
 pub(super) fn reason(key: &[u8], value: &[u8], readable: &Readable) -> Option<&'static str> {
     match &readable.kubernetes {
         Some(object) if object.kind == "Secret" => return Some(KUBERNETES_SECRET),
-        // The name of another object, such as the pod `external-secrets`, says nothing about its content.
+        // The name of another object, such as the pod `external-secrets`, says nothing about its
+        // content.
         Some(_) => {}
         None if String::from_utf8_lossy(key).split(['/', '.', ':']).any(is_secret_name) => {
             return Some("Its key is named like a secret.");

@@ -1,7 +1,7 @@
 //! Guesses a near end for a scan's next `Range`. A bad guess costs time, but never loses a key.
 //!
-//! After the folders `d08/` and `d09/`, the ends are `d0;` (the next name in the series), `d1` (the rest of `d0`), `d2`
-//! (the start of the next series), and then the end of `d`.
+//! After the folders `d08/` and `d09/`, the ends are `d0;` (the next name in the series), `d1` (the
+//! rest of `d0`), `d2` (the start of the next series), and then the end of `d`.
 
 use bytes::Bytes;
 use client::prefix_end;
@@ -10,7 +10,8 @@ use super::Span;
 
 #[derive(Debug, Default)]
 pub(super) struct Ends {
-    /// The end to try next. Without one, it is the end of the prefix that the position shares with `previous`.
+    /// The end to try next. Without one, it is the end of the prefix that the position shares with
+    /// `previous`.
     guess: Option<Bytes>,
     previous: Bytes,
     /// The target of the last skip, and the number of bytes that it shared with the one before.

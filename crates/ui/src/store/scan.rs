@@ -1,13 +1,14 @@
 //! Reads keys in order, at a cost that depends on the keys read rather than on those that follow.
 //!
-//! `Range` visits every key up to the range's end to count them, whatever its limit. So does `RangeStream` with a limit.
-//! Without one it counts nothing, and sends chunks that start at ten keys and double. So a scan opens a stream without
-//! a limit, and cancels it when it has enough or skips ahead.
+//! `Range` visits every key up to the range's end to count them, whatever its limit. So does
+//! `RangeStream` with a limit. Without one it counts nothing, and sends chunks that start at ten
+//! keys and double. So a scan opens a stream without a limit, and cancels it when it has enough or
+//! skips ahead.
 //!
-//! A member keeps sending until the cancellation reaches it, which costs it thousands of keys. So after a skip, a scan
-//! first tries `Range` with a near end: the next key probably differs from the position at the byte at which the last
-//! skips differed. Each range that runs out moves the end further away. Where there is no `RangeStream`, that goes on
-//! until the real end is reached.
+//! A member keeps sending until the cancellation reaches it, which costs it thousands of keys. So
+//! after a skip, a scan first tries `Range` with a near end: the next key probably differs from the
+//! position at the byte at which the last skips differed. Each range that runs out moves the end
+//! further away. Where there is no `RangeStream`, that goes on until the real end is reached.
 
 use std::collections::VecDeque;
 
@@ -24,7 +25,8 @@ const NEAR_RANGES: u8 = 3;
 const LIMIT_SKIP: i64 = 64;
 /// The limit of the first `Range` that reads values.
 const LIMIT_VALUES: i64 = 16;
-/// The limit of the first `Range` that reads only keys. It covers a page, since this range has the farthest end.
+/// The limit of the first `Range` that reads only keys. It covers a page, since this range has the
+/// farthest end.
 const LIMIT_PAGE: i64 = 256;
 const LIMIT_MAX: i64 = 4096;
 /// The limit doubles while responses are smaller than this, and halves otherwise.

@@ -1,8 +1,9 @@
 //! Finds the largest folders and keys among keys that arrive in order.
 //!
-//! The keys of a folder are adjacent, so only the folders around the last key have incomplete sums. A complete folder
-//! either displaces the smallest row of a ranking or is forgotten. The memory therefore does not depend on the number
-//! of keys, and the rankings are exact. No folder is smaller than its contents, so the rows of a ranking form a tree.
+//! The keys of a folder are adjacent, so only the folders around the last key have incomplete sums.
+//! A complete folder either displaces the smallest row of a ranking or is forgotten. The memory
+//! therefore does not depend on the number of keys, and the rankings are exact. No folder is
+//! smaller than its contents, so the rows of a ranking form a tree.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -105,7 +105,8 @@ fn existing_keys_are_overwritten_only_on_request() {
     });
 }
 
-/// The write races with the rename. Whichever wins, it is not lost, and the outcome matches the keys.
+/// The write races with the rename. Whichever wins, it is not lost, and the outcome matches the
+/// keys.
 #[test]
 fn a_write_during_a_rename_is_never_lost() {
     run(1, async |cluster| {

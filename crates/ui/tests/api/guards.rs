@@ -1,4 +1,5 @@
-//! What the server refuses: foreign requests, writes without `--write`, and requests beyond its limits.
+//! What the server refuses: foreign requests, writes without `--write`, and requests beyond its
+//! limits.
 
 use hyper::Method;
 use serde_json::json;

@@ -47,7 +47,8 @@ fn writes_during_the_scan_do_not_count_and_a_compaction_is_explained() {
         let client = connect(cluster).await;
         fill(&client, "a/", 500).await;
         let endpoints = cluster.endpoints();
-        // The first report of progress comes after the revision is chosen, and before any key is read.
+        // The first report of progress comes after the revision is chosen, and before any key is
+        // read.
         let measure = async |compacts: bool| {
             let mut reports = Vec::new();
             let progress = |done, total| {

@@ -16,7 +16,8 @@ async fn log_in(cluster: &Cluster, user: &str, password: &str) -> client::Result
     Ok(client)
 }
 
-/// Turns authentication on, with the users root and admin, who have the role root, and returns a page of admin.
+/// Turns authentication on, with the users root and admin, who have the role root, and returns a
+/// page of admin.
 async fn open_as_admin(cluster: &Cluster) -> Page {
     let client = connect(cluster).await;
     let page = Page::start(&client, managing(None)).await;

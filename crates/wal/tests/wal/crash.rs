@@ -162,7 +162,8 @@ fn what_a_restart_has_read_survives_a_power_failure() {
     assert!(restarts > 20, "{restarts}");
 }
 
-/// Saves `synced`, then `last`. Returns all segments before the last save, and the last segment after it.
+/// Saves `synced`, then `last`. Returns all segments before the last save, and the last segment
+/// after it.
 fn before_and_after(synced: &[Save], last: &Save) -> (Vec<(PathBuf, Vec<u8>)>, Vec<u8>) {
     let disk = disk();
     let mut wal = create(&disk, 64 << 10);

@@ -49,7 +49,8 @@ fn a_later_entry_replaces_those_from_its_index_on() {
     assert_eq!(text(&replay), "2 1 1; 1/1:0 1/2:0 2/3:3");
 }
 
-/// Entries of an old leader must not come back after a snapshot that has a higher term than they have.
+/// Entries of an old leader must not come back after a snapshot that has a higher term than they
+/// have.
 #[test]
 fn replaced_entries_do_not_reappear_after_a_snapshot() {
     let old: Vec<Entry> = (1..=9).map(|index| entry(1, index, "")).collect();
@@ -89,7 +90,8 @@ fn opened_at_a_snapshot() {
             wal.save_snapshot(&snapshot(1, index)).expect("saved");
         }
     }
-    // This snapshot is beyond the commit index, as after a crash between writing the snapshot record and the hard state.
+    // This snapshot is beyond the commit index, as after a crash between writing the snapshot
+    // record and the hard state.
     wal.save_snapshot(&snapshot(1, 40)).expect("saved");
     drop(wal);
     let valid: Vec<u64> = wal::valid_snapshots(&disk, dir())
@@ -183,7 +185,8 @@ fn one_process_has_the_log() {
     open(&disk, 4096).expect("unlocked");
 }
 
-/// A mount point can't be replaced by a rename, and contains `lost+found`; other files in it belong to the user.
+/// A mount point can't be replaced by a rename, and contains `lost+found`; other files in it belong
+/// to the user.
 #[test]
 fn a_folder_that_exists_keeps_its_files() {
     for folder in [dir(), Path::new("relative")] {

@@ -11,7 +11,8 @@ fn lookup(term: u64, index: u64, last_index: u64, bytes_max: usize) -> Lookup {
     Lookup::new(EntryId { term, index }, last_index, bytes_max)
 }
 
-/// Each term replaces the last three entries of the one before, which may lie in an earlier segment.
+/// Each term replaces the last three entries of the one before, which may lie in an earlier
+/// segment.
 #[test]
 fn every_entry_is_found_and_none_that_was_replaced() {
     let disk = disk();

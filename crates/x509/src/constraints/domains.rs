@@ -1,11 +1,12 @@
 //! The domains of name constraints.
 //!
-//! `example.com` covers itself and all names below it, `.example.com` only those below it, and an empty domain all
-//! names. Case does not matter.
+//! `example.com` covers itself and all names below it, `.example.com` only those below it, and an
+//! empty domain all names. Case does not matter.
 
 use std::collections::BTreeMap;
 
-/// Stands for a dot in a key. It is less than any character, so that the names below a domain directly follow it.
+/// Stands for a dot in a key. It is less than any character, so that the names below a domain
+/// directly follow it.
 const DOT: u8 = 0;
 
 /// When a name such as `*.example.com` counts as covered.
@@ -22,7 +23,8 @@ pub(super) enum Wildcards {
 pub(super) struct Domains {
     /// Keys and texts, in the order of the keys. No domain covers another.
     sorted: Vec<(Vec<u8>, String)>,
-    /// For wildcards that match partly: each key without the first label, and its place in `sorted`.
+    /// For wildcards that match partly: each key without the first label, and its place in
+    /// `sorted`.
     by_parent: BTreeMap<Vec<u8>, usize>,
 }
 

@@ -111,7 +111,8 @@ fn unescape_host(scheme: &str, host: &str) -> Option<String> {
     unescape(host, |it| it == b'%')
 }
 
-/// Replaces each `%xx` with its character; `None` if one is malformed, or stands for a byte that is not allowed.
+/// Replaces each `%xx` with its character; `None` if one is malformed, or stands for a byte that is
+/// not allowed.
 fn unescape(text: &str, is_allowed: fn(u8) -> bool) -> Option<String> {
     let mut parts = text.split('%');
     let mut plain = parts.next()?.to_owned();

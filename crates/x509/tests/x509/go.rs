@@ -1,4 +1,5 @@
-//! Compares the verifier with Go's `crypto/x509`, on the chains that `conformance/go/cmd/chains` generates.
+//! Compares the verifier with Go's `crypto/x509`, on the chains that `conformance/go/cmd/chains`
+//! generates.
 //!
 //! The results differ between releases of Go, so this test reads a recorded sample.
 //! `conformance/chains.sh` runs it on thousands of chains from the pinned release, whose file it
@@ -186,7 +187,8 @@ fn generated_chains_get_gos_verdict() {
     assert!(failures.is_empty(), "{} chains differ:\n{}", failures.len(), failures.join("\n"));
     let count: usize = totals.values().sum();
     assert!(totals["both accept"] > count / 3 && totals["both refuse"] > count / 3);
-    // The sample has each kind of chain once, however rare it is, so the shares say nothing about it.
+    // The sample has each kind of chain once, however rare it is, so the shares say nothing about
+    // it.
     if generated.is_some() {
         for Difference { row, share_max, .. } in DIFFERENCES {
             let explained = totals.get(row).copied().unwrap_or(0);

@@ -1,4 +1,5 @@
-//! Generates header blocks: valid lists, or lists with one fault, in any of HPACK's representations.
+//! Generates header blocks: valid lists, or lists with one fault, in any of HPACK's
+//! representations.
 
 use fastrand::Rng;
 

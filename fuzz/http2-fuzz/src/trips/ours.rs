@@ -43,8 +43,9 @@ pub(super) struct OurClient {
     calls: Vec<Call>,
     opened: usize,
     open: BTreeMap<StreamId, (usize, u16, Message)>,
-    /// Whether to open no call before the handshake is complete. h2 may never return window space used
-    /// before a smaller window was acknowledged, because its threshold is half of the larger window.
+    /// Whether to open no call before the handshake is complete. h2 may never return window space
+    /// used before a smaller window was acknowledged, because its threshold is half of the larger
+    /// window.
     waits: bool,
     done: usize,
 }

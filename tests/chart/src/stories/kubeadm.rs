@@ -1,5 +1,5 @@
-//! The commands of docs/tasks/recipes.md replace the etcd of the node's own API server by quorate, upgrade that, and put
-//! etcd back.
+//! The commands of docs/tasks/recipes.md replace the etcd of the node's own API server by quorate,
+//! upgrade that, and put etcd back.
 
 use harness::page::Page;
 
@@ -10,10 +10,12 @@ pub(crate) const REPLACE: &str = "kubeadm: replace";
 pub(crate) const PUT_BACK: &str = "kubeadm: put back";
 pub(crate) const PAGE: &str = "tasks/recipes.md";
 const UPGRADE: &str = "Upgrade quorate under kubeadm";
-/// The end of the tag that stays with this release. The story begins with the tag that moves, and upgrades to this one.
+/// The end of the tag that stays with this release. The story begins with the tag that moves, and
+/// upgrades to this one.
 const OWN_TAG: &str = concat!("-quorate.", env!("CARGO_PKG_VERSION"));
 
-/// The section `etcd` for `kubeadm init`: with etcd's image, or as the recipe has it for a new cluster.
+/// The section `etcd` for `kubeadm init`: with etcd's image, or as the recipe has it for a new
+/// cluster.
 pub(crate) fn first_etcd(is_replaced_later: bool) -> Result<String> {
     if is_replaced_later {
         return Ok(format!("etcd: {{local: {{imageTag: {}-0}}}}", harness::tools::LAST_RELEASE));

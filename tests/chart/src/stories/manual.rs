@@ -1,4 +1,5 @@
-//! An operator follows docs/tasks/helm.md and restore-helm.md: installs, upgrades and scales a release, and restores it from its backup and from survivors.
+//! An operator follows docs/tasks/helm.md and restore-helm.md: installs, upgrades and scales a
+//! release, and restores it from its backup and from survivors.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,5 @@
-//! Under writes, three members get upgrades that are wrong, are interrupted, or come while one of them is down.
+//! Under writes, three members get upgrades that are wrong, are interrupted, or come while one of
+//! them is down.
 
 use harness::page::Page;
 use harness::process::KillOnDrop;

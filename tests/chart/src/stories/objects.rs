@@ -9,7 +9,8 @@ use crate::clients::Access;
 use crate::namespace::{IMAGE, Namespace};
 use crate::{Options, Result, ensure, expect_text, values};
 
-/// Lets the API server check the objects of its input. A warning fails, such as that of a pod beyond the standard "restricted".
+/// Lets the API server check the objects of its input. A warning fails, such as that of a pod
+/// beyond the standard "restricted".
 const DRY_RUN: &str = "kubectl create --dry-run=server --warnings-as-errors --filename=-";
 const SUBCHART: &str = "As a subchart";
 

@@ -1,4 +1,5 @@
-//! Every process of the node is killed under writes. The writer is among them, so it leaves its count in a file.
+//! Every process of the node is killed under writes. The writer is among them, so it leaves its
+//! count in a file.
 
 use std::fs;
 

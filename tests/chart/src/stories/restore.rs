@@ -25,7 +25,8 @@ pub(super) fn wait_for_backup(it: &Namespace, keys: &BTreeSet<String>, get: &str
     })
 }
 
-/// Restores three members with these values of `restore`, and checks that each has the keys. Returns the id of the new cluster.
+/// Restores three members with these values of `restore`, and checks that each has the keys.
+/// Returns the id of the new cluster.
 pub(super) fn members(
     it: &Namespace,
     page: &mut Page,

@@ -1,4 +1,5 @@
-//! Pods are replaced one after the other under writes, while their old addresses stay in the cache of DNS.
+//! Pods are replaced one after the other under writes, while their old addresses stay in the cache
+//! of DNS.
 
 use harness::page::Page;
 

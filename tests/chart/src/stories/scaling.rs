@@ -1,4 +1,5 @@
-//! With the default values and under writes, a cluster grows and shrinks, loses volumes and its quorum, and restarts.
+//! With the default values and under writes, a cluster grows and shrinks, loses volumes and its
+//! quorum, and restarts.
 
 use harness::page::Page;
 
@@ -84,7 +85,8 @@ impl Story<'_> {
         ensure(self.access.voters()? == before, "the members have changed")
     }
 
-    /// Two of three pods must not found a cluster. One is empty, and the other has the volume of a removed member.
+    /// Two of three pods must not found a cluster. One is empty, and the other has the volume of a
+    /// removed member.
     fn grow_without_the_only_member(&self) -> Result {
         let it = self.it;
         self.resize(1)?;

@@ -1,4 +1,5 @@
-//! A cluster with TLS, users and an encrypted backup in S3 grows from one member, loses all volumes, and is restored.
+//! A cluster with TLS, users and an encrypted backup in S3 grows from one member, loses all
+//! volumes, and is restored.
 
 use std::fs;
 
@@ -87,7 +88,8 @@ fn expect_refusal<T>(result: Result<T>, reason: &str) -> Result {
     expect_text(&result.err().ok_or(format!("expected the error {reason:?}"))?.to_string(), reason)
 }
 
-/// The ServiceMonitor leads to the metrics of each pod once, and the disruption budget covers only the members.
+/// The ServiceMonitor leads to the metrics of each pod once, and the disruption budget covers only
+/// the members.
 fn expect_monitored(it: &Namespace) -> Result {
     let monitor = &it.get(&format!("servicemonitor {NAME}"))?["spec"];
     let labels = monitor["selector"]["matchLabels"].as_object().ok_or("no selector")?;

@@ -1,5 +1,6 @@
-//! A release of Bitnami's chart, whose members run etcd, is upgraded to ours under writes: with all pods stopped if its
-//! etcd is not safe beside quorate, and otherwise one pod at a time. The first is also rolled back.
+//! A release of Bitnami's chart, whose members run etcd, is upgraded to ours under writes: with all
+//! pods stopped if its etcd is not safe beside quorate, and otherwise one pod at a time. The first
+//! is also rolled back.
 
 use std::fs;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::clients::{Access, Writer};
 use crate::namespace::{IMAGE, Namespace};
 use crate::{Options, Result, ensure, expect_text, values};
 
-/// The etcd of version 12 of Bitnami's chart. It is safe beside quorate only without authentication.
+/// The etcd of version 12 of Bitnami's chart. It is safe beside quorate only without
+/// authentication.
 pub(crate) const BITNAMIS_RELEASE: &str = "3.6.4";
 const NAME: &str = "demo-etcd";
 const PASSWORD: &str = "from the old release";
@@ -21,7 +23,8 @@ const UPGRADE: &str =
     "helm upgrade demo charts/quorate --values=charts/quorate/values-bitnami.yaml";
 const ROLLING: &str = "One pod at a time";
 const STOPPED: &str = "With all pods stopped";
-/// A write that waits this long has met an outage, and not a busy machine. A name stays in the cache of DNS for longer.
+/// A write that waits this long has met an outage, and not a busy machine. A name stays in the
+/// cache of DNS for longer.
 const OUTAGE: Duration = Duration::from_secs(20);
 
 /// Values that would lose something of the release, and what the refusal asks for.
@@ -142,7 +145,8 @@ fn with_a_safe_release(it: &Namespace, page: &mut Page, options: &Options) -> Re
     writer.expect_no_outage(it, 3)
 }
 
-/// Replaces one pod at a time, with these further flags of Helm. Clients must be served all the while.
+/// Replaces one pod at a time, with these further flags of Helm. Clients must be served all the
+/// while.
 fn roll(it: &Namespace, page: &mut Page, access: &Access, writer: &Writer, flags: &str) -> Result {
     let members = access.voters()?;
     let values = format!("yours.yaml {flags}");

@@ -59,7 +59,8 @@ impl Prometheus {
     /// Waits for scrapes that begin after this call, and in which exactly `running` answer.
     pub(super) fn scrape(&self, running: &[&str]) -> Result<Samples> {
         let now = jiff::Timestamp::now().as_duration().as_secs_f64();
-        // One query sees one state: this one gives nothing until the scrapes of all members are new.
+        // One query sees one state: this one gives nothing until the scrapes of all members are
+        // new.
         let query = format!("{{job=\"etcd\"}} and on () (min(timestamp(up)) > {now})");
         let look = || {
             let samples = self.query(&query)?;

@@ -45,11 +45,13 @@ impl Rules {
         words.filter_map(|word| word.strip_suffix('{')).collect()
     }
 
-    /// Checks which alerts fire if the change between the two scrapes of a situation repeats in each minute.
+    /// Checks which alerts fire if the change between the two scrapes of a situation repeats in
+    /// each minute.
     pub(super) fn check(&self, promtool: &Path, situation: &Situation, file: &Path) -> Result {
         // A counter with labels appears with its first count.
         let before = |labels| situation.before.get(labels).copied().unwrap_or_default();
-        // Thousands of series are about methods that were not called. They have no rate, and would take most of the time.
+        // Thousands of series are about methods that were not called. They have no rate, and would
+        // take most of the time.
         let has_grown = |(labels, after): &(_, &f64)| **after > before(*labels);
         let grown = situation.after.iter().filter(has_grown);
         let called: BTreeSet<_> = grown.filter_map(|(it, _)| it.get("grpc_method")).collect();

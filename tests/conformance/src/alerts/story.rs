@@ -17,19 +17,21 @@ use super::prometheus::{Prometheus, Samples};
 use super::{PATIENCE, Result};
 
 const WAIT: Wait = Wait::new(PATIENCE);
-/// The number of writes in a minute that fail for lack of a leader. The alert needs more than five in a second.
+/// The number of writes in a minute that fail for lack of a leader. The alert needs more than five
+/// in a second.
 const FAILED_WRITES: usize = 330;
 /// How long each of them waits. The alert for slow requests needs more than 150 ms.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The alert for fragmentation needs more than 100 MiB in use, and more than that again in free space.
+/// The alert for fragmentation needs more than 100 MiB in use, and more than that again in free
+/// space.
 const KEPT_MEGABYTES: usize = 108;
 const ALL_MEGABYTES: usize = 240;
 
 /// An alert, and the member for which it fires. That is empty if the alert is about the cluster.
 type Alert = (&'static str, String);
 
-/// What Prometheus has seen at the beginning and at the end of one minute of a situation. The real time between the two
-/// does not matter.
+/// What Prometheus has seen at the beginning and at the end of one minute of a situation. The real
+/// time between the two does not matter.
 pub(super) struct Situation {
     pub(super) name: &'static str,
     pub(super) before: Samples,
@@ -106,7 +108,8 @@ impl Story {
 
     fn space(mut self) -> Result<Vec<Situation>> {
         let alert = |name| (name, "alone".to_owned());
-        // At this rate, the default quota lasts for longer than the evaluation, but not for four hours.
+        // At this rate, the default quota lasts for longer than the evaluation, but not for four
+        // hours.
         let growth = vec![alert("etcdExcessiveDatabaseGrowth")];
         self.record("the database grows", growth, |story| story.fill(0..20))?;
         self.fill(20..ALL_MEGABYTES)?;
@@ -161,8 +164,8 @@ impl Story {
         Ok(())
     }
 
-    /// Like [`Story::record`], but begins anew after a failed request or more `elections` than planned. A busy machine
-    /// can cause both.
+    /// Like [`Story::record`], but begins anew after a failed request or more `elections` than
+    /// planned. A busy machine can cause both.
     fn record_calm(
         &mut self,
         name: &'static str,
@@ -183,8 +186,8 @@ impl Story {
         (0..4).fold(attempt(), |result, _| result.or_else(|_| attempt()))
     }
 
-    /// Adds a copy of the last situation, without the series `up`. Only then does the rule look at the members' failures
-    /// to reach each other.
+    /// Adds a copy of the last situation, without the series `up`. Only then does the rule look at
+    /// the members' failures to reach each other.
     fn repeat_without_up(&mut self) {
         let Some(Situation { before, after, alerts, .. }) = self.situations.last() else { return };
         let [before, after] = [before, after].map(|samples| {
@@ -246,7 +249,8 @@ impl Story {
         lines.map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
 
-    /// Reads and writes through each member, and mistakes of clients, which are not failures of the cluster.
+    /// Reads and writes through each member, and mistakes of clients, which are not failures of the
+    /// cluster.
     fn ordinary_requests(&self) -> Result {
         let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
         for member in 0..self.cluster.nodes.len() {
@@ -281,7 +285,8 @@ impl Story {
         WAIT.until("failure to send", || failures().filter(|now| *now > before)).map(drop)
     }
 
-    /// Makes writes that wait for a leader, until the member gives up, or their client after `timeout`.
+    /// Makes writes that wait for a leader, until the member gives up, or their client after
+    /// `timeout`.
     fn failing_writes(&self, timeout: Option<Duration>) -> Result {
         let count = |name| WAIT.until("metrics", || self.metric(0, name, "grpc_method=\"Put\""));
         let received = "grpc_server_msg_received_total";

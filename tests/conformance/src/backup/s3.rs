@@ -1,5 +1,6 @@
-//! Part `backup-s3`: an encrypted backup, a prune and a restore with a real S3 server, in a plain, a versioned and a
-//! locked bucket. etcd must serve the cluster's keys from each restored directory.
+//! Part `backup-s3`: an encrypted backup, a prune and a restore with a real S3 server, in a plain,
+//! a versioned and a locked bucket. etcd must serve the cluster's keys from each restored
+//! directory.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

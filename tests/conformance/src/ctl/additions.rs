@@ -1,5 +1,5 @@
-//! Removes what our etcdctl adds on purpose to help, completion and errors. The official tool's output is left as it is,
-//! so removing too much fails the comparison, too.
+//! Removes what our etcdctl adds on purpose to help, completion and errors. The official tool's
+//! output is left as it is, so removing too much fails the comparison, too.
 
 use crate::cli::{Answer, Step};
 
@@ -40,7 +40,8 @@ fn without_lines(text: &str, is_addition: impl Fn(&str) -> bool) -> String {
     text.split_inclusive('\n').filter(|line| !is_addition(line)).collect()
 }
 
-/// Removes our flag from the usage of `lock`, and the padding that its longer name adds to the other flags.
+/// Removes our flag from the usage of `lock`, and the padding that its longer name adds to the
+/// other flags.
 fn without_lock_flag(text: &str) -> String {
     const FLAG: &str = "--keep-running";
     if !text.contains(FLAG) {

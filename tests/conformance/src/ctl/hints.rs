@@ -1,5 +1,5 @@
-//! Checks the hints of our etcdctl after wrong endpoints. They come from probes of the endpoint, so they are tried with
-//! both servers.
+//! Checks the hints of our etcdctl after wrong endpoints. They come from probes of the endpoint, so
+//! they are tried with both servers.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,8 @@ use harness::server::{Member, Server, initial_cluster};
 
 use super::run_at_terminal;
 
-/// How long a hint may take to be right. A member may not listen yet, and a probe gives up early on a busy machine.
+/// How long a hint may take to be right. A member may not listen yet, and a probe gives up early on
+/// a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) fn run(

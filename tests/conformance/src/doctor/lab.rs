@@ -192,7 +192,8 @@ impl Lab {
         result.map(|()| self.passed += 1).map_err(|why| format!("{what}: {why}"))
     }
 
-    /// A case: waits for a finding whose summary has this text, and for the exit code that goes with it.
+    /// A case: waits for a finding whose summary has this text, and for the exit code that goes
+    /// with it.
     pub(super) fn finds(&mut self, check: &str, severity: &str, summary: &str) -> Result<Value> {
         let is_it = |it: &&Value| {
             it["check"] == check

@@ -15,7 +15,8 @@ use crate::mixed::altered::alter;
 /// All checks but those of certificates.
 const CHECKS_WITHOUT_TLS: usize = 15;
 
-/// A busy machine can make a cluster slow, which the doctor rightly reports. So there are several attempts.
+/// A busy machine can make a cluster slow, which the doctor rightly reports. So there are several
+/// attempts.
 pub(super) fn healthy(lab: &mut Lab) -> Result {
     let mut attempt = |names: [&str; 3]| {
         lab.start(&names, &[])?;

@@ -55,7 +55,8 @@ pub(super) enum Harm {
     Flip(u64),
     /// A range, given by its offset and length, becomes zero.
     Zero(u64, u64),
-    /// The sectors with this many bytes at the end of the data become zero, as if they had not been written.
+    /// The sectors with this many bytes at the end of the data become zero, as if they had not been
+    /// written.
     ZeroTail(u64),
     Remove,
 }
@@ -140,14 +141,16 @@ impl Harm {
     }
 }
 
-/// Returns the offset of the frame and the length of the record of the last entry that begins at or before `limit`.
+/// Returns the offset of the frame and the length of the record of the last entry that begins at or
+/// before `limit`.
 fn entry_before(segment: &[u8], limit: u64) -> io::Result<(u64, u64)> {
     let mut frame = 0;
     let mut found = None;
     while frame <= limit
         && let Some(field) = segment.get(frame as usize..).and_then(<[u8]>::first_chunk)
     {
-        // The highest byte describes the padding, which fills the record up to a multiple of 8 bytes.
+        // The highest byte describes the padding, which fills the record up to a multiple of 8
+        // bytes.
         let length = u64::from_le_bytes(*field) & (u64::MAX >> 8);
         if length >= ENTRY_BYTES_MIN {
             found = Some((frame, length));

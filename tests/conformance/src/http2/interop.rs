@@ -15,8 +15,8 @@ const LIMIT: Duration = Duration::from_secs(90);
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let client = setup.tools.interop()?;
-    // With any test among its targets, cargo chooses the features of the tests' build, so only the crates from `api` on are
-    // compiled again.
+    // With any test among its targets, cargo chooses the features of the tests' build, so only the
+    // crates from `api` on are compiled again.
     let ours = harness::server_with("interop", &["--test", "url"], "debug")?;
     let list = process::run(Command::new(&client).arg("-list"), b"", LIMIT)?.success("interop")?;
     let member = Member::new(setup.work.join("interop"));

@@ -398,7 +398,8 @@ impl Story {
         self.cluster.running().into_iter().try_for_each(|number| self.take(number)?.stop())
     }
 
-    /// Stops a follower until the leader no longer has the entries that it needs, so that it gets a snapshot.
+    /// Stops a follower until the leader no longer has the entries that it needs, so that it gets a
+    /// snapshot.
     async fn absent_member(&mut self) -> Result<(), String> {
         let leader = self.leader().await?;
         let absent = (leader + 1) % 3;
@@ -408,10 +409,12 @@ impl Story {
         self.put(absent, "a", 10).await
     }
 
-    /// Stops the leader while a read through another member waits for it, and kills it once there is a new one.
+    /// Stops the leader while a read through another member waits for it, and kills it once there
+    /// is a new one.
     async fn killed_leader(&mut self) -> Result<(), String> {
         let failed = "etcd_server_read_indexes_failed_total";
-        // A signal takes effect with a delay, so the leader may still answer. Then the attempt is repeated.
+        // A signal takes effect with a delay, so the leader may still answer. Then the attempt is
+        // repeated.
         let attempt = async || {
             let leader = self.leader().await.ok()?;
             let reader = (leader + 1) % 3;

@@ -15,7 +15,8 @@ use super::scrape::{About, Scrape};
 const PAUSE: Duration = Duration::from_millis(25);
 /// The timeout for a scrape, so that a suspended member does not hold up the others.
 const TIMEOUT: Duration = Duration::from_millis(300);
-/// The same at the end of a chapter, when no member is suspended, and a missed change would count for the next chapter.
+/// The same at the end of a chapter, when no member is suspended, and a missed change would count
+/// for the next chapter.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What was seen so far.
@@ -68,7 +69,8 @@ impl Watch {
         lock(&self.seen).last.get(&port)?.samples.get(sample).copied()
     }
 
-    /// Whether the member at `port` has a sample of this name with a value above 0, whatever its labels.
+    /// Whether the member at `port` has a sample of this name with a value above 0, whatever its
+    /// labels.
     pub(super) fn has(&self, port: u16, name: &str) -> bool {
         let seen = lock(&self.seen);
         let Some(scrape) = seen.last.get(&port) else { return false };

@@ -9,7 +9,8 @@ use serde_json::Value;
 use super::trial::{PATIENCE, Trial, WAIT, expect};
 use crate::story::{Kind, Writers, ensure};
 
-/// More writes than the 5,000 entries that etcd keeps before a snapshot, so that the shadow is sent a database.
+/// More writes than the 5,000 entries that etcd keeps before a snapshot, so that the shadow is sent
+/// a database.
 const FIRST_WRITES: &str = "5500";
 /// More writes than lie between two snapshots.
 const STEP: usize = 150;
@@ -102,7 +103,8 @@ fn follow_plan(
     }
 }
 
-/// Adds a member of this name and kind as a learner, promotes it, and removes the member with the number `leaving`.
+/// Adds a member of this name and kind as a learner, promotes it, and removes the member with the
+/// number `leaving`.
 pub(super) fn exchange_member(
     trial: &mut Trial<'_>,
     leaving: usize,
@@ -161,7 +163,8 @@ pub(super) fn close_the_way_back(trial: &mut Trial<'_>) -> Result<(), String> {
     follow_plan(trial, &["--back-to=3.6"], Kind::Etcd36, &[], None)
 }
 
-/// etcd does not know the setting, and still sets the version of a new cluster to that of our follower.
+/// etcd does not know the setting, and still sets the version of a new cluster to that of our
+/// follower.
 pub(super) fn hold_under_a_leader_of_etcd(trial: &mut Trial<'_>) -> Result<(), String> {
     for name in ["n1", "n2"] {
         trial.add_node(name);

@@ -1,6 +1,7 @@
 //! Migration and rollback, beside a release that is safe only for what Kubernetes does.
 //!
-//! Each plan compares the hashes of all voters, so each step proves that the members are still equal.
+//! Each plan compares the hashes of all voters, so each step proves that the members are still
+//! equal.
 
 mod load;
 
@@ -110,7 +111,8 @@ fn alarm(trial: &mut Trial<'_>, goal: &[&str], through: Kind) -> Result<(), Stri
     Ok(())
 }
 
-/// Authentication is turned on halfway. Of these releases, only 3.7.0 checks permissions as ours do.
+/// Authentication is turned on halfway. Of these releases, only 3.7.0 checks permissions as ours
+/// do.
 fn users(trial: &mut Trial<'_>) -> Result<(), String> {
     trial.succeed(&["user", "add", "root:r"])?;
     trial.succeed(&["role", "add", "root"])?;

@@ -105,7 +105,8 @@ fn old_learner(trial: &mut Trial<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Tools that replace whole machines leave only members that have got the cluster's version in a snapshot.
+/// Tools that replace whole machines leave only members that have got the cluster's version in a
+/// snapshot.
 pub(super) fn only_joined_members(trial: &mut Trial<'_>) -> Result<(), String> {
     trial.allows_unsafe_release = false;
     trial.found(1)?;

@@ -120,7 +120,8 @@ pub(super) fn tls_and_users(trial: &mut Trial<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Our leader promotes another learner by itself, but not the shadow, which has caught up before that one.
+/// Our leader promotes another learner by itself, but not the shadow, which has caught up before
+/// that one.
 pub(super) fn promotion(trial: &mut Trial<'_>) -> Result<(), String> {
     const EXISTING: &str = "--initial-cluster-state=existing";
     trial.cluster.flags = vec!["--feature-gates=AutoPromoteLearners=true".to_owned()];

@@ -11,8 +11,8 @@ use super::journey::{exchange_member, writer};
 use super::trial::{ALLOW, PATIENCE, Trial, WAIT, expect};
 use crate::story::{Kind, ensure};
 
-/// Unpacks the package `etcd-server` of this machine's distribution into `folder`, unless that is done. It must have etcd 3.4, as
-/// that of Debian 12 has. Nothing is installed.
+/// Unpacks the package `etcd-server` of this machine's distribution into `folder`, unless that is
+/// done. It must have etcd 3.4, as that of Debian 12 has. Nothing is installed.
 pub(super) fn unpack_34(folder: &Path) -> Result<(), String> {
     let binary = folder.join("usr/bin/etcd");
     if !binary.exists() {

@@ -193,7 +193,8 @@ impl<'a> Trial<'a> {
         process::run(&mut self.shadow(args), b"", PATIENCE)
     }
 
-    /// Runs a short shadow, which must find equal hashes and ranges, measure all members, and leave nothing.
+    /// Runs a short shadow, which must find equal hashes and ranges, measure all members, and leave
+    /// nothing.
     pub(super) fn shadow_agrees(&self, args: &[&str]) -> Result<(), String> {
         let members = self.members()?;
         let output = self.run_shadow(&[&["--write-out=json"], &SHORT[..], args].concat())?;

@@ -1,7 +1,9 @@
-//! Part `handover`: etcd 3.5, 3.6 and 3.7 go on writing to a database that our member has written and compacted.
+//! Part `handover`: etcd 3.5, 3.6 and 3.7 go on writing to a database that our member has written
+//! and compacted.
 //!
-//! The database reaches etcd in our data directory, in a snapshot from our leader, or in a restored backup. etcd then changes and
-//! deletes the old keys, and compacts, so that it must merge the pages that we have left.
+//! The database reaches etcd in our data directory, in a snapshot from our leader, or in a restored
+//! backup. etcd then changes and deletes the old keys, and compacts, so that it must merge the
+//! pages that we have left.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,8 +18,9 @@ use super::{PATIENCE, Story, Trial, WAIT, finish, tell};
 use crate::story::{Kind, RELEASE_35, ensure, restore_as};
 use crate::{Setup, backup};
 
-/// So many documents of this length are written twice, after a few small settings. A compaction then empties all leaves of the
-/// first branch but that of the settings, and all leaves of the next branches.
+/// So many documents of this length are written twice, after a few small settings. A compaction
+/// then empties all leaves of the first branch but that of the settings, and all leaves of the next
+/// branches.
 const DOCUMENTS: usize = 620;
 const DOCUMENT_BYTES: usize = 1500;
 /// The documents take more entries than a member keeps in its log.
@@ -117,7 +120,8 @@ impl Trial<'_> {
         Ok(number)
     }
 
-    /// Makes a backup of a member, and replaces the member by one of etcd on the restored directory. Returns its number.
+    /// Makes a backup of a member, and replaces the member by one of etcd on the restored
+    /// directory. Returns its number.
     fn restore(&mut self, ours: usize, kind: Kind, way: Way) -> Result<usize> {
         let tool = match (way, kind) {
             (Way::TheirRestore, Kind::Etcd35) => self.setup.tools.bin35("etcdutl"),
@@ -187,7 +191,8 @@ impl Keys {
         self.compact()
     }
 
-    /// Changes a setting. The first time, the compaction removes a row from the leaf that was left alone in its branch.
+    /// Changes a setting. The first time, the compaction removes a row from the leaf that was left
+    /// alone in its branch.
     fn change_setting(&mut self) -> Result {
         let value = format!("after revision {}", self.revision);
         self.write([("setting/1".to_owned(), Some(value))])?;

@@ -15,7 +15,8 @@ const BUCKETS: [&[u8]; 3] = [b"auth", b"authRoles", b"authUsers"];
 const KEYS: [&str; 4] = ["a/1", "b/1", "c", "z"];
 
 impl Trial<'_> {
-    /// Lets each kind lead while users are made through members of both kinds, and compares all members.
+    /// Lets each kind lead while users are made through members of both kinds, and compares all
+    /// members.
     pub(super) fn live_with_users(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
         self.cluster.flags.push(CHEAP.to_owned());
         self.found(&kinds)?;
@@ -79,7 +80,8 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// Makes a user who may read `a/`, read and write `b/`, and write `c`. The role has the same name.
+    /// Makes a user who may read `a/`, read and write `b/`, and write `c`. The role has the same
+    /// name.
     fn make_user(&self, through: usize, name: &str) -> Result<(), String> {
         let password = format!("{name}:p");
         let steps: [&[&str]; 6] = [

@@ -173,7 +173,8 @@ postgresql:
         Ok(())
     }
 
-    /// Whether Patroni answers `/primary` or `/replica` with 200, which it does if the node has that role.
+    /// Whether Patroni answers `/primary` or `/replica` with 200, which it does if the node has
+    /// that role.
     pub(super) fn is(&self, path: &str) -> bool {
         http_get(self.rest_port, path)
             .is_ok_and(|answer| answer.lines().next().is_some_and(|line| line.contains(" 200 ")))

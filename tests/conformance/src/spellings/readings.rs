@@ -1,4 +1,5 @@
-//! What etcd's decoders and ours read from bytes, in the JSON form that `conformance/releases/decoder` describes.
+//! What etcd's decoders and ours read from bytes, in the JSON form that
+//! `conformance/releases/decoder` describes.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,7 +18,8 @@ use harness::process;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-/// Runs the decoder of a release on messages of the named types. A reading that is a string is the decoder's error.
+/// Runs the decoder of a release on messages of the named types. A reading that is a string is the
+/// decoder's error.
 pub(super) fn of_etcd(decoder: &Path, messages: &[(&str, &[u8])]) -> Result<Vec<Value>, String> {
     let line = |(name, bytes): &(&str, &[u8])| format!("{name} {}\n", HEXLOWER.encode(bytes));
     let input: String = messages.iter().map(line).collect();

@@ -16,7 +16,8 @@ use raft::EntryType;
 
 use super::ROOT;
 
-/// The key of the deletion that follows each request. It separates the requests in the log, and frees all locks.
+/// The key of the deletion that follows each request. It separates the requests in the log, and
+/// frees all locks.
 const SEPARATOR: &[u8] = &[0; 9];
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 

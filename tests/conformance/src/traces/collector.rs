@@ -25,8 +25,8 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    /// Starts a collector that answers its first batches with `refusals`: each is a gRPC code, which may be followed by a
-    /// colon and the delay of a `RetryInfo`.
+    /// Starts a collector that answers its first batches with `refusals`: each is a gRPC code,
+    /// which may be followed by a colon and the delay of a `RetryInfo`.
     pub(super) fn start(
         program: &Path,
         address: &str,
@@ -43,7 +43,8 @@ impl Collector {
         Ok(collector)
     }
 
-    /// Waits until `count` spans of calls in this trace are accepted, and returns all batches so far.
+    /// Waits until `count` spans of calls in this trace are accepted, and returns all batches so
+    /// far.
     pub(super) fn wait_for_calls(&self, trace: &str, count: usize) -> Result<Vec<Batch>, String> {
         self.wait(&format!("{count} calls of the trace {trace}"), || {
             let batches = self.batches();

@@ -1,4 +1,5 @@
-//! Gives commands to a process of `conformance/releases/turns`, which has the bbolt of one release of etcd.
+//! Gives commands to a process of `conformance/releases/turns`, which has the bbolt of one release
+//! of etcd.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};

@@ -1,7 +1,8 @@
 //! Draws the changes to a file, and keeps the rows that the file must then have.
 //!
-//! Most changes go to one large bucket, which grows at its end and loses whole ranges, as etcd's bucket of keys does. The other
-//! buckets are many, nested, and mostly small enough to lie inline. Keys and names begin with a number, so that they mingle.
+//! Most changes go to one large bucket, which grows at its end and loses whole ranges, as etcd's
+//! bucket of keys does. The other buckets are many, nested, and mostly small enough to lie inline.
+//! Keys and names begin with a number, so that they mingle.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Compares `etcdutl bbolt`, `dump-db` and `dump-logs` with the Go programs, on `conformance/utl-inspection.txt`.
+//! Compares `etcdutl bbolt`, `dump-db` and `dump-logs` with the Go programs, on
+//! `conformance/utl-inspection.txt`.
 
 use std::path::Path;
 use std::process::Command;
@@ -19,8 +20,8 @@ bbolt() { "$TOOL" bbolt "$@"; }
 dump_db() { "$TOOL" dump-db "$@"; }
 dump_logs() { "$TOOL" dump-logs "$@"; }"#;
 
-/// Commands of etcdctl that fill every bucket with a decoder. Nothing is random, because Go and Rust may disagree on
-/// whether a new character of Unicode is printable.
+/// Commands of etcdctl that fill every bucket with a decoder. Nothing is random, because Go and
+/// Rust may disagree on whether a new character of Unicode is printable.
 const HISTORY: [&str; 9] = [
     "put leased \"quoted\"\\\t --lease 4d2",
     "put gone soon",
@@ -54,7 +55,8 @@ pub(super) fn compare(
     Ok(())
 }
 
-/// The lines of the result, and then the exit code with the first line of the error. Usage or advice follows that line.
+/// The lines of the result, and then the exit code with the first line of the error. Usage or
+/// advice follows that line.
 fn describe(output: &Output) -> impl Iterator<Item = String> {
     let stderr = String::from_utf8_lossy(&output.stderr);
     // Only our surgeries name the rows that they drop.

@@ -1,5 +1,5 @@
-//! Flips a bit in each page of a small database. The commands that our `verify` prints must keep at least as many rows as the
-//! best repair with bbolt's own tool.
+//! Flips a bit in each page of a small database. The commands that our `verify` prints must keep at
+//! least as many rows as the best repair with bbolt's own tool.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,8 @@ use platform::OsDisk;
 use super::{LIMIT, Setup, finish};
 
 const PAGE_BYTES: usize = 4096;
-/// A bit is chosen among this many of a page, in turn: those of its header, those of its first rows, and all.
+/// A bit is chosen among this many of a page, in turn: those of its header, those of its first
+/// rows, and all.
 const SPANS: [usize; 3] = [8 * 16, 8 * 80, 8 * PAGE_BYTES];
 
 /// bbolt's repairs of the file `db`, in which `$PAGE` is corrupted. Each leaves its result in

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// The prefix of the keys that no recorded call writes. The value of such a key in a history is its lease, or 0.
+/// The prefix of the keys that no recorded call writes. The value of such a key in a history is its
+/// lease, or 0.
 pub(crate) const OTHER_KEYS: &str = "x/";
 /// The prefix of the key that each lease gets. Only the end of the lease deletes it.
 pub(crate) const LEASE_KEYS: &str = "x/lease/";

@@ -80,7 +80,8 @@ fn collect(history: &CallHistory) -> BTreeMap<i64, Lease<'_>> {
 }
 
 impl<'a> Lease<'a> {
-    /// Returns the time at which the first call with this operation was sent, or `u64::MAX` if the lease has none.
+    /// Returns the time at which the first call with this operation was sent, or `u64::MAX` if the
+    /// lease has none.
     fn first(&self, operation: &LeaseOperation) -> u64 {
         let call = self.calls.iter().find(|call| call.operation == *operation);
         call.map_or(u64::MAX, |call| call.begin)

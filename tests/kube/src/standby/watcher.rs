@@ -1,4 +1,5 @@
-//! Follows ConfigMaps as an informer does: it resumes at the last version, and lists again only if the API server demands that.
+//! Follows ConfigMaps as an informer does: it resumes at the last version, and lists again only if
+//! the API server demands that.
 
 use std::collections::BTreeSet;
 

@@ -11,7 +11,8 @@ pub(super) fn api(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     machines.admin("test -z \"$(etcdctl get /workers/a)$(etcdctl get /locks/ --prefix)\"").map(drop)
 }
 
-/// Starts a member with the file as it is, and then m1 with all its keys. This turns on m1's self-healing and access log.
+/// Starts a member with the file as it is, and then m1 with all its keys. This turns on m1's
+/// self-healing and access log.
 pub(super) fn sample_file(_: &mut Reader<'_>, machines: &Machines) -> Result {
     run_alone(machines, "--config-file contrib/etcd.conf.yml", "")?;
     machines.run(

@@ -1,4 +1,5 @@
-//! The chapters for migration.md and back-to-etcd.md. The tutorial's cluster is founded again with etcd 3.5, which goes to our server and back.
+//! The chapters for migration.md and back-to-etcd.md. The tutorial's cluster is founded again with
+//! etcd 3.5, which goes to our server and back.
 
 use super::{check_whole, found_cluster};
 use crate::Result;

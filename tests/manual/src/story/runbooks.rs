@@ -1,4 +1,5 @@
-//! Each chapter causes a problem, sees its symptom and its alert, follows the runbook, and checks the result.
+//! Each chapter causes a problem, sees its symptom and its alert, follows the runbook, and checks
+//! the result.
 
 use super::check_whole;
 use crate::Result;

@@ -89,7 +89,8 @@ impl Client {
         self.wait(self.send(method, request, true)?.answer())
     }
 
-    /// Opens a call with one request and many responses. The request stays open, as a watch needs it.
+    /// Opens a call with one request and many responses. The request stays open, as a watch needs
+    /// it.
     pub fn stream(&self, method: &str, request: &impl Message) -> Stream<'_> {
         let sent = self.send(method, request, false);
         sent.and_then(|call| self.receive(call)).expect("a stream")
@@ -108,7 +109,8 @@ impl Client {
         Ok(Stream { client: self, call })
     }
 
-    /// Sends puts with values of this size side by side, so that all are incomplete at once. Returns the failures.
+    /// Sends puts with values of this size side by side, so that all are incomplete at once.
+    /// Returns the failures.
     pub fn put_at_once(&self, count: usize, bytes: usize) -> Vec<Failure> {
         let value = vec![0; bytes].into();
         let put = pb::PutRequest { key: "key".into(), value, ..Default::default() };

@@ -16,7 +16,8 @@ use crate::{Member, PATIENCE, Place};
 pub type Cluster = crate::Cluster<Embedded>;
 
 thread_local! {
-    /// The members that an async test has dropped. To stop, they wait for the test's connections, which end with its runtime.
+    /// The members that an async test has dropped. To stop, they wait for the test's connections,
+    /// which end with its runtime.
     static DROPPED: RefCell<Vec<Running>> = const { RefCell::new(Vec::new()) };
 }
 

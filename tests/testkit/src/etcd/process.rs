@@ -15,8 +15,8 @@ use crate::{End, Member, Place, Process, http, must, program};
 /// client I/O threads.
 pub const THREADS_VARIABLE: &str = "ETCD_FRONT_DOOR_THREADS";
 
-/// What a member advertises if its port is not known in advance. It is not etcd's default, so that a tool which follows it leaves
-/// an etcd on this machine alone.
+/// What a member advertises if its port is not known in advance. It is not etcd's default, so that
+/// a tool which follows it leaves an etcd on this machine alone.
 const UNUSED_URL: &str = "http://127.0.0.1:1";
 
 /// A command line for a server. The system chooses the ports, so that tests do not collide.

@@ -12,7 +12,8 @@ use super::{Client, Launch};
 use crate::Scratch;
 use crate::authority::{self, PemFolder};
 
-/// A certificate authority with its files: `ca.crt`, and the certificates and keys that it has made, by name.
+/// A certificate authority with its files: `ca.crt`, and the certificates and keys that it has
+/// made, by name.
 #[derive(Debug)]
 pub struct Authority {
     folder: PemFolder,

@@ -1,7 +1,7 @@
 //! Verifies certificates and reads revocation lists.
 //!
-//! Changed bytes of a whole certificate end at the check of its signature. So the input is also read as the extensions of a
-//! root, an intermediate and a leaf, which are then signed properly.
+//! Changed bytes of a whole certificate end at the check of its signature. So the input is also
+//! read as the extensions of a root, an intermediate and a leaf, which are then signed properly.
 
 use std::sync::LazyLock;
 
@@ -10,7 +10,8 @@ use x509::{Certificate, Revoked, Role, Roots};
 
 /// A time at which the certificates of rcgen are valid.
 const NOW: i64 = 1_800_000_000;
-/// The last numbers of the extensions below 2.5.29 that the verifier reads, except basic constraints.
+/// The last numbers of the extensions below 2.5.29 that the verifier reads, except basic
+/// constraints.
 const EXTENSIONS: [u64; 11] = [14, 15, 17, 30, 31, 32, 33, 35, 36, 37, 54];
 
 static KEY: LazyLock<KeyPair> =
@@ -35,7 +36,8 @@ fn verify(root: &[u8], leaf: &[u8], others: &[&[u8]]) {
     }
 }
 
-/// Each extension is one byte that chooses it and its certificate, one byte of length, and its value.
+/// Each extension is one byte that chooses it and its certificate, one byte of length, and its
+/// value.
 fn signed(mut data: &[u8]) -> [Vec<u8>; 3] {
     let mut all = ["root", "intermediate", "leaf"].map(|name| {
         let mut params = CertificateParams::default();

@@ -116,7 +116,8 @@ fn write(node: &mut Node, ready: &Ready) {
     }
 }
 
-/// Applies a change of the configuration. Peers could commit any change, so an impossible one is refused.
+/// Applies a change of the configuration. Peers could commit any change, so an impossible one is
+/// refused.
 fn apply(node: &mut Node, entry: &Entry) {
     let change = match entry.entry_type {
         EntryType::Normal => return,

@@ -58,7 +58,8 @@ pub fn run_lines(
     // A command may exit without reading its input, which breaks the pipe.
     let feeder = thread::spawn(move || {
         let _ = input.write_all(&stdin);
-        // If only some lines are expected, the input stays open, because a command may end when its input does.
+        // If only some lines are expected, the input stays open, because a command may end when its
+        // input does.
         lines.map(|_| input)
     });
     let errors = thread::spawn(move || {
@@ -85,7 +86,8 @@ pub fn run_lines(
     let stdout = reader.join().map_err(|_| "reader panicked")?.map_err(|e| e.to_string())?;
     let stderr = errors.join().map_err(|_| "reader panicked")?.map_err(|e| e.to_string())?;
     let _ = feeder.join();
-    // A command that has written all expected lines may have been killed, or have failed at the closed pipe.
+    // A command that has written all expected lines may have been killed, or have failed at the
+    // closed pipe.
     let complete = lines == Some(stdout.iter().filter(|&&byte| byte == b'\n').count());
     let code = match status {
         _ if complete => 0,
@@ -96,7 +98,8 @@ pub fn run_lines(
     Ok(Output { stdout, stderr, code })
 }
 
-/// Runs `command` with a standard output that is closed at the other end. Its standard error is kept.
+/// Runs `command` with a standard output that is closed at the other end. Its standard error is
+/// kept.
 pub fn run_closed(command: &mut Command, limit: Duration) -> Result<Output, String> {
     let (reader, writer) = std::io::pipe().map_err(|e| e.to_string())?;
     drop(reader);

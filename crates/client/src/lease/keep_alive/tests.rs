@@ -73,8 +73,8 @@ fn a_denied_renewal_does_not_affect_other_leases() {
     assert_eq!(told, [false, true, false]);
 }
 
-/// Keeps a lease of five seconds alive for a minute, at a server that answers the requests of the first `served`. Returns
-/// when the lease has ended.
+/// Keeps a lease of five seconds alive for a minute, at a server that answers the requests of the
+/// first `served`. Returns when the lease has ended.
 fn end_of_lease(assumed: Duration, round_trip: Duration, served: Duration) -> Option<Duration> {
     let (responses, _renewals) = mpsc::channel(1);
     let (end, mut ends) = mpsc::unbounded_channel();

@@ -231,8 +231,8 @@ fn dropped_watchers_are_cancelled() {
     simulated.watch("a", 0);
     simulated.watch("b", 0);
     simulated.watch("c", 0);
-    // The first watcher is being created, the second exists by the time it is cancelled, and the third was not
-    // requested yet.
+    // The first watcher is being created, the second exists by the time it is cancelled, and the
+    // third was not requested yet.
     simulated.command(Command::Cancel(2));
     simulated.command(Command::Cancel(0));
     simulated.created(5, 10);
@@ -319,7 +319,8 @@ fn a_slow_watcher_is_suspended_and_resumed() {
     simulated.expect("  0: [2]\n  0: [3]");
     simulated.command(Command::Resume(0));
     simulated.expect("create a from 4");
-    // If `Resume` comes twice, because a stream broke at the same time, the watcher is created only once.
+    // If `Resume` comes twice, because a stream broke at the same time, the watcher is created only
+    // once.
     simulated.command(Command::Resume(0));
     simulated.created(1, 10);
     simulated.expect("");

@@ -6,7 +6,8 @@ use testkit::KillOnDrop;
 
 use super::*;
 
-/// Runs a move, and kills it as soon as it reports a step. Returns whether it has found nothing left to do.
+/// Runs a move, and kills it as soon as it reports a step. Returns whether it has found nothing
+/// left to do.
 fn move_one_step(cluster: &Cluster) -> bool {
     let mut command = etcdctl(cluster, 3..6, "standby move --yes");
     let mut child = KillOnDrop(command.stdout(Stdio::piped()).spawn().expect("etcdctl runs"));
@@ -123,7 +124,8 @@ fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
     for number in [0, 1, 2, third] {
         drop(cluster.take(number).kill());
     }
-    // A commit index gets no fsync of its own, so after SIGKILL the member could be a learner again.
+    // A commit index gets no fsync of its own, so after SIGKILL the member could be a learner
+    // again.
     cluster.stop(left_out);
     let line = format!("standby takeover --yes --without=n{third}");
     assert_refused(run(&cluster, source..source + 1, &line), &format!("--without=n{left_out}"));

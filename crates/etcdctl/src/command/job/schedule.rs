@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 /// The minimum time between SIGKILL and lease expiry, in which a busy machine must find and kill
 /// the processes.
 const MARGIN_MIN: Duration = Duration::from_millis(200);
-/// The longest time between SIGTERM and SIGKILL. After a revocation, the next holder may be at work already.
+/// The longest time between SIGTERM and SIGKILL. After a revocation, the next holder may be at work
+/// already.
 const GRACE_MAX: Duration = Duration::from_secs(1);
 /// The longest sleep. Timers stop while the machine is suspended, but leases expire.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -60,7 +61,8 @@ mod tests {
             let terminate_at = schedule.terminate_at();
             assert!(terminate_at > ttl * 2 / 3, "{ttl:?}");
             assert!(schedule.kill_at(terminate_at) > terminate_at, "{ttl:?}");
-            // A late SIGTERM does not delay SIGKILL, and an early one does not lengthen the grace period.
+            // A late SIGTERM does not delay SIGKILL, and an early one does not lengthen the grace
+            // period.
             assert!(schedule.kill_at(ttl) + MARGIN_MIN <= ttl, "{ttl:?}");
             assert!(schedule.kill_at(Duration::ZERO) <= GRACE_MAX, "{ttl:?}");
         }

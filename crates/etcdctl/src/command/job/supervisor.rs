@@ -5,7 +5,8 @@
 //! keep-alive, and the supervisor responds with one [`Outcome`]. The job is terminated when the
 //! schedule elapses or the socket is closed.
 //!
-//! The job stays in etcdctl's process group. In one of its own, it would miss Ctrl-C and could not read the terminal.
+//! The job stays in etcdctl's process group. In one of its own, it would miss Ctrl-C and could not
+//! read the terminal.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -31,7 +32,8 @@ use crate::output;
 /// The first argument that makes etcdctl a supervisor. The job's command line follows.
 pub(crate) const ARGUMENT: &str = "__supervise";
 
-/// One end of the socket between etcdctl and the supervisor. If the other process is gone, `receive` reports that.
+/// One end of the socket between etcdctl and the supervisor. If the other process is gone,
+/// `receive` reports that.
 pub(super) struct Link(Lines<BufReader<UnixStream>>);
 
 impl Link {
@@ -108,8 +110,8 @@ impl Supervisor {
         let outcome =
             status.map_or(Outcome::Ended, |status| Outcome::Finished(failure(program, Ok(status))));
         if status.is_some_and(|status| status.code().is_some()) {
-            // A job that exits may have started a daemon on purpose. That stays if etcdctl is still there, and dismisses
-            // this process.
+            // A job that exits may have started a daemon on purpose. That stays if etcdctl is still
+            // there, and dismisses this process.
             self.link.send(&outcome).await;
             while self.wait_for_exit().await.is_some() {}
             self.tree.end(self.schedule);

@@ -49,8 +49,8 @@ pub(crate) struct Comparison {
     pub(crate) verdicts: Vec<HashResult>,
 }
 
-/// Compares `others` with `reference`, at its current revision. They hash one after the other, so that a quorum is never
-/// busy with it. Each has `max_wait` to reach the revision.
+/// Compares `others` with `reference`, at its current revision. They hash one after the other, so
+/// that a quorum is never busy with it. Each has `max_wait` to reach the revision.
 pub(crate) async fn compare(
     reference: &impl Replica,
     others: &[&impl Replica],

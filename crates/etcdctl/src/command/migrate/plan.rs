@@ -1,5 +1,5 @@
-//! The command `migrate plan`: checks the cluster, and says which member to replace next. It only reads, and keeps no
-//! state: what each member runs shows which steps are done.
+//! The command `migrate plan`: checks the cluster, and says which member to replace next. It only
+//! reads, and keeps no state: what each member runs shows which steps are done.
 
 mod agreement;
 mod checks;
@@ -49,7 +49,8 @@ const FLAGS: &[Flag] = &[
 
 /// The advice for a cluster that is not healthy.
 const STOP: &str = "Do not replace a member until these problems are solved.";
-/// A gauge that every member has since quorate 0.3.0. Its status has the same version as that of the second build of 0.2.0.
+/// A gauge that every member has since quorate 0.3.0. Its status has the same version as that of
+/// the second build of 0.2.0.
 const GAUGE_SINCE_0_3: &str = "etcd_server_scrub_reads_cache";
 /// The delay before the checks are retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

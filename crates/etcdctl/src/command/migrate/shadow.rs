@@ -1,4 +1,5 @@
-//! The command `migrate shadow`: runs quorate as a learner of a cluster, compares it with the members, and removes it.
+//! The command `migrate shadow`: runs quorate as a learner of a cluster, compares it with the
+//! members, and removes it.
 //!
 //! The order of the steps leaves nothing unrecorded when the command is killed: the [`folder`] with
 //! its record comes first, then the [`learner`], then the [`server`]. At the end the learner goes
@@ -122,7 +123,8 @@ async fn try_out(
     let callers_flag = callers::flag(&roster.members, options, session.timeout()).await?;
     let login = Login::choose(client, session.access()).await?;
     let without_hashes = survey::too_large_to_hash(session, &voters);
-    // While the port is taken, no other server can be the one that a learner with this URL was added for.
+    // While the port is taken, no other server can be the one that a learner with this URL was
+    // added for.
     let address = options.listen_url.address();
     let port = TcpListener::bind(address).map_err(|error| {
         failure(format!("cannot listen on {address}: {error}; choose another --peer-url"))

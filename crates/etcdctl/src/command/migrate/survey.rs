@@ -243,7 +243,8 @@ async fn log_in(session: &Session, endpoint: &str) -> Result<Client, String> {
     Ok(client.with_timeout(session.timeout()))
 }
 
-/// What the cluster is seen to do, as far as that matters for the members' releases, and for one that is `planned`.
+/// What the cluster is seen to do, as far as that matters for the members' releases, and for one
+/// that is `planned`.
 pub(super) async fn conditions(
     nodes: &[&Node],
     planned: Option<Version>,

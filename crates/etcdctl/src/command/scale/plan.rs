@@ -33,7 +33,8 @@ pub(super) enum Step {
     Remove { seat: usize, leader: usize },
 }
 
-/// A member's name. One that has not started has none, but its pod's name begins the host of its peer URL.
+/// A member's name. One that has not started has none, but its pod's name begins the host of its
+/// peer URL.
 fn pod_name(member: &Member) -> &str {
     let host = || member.peer_urls.first()?.split_once("://")?.1.split(['.', ':']).next();
     if member.name.is_empty() { host().unwrap_or_default() } else { &member.name }
@@ -113,7 +114,8 @@ mod tests {
         Member { name: name.to_owned(), ..Member::default() }
     }
 
-    /// One letter for each ordinal: a leader, a follower, a member with an alarm, one that is down, a learner, or none.
+    /// One letter for each ordinal: a leader, a follower, a member with an alarm, one that is down,
+    /// a learner, or none.
     fn step(states: &str, count: usize) -> Result<Step, String> {
         let member = |(ordinal, state)| Member {
             is_learner: state == 'n',

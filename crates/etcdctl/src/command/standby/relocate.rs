@@ -120,8 +120,8 @@ fn reference(plan: &Move, view: &View) -> u64 {
     leaving.min_by_key(|id| *id == view.leader).unwrap_or(view.leader)
 }
 
-/// Removes the members that have the hash of `voter` from `unchecked`, and fails if one differs. Each has a comparison of its own, so
-/// that only two hashes must fit between two compactions.
+/// Removes the members that have the hash of `voter` from `unchecked`, and fails if one differs.
+/// Each has a comparison of its own, so that only two hashes must fit between two compactions.
 fn compare_data(
     session: &Session,
     current: &BTreeMap<u64, Current>,

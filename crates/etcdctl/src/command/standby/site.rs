@@ -128,7 +128,8 @@ impl<'a> Site<'a> {
         Some(Heard { url, member_id, cluster_id: header.map(|it| it.cluster_id) })
     }
 
-    /// Gives a plan to a member, and returns its decision. After an error the member may have accepted it.
+    /// Gives a plan to a member, and returns its decision. After an error the member may have
+    /// accepted it.
     pub(super) fn offer(&self, endpoint: &str, plan: &Plan) -> Result<Result<(), Refusal>, String> {
         self.session.wait(self.post(endpoint, json!({ "takeover": plan })))
     }

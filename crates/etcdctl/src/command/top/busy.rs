@@ -1,7 +1,8 @@
 //! Reads the members' hot spots from `/debug/busy`, and merges them into one report.
 //!
-//! Each member counts the requests and watchers that it serves, so those are added up. Every member has all leases, so
-//! those are not. A member lists only its busiest names, so a sum lacks the members at which the name is not listed.
+//! Each member counts the requests and watchers that it serves, so those are added up. Every member
+//! has all leases, so those are not. A member lists only its busiest names, so a sum lacks the
+//! members at which the name is not listed.
 
 pub(super) mod view;
 

@@ -1,4 +1,5 @@
-//! Tables and lines for the screens of `top`. All text is escaped here, since most of it comes from servers.
+//! Tables and lines for the screens of `top`. All text is escaped here, since most of it comes from
+//! servers.
 
 use crate::printable::{escape, shorten, width};
 use crate::terminal::{Paint, Style};
@@ -6,7 +7,8 @@ use crate::terminal::{Paint, Style};
 /// Stands for a value that is not known.
 pub(super) const UNKNOWN: &str = "-";
 
-/// The most columns of a cell. A member cuts a key after 256 bytes, each of which takes at most four.
+/// The most columns of a cell. A member cuts a key after 256 bytes, each of which takes at most
+/// four.
 const CELL_COLUMNS_MAX: usize = 2100;
 
 /// A column of names is not made narrower than this. No title of such a column is wider.

@@ -11,7 +11,8 @@ use super::{Session, age, interval, invalid, retention, work_dir};
 use crate::command::{Out, path_flag};
 use crate::failure::{Failure, Result};
 
-/// The flags that default to etcdctl's variables. These keep a password out of the list of processes.
+/// The flags that default to etcdctl's variables. These keep a password out of the list of
+/// processes.
 const FROM_ENVIRONMENT: [&str; 6] = ["endpoints", "cacert", "cert", "key", "user", "password"];
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -60,7 +61,8 @@ fn options(input: &Input) -> Result<FollowOptions> {
         idle_interval: age(input, "idle-interval")?,
         hash_interval: Some(age(input, "hash-interval")?).filter(|it| !it.is_zero()),
         retention,
-        // Merging deletes objects, which the credentials of a backup process without retention need not allow.
+        // Merging deletes objects, which the credentials of a backup process without retention need
+        // not allow.
         merge_after: given_age("merge-after")?.or(retention.map(|_| MERGE_AFTER)),
         metrics_addresses: urls.iter().map(|url| metrics_address(url)).collect::<Result<_>>()?,
         endpoints: endpoints(input).into_iter().map(endpoint).collect(),
@@ -137,7 +139,8 @@ fn connection(input: &Input) -> Result<impl Fn(Vec<String>) -> Config> {
             .dial_timeout(timeout)
             .timeout(timeout)
             .keep_alive(ping_time, ping_timeout)
-            // Times are imprecise until the backup process is back, so it reconnects sooner than other clients.
+            // Times are imprecise until the backup process is back, so it reconnects sooner than
+            // other clients.
             .reconnect_wait(Duration::from_millis(50), Duration::from_millis(500));
         let config = tls.iter().cloned().fold(config, Config::tls);
         login.iter().fold(config, |config, (name, password)| config.user(name, password))

@@ -42,7 +42,8 @@ struct Member {
     file: Option<ReadTx>,
 }
 
-/// A database that is made from the backup. It may be decrypted, so it does not outlast the command.
+/// A database that is made from the backup. It may be decrypted, so it does not outlast the
+/// command.
 struct TempDatabase(PathBuf);
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {

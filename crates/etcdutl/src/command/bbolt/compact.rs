@@ -77,7 +77,8 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
     if input.bool("disable-auth") {
         writeln!(out, "WARNING: Authentication is off in the copy.")?;
     }
-    // The copy takes the place of a member's database, and that member is rarely the user who runs this.
+    // The copy takes the place of a member's database, and that member is rarely the user who runs
+    // this.
     let source = super::source(input)?;
     let kept = fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial, &old));
     snapshot_file::warn_of_wrong_hash(source);

@@ -1,7 +1,7 @@
 //! The file that `--output` names.
 //!
-//! DIFF(etcd): bbolt's tool leaves the file after a failure, lets everyone read the result of a surgery, and compacts
-//! into a file that exists.
+//! DIFF(etcd): bbolt's tool leaves the file after a failure, lets everyone read the result of a
+//! surgery, and compacts into a file that exists.
 
 use std::fs::{self, File, Permissions};
 use std::io::{Seek, SeekFrom, Write};
@@ -19,7 +19,8 @@ use crate::progress;
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A new file. It has another name until it is complete, because half of a copy can look like a valid database.
+/// A new file. It has another name until it is complete, because half of a copy can look like a
+/// valid database.
 #[derive(Debug)]
 pub(super) struct OutputFile<'a> {
     path: &'a Path,
@@ -90,7 +91,8 @@ impl<'a> OutputFile<'a> {
 
 impl Drop for OutputFile<'_> {
     fn drop(&mut self) {
-        // After a success there is no such file, and after a failure the first error is the more useful one.
+        // After a success there is no such file, and after a failure the first error is the more
+        // useful one.
         let _ = fs::remove_file(&self.partial);
     }
 }

@@ -1,4 +1,5 @@
-//! `dump-logs --raw`: prints the records of all segments, including entries that a later leader has overwritten.
+//! `dump-logs --raw`: prints the records of all segments, including entries that a later leader has
+//! overwritten.
 //!
 //! DIFF(etcd): the upstream tool stops at the first unreadable record, and exits with 0.
 

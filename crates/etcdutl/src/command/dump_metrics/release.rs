@@ -15,7 +15,8 @@ pub(super) fn installed() -> PathBuf {
     sibling.filter(|path| path.is_file()).unwrap_or_else(|| "etcd".into())
 }
 
-/// Unpacks an official release into `dir`, and returns its server. curl downloads it, so the machine's proxies apply.
+/// Unpacks an official release into `dir`, and returns its server. curl downloads it, so the
+/// machine's proxies apply.
 pub(super) fn download(version: &str, dir: &Path) -> Result<PathBuf> {
     let is_plain = version.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c));
     if !version.starts_with('v') || !is_plain {

@@ -1,4 +1,5 @@
-//! A temporary cluster. It has two members and serves a few requests, because many metrics only appear once they are used.
+//! A temporary cluster. It has two members and serves a few requests, because many metrics only
+//! appear once they are used.
 
 use std::env;
 use std::fs::{self, DirBuilder};
@@ -51,7 +52,8 @@ impl SampleCluster {
         let peers = MEMBERS.map(|[name, _, peer]| format!("{name}=unix://{peer}")).join(",");
         for [name, client, peer] in MEMBERS {
             let mut command = Command::new(server);
-            // The variables of a real member on this machine must not lead these members to its files.
+            // The variables of a real member on this machine must not lead these members to its
+            // files.
             command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
             command.current_dir(&self.dir).args([
                 format!("--name={name}"),

@@ -22,7 +22,8 @@ struct Head {
     bases: Vec<Mark>,
 }
 
-/// A bucket whose timeline has a base and a segment for each past day, as the first format wrote them.
+/// A bucket whose timeline has a base and a segment for each past day, as the first format wrote
+/// them.
 struct Aged {
     setup: Setup,
     s3: MockS3,

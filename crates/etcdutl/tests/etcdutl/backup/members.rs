@@ -52,8 +52,9 @@ fn damage(cluster: &mut Cluster) {
     cluster.restart(0);
 }
 
-/// Starts a load balancer that gives connections to the endpoints in turn. With the switch on, it drops what they send.
-/// A connection that carries the word `SILENCE` drops everything from then on.
+/// Starts a load balancer that gives connections to the endpoints in turn. With the switch on, it
+/// drops what they send. A connection that carries the word `SILENCE` drops everything from then
+/// on.
 fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoints = endpoints.to_vec();
@@ -166,7 +167,8 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     setup.refuses("verify", "was contradicted by members");
 }
 
-/// Starts a follower that has compared all members. One that has left out a slow member is ended, and its writes are undone.
+/// Starts a follower that has compared all members. One that has left out a slow member is ended,
+/// and its writes are undone.
 fn follow_with_known_corruption(setup: &Setup, flags: &str) -> Follower {
     let store = setup.dir.join(setup.store);
     let copy = setup.dir.join("store-before");

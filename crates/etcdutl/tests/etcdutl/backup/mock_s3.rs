@@ -28,7 +28,8 @@ pub(crate) enum Fault {
     CutShort(&'static str),
     /// Never responds to a read of a segment, and counts those in [`State::held_reads`].
     HoldsSegments,
-    /// Delays the requests with this in their first line until [`MockS3::release`], and counts them in [`State::held`].
+    /// Delays the requests with this in their first line until [`MockS3::release`], and counts them
+    /// in [`State::held`].
     Holds(&'static str),
 }
 

@@ -99,7 +99,8 @@ impl Setup {
     pub(crate) fn stop(&mut self) {
         let Some(member) = self.member.take() else { return };
         member.stop();
-        // A child that another test starts has copies of this process's sockets until it runs its program.
+        // A child that another test starts has copies of this process's sockets until it runs its
+        // program.
         eventually("a free port", || TcpStream::connect(&self.endpoint).err());
     }
 

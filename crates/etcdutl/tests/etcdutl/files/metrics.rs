@@ -55,12 +55,14 @@ fn a_page_becomes_a_catalog_and_other_answers_are_refused() {
 #[test]
 fn a_downloaded_server_that_fails_is_reported_and_removed() {
     let folder = TestDir::new("download");
-    // This curl makes an archive whose server ends at once, and shows whether it has got a member's variables.
+    // This curl makes an archive whose server ends at once, and shows whether it has got a member's
+    // variables.
     let curl = r#"#!/bin/sh
         mkdir release && printf '#!/bin/sh\nexit ${ETCD_WAL_DIR:-7}\n' > release/etcd
         chmod +x release/etcd && tar czf etcd.tar.gz release"#;
     folder.write("script", curl.as_bytes());
-    // A file that this process has written can be busy, while another test's child still has it open.
+    // A file that this process has written can be busy, while another test's child still has it
+    // open.
     let install = Command::new("install").current_dir(&folder.0).args(["script", "curl"]).status();
     assert!(install.expect("install").success());
     let temporary = folder.0.join("temporary");

@@ -32,8 +32,9 @@ impl TestDir {
         (format!("{}{advice}", String::from_utf8_lossy(&verified.stdout)), said)
     }
 
-    /// Makes a new copy of a file, for this process to read. A reader's lock on the file itself could outlive the reader, because
-    /// a child that another test is starting holds all descriptors until its `exec`.
+    /// Makes a new copy of a file, for this process to read. A reader's lock on the file itself
+    /// could outlive the reader, because a child that another test is starting holds all
+    /// descriptors until its `exec`.
     fn copy_to_read(&self, file: &str) -> PathBuf {
         let copy = self.0.join("copy-to-read");
         // An earlier copy may still be mapped, so it is not overwritten.
@@ -109,7 +110,8 @@ fn without_checksums_a_wrong_revision_or_name_of_a_bucket_loses_no_row() {
     let row = position(&intact, b"key 50") - 19;
     let list = folder.list_of_buckets("backup.db") * PAGE_BYTES;
     let name = list + position(&intact[list..], b"key");
-    // The high and the low end of the revision in a row's key, its separator, the revision in its value, and a bucket's name.
+    // The high and the low end of the revision in a row's key, its separator, the revision in its
+    // value, and a bucket's name.
     for (number, at) in [row + 2, row + 7, row + 8, row + 28, name].into_iter().enumerate() {
         let mut bytes = intact.clone();
         bytes[at] ^= 0x10;

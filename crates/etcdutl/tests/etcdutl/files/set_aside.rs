@@ -1,4 +1,5 @@
-//! A restore with `--set-aside` replaces a member's data only when it is complete, and deletes none.
+//! A restore with `--set-aside` replaces a member's data only when it is complete, and deletes
+//! none.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! Frames that carry no part of a request or response: RST_STREAM, PING, GOAWAY, WINDOW_UPDATE and SETTINGS.
+//! Frames that carry no part of a request or response: RST_STREAM, PING, GOAWAY, WINDOW_UPDATE and
+//! SETTINGS.
 
 use super::{FrameEvent, FrameResult, protocol_error};
 use crate::{
@@ -141,8 +142,8 @@ impl<H: Half> Connection<H> {
         Ok(())
     }
 
-    /// Changes the windows of all streams by the difference (RFC 9113 6.9.2): once per SETTINGS frame, even if the
-    /// frame contains the parameter several times.
+    /// Changes the windows of all streams by the difference (RFC 9113 6.9.2): once per SETTINGS
+    /// frame, even if the frame contains the parameter several times.
     fn set_peer_window(&mut self, initial_window: u32) -> Result<(), Error> {
         let by = i64::from(initial_window) - i64::from(self.peer.initial_window);
         self.peer.initial_window = initial_window;

@@ -70,8 +70,8 @@ impl<H: Half> Connection<H> {
         Ok(())
     }
 
-    /// The error for DATA on a closed stream. NO_ERROR if this side ended the stream, since the data was then in
-    /// flight.
+    /// The error for DATA on a closed stream. NO_ERROR if this side ended the stream, since the
+    /// data was then in flight.
     fn fault_of_late_data(&self, id: u32) -> ErrorCode {
         match H::how_ended(self, id) {
             Ended::ByUs => ErrorCode::NO_ERROR,
@@ -118,8 +118,8 @@ impl<H: Half> Connection<H> {
         Ok(event.map_or(DataStep::Continue, DataStep::Event))
     }
 
-    /// Handles the length of the padding. The padding is returned to the peer's windows at once, since the application
-    /// never sees it.
+    /// Handles the length of the padding. The padding is returned to the peer's windows at once,
+    /// since the application never sees it.
     fn take_padding(&mut self, frame: &mut DataFrame, padding: usize) -> Result<(), Error> {
         frame.padded = false;
         frame.left -= 1;

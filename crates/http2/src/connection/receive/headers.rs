@@ -19,8 +19,8 @@ pub(super) struct Continuation {
 }
 
 impl Inbound {
-    /// Decodes a block into the headers or the trailers. Every block must be decoded, even if its stream is closed,
-    /// because it can change the HPACK table.
+    /// Decodes a block into the headers or the trailers. Every block must be decoded, even if its
+    /// stream is closed, because it can change the HPACK table.
     fn decode(
         &mut self,
         kind: ListKind,
@@ -43,7 +43,8 @@ impl Inbound {
             if validity.is_ok() && block.len() <= REPEATED_BLOCK_MAX {
                 self.head_block.clear();
                 self.head_block.extend_from_slice(block);
-                // If the block itself changed the table, this generation never returns, and the next block is decoded.
+                // If the block itself changed the table, this generation never returns, and the
+                // next block is decoded.
                 self.head_generation = Some(generation);
             }
         }
@@ -86,7 +87,8 @@ impl<H: Half> Connection<H> {
         }
         let block = &mut self.inbound.block;
         if block.len() > block_max / 8 {
-            // A buffer that grows exists twice while it is copied, so a large one grows once more and then never again.
+            // A buffer that grows exists twice while it is copied, so a large one grows once more
+            // and then never again.
             block.reserve_exact(block_max - block.len());
         }
         block.extend_from_slice(payload);

@@ -51,7 +51,8 @@ fn check_line(line: &str) -> Result<(), RulesError> {
     Ok(())
 }
 
-/// Whether the text after a comma may continue a comment. A list that a program has joined has no space there.
+/// Whether the text after a comma may continue a comment. A list that a program has joined has no
+/// space there.
 fn may_be_prose(entry: &str) -> bool {
     entry.starts_with(char::is_whitespace) || parse_rule(entry).is_err()
 }

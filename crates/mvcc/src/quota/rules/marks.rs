@@ -1,6 +1,8 @@
-//! Finds the characters in a prefix that are more likely to come from an editor or another syntax than from the keys.
+//! Finds the characters in a prefix that are more likely to come from an editor or another syntax
+//! than from the keys.
 //!
-//! Keys may have any bytes, so each check looks at the text as it was typed, and an escape like `\x3a` passes it.
+//! Keys may have any bytes, so each check looks at the text as it was typed, and an escape like
+//! `\x3a` passes it.
 
 use super::is_limit;
 
@@ -8,7 +10,8 @@ use super::is_limit;
 pub(super) type Mark = (char, &'static str);
 
 const QUOTATION_MARKS: &str = "\"'`´‘’‚‛“”„‟«»‹›′″＂＇｀「」『』";
-/// Slashes, stars, dashes and other signs of the syntax, as word processors and input methods write them.
+/// Slashes, stars, dashes and other signs of the syntax, as word processors and input methods write
+/// them.
 const LOOK_ALIKES: &str = "／∕⁄＼＊∗⁎✱＃＝：；，…\u{2010}\u{2011}\u{2012}\u{2013}\u{2014}\u{2212}";
 const BULLETS: [char; 4] = ['•', '◦', '▪', '·'];
 /// Names that a person may put before the prefix, in lower case.
@@ -57,7 +60,8 @@ fn is_invisible(c: char) -> bool {
     is_blank || !gotext::is_print(c)
 }
 
-/// Finds `prefix=/a/`, and a mistyped limit without a prefix. Keys like `env=prod/a` and `user:1` pass.
+/// Finds `prefix=/a/`, and a mistyped limit without a prefix. Keys like `env=prod/a` and `user:1`
+/// pass.
 fn label(word: &str) -> Option<Mark> {
     let at = word.find(['=', ':', '/'])?;
     let name = word[..at].trim_start_matches('-').to_ascii_lowercase();
@@ -83,8 +87,8 @@ fn joined_limit(word: &str) -> Option<Mark> {
     })
 }
 
-/// Finds `/t/{name}/`, `/t/<name>/`, `/t/:name/`, `/t/%i/`, and variables that no shell or template has replaced.
-/// Keys like `/t/:8080/` and `/t/%2F/` pass.
+/// Finds `/t/{name}/`, `/t/<name>/`, `/t/:name/`, `/t/%i/`, and variables that no shell or template
+/// has replaced. Keys like `/t/:8080/` and `/t/%2F/` pass.
 fn placeholder(word: &str) -> Option<Mark> {
     let why = "begins a placeholder or a variable; write its value, or end the prefix with * for each child";
     let is_name = |text: &[u8]| text.iter().all(|c| c.is_ascii_alphanumeric() || *c == b'_');
@@ -116,7 +120,8 @@ fn at_start(word: &str) -> Option<Mark> {
     is_stray.then_some((first, why))
 }
 
-/// Finds `/a/:`, `/a/=1GB`, and the patterns `/a/.*` and `/a/%`. Keys like `user:` and `/app:user:` pass.
+/// Finds `/a/:`, `/a/=1GB`, and the patterns `/a/.*` and `/a/%`. Keys like `user:` and `/app:user:`
+/// pass.
 fn at_end(word: &str) -> Option<Mark> {
     let separator = "stands between the prefix and its limits; put only a space there";
     let pattern = "belongs to a pattern, but a prefix covers all keys that begin with it; remove the pattern, or end the prefix with /* for each child";

@@ -1,4 +1,5 @@
-//! Asks members whether a client may watch a range, and for the revision after which a new watcher starts.
+//! Asks members whether a client may watch a range, and for the revision after which a new watcher
+//! starts.
 //!
 //! The reads are serializable. Go's client creates its watchers one after the other, so a wait for
 //! a read index would add up however many could share it. A member that lags behind would make a
@@ -32,7 +33,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The results of checks. They serve all requests that had arrived before the first of them began.
 pub(super) type Checks = HashMap<KeyRange, Result<ResponseHeader, Status>>;
 
-/// Counts the keys with the client's token. That checks its permission, and gives the current revision.
+/// Counts the keys with the client's token. That checks its permission, and gives the current
+/// revision.
 pub(super) async fn check(
     members: &Members,
     caller: &Caller,
@@ -72,7 +74,8 @@ async fn query_all(
         let headers = || answers.iter().flatten();
         let is_majority = headers().count() > endpoints(members) / 2;
         if is_majority && headers().any(|header| header.revision >= known) {
-            // Cancelling the other reads at once would look like a rapid reset attack to their members.
+            // Cancelling the other reads at once would look like a rapid reset attack to their
+            // members.
             let rest = async move { while reads.join_next().await.is_some() {} };
             spawn_local(timeout(SILENCE_MAX, rest));
             break;

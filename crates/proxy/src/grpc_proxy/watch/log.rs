@@ -12,8 +12,8 @@ use prost::Message as _;
 const KEPT_BYTES: usize = 16 << 10;
 /// What a buffer keeps for its slower watchers.
 const LOG_BYTES_MAX: usize = 4 << 20;
-/// It keeps this many revisions even if they are larger, as etcd's proxy does, because a compaction ends the watchers whose
-/// events must be fetched again.
+/// It keeps this many revisions even if they are larger, as etcd's proxy does, because a compaction
+/// ends the watchers whose events must be fetched again.
 const REVISIONS_MAX: usize = 1024;
 /// That holds until all buffers together have this size.
 const PLENTY_BYTES_MAX: usize = 192 << 20;
@@ -60,7 +60,8 @@ pub(super) struct Log {
     first: i64,
     next: i64,
     events: Vec<Event>,
-    /// The number of emptied places at the front of `events`. They are removed when they are the majority.
+    /// The number of emptied places at the front of `events`. They are removed when they are the
+    /// majority.
     dropped: usize,
     /// The revision at which the events of the last append begin.
     newest: i64,
@@ -93,7 +94,8 @@ impl Log {
         self.next
     }
 
-    /// Appends those events of a member's response that are new. A response has all events of its revisions.
+    /// Appends those events of a member's response that are new. A response has all events of its
+    /// revisions.
     pub(super) fn append(&mut self, events: impl Iterator<Item = Event>) {
         let first_new = self.next;
         for event in events.filter(|event| event.revision >= first_new) {
@@ -122,7 +124,8 @@ impl Log {
         self.bytes > LOG_BYTES_MAX && !may_grow || all_bytes > ALL_BYTES_MAX
     }
 
-    /// Drops old events, given the cursors of the slowest and the fastest watcher. The fastest never loses one.
+    /// Drops old events, given the cursors of the slowest and the fastest watcher. The fastest
+    /// never loses one.
     pub(super) fn trim(&mut self, slowest: i64, fastest: i64) {
         while let Some(&Event { revision, .. }) = self.events.get(self.dropped) {
             let is_unused = revision < slowest && self.bytes > KEPT_BYTES;

@@ -39,7 +39,8 @@ const PROGRESS_CATCHING_UP: Duration = Duration::from_millis(100);
 /// How often it requests progress otherwise, so that the revision from which it would resume is not
 /// compacted.
 const PROGRESS_IDLE: Duration = Duration::from_secs(5);
-/// Each request without a response doubles these intervals up to this one, because the member may only be far away.
+/// Each request without a response doubles these intervals up to this one, because the member may
+/// only be far away.
 const PROGRESS_REPEATED: Duration = Duration::from_secs(1);
 /// The delay between attempts to find a leader while no member has one.
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(500);
@@ -122,7 +123,8 @@ impl Upstream {
         }
     }
 
-    /// Returns when some member has a leader, or when the feed has read all from a member that is behind another.
+    /// Returns when some member has a leader, or when the feed has read all from a member that is
+    /// behind another.
     async fn wait_for_better_member(&self, caller: &Caller) {
         let feed = &self.feed;
         while feed.is_leaderless.get() {
@@ -137,7 +139,8 @@ impl Upstream {
         }
     }
 
-    /// The watch starts one revision early, because members ignore progress requests while it starts in the future.
+    /// The watch starts one revision early, because members ignore progress requests while it
+    /// starts in the future.
     fn create_request(&self) -> Bytes {
         request(RequestUnion::CreateRequest(WatchCreateRequest {
             key: self.feed.range.key.clone(),
@@ -209,7 +212,8 @@ impl Upstream {
         }
     }
 
-    /// As etcd's client does, a feed also resumes after `Internal`, the status of a stream that was reset.
+    /// As etcd's client does, a feed also resumes after `Internal`, the status of a stream that was
+    /// reset.
     fn resumes_after(&self, status: &Status) -> bool {
         self.members.may_resume(status)
             || status.code == Code::Internal
@@ -230,8 +234,8 @@ impl Upstream {
         sleep(RETRY_PAUSE).await;
     }
 
-    /// A new stream restarts the member's timer for progress notifications, so frequent failovers would suppress them. Watchers
-    /// therefore get one as soon as the feed is current again.
+    /// A new stream restarts the member's timer for progress notifications, so frequent failovers
+    /// would suppress them. Watchers therefore get one as soon as the feed is current again.
     fn prepare_to_resume(&self) {
         self.feed.phase.set(Phase::CatchingUp);
         self.feed.notifications.set(self.feed.notifications.get() + 1);

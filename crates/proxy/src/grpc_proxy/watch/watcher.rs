@@ -1,4 +1,5 @@
-//! A client's watcher: turns the events of its feed into responses, with the options that the client has chosen.
+//! A client's watcher: turns the events of its feed into responses, with the options that the
+//! client has chosen.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -17,7 +18,8 @@ use crate::grpc_proxy::call::{Call, encode};
 const RESPONSE_BYTES: usize = 16 << 10;
 /// The maximum bytes of events in a fragment: a member's default limit for requests.
 const FRAGMENT_BYTES: usize = 3 << 19;
-/// The interval of progress notifications if the member sends none, because it has events that the watcher filters out.
+/// The interval of progress notifications if the member sends none, because it has events that the
+/// watcher filters out.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Makes clients reauthenticate and resume their watchers, as after the loss of a member.
@@ -63,7 +65,8 @@ impl Watcher {
         WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() }
     }
 
-    /// Appends the next events up to `revision_max` to `frames`. If the watcher ends, returns its last response.
+    /// Appends the next events up to `revision_max` to `frames`. If the watcher ends, returns its
+    /// last response.
     ///
     /// # Errors
     /// The status with which the whole stream ends.
@@ -107,7 +110,8 @@ impl Watcher {
         let unread = log.since(cursor.next.get());
         let (events, later) = unread.split_at(self.response_len(unread, limit));
         if let Some(last) = events.last() {
-            // Some clients resume after the header's revision, so it must not cover events that are still to come.
+            // Some clients resume after the header's revision, so it must not cover events that are
+            // still to come.
             let is_cut =
                 later.first().is_some_and(|next| next.header.as_ptr() == last.header.as_ptr());
             let own = is_cut.then(|| {

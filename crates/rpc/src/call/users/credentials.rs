@@ -20,16 +20,19 @@ pub(crate) enum Credentials {
     Token(Box<[u8]>),
     /// The common name in its verified certificate.
     CommonName(Arc<str>),
-    /// The token of a call whose steps the server makes, and the user whom it has identified in one of them.
+    /// The token of a call whose steps the server makes, and the user whom it has identified in one
+    /// of them.
     ///
-    /// Such a call can wait for longer than a token lasts, and the server cannot log in again as a client would. So the
-    /// later steps are made for that user, with the permissions that the user has by then.
+    /// Such a call can wait for longer than a token lasts, and the server cannot log in again as a
+    /// client would. So the later steps are made for that user, with the permissions that the user
+    /// has by then.
     // DIFF(etcd): etcd makes every step with the token. A waiter whose token has expired fails, and
     // its key blocks the other waiters.
     Steps { token: Box<[u8]>, user: OnceLock<ProvenUser> },
 }
 
-/// A user who has shown a valid token. That counts until the user is deleted or gets another password.
+/// A user who has shown a valid token. That counts until the user is deleted or gets another
+/// password.
 #[derive(PartialEq, Eq)]
 pub(crate) struct ProvenUser {
     pub(super) name: Arc<str>,

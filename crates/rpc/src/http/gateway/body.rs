@@ -21,7 +21,8 @@ pub(crate) enum Body {
     Full(Full<Bytes>),
     /// The body is produced line by line.
     Lines(Box<Lines>),
-    /// The body is one large JSON document, encoded in chunks. `must_yield` is set after each chunk.
+    /// The body is one large JSON document, encoded in chunks. `must_yield` is set after each
+    /// chunk.
     Parts { parts: Box<json::Parts>, must_yield: bool },
 }
 

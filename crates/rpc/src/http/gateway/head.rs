@@ -16,7 +16,8 @@ use crate::transport::Remote;
 /// The prefix of header fields that contain the client's gRPC metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 
-/// The method of a request. A form that is sent with POST may name another one in `X-HTTP-Method-Override`.
+/// The method of a request. A form that is sent with POST may name another one in
+/// `X-HTTP-Method-Override`.
 pub(super) fn method(method: &Method, headers: &HeaderMap) -> String {
     let is_form = header(headers, "content-type") == "application/x-www-form-urlencoded";
     match header(headers, "x-http-method-override") {
@@ -37,7 +38,8 @@ pub(super) fn origin(rpc: Rpc, headers: &HeaderMap, remote: Remote) -> Result<Or
     let metadata = |name: &str| headers.get(format!("{METADATA_PREFIX}{name}"));
     let requires_leader = metadata("hasleader").is_some_and(|value| value == "true");
     let api_version = metadata("client-api-version").map(|value| value.as_bytes().to_vec());
-    // The metadata `token` comes first, then the field `Authorization` itself, then the metadata `authorization`.
+    // The metadata `token` comes first, then the field `Authorization` itself, then the metadata
+    // `authorization`.
     let token = metadata("token").or_else(|| headers.get(AUTHORIZATION));
     let token = token.or_else(|| metadata("authorization"));
     let credentials = token.map(|value| Credentials::token(value.as_bytes()));

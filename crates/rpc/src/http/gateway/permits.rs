@@ -1,4 +1,5 @@
-//! Limits the ranges and transactions of an HTTP/2 connection, so that a client that does not read cannot exhaust memory.
+//! Limits the ranges and transactions of an HTTP/2 connection, so that a client that does not read
+//! cannot exhaust memory.
 //!
 //! Each of them holds a *permit* while it reads the store, and then until the connection has
 //! capacity for its response. It holds none while it waits for consensus. Large ranges have permits
@@ -46,7 +47,8 @@ impl Permits {
         Admission { permit, is_trial: is_range && !has_proved_large }
     }
 
-    /// A permit for a response that consensus has brought. If none is free, further requests wait already.
+    /// A permit for a response that consensus has brought. If none is free, further requests wait
+    /// already.
     pub(super) fn try_ordinary(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.ordinary).try_acquire_owned().ok()
     }

@@ -79,7 +79,8 @@ fn is_listed(list: &[String], name: &str) -> bool {
     list.is_empty() || list.iter().any(|listed| listed == "*" || listed == name)
 }
 
-/// Removes the port from a host, as Go's `net.SplitHostPort` does. A malformed host is returned as it is.
+/// Removes the port from a host, as Go's `net.SplitHostPort` does. A malformed host is returned as
+/// it is.
 fn name_of(host: &str) -> &str {
     let Some((name, port)) = host.rsplit_once(':') else { return host };
     if port.contains(['[', ']']) {

@@ -16,8 +16,8 @@ use crate::Port;
 use crate::call::users::without_scheme;
 use crate::transport::Remote;
 
-/// The user of a request if there is one, and whether the request is allowed. An allowed request has a user only if
-/// authentication is on, and that user has the role root.
+/// The user of a request if there is one, and whether the request is allowed. An allowed request
+/// has a user only if authentication is on, and that user has the role root.
 pub(super) struct AccessDecision {
     pub(super) user: Option<Arc<str>>,
     pub(super) result: Result<(), Error>,
@@ -52,7 +52,8 @@ pub(super) fn refuse_caller(
     if let Err(why) = browser::check(head, |name| is_secure || is_own_name(shared, name)) {
         return Some(error(StatusCode::FORBIDDEN, why));
     }
-    // The gateway refuses such a certificate even with a token, and a port for HTTP alone has no other way to the keys.
+    // The gateway refuses such a certificate even with a token, and a port for HTTP alone has no
+    // other way to the keys.
     let is_refused_by_gateway = port == Some(Port::Http)
         && user_name(shared, remote).is_some()
         && shared.state.auth.read().is_enabled();
@@ -123,7 +124,8 @@ fn check_now(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> Acc
     };
     let result = identity.clone().and_then(|identity| {
         users.check_admin(Some(&identity))?;
-        // The check of the role accepts a signed token from before the last change of users or roles. The KV API does not.
+        // The check of the role accepts a signed token from before the last change of users or
+        // roles. The KV API does not.
         if identity.revision == users.revision() { Ok(()) } else { Err(Error::AuthOldRevision) }
     });
     AccessDecision { user: identity.ok().map(|identity| identity.name), result }

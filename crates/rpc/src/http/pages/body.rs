@@ -1,4 +1,5 @@
-//! The bodies of a request and of its response, over HTTP/1 or HTTP/2. Both count in the reactor's load.
+//! The bodies of a request and of its response, over HTTP/1 or HTTP/2. Both count in the reactor's
+//! load.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -104,8 +105,8 @@ pub(crate) struct ResponseBody {
 }
 
 impl ResponseBody {
-    /// A body that is passed on as it is produced. Over HTTP/1.1, each message of a stream is then one chunk, which clients of
-    /// etcd rely on.
+    /// A body that is passed on as it is produced. Over HTTP/1.1, each message of a stream is then
+    /// one chunk, which clients of etcd rely on.
     pub(super) fn whole(body: Body, claim: &Claim) -> Self {
         Self::in_chunks(body, usize::MAX, claim)
     }

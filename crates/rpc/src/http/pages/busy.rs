@@ -1,4 +1,5 @@
-//! `/debug/busy`: the hot spots and the slowest requests of this member, and its watchers and leases by prefix.
+//! `/debug/busy`: the hot spots and the slowest requests of this member, and its watchers and
+//! leases by prefix.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::{Activity, WatchInput};
 /// The most prefixes that are counted separately, and the most that the endpoint shows.
 const PREFIXES_MAX: usize = 10_000;
 const SHOWN_PREFIXES_MAX: usize = 100;
-/// The row of all other prefixes. No prefix looks like this, because each is empty or ends with a slash.
+/// The row of all other prefixes. No prefix looks like this, because each is empty or ends with a
+/// slash.
 const OTHERS: &str = "(others)";
 
 pub(super) async fn page(
@@ -129,7 +131,8 @@ async fn count_leases(shared: &Shared) -> PrefixCounts {
     }
 }
 
-/// Counts keys by prefix, and their owners: the watchers or the leases. The keys of one owner must come together.
+/// Counts keys by prefix, and their owners: the watchers or the leases. The keys of one owner must
+/// come together.
 #[derive(Default)]
 struct PrefixCounts {
     by_prefix: BTreeMap<Box<[u8]>, Count>,

@@ -1,4 +1,5 @@
-//! Adapts a client's socket to hyper, and counts what hyper and the WebSocket library keep in their buffers.
+//! Adapts a client's socket to hyper, and counts what hyper and the WebSocket library keep in their
+//! buffers.
 
 use std::io::IoSlice;
 use std::pin::Pin;
@@ -13,7 +14,8 @@ use crate::transport::Transport;
 
 /// The most bytes that are read at once.
 const READ_BYTES: usize = 8 << 10;
-/// Buffers up to this size are part of what every connection costs, and do not count in the reactor's load.
+/// Buffers up to this size are part of what every connection costs, and do not count in the
+/// reactor's load.
 const FREE_BYTES: usize = 32 << 10;
 
 /// The memory in the buffers of an HTTP/1 connection or a WebSocket.
@@ -65,7 +67,8 @@ impl Buffers {
         self.kept.unless_ended(self.input.ended()).await;
     }
 
-    /// Runs `serving` until it ends, or until the reactor ends the connection because memory is short.
+    /// Runs `serving` until it ends, or until the reactor ends the connection because memory is
+    /// short.
     pub(super) async fn unless_ended<T>(&self, serving: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

@@ -42,14 +42,16 @@ impl<'a> Target<'a> {
         let mut decoded = unescape(uri.path())?;
         if port != Port::Metrics && decoded.starts_with(OLD_PREFIX) {
             decoded.replace_range(..OLD_PREFIX.len(), gateway::PREFIX);
-            // etcd replaces the prefix in the decoded path, and Go then forgets how the client has escaped it.
+            // etcd replaces the prefix in the decoded path, and Go then forgets how the client has
+            // escaped it.
             escaped = escape(&decoded).into();
         }
         let has_gateway = enable_gateway && port != Port::Metrics;
         Some(Self { escaped, decoded, query: uri.query(), port, has_gateway })
     }
 
-    /// Whether the gateway's checks apply. They cover every path that [`Self::route`] gives to the gateway.
+    /// Whether the gateway's checks apply. They cover every path that [`Self::route`] gives to the
+    /// gateway.
     pub(super) fn is_under_gateway(&self) -> bool {
         self.has_gateway && self.decoded.starts_with(gateway::PREFIX)
     }

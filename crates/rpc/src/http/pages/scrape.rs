@@ -13,7 +13,8 @@ use super::{HttpResponse, Shared};
 /// The response is compressed in slices of this size, so that other clients of the reactor do not
 /// wait long.
 const SLICE_BYTES: usize = 8 << 10;
-/// The ways to escape metric names that older versions of Prometheus cannot read. etcd has no such names.
+/// The ways to escape metric names that older versions of Prometheus cannot read. etcd has no such
+/// names.
 const ESCAPINGS: [&str; 4] = ["allow-utf-8", "underscores", "dots", "values"];
 
 /// Returns all metrics.

@@ -1,7 +1,8 @@
 //! WebSockets for the gateway's streams: each message of the client is a chunk of the request's
 //! body, and each line of the response is sent as a message.
 //!
-//! DIFF(etcd): a method with one request is answered after the first message. etcd waits until the WebSocket is closed.
+//! DIFF(etcd): a method with one request is answered after the first message. etcd waits until the
+//! WebSocket is closed.
 
 mod relay;
 
@@ -101,8 +102,8 @@ fn is_key(key: &str) -> bool {
     json::decode_base64(key, &mut bytes).is_some() && bytes.len() == 16
 }
 
-/// The headers that the gateway gets. Scripts in browsers cannot set `Authorization`, so the token comes as a
-/// subprotocol or a cookie.
+/// The headers that the gateway gets. Scripts in browsers cannot set `Authorization`, so the token
+/// comes as a subprotocol or a cookie.
 fn inner_headers(headers: &HeaderMap) -> HeaderMap {
     let mut inner = HeaderMap::new();
     for name in [ORIGIN, REFERER] {

@@ -21,11 +21,13 @@ pub struct LoginOptions {
     /// `--auth-token`: `simple`, or `jwt` with its own options, such as
     /// `jwt,pub-key=a.pem,priv-key=b.pem,sign-method=RS256,ttl=5m`.
     pub auth_token: String,
-    /// `--auth-token-ttl`: the time after which a simple token expires that is not used; zero means the default.
+    /// `--auth-token-ttl`: the time after which a simple token expires that is not used; zero means
+    /// the default.
     pub auth_token_ttl: Duration,
     /// `--bcrypt-cost`: the binary logarithm of the work to hash a password.
     pub bcrypt_cost: u32,
-    /// `--client-cert-auth`: whether the common name of a client's certificate is the name of its user.
+    /// `--client-cert-auth`: whether the common name of a client's certificate is the name of its
+    /// user.
     pub client_cert_auth: bool,
 }
 
@@ -44,8 +46,8 @@ impl Default for LoginOptions {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoginError {
-    /// An unknown kind of token, an option without a value or given twice, a file that cannot be read, an unknown
-    /// method.
+    /// An unknown kind of token, an option without a value or given twice, a file that cannot be
+    /// read, an unknown method.
     #[error("auth: invalid auth options")]
     Options,
     /// A key for signed tokens is missing or not valid.
@@ -62,7 +64,8 @@ impl LoginOptions {
         self.read_with(&tls::Options::default())
     }
 
-    /// Like [`LoginOptions::read`]. If a key is a pipe, `files` keeps its contents for later calls and for TLS.
+    /// Like [`LoginOptions::read`]. If a key is a pipe, `files` keeps its contents for later calls
+    /// and for TLS.
     ///
     /// # Errors
     /// [`LoginError`], with etcd's error messages.

@@ -146,8 +146,9 @@ impl Passwords {
         Self(shared)
     }
 
-    /// Runs a job that holds `request_bytes` on one of the threads, or refuses it if too many wait. A job that later loses
-    /// its place to another client's is called with the error, on any thread.
+    /// Runs a job that holds `request_bytes` on one of the threads, or refuses it if too many wait.
+    /// A job that later loses its place to another client's is called with the error, on any
+    /// thread.
     pub(crate) fn work(
         &self,
         client: Client,

@@ -17,7 +17,8 @@ impl<T> Mutex<T> {
     }
 }
 
-/// Stands for no runtime. Tokio keeps the entered one in a thread-local, which all of loom's threads would share.
+/// Stands for no runtime. Tokio keeps the entered one in a thread-local, which all of loom's
+/// threads would share.
 #[derive(Clone)]
 pub(super) struct Handle;
 

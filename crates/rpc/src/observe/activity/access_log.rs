@@ -15,8 +15,9 @@ use super::text;
 use crate::State;
 use crate::transport::Remote;
 
-/// While this many bytes wait for the disk, writes are refused, so that no client can make the log lose lines. If the disk
-/// has stalled, lines are dropped instead, because a broken log must not stop the member.
+/// While this many bytes wait for the disk, writes are refused, so that no client can make the log
+/// lose lines. If the disk has stalled, lines are dropped instead, because a broken log must not
+/// stop the member.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// While this many bytes wait, reads are only counted, so that they leave queue capacity for
 /// writes.
@@ -24,7 +25,8 @@ const READS_BYTES_MAX: usize = QUEUE_BYTES_MAX / 2;
 /// The disk has stalled if the writer has made no progress for this long.
 const STALL_TIME: Duration = Duration::from_secs(5);
 
-/// Lines that wait to be written. The writer looks at intervals, so that no request pays for waking it.
+/// Lines that wait to be written. The writer looks at intervals, so that no request pays for waking
+/// it.
 #[derive(Debug)]
 pub struct AccessLog {
     queue: Mutex<Queue>,
@@ -72,8 +74,8 @@ impl Requester {
         Self { remote: None, user: None, begun: Instant::now() }
     }
 
-    /// A caller on the peer port, with the common name in its certificate and the token that it has sent. `address` is
-    /// `None` for a Unix socket.
+    /// A caller on the peer port, with the common name in its certificate and the token that it has
+    /// sent. `address` is `None` for a Unix socket.
     #[must_use]
     pub fn peer(
         address: Option<SocketAddr>,
@@ -141,12 +143,14 @@ impl AccessLog {
         self.budget.lock().omit(kind);
     }
 
-    /// Exchanges the waiting lines for `lines`, which must be empty. So both buffers keep their memory.
+    /// Exchanges the waiting lines for `lines`, which must be empty. So both buffers keep their
+    /// memory.
     pub fn take(&self, lines: &mut Lines) {
         self.take_with_summary(lines, Budget::take_omitted_if_due);
     }
 
-    /// Like [`AccessLog::take`], for the last time. The requests that have got no line are summarised at once.
+    /// Like [`AccessLog::take`], for the last time. The requests that have got no line are
+    /// summarised at once.
     pub fn take_last(&self, lines: &mut Lines) {
         self.take_with_summary(lines, Budget::take_omitted);
     }

@@ -13,7 +13,8 @@ const BURST_BYTES: u32 = 128 << 10;
 const BYTE_TIME: Duration = Duration::from_micros(31_250);
 /// The most kinds of requests that a summary tells apart.
 const KINDS_MAX: usize = 16;
-/// The time between two summaries doubles from the first of these to the second while requests are left out.
+/// The time between two summaries doubles from the first of these to the second while requests are
+/// left out.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 

@@ -1,5 +1,5 @@
-//! Which fields of requests and responses are recorded. Only the fields that are named here are ever written, so neither
-//! values nor passwords can reach a log.
+//! Which fields of requests and responses are recorded. Only the fields that are named here are
+//! ever written, so neither values nor passwords can reach a log.
 
 use api::service::Rpc;
 use api::wire::{Field, Reader, Value, append_varint};
@@ -113,7 +113,8 @@ pub(super) fn operation_of_entry(entry: &[u8]) -> &[u8] {
     operation.unwrap_or_default()
 }
 
-/// Whether a request changes something. A method that is not listed does, so that a new one is logged.
+/// Whether a request changes something. A method that is not listed does, so that a new one is
+/// logged.
 pub(super) fn is_write(rpc: Rpc, request: &[u8]) -> bool {
     match rpc {
         Rpc::KvTxn => operations(request).any(|operation| operation.rpc != Rpc::KvRange),
@@ -156,8 +157,8 @@ pub(crate) fn is_recorded_on_stream(rpc: Rpc, request: &[u8]) -> bool {
     }
 }
 
-/// The key and the end of the range that a request is about; empty if it has none. For a transaction, these are of its
-/// first comparison, or else of its first operation.
+/// The key and the end of the range that a request is about; empty if it has none. For a
+/// transaction, these are of its first comparison, or else of its first operation.
 pub(super) fn range(rpc: Rpc, request: &[u8]) -> (&[u8], &[u8]) {
     if rpc == Rpc::KvTxn {
         return match messages(request, COMPARE).next() {
@@ -183,8 +184,8 @@ pub(super) fn key(rpc: Rpc, request: &[u8]) -> &[u8] {
     }
 }
 
-/// Appends to `out` a request with the same recorded fields, and without most others. `is_logged` says whether all
-/// operations of a transaction are needed.
+/// Appends to `out` a request with the same recorded fields, and without most others. `is_logged`
+/// says whether all operations of a transaction are needed.
 pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>) {
     match rpc {
         // A range has little more than its keys, and a copy is quicker than a selection.
@@ -226,7 +227,8 @@ struct Operation<'a> {
     request: &'a [u8],
 }
 
-/// The operations of all branches, found without decoding the transaction. One that was sent in parts comes once for each.
+/// The operations of all branches, found without decoding the transaction. One that was sent in
+/// parts comes once for each.
 fn operations(txn: &[u8]) -> impl Iterator<Item = Operation<'_>> {
     /// Deeper than any transaction that a member accepts by default.
     const DEPTH_MAX: usize = 1024;
@@ -260,7 +262,8 @@ fn operations(txn: &[u8]) -> impl Iterator<Item = Operation<'_>> {
     })
 }
 
-/// The part of a `RequestOp` that a decoder uses. In a `oneof`, a field of another kind replaces all before it.
+/// The part of a `RequestOp` that a decoder uses. In a `oneof`, a field of another kind replaces
+/// all before it.
 fn last_request(op: &[u8]) -> &[u8] {
     let mut reader = Reader::new(op);
     let mut rest = op;
@@ -292,8 +295,8 @@ pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8
     })
 }
 
-/// The value that the server reads for a field: the last one that `pick` accepts. So a client cannot mislead the log by
-/// sending a field twice.
+/// The value that the server reads for a field: the last one that `pick` accepts. So a client
+/// cannot mislead the log by sending a field twice.
 #[inline]
 fn last<'a, T>(message: &'a [u8], path: &[u32], pick: fn(Value<'a>) -> Option<T>) -> Option<T> {
     let [number] = *path else { return last_nested(message, path, pick) };

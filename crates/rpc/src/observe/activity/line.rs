@@ -129,8 +129,8 @@ impl<'a> Line<'a> {
         self.fields(fields::of_request(rpc), request);
     }
 
-    /// Adds what a request is about, and the beginning of its response if there is one. A transaction needs
-    /// [`Line::applied`] instead.
+    /// Adds what a request is about, and the beginning of its response if there is one. A
+    /// transaction needs [`Line::applied`] instead.
     pub(super) fn call(&mut self, rpc: Rpc, request: &[u8], response: Option<&[u8]>) {
         let response = response.map(|response| fields::response_head(rpc, response));
         self.request(rpc, request);

@@ -1,7 +1,8 @@
 //! Makes the lines of the access log for the calls of one reactor.
 //!
-//! A write that has run always gets a full line, which is made from what apply reports. Whether it has run is not taken
-//! from the status of its call: see [`OpenWrites`], and [`Logger::record_outcome`].
+//! A write that has run always gets a full line, which is made from what apply reports. Whether it
+//! has run is not taken from the status of its call: see [`OpenWrites`], and
+//! [`Logger::record_outcome`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,8 @@ use crate::transport::Remote;
 
 /// The capacity that the buffer for the lines of an event loop iteration keeps.
 const LINES_BYTES_KEPT: usize = 1 << 20;
-/// A failed transaction that is larger is not decoded for its line, because no check has limited its operations.
+/// A failed transaction that is larger is not decoded for its line, because no check has limited
+/// its operations.
 const FAILED_TXN_BYTES_MAX: usize = 64 << 10;
 
 /// The errors with which the member stops waiting for a write that may still run.
@@ -66,7 +68,8 @@ enum Detail {
 enum LogTrigger {
     /// It has waited for long, and waits on.
     Overdue,
-    /// It is about to be forgotten. If it may have run, it gets a line whatever its account has left.
+    /// It is about to be forgotten. If it may have run, it gets a line whatever its account has
+    /// left.
     LastChance,
 }
 
@@ -183,7 +186,8 @@ impl Logger {
         }
     }
 
-    /// Logs a proposal that was applied or refused after it had timed out. `outcome` says what has run.
+    /// Logs a proposal that was applied or refused after it had timed out. `outcome` says what has
+    /// run.
     pub(crate) fn on_late_result(
         &mut self,
         proposal_id: u64,
@@ -224,7 +228,8 @@ impl Logger {
         self.log(LoggedCall { call, remote, request, result, certainty }, response);
     }
 
-    /// Logs the abandoned writes that have had no outcome for `timeout`. Must be called about once a second.
+    /// Logs the abandoned writes that have had no outcome for `timeout`. Must be called about once
+    /// a second.
     pub(crate) fn tick(&mut self, now: Instant, timeout: Duration) {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
@@ -309,7 +314,8 @@ impl Logger {
         }
     }
 
-    /// Whether authentication is on and the request has no user. A login is not anonymous, because it carries a password.
+    /// Whether authentication is on and the request has no user. A login is not anonymous, because
+    /// it carries a password.
     fn is_anonymous(&self, LoggedCall { call, request, .. }: LoggedCall<'_>) -> bool {
         request.user.is_none()
             && call.rpc != Rpc::Authenticate

@@ -1,7 +1,8 @@
 //! The writes that a reactor has handed to another part of the member, until their outcome comes.
 //!
-//! A write goes on when its call ends, whether the client has left, has sent garbage after its request, or has run out of
-//! time. The status of such a call says nothing about the write, so the request is kept here and logged with its outcome.
+//! A write goes on when its call ends, whether the client has left, has sent garbage after its
+//! request, or has run out of time. The status of such a call says nothing about the write, so the
+//! request is kept here and logged with its outcome.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use super::KeptRequest;
 use crate::call::{CallInfo, CallKey};
 use crate::transport::Remote;
 
-/// How long, and in how much memory, writes that were logged as unknown still wait for their outcome.
+/// How long, and in how much memory, writes that were logged as unknown still wait for their
+/// outcome.
 const REPORTED_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 const REPORTED_BYTES_MAX: usize = 64 << 20;
 /// The memory of a waiting write besides its request, roughly.
@@ -44,7 +46,8 @@ pub(super) enum Report {
 /// A write that was submitted.
 #[derive(Debug, Default)]
 pub(super) struct OpenWrite {
-    /// The user in its log entry. The token may not have been known when the request arrived, or be invalid by now.
+    /// The user in its log entry. The token may not have been known when the request arrived, or be
+    /// invalid by now.
     pub(super) user: Option<Arc<str>>,
     /// `None` while its call waits.
     pub(super) abandoned: Option<Box<Abandoned>>,
@@ -82,7 +85,8 @@ impl OpenWrites {
         write.abandoned = Some(Box::new(abandoned));
     }
 
-    /// Forgets a call that has ended, unless it was abandoned. A proposal that only reads is never abandoned.
+    /// Forgets a call that has ended, unless it was abandoned. A proposal that only reads is never
+    /// abandoned.
     pub(super) fn end_call(&mut self, call: CallKey) {
         if let Entry::Occupied(write) = self.writes.entry(call)
             && write.get().abandoned.is_none()

@@ -1,5 +1,5 @@
-//! Tells with two comparisons that a call is not slow. Computing how long each call has taken would cost more than all
-//! other work for a call that is not sampled.
+//! Tells with two comparisons that a call is not slow. Computing how long each call has taken would
+//! cost more than all other work for a call that is not sampled.
 
 use std::time::Duration;
 

@@ -19,8 +19,8 @@ use crate::message::Frame;
 use crate::transport::Remote;
 use crate::{Limits, State};
 
-/// A request that is this large with its response, or this slow, is always counted. Sampling could miss it, and counting
-/// is cheap beside it.
+/// A request that is this large with its response, or this slow, is always counted. Sampling could
+/// miss it, and counting is cheap beside it.
 const LARGE_BYTES: usize = 16 << 10;
 const LONG_TIME: Duration = Duration::from_millis(250);
 /// Kept requests lie side by side in buffers of this size, so that they share allocations and cache
@@ -155,7 +155,8 @@ impl Recorder {
         })
     }
 
-    /// Keeps a step of a lock or an election for the access log, if it is a write. The hot spots count only the whole call.
+    /// Keeps a step of a lock or an election for the access log, if it is a write. The hot spots
+    /// count only the whole call.
     pub(crate) fn keep_step(&mut self, rpc: Rpc, message: &[u8], of: Rpc) -> Option<KeptRequest> {
         if !fields::is_write(rpc, message) {
             return None;
@@ -183,7 +184,8 @@ impl Recorder {
         limits.enable_hot_spots && !is_logged()
     }
 
-    /// Keeps what is needed of a request whose call goes on: its log entry if it has one, or else a copy.
+    /// Keeps what is needed of a request whose call goes on: its log entry if it has one, or else a
+    /// copy.
     #[inline]
     pub(crate) fn keep(
         &mut self,
@@ -210,8 +212,8 @@ impl Recorder {
         self.arena.split().freeze()
     }
 
-    /// Records a call that has ended at `now`, with a response or with an error. `user` is only called if the user is
-    /// needed and was not known when the request arrived.
+    /// Records a call that has ended at `now`, with a response or with an error. `user` is only
+    /// called if the user is needed and was not known when the request arrived.
     #[inline]
     pub(crate) fn record(
         &mut self,
@@ -251,7 +253,8 @@ impl Recorder {
         if is_ordinary { self.samplers[cost(call.rpc) as usize].skip() } else { false }
     }
 
-    /// Measures a call, and passes it on as needed to the hot spots, the list of the slowest requests and the access log.
+    /// Measures a call, and passes it on as needed to the hot spots, the list of the slowest
+    /// requests and the access log.
     #[inline(never)]
     fn examine(
         &mut self,
@@ -350,8 +353,8 @@ impl Recorder {
         self.slow_threshold = slowest.threshold(now);
     }
 
-    /// Takes a request whose call has ended with `status`. If its write may still run, the logger keeps it until the
-    /// outcome comes, and what is returned only counts for the hot spots.
+    /// Takes a request whose call has ended with `status`. If its write may still run, the logger
+    /// keeps it until the outcome comes, and what is returned only counts for the hot spots.
     pub(crate) fn hold_write(
         &mut self,
         call: &CallInfo,
@@ -368,7 +371,8 @@ impl Recorder {
         }
     }
 
-    /// Adapts the samplers and the threshold for slow calls to the load. Must be called about once a second.
+    /// Adapts the samplers and the threshold for slow calls to the load. Must be called about once
+    /// a second.
     pub(crate) fn tick(&mut self, now: Instant) {
         let time = self.activity.time(now);
         self.samplers.iter_mut().for_each(|sampler| sampler.adapt(time));
@@ -381,7 +385,8 @@ fn cost(rpc: Rpc) -> Cost {
     if matches!(rpc, Rpc::KvRange | Rpc::LeaseKeepAlive) { Cost::Low } else { Cost::High }
 }
 
-/// Whether a call lasts until other clients do something, so that its time says nothing about the member.
+/// Whether a call lasts until other clients do something, so that its time says nothing about the
+/// member.
 fn waits_for_others(rpc: Rpc) -> bool {
     matches!(rpc, Rpc::Lock | Rpc::ElectionCampaign | Rpc::ElectionObserve | Rpc::HealthWatch)
 }

@@ -31,7 +31,8 @@ use crate::reactor_state::ReactorState;
 use crate::transport::Remote;
 use call::Call;
 
-/// A stream with more unsent bytes than this gets no new responses, or its further requests are held back.
+/// A stream with more unsent bytes than this gets no new responses, or its further requests are
+/// held back.
 const UNSENT_MAX: usize = mvcc::watch::Unsent::STREAM_MAX;
 
 /// The largest header list of a request in bytes, as in grpc-go.
@@ -63,15 +64,17 @@ pub(crate) struct Http2 {
     keepalive: Keepalive<Instant>,
 
     // Backpressure: what waits until the client has read more, or until another thread keeps up.
-    /// Watch streams to continue when output was written: more responses may be sent on them, or the watch hub must be
-    /// told what was sent. A stream with more than [`UNSENT_MAX`] unsent is taken off the list until the client has
-    /// read enough.
+    /// Watch streams to continue when output was written: more responses may be sent on them, or
+    /// the watch hub must be told what was sent. A stream with more than [`UNSENT_MAX`] unsent is
+    /// taken off the list until the client has read enough.
     ready_watch_streams: Vec<StreamId>,
     /// Watch streams that get no more flow-control window until the watch hub's queue has capacity.
     blocked_watch_streams: Vec<StreamId>,
-    /// The streams of requests that wait until the client has read enough of the earlier responses, oldest first.
+    /// The streams of requests that wait until the client has read enough of the earlier responses,
+    /// oldest first.
     queued_calls: VecDeque<StreamId>,
-    /// Range streams that have proved large. They wait for more responses, and must not hold up the other requests.
+    /// Range streams that have proved large. They wait for more responses, and must not hold up the
+    /// other requests.
     paused_streams: VecDeque<StreamId>,
     /// The streams of jobs that wait for capacity for their responses, or for the end of other
     /// jobs.
@@ -80,8 +83,8 @@ pub(crate) struct Http2 {
     untried_jobs: BTreeSet<StreamId>,
     /// The streams whose jobs were started. Some may have ended since.
     running_jobs: Vec<StreamId>,
-    /// The stream of a response that exceeds the limit for all responses by itself. It does not count against that
-    /// limit, so that small calls need not wait for its end.
+    /// The stream of a response that exceeds the limit for all responses by itself. It does not
+    /// count against that limit, so that small calls need not wait for its end.
     oversized_response: Option<StreamId>,
     /// Streams whose responses borrow memory of the database file, which must be given back at the
     /// end of the iteration.
@@ -112,7 +115,8 @@ pub(crate) struct Http2 {
 }
 
 impl Http2 {
-    /// Creates the state of a connection whose client must have sent its first SETTINGS by `deadline`.
+    /// Creates the state of a connection whose client must have sent its first SETTINGS by
+    /// `deadline`.
     pub(super) fn new(
         key: ConnectionKey,
         remote: Remote,
@@ -178,7 +182,8 @@ impl Http2 {
         self.count_header_block(reactor);
     }
 
-    /// Resumes what waited for output to be written: events of the engine, queued requests and watch streams.
+    /// Resumes what waited for output to be written: events of the engine, queued requests and
+    /// watch streams.
     pub(crate) fn refill(&mut self, reactor: &mut ReactorState) {
         self.handle_events(&[], reactor);
         if !self.queued_calls.is_empty() {
@@ -218,8 +223,8 @@ impl Http2 {
     /// The bytes to write to the socket.
     pub(crate) fn output(&mut self) -> &mut Output {
         let queued = self.engine.unsent_total();
-        // Queued data is sent when the client opens its window. The keep-alive policy must know, because clients send
-        // PINGs to measure how fast such data arrives.
+        // Queued data is sent when the client opens its window. The keep-alive policy must know,
+        // because clients send PINGs to measure how fast such data arrives.
         if queued > 0 {
             self.engine.output();
             if self.engine.unsent_total() < queued {

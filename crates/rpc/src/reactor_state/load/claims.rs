@@ -76,8 +76,9 @@ impl Load {
         Some(())
     }
 
-    /// Ends the responses whose clients have stopped reading, while unwritten responses use too much memory and more than
-    /// an even share of it is for such a client. Called about once a second.
+    /// Ends the responses whose clients have stopped reading, while unwritten responses use too
+    /// much memory and more than an even share of it is for such a client. Called about once a
+    /// second.
     pub(crate) fn end_stalled_claims(&mut self, limits: &Limits, now: Instant) {
         if !self.is_unwritten_too_much(limits) {
             return;

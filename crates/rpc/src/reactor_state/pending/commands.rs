@@ -24,7 +24,8 @@ use crate::{AskLeader, LeaderRequest, Link, Token};
 const COMMAND_BACKLOG_MAX: usize = 10_000;
 /// The table of waiting calls keeps capacity for this many after a burst.
 const KEPT_WAITING_MAX: usize = 1024;
-/// The shares of all connections of a reactor are at most this part of the memory from which they count.
+/// The shares of all connections of a reactor are at most this part of the memory from which they
+/// count.
 const REACTORS_MIN: usize = 4;
 
 /// An RPC that waits for an [`apply::Answer`] or a [`crate::LeaderAnswer`].
@@ -55,7 +56,8 @@ pub(crate) struct Commands {
     last_token: Token,
     /// The commands that the apply thread has not got yet, with their tokens.
     unsent: VecDeque<(u64, apply::Command)>,
-    /// The waiting calls, by their tokens. Those that wait for the leader have the reference that counts them for the member.
+    /// The waiting calls, by their tokens. Those that wait for the leader have the reference that
+    /// counts them for the member.
     waiting: FxHashMap<u64, (PendingCommand, Option<Arc<()>>)>,
     /// The number of open requests to the leader, for each connection that has some. Those of ended
     /// calls count too.

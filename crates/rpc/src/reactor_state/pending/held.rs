@@ -20,8 +20,8 @@ use crate::observe::Observer;
 /// About the memory of a call besides its request.
 const CALL_BYTES: usize = 1 << 10;
 
-/// How full the memory for proposals may be when a prefix that has so many bytes waiting adds a write. A heavy prefix leaves half of
-/// it to the others.
+/// How full the memory for proposals may be when a prefix that has so many bytes waiting adds a
+/// write. A heavy prefix leaves half of it to the others.
 fn memory_max(all: usize, waiting: usize) -> usize {
     all - waiting.saturating_mul(8).min(all / 2)
 }
@@ -94,7 +94,8 @@ impl Held {
         due.map(|(prefix, _)| Arc::clone(prefix)).collect()
     }
 
-    /// Removes the first write of a prefix if it is due. Returns its call and its request, and sets [`Held::resumed`].
+    /// Removes the first write of a prefix if it is due. Returns its call and its request, and sets
+    /// [`Held::resumed`].
     pub(crate) fn resume(&mut self, prefix: &[u8]) -> Option<(CallInfo, Box<[u8]>)> {
         // The write before may not have taken its place, which would hold up this one.
         self.resumed = None;

@@ -51,9 +51,9 @@ impl Leader {
         self.id == 0 && now >= self.since.unwrap_or(self.reactor_begun) + grace
     }
 
-    /// The error for a proposal that consensus has not answered in time, as far as this member can tell the reason:
-    /// the leader was elected while the request waited, or this member has lost the connection to the leader, or as
-    /// the leader the connections to a quorum.
+    /// The error for a proposal that consensus has not answered in time, as far as this member can
+    /// tell the reason: the leader was elected while the request waited, or this member has lost
+    /// the connection to the leader, or as the leader the connections to a quorum.
     pub(super) fn timeout_error(&self, begun: Instant, link: &Link) -> Error {
         if self.id == 0 {
             return Error::Timeout;

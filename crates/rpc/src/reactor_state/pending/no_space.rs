@@ -1,4 +1,5 @@
-//! Holds back the error of a write that exceeds the quota until the alarm NOSPACE is raised. [`AlarmWait`] makes the decisions.
+//! Holds back the error of a write that exceeds the quota until the alarm NOSPACE is raised.
+//! [`AlarmWait`] makes the decisions.
 
 use api::Error;
 use apply::AlarmWait;

@@ -21,7 +21,8 @@ use crate::observe::{KeptMessage, Observer, ReadEnd};
 use crate::task::password::LoginAttempt;
 use crate::{Link, Token};
 
-/// A larger request is counted by itself, so that a refusal hits only its own call. Smaller ones are counted with their batch.
+/// A larger request is counted by itself, so that a refusal hits only its own call. Smaller ones
+/// are counted with their batch.
 const SMALL_REQUEST_BYTES_MAX: usize = 1 << 10;
 /// The cause of a refusal by either count.
 const MEMORY_IS_FULL: &str = "the reads that wait have reached their limit of memory";
@@ -47,7 +48,8 @@ pub(crate) enum ReadOp {
     LeaseKeys(i64),
     /// Check a user's password.
     Authenticate(Box<LoginAttempt>),
-    /// Handle the request in the batch's arena again: this member did not know its token the first time, or could not vouch for its users.
+    /// Handle the request in the batch's arena again: this member did not know its token the first
+    /// time, or could not vouch for its users.
     Again(Range<usize>),
     /// The same for a request of a watch stream, with the stream's ID at the watch hub.
     WatchAgain(u64, Range<usize>),
@@ -93,7 +95,8 @@ impl PendingRead {
         }
     }
 
-    /// Copies the request out of the batch's arena, so that the read can wait longer than the batch.
+    /// Copies the request out of the batch's arena, so that the read can wait longer than the
+    /// batch.
     pub(crate) fn detach(mut self, arena: &[u8]) -> (Self, Vec<u8>) {
         let (ReadOp::Range(part)
         | ReadOp::RangeStream(part)
@@ -131,11 +134,12 @@ pub(crate) struct ReadBatch {
     pub(crate) waiters: Vec<PendingRead>,
     /// HTTP requests that only need to know that a linearizable read can be served.
     pub(crate) pages: Vec<oneshot::Sender<Result<(), Error>>>,
-    /// Whether reads for leases are among them. Such a batch does not get the longer timeout of reads that come
-    /// while others wait.
+    /// Whether reads for leases are among them. Such a batch does not get the longer timeout of
+    /// reads that come while others wait.
     has_leases: bool,
     deadline: Option<Instant>,
-    /// The memory of the small requests and of the waiters, which is reserved when the batch is complete.
+    /// The memory of the small requests and of the waiters, which is reserved when the batch is
+    /// complete.
     small_bytes: usize,
     /// The reads outlast calls that end early, so the limit on open calls does not bound them.
     memory: Vec<Reservation>,
@@ -258,9 +262,9 @@ impl Reads {
         }
     }
 
-    /// When the reads that are sent to consensus now time out. As in etcd, reads that come while others wait form the
-    /// next round, whose time begins when that of the current round is over. A batch with reads for leases does not
-    /// wait for the next round.
+    /// When the reads that are sent to consensus now time out. As in etcd, reads that come while
+    /// others wait form the next round, whose time begins when that of the current round is over. A
+    /// batch with reads for leases does not wait for the next round.
     fn next_deadline(&mut self, has_leases: bool, timeout: Duration, now: Instant) -> Instant {
         if self.waiting.is_empty() {
             self.round_end = now + timeout;

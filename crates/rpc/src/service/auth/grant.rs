@@ -1,4 +1,5 @@
-//! `RoleGrantPermission`: the permission replaces those that the role has for the same range; see [`GrantPlan`].
+//! `RoleGrantPermission`: the permission replaces those that the role has for the same range; see
+//! [`GrantPlan`].
 // DIFF(etcd): etcd proposes the grant alone, which can leave a wider permission in force.
 
 use std::sync::Arc;
@@ -40,10 +41,12 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
     };
     let request = Bytes::copy_from_slice(request);
     let state = Arc::clone(&reactor.link.state);
-    // The task goes on if the client leaves, so that the role does not stay without any permission for the range.
+    // The task goes on if the client leaves, so that the role does not stay without any permission
+    // for the range.
     Ok(spawn::unary(reactor, call, |calls, _| async move {
         if plan == GrantPlan::WithRevocation {
-            // Steps that begin together are proposed in one batch, and as a rule take effect together.
+            // Steps that begin together are proposed in one batch, and as a rule take effect
+            // together.
             let (revoked, granted) =
                 tokio::join!(biased; revoke(&calls, &revocation), grant(&calls, &request));
             let response = revoked.and(granted)?;

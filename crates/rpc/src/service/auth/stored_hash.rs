@@ -1,7 +1,7 @@
 //! Reads the stored hash of a password by the rules of Go's `x/crypto/bcrypt`.
 //!
-//! A client may set a hash that any tool has made. Go takes more forms than the crate `bcrypt`, and a user must be able
-//! to log in at all members of a mixed cluster.
+//! A client may set a hash that any tool has made. Go takes more forms than the crate `bcrypt`, and
+//! a user must be able to log in at all members of a mixed cluster.
 
 use bcrypt::HashParts;
 
@@ -12,12 +12,14 @@ const DIGEST_DIGITS: usize = 31;
 /// The bits of the salt's last digit that belong to its 16 bytes.
 const LAST_SALT_BITS: usize = 0b11_0000;
 
-/// Parses `$2a$10$`, the salt and the digest. Returns `None` if no password matches, as for an empty hash.
+/// Parses `$2a$10$`, the salt and the digest. Returns `None` if no password matches, as for an
+/// empty hash.
 ///
-/// Go accepts any version up to `2`, with any letter or none. It does not look at the two later `$`, at the unused bits
-/// of the salt, or at bytes after the digest.
+/// Go accepts any version up to `2`, with any letter or none. It does not look at the two later
+/// `$`, at the unused bits of the salt, or at bytes after the digest.
 ///
-/// DIFF(etcd): Go skips line breaks within the salt, and accepts a digest that was made with the shortened salt.
+/// DIFF(etcd): Go skips line breaks within the salt, and accepts a digest that was made with the
+/// shortened salt.
 pub(super) fn parse(hash: &[u8]) -> Option<HashParts> {
     let ([b'$', ..=b'2', b'$', rest @ ..] | [b'$', ..=b'2', _, _, rest @ ..]) = hash else {
         return None;

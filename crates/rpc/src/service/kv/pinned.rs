@@ -1,4 +1,5 @@
-//! Proposes a put with `ignore_value` inside the transaction of its [`PinnedValue`]. Clients and logs see only the put itself.
+//! Proposes a put with `ignore_value` inside the transaction of its [`PinnedValue`]. Clients and
+//! logs see only the put itself.
 
 use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
@@ -36,7 +37,8 @@ pub(super) fn check_puts(
     Ok(QuotaCheck { verdict: quota::check_puts(reactor, call, &[put])?, wrapper: None })
 }
 
-/// The encoded transaction around a put; `None` if any member might treat it differently from the put itself.
+/// The encoded transaction around a put; `None` if any member might treat it differently from the
+/// put itself.
 #[cold]
 fn wrap(
     reactor: &mut ReactorState,
@@ -52,7 +54,8 @@ fn wrap(
     is_equivalent.then(|| wrapper.encode_to_vec())
 }
 
-/// Turns the reply to a wrapper into that to the request in it. Returns false if the request has not run.
+/// Turns the reply to a wrapper into that to the request in it. Returns false if the request has
+/// not run.
 #[cold]
 pub(crate) fn unwrap_reply(reply: &mut apply::Reply) -> bool {
     let outcome = match (&mut reply.result, reply.side_effect.as_deref_mut()) {
@@ -66,7 +69,8 @@ pub(crate) fn unwrap_reply(reply: &mut apply::Reply) -> bool {
     true
 }
 
-/// Handles a request again that has not run. It is not pinned this time, so a value that keeps changing cannot starve it.
+/// Handles a request again that has not run. It is not pinned this time, so a value that keeps
+/// changing cannot starve it.
 pub(crate) fn retry(reactor: &mut ReactorState, proposal: PendingProposal) -> Result<Next> {
     let PendingProposal { call, data, attachment } = proposal;
     // The request must not wait for its own quota reservation.

@@ -11,8 +11,8 @@ use super::hashes::{Peer, PeerHashes, fetch_all, hash_in};
 use super::learners::DifferingLearners;
 use crate::peers::requests::PeerRequests;
 
-/// Compares the hashes that the last compactions computed, the newest first, until a comparison has a result. `checked`
-/// is the revision up to which all members were found to be equal.
+/// Compares the hashes that the last compactions computed, the newest first, until a comparison has
+/// a result. `checked` is the revision up to which all members were found to be equal.
 pub(super) async fn check(
     requests: &PeerRequests,
     learners: &DifferingLearners,
@@ -38,7 +38,8 @@ pub(super) async fn check(
         let verdict = compare_hashes(local_id, local, &peers);
         match &verdict {
             CheckResult::Unknown => continue,
-            // The comparison is repeated, so that it raises the alarm if such a learner is promoted.
+            // The comparison is repeated, so that it raises the alarm if such a learner is
+            // promoted.
             CheckResult::Equal if !differing_learners.is_empty() => {}
             CheckResult::Equal => *checked = local.revision,
             CheckResult::Differ(ids) => ids.iter().for_each(|id| requests.raise_corrupt_alarm(*id)),

@@ -73,7 +73,8 @@ pub(super) async fn fetch_all(
             let (answer, known) = tokio::join!(hashing, counts(&member, &peer_client));
             let is_counted = match known {
                 Some(is_counted) => is_counted,
-                // A learner that has sent a hash is ordinary unless it says otherwise. It gets a second chance, since an alarm stops all writes.
+                // A learner that has sent a hash is ordinary unless it says otherwise. It gets a
+                // second chance, since an alarm stops all writes.
                 None if answer.is_ok() => counts(&member, &peer_client).await.unwrap_or(true),
                 None => false,
             };

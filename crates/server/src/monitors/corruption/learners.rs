@@ -10,7 +10,8 @@ use prometheus::proto::MetricFamily;
 use prometheus::{IntGaugeVec, Opts};
 use rpc::State;
 
-/// The learners that have failed a comparison with this member. Each is shown until it is removed or promoted.
+/// The learners that have failed a comparison with this member. Each is shown until it is removed
+/// or promoted.
 #[derive(Clone)]
 pub(super) struct DifferingLearners {
     state: Arc<State>,

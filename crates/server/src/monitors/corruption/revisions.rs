@@ -28,8 +28,9 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// The member to raise the CORRUPT alarm for: the first whose hash cannot be explained by this leader's log, which may
-/// be the leader itself. `current` is the leader's revision when it computed the second of its hashes.
+/// The member to raise the CORRUPT alarm for: the first whose hash cannot be explained by this
+/// leader's log, which may be the leader itself. `current` is the leader's revision when it
+/// computed the second of its hashes.
 pub(super) fn find_corrupt(
     local_id: u64,
     before: KvHash,

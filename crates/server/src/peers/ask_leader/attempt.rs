@@ -50,7 +50,8 @@ impl Sender {
         self.attempt.timeout(self.requests.limits)
     }
 
-    /// Handles the requests here, because this member leads. Consensus shares the thread, and would wait behind a task for each.
+    /// Handles the requests here, because this member leads. Consensus shares the thread, and would
+    /// wait behind a task for each.
     async fn run_locally(&self) {
         let ask = async |(position, &request)| {
             if let Some(answer) = handle_locally(request, &self.requests).await {
@@ -58,7 +59,8 @@ impl Sender {
             }
         };
         let requests = self.attempt.requests.iter().enumerate();
-        // The size of an attempt bounds the work. Within tokio's budget, each step would poll all that are left.
+        // The size of an attempt bounds the work. Within tokio's budget, each step would poll all
+        // that are left.
         unconstrained(requests.map(ask).collect::<FuturesUnordered<_>>().count()).await;
     }
 

@@ -1,4 +1,5 @@
-//! The tasks that wait for a thread of this member, as a client's call does, under a reactor number of their own.
+//! The tasks that wait for a thread of this member, as a client's call does, under a reactor number
+//! of their own.
 
 use std::collections::BTreeMap;
 

@@ -7,13 +7,15 @@ use std::time::{Duration, Instant};
 use replica::boot::Error;
 use tracing::{info, warn};
 
-/// The time between two attempts to lock the database, and how long they may take before that is logged, as in etcd.
+/// The time between two attempts to lock the database, and how long they may take before that is
+/// logged, as in etcd.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 const LOCK_TIME_USUAL: Duration = Duration::from_secs(10);
 /// How long a process that is ending may hold the lock without a warning.
 const LOCK_TIME_QUIET: Duration = Duration::from_secs(1);
 
-/// Opens the database, and waits while another process has it locked, because that process may be about to end.
+/// Opens the database, and waits while another process has it locked, because that process may be
+/// about to end.
 pub(super) fn wait<T>(db: &Path, mut open: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
     let begun = Instant::now();
     let mut has_warned = false;

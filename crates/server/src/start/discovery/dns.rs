@@ -13,8 +13,8 @@ use crate::{Config, LaunchError, Url};
 /// bootstrap another cluster.
 const NO_LIMIT: Duration = Duration::MAX;
 
-/// Looks up the members. Records have no member names: this member recognizes its own by the address, and numbers the
-/// others until they publish their names.
+/// Looks up the members. Records have no member names: this member recognizes its own by the
+/// address, and numbers the others until they publish their names.
 pub(super) fn members(
     config: &Config,
     domain: &str,

@@ -53,8 +53,8 @@ impl Keys {
 /// The state of a token.
 pub(super) struct Registry {
     pub(super) size: usize,
-    /// The keys and values of the first `size` registrations. All members agree on them, because the service has
-    /// ordered them by revision.
+    /// The keys and values of the first `size` registrations. All members agree on them, because
+    /// the service has ordered them by revision.
     pub(super) initial_members: Vec<(String, String)>,
 }
 

@@ -18,7 +18,8 @@ use crate::{Config, DiscoveryLogin, DiscoveryService, LaunchError};
 /// The bounds of the exponential backoff after a failed request, as in etcd.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(256);
-/// Servers disconnect clients that ping too often, and Go's library raises lower values to this, too.
+/// Servers disconnect clients that ping too often, and Go's library raises lower values to this,
+/// too.
 const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
 
 /// Returns the initial members. Blocks for as long as some are missing, or the service is

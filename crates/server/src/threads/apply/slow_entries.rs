@@ -1,4 +1,5 @@
-//! Measures how long each request takes to apply. Warns of slow ones and of failures, with the same fields as etcd.
+//! Measures how long each request takes to apply. Warns of slow ones and of failures, with the same
+//! fields as etcd.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -29,7 +30,8 @@ pub(super) struct Stopwatch<'a, C> {
 }
 
 impl<C: Clock> Stopwatch<'_, C> {
-    /// Called after an entry was applied. `result` is the result of its request, if that is known yet.
+    /// Called after an entry was applied. `result` is the result of its request, if that is known
+    /// yet.
     pub(super) fn on_applied(
         &mut self,
         entry: &Entry,

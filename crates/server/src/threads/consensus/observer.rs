@@ -1,4 +1,5 @@
-//! Logs and measures what consensus does: messages, heartbeats, changes of the leader, reads that wait.
+//! Logs and measures what consensus does: messages, heartbeats, changes of the leader, reads that
+//! wait.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -161,7 +162,8 @@ impl Observer {
     }
 }
 
-/// Logs a message. Heartbeats are left out, because there are many and they say less than other messages.
+/// Logs a message. Heartbeats are left out, because there are many and they say less than other
+/// messages.
 fn log_message(what: &'static str, message: &Message) {
     if matches!(message.msg_type, MessageType::Heartbeat | MessageType::HeartbeatResp) {
         return;

@@ -26,7 +26,8 @@ impl Timer {
         Ok(Self { thread, due: None })
     }
 
-    /// Makes the timer end at `due` at the latest. Moving it wakes the thread, so one that ends earlier stays as it is.
+    /// Makes the timer end at `due` at the latest. Moving it wakes the thread, so one that ends
+    /// earlier stays as it is.
     pub(super) fn set(&mut self, due: Duration) {
         if self.due.is_none_or(|set| due < set) {
             self.due = Some(due);

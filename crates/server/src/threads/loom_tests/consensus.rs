@@ -16,7 +16,8 @@ use super::{model, spawn};
 /// The last index that apply reaches.
 const LAST: u64 = 2;
 
-/// Tells consensus of each index as `ApplyStage::notify_consensus` does. The entry at `change` changes the members.
+/// Tells consensus of each index as `ApplyStage::notify_consensus` does. The entry at `change`
+/// changes the members.
 fn run_apply(applied: &AppliedIndex, queue: &SyncSender<Event>, change: Option<u64>) {
     let mut untold = Untold::new(0);
     let tell = |untold: &mut Untold| {
@@ -71,7 +72,8 @@ fn run_consensus(
     known
 }
 
-/// With `is_waiting`, consensus waits for the applied index from the start. Otherwise it does so after its first event.
+/// With `is_waiting`, consensus waits for the applied index from the start. Otherwise it does so
+/// after its first event.
 fn check(change: Option<u64>, is_waiting: bool) {
     model(3, move || {
         let applied = Arc::new(AppliedIndex::default());

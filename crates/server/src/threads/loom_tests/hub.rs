@@ -1,4 +1,5 @@
-//! Apply notifies the hub itself or through its queue, while the watch thread creates the first watcher.
+//! Apply notifies the hub itself or through its queue, while the watch thread creates the first
+//! watcher.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
@@ -45,7 +46,8 @@ fn check(puts: usize, prev_kv: bool) {
             spawn(move || stage::run(&queue, &stage))
         };
         for _ in 0..puts {
-            // Loom cannot see the store. This lets it order the put and the hub's first look at the store in both ways.
+            // Loom cannot see the store. This lets it order the put and the hub's first look at the
+            // store in both ways.
             is_watched.load(Ordering::SeqCst);
             let mut txn = store.begin(&mut backend, false);
             txn.put(b"k", b"v", 0, false).expect("a put");

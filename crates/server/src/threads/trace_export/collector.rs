@@ -31,7 +31,8 @@ impl<'a> Collector<'a> {
         Self { address, connection: None }
     }
 
-    /// Sends a batch, and returns what the collector says about it. After any failure, the next call uses a new connection.
+    /// Sends a batch, and returns what the collector says about it. After any failure, the next
+    /// call uses a new connection.
     pub(super) async fn export(
         &mut self,
         request: &ExportRequest,
@@ -53,7 +54,8 @@ impl<'a> Collector<'a> {
 
     /// Makes the call on the open connection, or else on a new one.
     async fn call(&mut self, request: &ExportRequest) -> io::Result<(Connection, (Bytes, End))> {
-        // Nothing reads from an idle connection, so only this call finds out whether the collector has closed it.
+        // Nothing reads from an idle connection, so only this call finds out whether the collector
+        // has closed it.
         if let Some(mut connection) = self.connection.take()
             && let Ok((response, end)) = connection.call(request).await
             && !end.is_unsent

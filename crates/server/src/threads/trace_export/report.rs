@@ -48,7 +48,8 @@ impl<'a> Report<'a> {
         warn!(address, error, hint, "failed to export traces");
     }
 
-    /// Logs the end of a series of failures, and what the collector has said about a batch that it has taken.
+    /// Logs the end of a series of failures, and what the collector has said about a batch that it
+    /// has taken.
     pub(super) fn on_success(&mut self, partial: &PartialSuccess, now: Instant) {
         let address = self.address;
         if self.failure.take().is_some() {
@@ -60,7 +61,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// If a line about this partial success is due, the number of spans that were rejected since the last line.
+    /// If a line about this partial success is due, the number of spans that were rejected since
+    /// the last line.
     fn rejected_to_log(&mut self, partial: &PartialSuccess, now: Instant) -> Option<u64> {
         self.rejected =
             self.rejected.saturating_add(partial.rejected_spans.try_into().unwrap_or(0));

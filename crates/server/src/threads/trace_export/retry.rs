@@ -1,7 +1,8 @@
-//! OTLP's rules for a failed export: whether the batch is sent again, and how long the exporter waits.
+//! OTLP's rules for a failed export: whether the batch is sent again, and how long the exporter
+//! waits.
 //!
-//! DIFF(etcd): etcd gives a batch up after ten seconds, and then sends the next one even if the collector has asked for a
-//! longer pause.
+//! DIFF(etcd): etcd gives a batch up after ten seconds, and then sends the next one even if the
+//! collector has asked for a longer pause.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;

@@ -33,7 +33,8 @@ pub(super) fn run(inputs: &Receiver<WatchInput>, stage: &Mutex<WatchStage>) {
     }
 }
 
-/// The hub, and what connects it with the member. Responses are delivered under its lock, so they keep their order.
+/// The hub, and what connects it with the member. Responses are delivered under its lock, so they
+/// keep their order.
 pub(super) struct WatchStage {
     pub(super) hub: Hub,
     pub(super) responses: Vec<Response>,
@@ -89,7 +90,8 @@ impl WatchStage {
         self.publish();
     }
 
-    /// Gives the hub the users if they have changed. Apply publishes such a change before it sends later events.
+    /// Gives the hub the users if they have changed. Apply publishes such a change before it sends
+    /// later events.
     fn refresh_users(&mut self) {
         if self.hub.needs_users() {
             self.pass_users();
@@ -116,7 +118,8 @@ impl WatchStage {
             }
             WatchInput::Commands(commands) => {
                 if !self.is_watched.swap(true, Ordering::SeqCst) {
-                    // Apply has left out events so far. Those after the store's present revision will come.
+                    // Apply has left out events so far. Those after the store's present revision
+                    // will come.
                     self.hub.skip_to_store();
                 }
                 for command in commands {
@@ -170,8 +173,8 @@ impl WatchStage {
     }
 }
 
-/// Reaches the failpoints before a command. An `Ack` lets the hub go on with stalled watchers, which etcd calls
-/// victims.
+/// Reaches the failpoints before a command. An `Ack` lets the hub go on with stalled watchers,
+/// which etcd calls victims.
 #[cfg(feature = "failpoints")]
 fn reach_command(command: &mvcc::watch::Command) {
     match command {

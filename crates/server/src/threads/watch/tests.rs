@@ -15,7 +15,8 @@ use super::*;
 use crate::shared::queues::UNSENT_EVENT_BYTES_MAX;
 use crate::threads::test_state;
 
-/// Apply's side of a hub with one watcher of the key `k`, the hub's stage, and the queue of its thread.
+/// Apply's side of a hub with one watcher of the key `k`, the hub's stage, and the queue of its
+/// thread.
 fn watched(prev_kv: bool) -> (Watchers, Arc<Mutex<WatchStage>>, Receiver<WatchInput>) {
     let (_, hub, _) = test_state::empty(MemDisk::new(), Path::new("db"), apply::Options::default());
     let state = Arc::new(State::new(1, 1, "3.7.5"));
@@ -28,7 +29,8 @@ fn watched(prev_kv: bool) -> (Watchers, Arc<Mutex<WatchStage>>, Receiver<WatchIn
     (Watchers::new(queue, Arc::clone(&stage)), stage, inputs)
 }
 
-/// Passes on a revision with so many events. Returns the revisions of the responses, if the hub has made them at once.
+/// Passes on a revision with so many events. Returns the revisions of the responses, if the hub has
+/// made them at once.
 fn notify(watchers: &mut Watchers, revision: i64, events: usize) -> Option<Vec<i64>> {
     let kv = KeyValueRef::deleted(b"k", revision).encode_to_vec().into();
     let events = Arc::new(vec![Event { kind: EventKind::Delete, kv, prev_kv: None }; events]);

@@ -9,8 +9,8 @@ use rpc::WatchInput;
 use super::sync::SyncSender;
 use crate::shared::queues::UNSENT_EVENT_BYTES_MAX;
 
-/// Apply never waits for the hub. It keeps the events instead, because a compaction would cancel the watchers that have to read
-/// them from the store.
+/// Apply never waits for the hub. It keeps the events instead, because a compaction would cancel
+/// the watchers that have to read them from the store.
 #[derive(Debug, Default)]
 pub(super) struct UnsentEvents {
     batches: Vec<Arc<EventBatch>>,
@@ -44,7 +44,8 @@ impl UnsentEvents {
         let new_events = batches[self.counted..].iter().flat_map(|batch| batch.events.iter());
         self.bytes += new_events.map(memory_of).sum::<usize>();
         if self.bytes > UNSENT_EVENT_BYTES_MAX {
-            // The hub notices the gap before the last batch, and reads the missing events from the store.
+            // The hub notices the gap before the last batch, and reads the missing events from the
+            // store.
             batches.drain(..batches.len() - 1);
             self.bytes = 0;
         }

@@ -13,10 +13,12 @@ use super::stage::WatchStage;
 use super::sync::{AtomicBool, Mutex, MutexGuard, SyncSender};
 use super::unsent_events::UnsentEvents;
 
-/// Apply notifies the hub itself if the events times the watchers are no more than this. It bounds the responses.
+/// Apply notifies the hub itself if the events times the watchers are no more than this. It bounds
+/// the responses.
 pub(super) const NOTIFICATIONS_MAX: usize = 4096;
 
-/// Passes apply's events to the hub, in order: directly if that is short, and otherwise through the queue of its thread.
+/// Passes apply's events to the hub, in order: directly if that is short, and otherwise through the
+/// queue of its thread.
 pub(crate) struct Watchers {
     queue: SyncSender<WatchInput>,
     /// How many inputs apply has put into the queue.
@@ -45,7 +47,8 @@ impl Watchers {
 
     /// Takes new events. Returns the responses to them, unless they are left to the hub's thread.
     pub(crate) fn notify(&mut self, events: &mut Vec<Arc<EventBatch>>) -> Option<Notified<'_>> {
-        // The store has the revision of these events already, and a hub that gets its first stream starts from there.
+        // The store has the revision of these events already, and a hub that gets its first stream
+        // starts from there.
         if !self.is_watched.load(Ordering::SeqCst) {
             events.clear();
             self.unsent.clear();

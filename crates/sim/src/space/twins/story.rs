@@ -8,14 +8,15 @@ use replica::admission::WINDOW;
 use crate::plan::{Plan, SECOND};
 use crate::rng::Rng;
 
-/// The size of a segment, from which all limits for the free space follow. The values are in about the proportion to it that the
-/// largest requests are in production.
+/// The size of a segment, from which all limits for the free space follow. The values are in about
+/// the proportion to it that the largest requests are in production.
 pub(super) const SEGMENT: u64 = 256 << 10;
 const VALUE_BYTES_MAX: u64 = 8000;
 /// The puts end before the only voter would stop for other files alone, which it does after 15
 /// seconds although its control run goes on.
 const PUTS_MAX: u64 = 280;
-/// The control run must serve so many more puts. The runs commit at other moments, so their files differ by a few pages.
+/// The control run must serve so many more puts. The runs commit at other moments, so their files
+/// differ by a few pages.
 const SPARE_PUTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +96,8 @@ impl Story {
         settings.pre_vote = true;
         settings.quota = None;
         settings.segment_bytes = SEGMENT;
-        // As in production, a snapshot follows about two segments, and the database takes space only as it writes.
+        // As in production, a snapshot follows about two segments, and the database takes space
+        // only as it writes.
         settings.snapshot_count = 120;
         settings.alloc_bytes = 0;
         settings.keep_files = 5;

@@ -11,7 +11,8 @@ fn introduce(node: &Node, text: &'static str) {
     *node.owner.introduction.lock() = text.into();
 }
 
-/// Sends a message of each stream under the receiver's introduction, then under another one, and then under its own again.
+/// Sends a message of each stream under the receiver's introduction, then under another one, and
+/// then under its own again.
 fn expect_only_admitted_messages(one: &Node, two: &Node) {
     introduce(two, "ours");
     for msg_type in [MessageType::App, MessageType::Vote] {

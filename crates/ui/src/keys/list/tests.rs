@@ -11,7 +11,8 @@ use super::{Depth, ListRequest, read_page};
 use crate::store::{Span, Store};
 use crate::wire::Base64;
 
-/// Short keys from the bytes around the slash and at both ends of the order, and folders that are large enough to skip.
+/// Short keys from the bytes around the slash and at both ends of the order, and folders that are
+/// large enough to skip.
 fn keys() -> BTreeSet<Vec<u8>> {
     let mut random = fastrand::Rng::with_seed(7);
     let mut key = || (0..random.usize(1..7)).map(|_| b"\0./0a/\xff"[random.usize(..7)]).collect();

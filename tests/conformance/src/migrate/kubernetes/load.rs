@@ -1,5 +1,5 @@
-//! A client that writes as an API server of Kubernetes does: each change is a transaction on the object's revision, and events
-//! have leases that expire.
+//! A client that writes as an API server of Kubernetes does: each change is a transaction on the
+//! object's revision, and events have leases that expire.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
@@ -95,8 +95,8 @@ async fn run(config: Config, counts: &Counts) {
     }
 }
 
-/// Creates, updates or deletes an object whose revision is thought to be `known`. Returns the revision of the change, or `None`
-/// after a conflict.
+/// Creates, updates or deletes an object whose revision is thought to be `known`. Returns the
+/// revision of the change, or `None` after a conflict.
 async fn change(client: &Client, object: usize, known: &mut i64) -> client::Result<Option<i64>> {
     let key = format!("/registry/objects/{object}");
     let put = Put::new(key.as_str(), fastrand::u64(..).to_string());

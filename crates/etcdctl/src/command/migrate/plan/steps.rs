@@ -60,7 +60,8 @@ pub(super) struct Step {
     pub(super) done: bool,
 }
 
-/// Orders the members: those that are done come first. Each is given with its server and the version in its status.
+/// Orders the members: those that are done come first. Each is given with its server and the
+/// version in its status.
 pub(super) fn order(
     servers: Vec<(&Member, Server, Option<String>)>,
     leader: Option<u64>,

@@ -26,8 +26,8 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::switch("clean-up", "only remove what a killed shadow has left in --work-dir and in the cluster"),
 ];
 
-/// The flags that may be passed to the server, beside those that begin with `peer-`. With others it could harm the
-/// cluster, or serve its copy of the data to the network.
+/// The flags that may be passed to the server, beside those that begin with `peer-`. With others it
+/// could harm the cluster, or serve its copy of the data to the network.
 const SERVER_FLAGS: [&str; 7] = [
     "auth-token",
     "cipher-suites",
@@ -146,7 +146,8 @@ fn check_server_flags(flags: &[String], listen_url: &Url) -> Result<(), String> 
     Ok(())
 }
 
-/// Finds the server, and makes sure that it is quorate. A shadow of etcd itself would prove nothing.
+/// Finds the server, and makes sure that it is quorate. A shadow of etcd itself would prove
+/// nothing.
 fn program(given: &str) -> Result<PathBuf, String> {
     const ADVICE: &str = "give the path of quorate's program etcd with --server";
     let path = match given {

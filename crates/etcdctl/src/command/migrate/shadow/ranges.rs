@@ -103,7 +103,8 @@ pub(super) enum Sample {
     Differs(String),
 }
 
-/// Compares some ranges at a revision that both have. The first begins at the first key, the others at random.
+/// Compares some ranges at a revision that both have. The first begins at the first key, the others
+/// at random.
 pub(super) async fn compare(
     shadow: &Client,
     voter: &Node,
@@ -134,8 +135,8 @@ pub(super) async fn compare(
     Ok(Sample::Equal(seen.len()))
 }
 
-/// A key that shares a prefix with a known one. Keys have long common prefixes, so one that is all random would almost
-/// always lie before the first or after the last.
+/// A key that shares a prefix with a known one. Keys have long common prefixes, so one that is all
+/// random would almost always lie before the first or after the last.
 fn near(known: &[u8], cut: u8, next: u8) -> Vec<u8> {
     let mut key = known[..usize::from(cut) % known.len().max(1)].to_vec();
     key.push(b'/' + next % (b'z' - b'/' + 1));

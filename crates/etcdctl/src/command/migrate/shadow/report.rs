@@ -49,7 +49,8 @@ impl Round {
     }
 }
 
-/// The measurements of one member, with the field names of the JSON output. What could not be read is `None`.
+/// The measurements of one member, with the field names of the JSON output. What could not be read
+/// is `None`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Usage {
     name: String,
@@ -117,7 +118,8 @@ impl Usage {
 pub(super) struct Report {
     pub(super) catch_up_seconds: f64,
     comparisons: usize,
-    /// Those in which the shadow had the hash or the ranges of at least one voter, and differed from none.
+    /// Those in which the shadow had the hash or the ranges of at least one voter, and differed
+    /// from none.
     equal_comparisons: usize,
     /// The revision of the last of those.
     equal_revision: i64,

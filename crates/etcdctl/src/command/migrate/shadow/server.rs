@@ -74,7 +74,8 @@ impl Server {
             // The flag is required, but a server with the shadow's name advertises nothing.
             "--advertise-client-urls=http://localhost:0".to_owned(),
             format!("--listen-metrics-urls={metrics_url}"),
-            // A member that exceeds its own quota raises an alarm that stops the writes of the whole cluster.
+            // A member that exceeds its own quota raises an alarm that stops the writes of the
+            // whole cluster.
             "--quota-backend-bytes=-1".to_owned(),
             format!("--max-learners={}", options.max_learners),
             "--log-level=warn".to_owned(),

@@ -1,4 +1,5 @@
-//! The time in which the shadow runs: it catches up, and then comparisons alternate with pauses, in which it is measured.
+//! The time in which the shadow runs: it catches up, and then comparisons alternate with pauses, in
+//! which it is measured.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -35,7 +36,8 @@ pub(super) struct Trial<'a> {
 #[derive(Clone, Copy, Default)]
 struct Progress {
     committed: u64,
-    /// The revision of the voter that is furthest behind. All entries up to it are among the committed ones.
+    /// The revision of the voter that is furthest behind. All entries up to it are among the
+    /// committed ones.
     revision: i64,
 }
 
@@ -64,7 +66,8 @@ impl Trial<'_> {
             if let Ok(readings) = self.server.readings().await {
                 report.noticed = doctor::noticed_conditions(&readings);
             }
-            // The time counts from the end of the first comparison, so that a slow one leaves a pause to measure.
+            // The time counts from the end of the first comparison, so that a slow one leaves a
+            // pause to measure.
             end = end.or(self.options.duration.map(|duration| Instant::now() + duration));
             if !report.differences.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
                 break;
@@ -167,8 +170,8 @@ impl Trial<'_> {
         ranges::compare(&shadow, voter, revision).await
     }
 
-    /// Returns the voters whose ranges are worth comparing: those that differ, where a range may name a key, or else
-    /// those that are equal.
+    /// Returns the voters whose ranges are worth comparing: those that differ, where a range may
+    /// name a key, or else those that are equal.
     async fn compare_hashes<'v>(
         &self,
         voters: Vec<&'v Node>,
@@ -199,8 +202,8 @@ impl Trial<'_> {
         Ok(if differing.is_empty() { equal } else { differing })
     }
 
-    /// Reads the metrics of the voters and the shadow until `end`. The comparisons are left out, since their work is not
-    /// part of the cluster's.
+    /// Reads the metrics of the voters and the shadow until `end`. The comparisons are left out,
+    /// since their work is not part of the cluster's.
     async fn measure(&self, end: Instant, usages: &mut [Usage]) -> Result<(), Exit> {
         let Some((shadow, voters)) = usages.split_last_mut() else { return Ok(()) };
         let mut is_continued = false;

@@ -106,7 +106,8 @@ fn slowest(report: &Report, zone: &TimeZone) -> Rows {
     std::iter::once(titles(&["TOOK"], &names)).chain(report.slowest.iter().map(row)).collect()
 }
 
-/// The client of a request, as the screen of clients names it: the user and the address without its port.
+/// The client of a request, as the screen of clients names it: the user and the address without its
+/// port.
 fn client(SlowRequest { client, user, .. }: &SlowRequest) -> String {
     let host = client.rsplit_once(':').map_or(client.as_str(), |(host, _)| host);
     let host = host.trim_matches(['[', ']']);
@@ -146,7 +147,8 @@ fn titles(numbers: &[&str], names: &[&str]) -> Vec<Cell> {
     cells.map(|cell| cell.styled(Style::Bold)).collect()
 }
 
-/// An object with the rows of the chosen screen under its name. The rows have the fields of `/debug/busy`.
+/// An object with the rows of the chosen screen under its name. The rows have the fields of
+/// `/debug/busy`.
 pub(crate) fn json(report: &Report, Choice { screen, sort }: Choice) -> String {
     let object = Object::new().raw("members", &value(&report.answered));
     let (object, rows) = match screen {

@@ -63,7 +63,8 @@ impl<'p> Rates<'p> {
     }
 }
 
-/// Three tables below a summary line. In a narrow terminal, they lose their least important columns.
+/// Three tables below a summary line. In a narrow terminal, they lose their least important
+/// columns.
 pub(crate) fn text(
     picture: &ClusterView,
     pause: Duration,

@@ -1,5 +1,6 @@
-//! Recognizes requests that a web page has caused. Any site that an operator visits can make the browser send requests to
-//! a member, and `--cors` and `--host-whitelist` allow all of them by default.
+//! Recognizes requests that a web page has caused. Any site that an operator visits can make the
+//! browser send requests to a member, and `--cors` and `--host-whitelist` allow all of them by
+//! default.
 
 use std::net::IpAddr;
 
@@ -26,8 +27,9 @@ pub(super) fn check(head: &Parts, is_own_name: impl Fn(&str) -> bool) -> Result<
         // The user has typed the address, or used a bookmark.
         return if head.method == Method::GET { Ok(()) } else { Err(FROM_WEB_PAGE) };
     }
-    // Browsers send Sec-Fetch-Site only over TLS and to localhost, and a page can suppress the Referer of a GET. A script
-    // can change the value of Accept-Language, but cannot remove the header.
+    // Browsers send Sec-Fetch-Site only over TLS and to localhost, and a page can suppress the
+    // Referer of a GET. A script can change the value of Accept-Language, but cannot remove the
+    // header.
     let has_language = headers.contains_key(ACCEPT_LANGUAGE) && !is_nodes_fetch(headers);
     let is_navigation =
         head.method == Method::GET && headers.contains_key(UPGRADE_INSECURE_REQUESTS);
@@ -47,8 +49,8 @@ fn has_browsers_agent(headers: &HeaderMap) -> bool {
     headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
 }
 
-/// Whether a request without Sec-Fetch-Site is from `fetch` of Node.js. A browser sends both headers or neither, and its
-/// scripts cannot set them.
+/// Whether a request without Sec-Fetch-Site is from `fetch` of Node.js. A browser sends both
+/// headers or neither, and its scripts cannot set them.
 fn is_nodes_fetch(headers: &HeaderMap) -> bool {
     !has_browsers_agent(headers) && headers.get("sec-fetch-mode").is_some_and(|mode| mode == "cors")
 }

@@ -15,11 +15,12 @@ use crate::task::claim::TOO_MANY_INCOMPLETE;
 const READ_BYTES: usize = 4096;
 /// The header of a client's ping, pong or close.
 const CONTROL_HEADER_BYTES: usize = 6;
-/// The places that may hold a message: the library's buffer, the relay itself, and the queue to the gateway.
+/// The places that may hold a message: the library's buffer, the relay itself, and the queue to the
+/// gateway.
 const MESSAGE_COPIES: usize = 3;
 
-/// Sends each message of the client to `requests` as a line, and each of `responses` to the client, until either side
-/// has ended. A message of more than `max` bytes is an error.
+/// Sends each message of the client to `requests` as a line, and each of `responses` to the client,
+/// until either side has ended. A message of more than `max` bytes is an error.
 pub(super) async fn run(
     io: impl AsyncRead + AsyncWrite + Unpin,
     max: usize,
@@ -51,7 +52,8 @@ async fn pass_messages(
     loop {
         tokio::select! {
             permit = requests.reserve(), if waiting.is_some() => {
-                // An error means that the gateway has stopped reading, but its response may still be to come.
+                // An error means that the gateway has stopped reading, but its response may still
+                // be to come.
                 if let (Ok(permit), Some(line)) = (permit, waiting.take()) {
                     permit.send(line);
                 }

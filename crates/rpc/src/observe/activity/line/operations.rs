@@ -1,5 +1,5 @@
-//! The part of a line that says what a request has done to keys. A transaction is read with the decoder that apply uses,
-//! and apply's outcome says which of its operations have run.
+//! The part of a line that says what a request has done to keys. A transaction is read with the
+//! decoder that apply uses, and apply's outcome says which of its operations have run.
 
 use api::service::Rpc;
 use api::txn::{CommittedOp, CommittedTxn, decode_committed};
@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use super::{Line, text};
 
-/// How many bytes of a line the reads of a transaction may take, and its deletions that found no key. Further ones are
-/// only counted. Operations that have changed a key are always listed.
+/// How many bytes of a line the reads of a transaction may take, and its deletions that found no
+/// key. Further ones are only counted. Operations that have changed a key are always listed.
 const READS_BYTES_MAX: usize = 16 << 10;
 const EMPTY_DELETIONS_BYTES_MAX: usize = 64 << 10;
 /// In a line that is this long, further keys are cut earlier.
@@ -71,10 +71,12 @@ impl Line<'_> {
         self.number("revision", revision.cast_unsigned());
     }
 
-    /// Adds the first writes of a transaction that is not known to have run, from all of its branches.
+    /// Adds the first writes of a transaction that is not known to have run, from all of its
+    /// branches.
     pub(in crate::observe::activity) fn requested(&mut self, txn: &[u8]) {
         with_decoded(txn, |txns| {
-            // `txns` may also have transactions that a later request in the same operation has replaced.
+            // `txns` may also have transactions that a later request in the same operation has
+            // replaced.
             let mut open = vec![0];
             let mut writes = Vec::new();
             while let Some(txn) = open.pop().and_then(|at| txns.get(at)) {

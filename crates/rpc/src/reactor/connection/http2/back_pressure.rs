@@ -20,12 +20,12 @@ use crate::task::claim::TOO_MANY_INCOMPLETE;
 /// The most bytes of incomplete and queued requests that one connection may hold.
 const INCOMPLETE_BYTES_MAX: usize = 128 << 20;
 
-/// Once this many response bytes are queued on a connection (not counting one oversized response), new requests are
-/// queued, so that a client that stops reading cannot exhaust memory.
+/// Once this many response bytes are queued on a connection (not counting one oversized response),
+/// new requests are queued, so that a client that stops reading cannot exhaust memory.
 pub(super) const RESPONSES_MAX: usize = 32 << 20;
 
-/// The most jobs of one connection on worker threads. Their responses count against [`RESPONSES_MAX`] only when they are
-/// complete, and other connections need workers, too.
+/// The most jobs of one connection on worker threads. Their responses count against
+/// [`RESPONSES_MAX`] only when they are complete, and other connections need workers, too.
 const JOBS_MAX: usize = 4;
 
 /// The stream ID under which an incomplete header block is counted as an incomplete request; no
@@ -41,8 +41,8 @@ pub(super) enum Capacity {
     Nothing,
 }
 
-/// Prepares a call that begins with [`Capacity::Small`]. What it sends counts as small, even if it is a range stream:
-/// otherwise nothing would limit the number of such calls.
+/// Prepares a call that begins with [`Capacity::Small`]. What it sends counts as small, even if it
+/// is a range stream: otherwise nothing would limit the number of such calls.
 #[cold]
 pub(super) fn begin_congested(engine: &mut Server, call: &mut CallInfo) {
     call.is_congested = true;
@@ -52,8 +52,8 @@ pub(super) fn begin_congested(engine: &mut Server, call: &mut CallInfo) {
 }
 
 impl Http2 {
-    /// Whether new requests of this account must wait until more responses are sent. If memory is short, all responses
-    /// count. Otherwise one oversized response does not.
+    /// Whether new requests of this account must wait until more responses are sent. If memory is
+    /// short, all responses count. Otherwise one oversized response does not.
     fn is_full(&self, account: Account, reactor: &ReactorState) -> bool {
         let max = reactor.load.unwritten_max(&reactor.link.limits, RESPONSES_MAX);
         let total = self.engine.unsent_total();
@@ -85,7 +85,8 @@ impl Http2 {
         self.keep_queued(stream, request, reactor);
     }
 
-    /// Keeps a request in its call, with which it is dropped, and counts its bytes. That may end the call.
+    /// Keeps a request in its call, with which it is dropped, and counts its bytes. That may end
+    /// the call.
     fn keep_queued(
         &mut self,
         stream: StreamId,
@@ -226,8 +227,8 @@ impl Http2 {
         self.engine.release(stream, held);
     }
 
-    /// Counts the bytes of an incomplete or queued request, and ends the call if the connection holds more than
-    /// [`INCOMPLETE_BYTES_MAX`].
+    /// Counts the bytes of an incomplete or queued request, and ends the call if the connection
+    /// holds more than [`INCOMPLETE_BYTES_MAX`].
     pub(super) fn count_incomplete(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         let pending =
@@ -258,8 +259,8 @@ impl Http2 {
         self.calls.get(&stream).is_some_and(|call| call.incomplete_bytes > 0)
     }
 
-    /// Ends an incomplete request because such requests hold too much memory. If it is an incomplete header block,
-    /// the whole connection ends.
+    /// Ends an incomplete request because such requests hold too much memory. If it is an
+    /// incomplete header block, the whole connection ends.
     pub(crate) fn end_incomplete(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         if stream == UNFINISHED_HEAD {
             self.engine.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too many incomplete requests");
@@ -283,8 +284,8 @@ impl Http2 {
         reactor.load.unwritten_bytes = reactor.load.unwritten_bytes + now - before;
     }
 
-    /// Whether the client has stopped reading while unwritten responses use too much memory, and more than its share
-    /// of them is for this client.
+    /// Whether the client has stopped reading while unwritten responses use too much memory, and
+    /// more than its share of them is for this client.
     pub(super) fn is_stalled(&self, reactor: &ReactorState) -> bool {
         let limits = &reactor.link.limits;
         reactor.load.is_unwritten_too_much(limits)

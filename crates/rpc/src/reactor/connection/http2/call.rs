@@ -20,7 +20,8 @@ pub(super) struct Call {
     pub(super) response: ResponseWriter,
     /// Whether the response headers were sent.
     pub(super) head_sent: bool,
-    /// Bytes of flow-control window that the client does not get back until the requests in them are handled.
+    /// Bytes of flow-control window that the client does not get back until the requests in them
+    /// are handled.
     pub(super) unreleased_window_bytes: usize,
     /// The request, while it waits until the client has read earlier responses.
     pub(super) queued_request: Option<QueuedRequest>,
@@ -66,7 +67,8 @@ impl Call {
         }
     }
 
-    /// Removes an incomplete or queued request from the reactor's load, and returns how many bytes were counted for it.
+    /// Removes an incomplete or queued request from the reactor's load, and returns how many bytes
+    /// were counted for it.
     pub(super) fn uncount(&mut self, reactor: &mut ReactorState) -> usize {
         let bytes = std::mem::take(&mut self.incomplete_bytes);
         reactor.load.count_incomplete(self.info.key, bytes, 0);

@@ -1,4 +1,5 @@
-//! The end of calls and of the connection: deadlines, keep-alive, shutdown, and clients that are gone.
+//! The end of calls and of the connection: deadlines, keep-alive, shutdown, and clients that are
+//! gone.
 
 use std::time::Duration;
 
@@ -74,7 +75,8 @@ impl Http2 {
         NextAction::Wait
     }
 
-    /// Begins a graceful shutdown: ends streams, which would never end by themselves, and lets unary calls finish.
+    /// Begins a graceful shutdown: ends streams, which would never end by themselves, and lets
+    /// unary calls finish.
     pub(crate) fn drain(&mut self, reactor: &mut ReactorState) {
         let endless = |call: &&Call| !call.info.is_unary();
         let streams: Vec<StreamId> =

@@ -1,4 +1,5 @@
-//! The responses of a connection: sends what handlers and streams have written into the reactor's frame.
+//! The responses of a connection: sends what handlers and streams have written into the reactor's
+//! frame.
 
 use api::service::{Kind, Rpc};
 use api::{Code, Status};
@@ -141,7 +142,8 @@ impl CallOwner for Http2 {
 }
 
 impl Http2 {
-    /// Sends the reactor's frame as the response of a unary call. `request` is only used if the call has kept just its place.
+    /// Sends the reactor's frame as the response of a unary call. `request` is only used if the
+    /// call has kept just its place.
     fn respond_to_request(
         &mut self,
         stream: StreamId,

@@ -1,4 +1,5 @@
-//! Watch streams: sends the events of the watch hub as fast as the client reads them, and acknowledges them to the hub.
+//! Watch streams: sends the events of the watch hub as fast as the client reads them, and
+//! acknowledges them to the hub.
 
 use http2::{Account, StreamId};
 use mvcc::watch::{Kind, Response, Unsent};
@@ -8,8 +9,8 @@ use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 use crate::service::{CallState, CallStream, watch};
 
-/// Watch responses of a stream are gathered up to this many bytes and sent together. With one more response they
-/// usually still fit into one DATA frame.
+/// Watch responses of a stream are gathered up to this many bytes and sent together. With one more
+/// response they usually still fit into one DATA frame.
 const GATHERED_MAX: usize = 15 << 10;
 
 impl Http2 {
@@ -25,7 +26,8 @@ impl Http2 {
         self.send_events(stream, responses, reactor);
     }
 
-    /// Sends waiting responses on watch streams whose client keeps up, and acknowledges to the watch hub what was sent.
+    /// Sends waiting responses on watch streams whose client keeps up, and acknowledges to the
+    /// watch hub what was sent.
     pub(super) fn continue_watch_streams(&mut self, reactor: &mut ReactorState) {
         let connection = self.engine.unsent_up_to(Account::Events);
         if (Unsent { stream: 0, connection }).is_connection_full() {
@@ -37,7 +39,8 @@ impl Http2 {
             let Some(watch) = self.watch(stream) else { continue };
             let has_capacity =
                 watch.outbox.acknowledge(unsent, &mut reactor.pending.watches.commands);
-            // The engine reports when a stream is below its own limit again, but not when the connection is.
+            // The engine reports when a stream is below its own limit again, but not when the
+            // connection is.
             watch.is_listed = !has_capacity && unsent.stream <= Unsent::STREAM_MAX;
             if watch.is_listed {
                 self.ready_watch_streams.push(stream);
@@ -52,7 +55,8 @@ impl Http2 {
         }
     }
 
-    /// Puts a watch stream on the list for [`Self::continue_watch_streams`]. Returns whether it is one.
+    /// Puts a watch stream on the list for [`Self::continue_watch_streams`]. Returns whether it is
+    /// one.
     pub(super) fn mark_watch_ready(&mut self, stream: StreamId) -> bool {
         let Some(watch) = self.watch(stream) else { return false };
         if !std::mem::replace(&mut watch.is_listed, true) {
@@ -66,7 +70,8 @@ impl Http2 {
         Unsent { stream: self.engine.unsent(stream), connection }
     }
 
-    /// Encodes the waiting responses and then the new ones, and sends them in groups, as far as the outbox lets them go.
+    /// Encodes the waiting responses and then the new ones, and sends them in groups, as far as the
+    /// outbox lets them go.
     fn send_events(&mut self, stream: StreamId, new: &[Response], reactor: &mut ReactorState) {
         reactor.frame.clear();
         let mut new = new.iter();
@@ -81,7 +86,8 @@ impl Http2 {
                 self.send_gathered(stream, reactor);
                 return self.finish(stream, status, reactor);
             }
-            // The frame is empty after it was sent. Fragments may have been sent before those that it holds.
+            // The frame is empty after it was sent. Fragments may have been sent before those that
+            // it holds.
             if reactor.frame.len() == 0
                 || matches!(response.kind, Kind::Events { fragment: true, .. })
             {
@@ -91,8 +97,8 @@ impl Http2 {
         self.send_gathered(stream, reactor);
     }
 
-    /// Counts the last response in the reactor's frame, and sends the frame if it holds enough. Compressed responses are
-    /// sent one by one.
+    /// Counts the last response in the reactor's frame, and sends the frame if it holds enough.
+    /// Compressed responses are sent one by one.
     fn gather(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get(&stream) else { return };
         reactor.observer.on_sent(call.info.rpc, &reactor.frame, None);
