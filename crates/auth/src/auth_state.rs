@@ -49,7 +49,7 @@ impl AuthState {
     }
 
     /// Adds or replaces a role, which has the permissions `gained` instead of `lost`. If any are
-    /// lost, all of both are for the same range.
+    /// lost, all permissions in both lists are for the same range.
     pub(crate) fn put_role(&mut self, role: Role, lost: &[Permission], gained: &[Permission]) {
         for access in ACCESSES {
             let intervals = &mut self.intervals[access as usize];

@@ -132,8 +132,8 @@ impl Change<'_> {
         if has_no_password(user) {
             return Err(api::Error::AuthFailed);
         }
-        // DIFF(etcd): 3.5 and 3.6 accept the token of a user whose name is not UTF-8. Here such a
-        // user only works through them.
+        // DIFF(etcd): 3.5 and 3.6 accept the token of a user whose name is not UTF-8. In a mixed
+        // cluster, such a user can only use those members.
         let user: Arc<str> =
             str::from_utf8(&request.name).map_err(|_| api::Error::AuthFailed)?.into();
         // As in etcd, the number in the token is the index of the entry before this one. The token
@@ -340,8 +340,8 @@ impl Change<'_> {
     }
 
     /// The bcrypt hash of a password. The proposer sends the hash in base64. Only members before
-    /// 3.5 send the password itself, and each member then draws a salt. Here the salt is made from
-    /// the request ID and the index of the entry, which no other entry has.
+    /// 3.5 send the password itself, and each member then generates its own salt. Here the salt is
+    /// derived from the request ID and the index of the entry, which no other entry has.
     fn stored_password(&self, password: &[u8], hashed: &[u8]) -> Result<Bytes> {
         if !password.is_empty() && hashed.is_empty() {
             let salt = u128::from(self.id) << 64 | u128::from(self.index);

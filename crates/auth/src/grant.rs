@@ -1,9 +1,9 @@
 //! The entries that give a role exactly the granted permission for a range.
 //!
 //! An entry that grants a permission compares it only with the role's first one for the same key.
-//! If that has another end, the new permission is stored beside the old one for its range, which
-//! stays in force. Every member must apply the entry in this way, so the proposer has to revoke the
-//! old permission with an entry of its own.
+//! If that has a different range end, the new permission is stored beside the old one for its
+//! range, which stays in force. Every member must apply the entry in this way, so the proposer has
+//! to revoke the old permission with an entry of its own.
 
 use api::authpb::Permission;
 

@@ -4,7 +4,7 @@
 use api::authpb::Permission;
 use bytes::Bytes;
 
-/// A message for the log.
+/// A log message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogMessage {
     /// Authentication was enabled.

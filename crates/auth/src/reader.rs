@@ -206,8 +206,7 @@ impl Checks<'_> {
     /// are skipped at once, so `next` is not called for each key.
     ///
     /// # Errors
-    /// As [`Reader::check_range`]. Root is never refused, not even with an old revision, as in
-    /// etcd.
+    /// As [`Reader::check_range`]. Root is never denied, not even with an old revision, as in etcd.
     pub fn each_key<'k>(
         &self,
         access: Access,

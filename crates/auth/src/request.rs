@@ -1,10 +1,10 @@
-//! The requests about users and roles as log entries have them.
+//! The auth requests as they are encoded in Raft log entries.
 //!
 //! Their fields are declared as strings, but members of etcd 3.5 and 3.6 propose, apply and store
-//! any bytes in them. The generated messages reject text that is not UTF-8, so these are decoded in
-//! their place.
-// DIFF(etcd): 3.7 stops at an entry with such text, and at a stored user who has a role with such a
-// name.
+//! any bytes in them. The generated messages reject strings that are not UTF-8, so the types here
+//! are used instead.
+// DIFF(etcd): 3.7 stops at an entry with such a string, and at a stored user who has a role with
+// such a name.
 
 use api::authpb::{Permission, UserAddOptions};
 use bytes::Bytes;
@@ -64,7 +64,7 @@ pub(crate) struct ChangePassword {
 }
 
 /// `InternalAuthenticateRequest`, without the password, which the proposer has checked. The
-/// proposer draws the token from letters.
+/// proposer generates the token from random letters.
 #[derive(Message)]
 #[prost(skip_debug)]
 pub(crate) struct Authenticate {

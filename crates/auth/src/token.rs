@@ -10,13 +10,13 @@ use sha2::{Digest, Sha256};
 pub struct Token(Arc<str>);
 
 impl Token {
-    /// Makes a token from its text.
+    /// Creates a token from a string.
     #[must_use]
     pub fn new(text: impl Into<Arc<str>>) -> Self {
         Self(text.into())
     }
 
-    /// The text of the token, which may only be sent to its user.
+    /// The token string, which may only be sent to its user.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

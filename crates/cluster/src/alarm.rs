@@ -86,7 +86,7 @@ impl Alarms {
         }
     }
 
-    /// Whether members of etcd 3.5 apply entries in spite of the alarms of this type, because the
+    /// Whether etcd 3.5 members apply entries in spite of the alarms of this type, because the
     /// other type has changed since.
     // DIFF(etcd): 3.5 forgets this when it restarts, and then differs from the members that have
     // not.

@@ -11,7 +11,7 @@ pub const NEWEST: i64 = 0;
 
 /// The revision at which to request the peers' hashes, to compare data that is at `revision`.
 ///
-/// The revision of a compaction is of no use: a member that has run the compaction repeats the hash
+/// The revision of a compaction is of no use: a member that has run the compaction returns the hash
 /// from before it, and older releases of etcd reject the request. A caller that cannot foresee this
 /// retries with [`NEWEST`].
 #[must_use]

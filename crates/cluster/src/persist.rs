@@ -65,14 +65,14 @@ pub fn is_loadable(bucket: Bucket, key: &[u8], value: &[u8]) -> bool {
         (Bucket::Alarm, _) => alarm::decode(key).is_some(),
         (Bucket::Cluster, CLUSTER_VERSION_KEY) => parse_version(value).is_some_and(is_known),
         (Bucket::Cluster, DOWNGRADE_KEY) => parse_downgrade(value).is_ok(),
-        // etcd takes a storage version that it cannot read for a missing one.
+        // etcd treats an unparsable storage version as missing.
         (Bucket::Meta, STORAGE_VERSION_KEY) => parse_version(value)
             .is_none_or(|version| version.migration_steps(Version::STORAGE_MAX).is_ok()),
         _ => true,
     }
 }
 
-/// Visits all records of a bucket until one is wrong.
+/// Visits all records of a bucket until one is invalid.
 fn for_each(
     reader: &Reader,
     bucket: Bucket,

@@ -9,16 +9,16 @@ use raft::{ConfChange, ConfChangeType};
 use crate::releases::{ONE_LEARNER, UPDATE_REPLAYED, UnsafeRelease};
 use crate::{Cluster, ConfChangeError, Member, Version};
 
-/// What another member runs, according to its endpoint `/version`.
+/// What another member runs, according to its `/version` endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerRelease {
-    /// It is quorate. Its version says nothing about its rules, because `--max-cluster-version`
+    /// It runs quorate. Its version says nothing about its rules, because `--max-cluster-version`
     /// lowers it.
     Quorate {
         /// Its `--max-learners`.
         max_learners: usize,
     },
-    /// It is etcd, or quorate up to the first build of 0.2.0, which cannot be distinguished from
+    /// It runs etcd, or quorate up to the first build of 0.2.0, which cannot be distinguished from
     /// etcd.
     Other(Version),
     /// It responds without a version.
@@ -127,7 +127,7 @@ pub fn check_room_for_learner<'a>(
     })
 }
 
-/// The first member that runs or has started, and is not known to be quorate with a limit that
+/// The first member that runs or has started, and is not known to run quorate with a limit that
 /// allows this many learners.
 fn first_in_doubt<'a>(
     mut members: impl Iterator<Item = (&'a Member, Option<PeerRelease>)>,
@@ -146,7 +146,7 @@ impl Cluster {
     /// releases.
     pub fn must_check_proposal(&self, change: &ConfChange) -> bool {
         match change.change_type {
-            // An entry that all members refuse now would be accepted by one that replays it with a
+            // An entry that all members reject now would be accepted by one that replays it with a
             // higher `--max-learners`.
             ConfChangeType::AddLearnerNode => {
                 self.max_learners() > 1
@@ -155,7 +155,8 @@ impl Cluster {
                         Err(ConfChangeError::TooManyLearners)
                     )
             }
-            // A voter never becomes a learner, so outdated members can show that an update is safe.
+            // A voter never becomes a learner, so even a stale member list can show that an update
+            // is safe.
             ConfChangeType::UpdateNode => {
                 if known_bug!("learner-update-accepted") {
                     return false;
@@ -175,8 +176,8 @@ impl Cluster {
             != self.check_proposal(change, &all(PeerRelease::Unnamed))
     }
 
-    /// Checks that all members will apply a change alike. `releases` has those of the other
-    /// members, by ID.
+    /// Checks that all members will apply a change identically. `releases` holds the other members'
+    /// releases, by ID.
     ///
     /// # Errors
     /// See [`ProposalError`].
@@ -215,7 +216,7 @@ impl Cluster {
         check_room_for_learner(self.version(), self.max_learners(), self.others(releases))
     }
 
-    /// Whether this member is the only one with a vote. etcd stops at an entry that removes it.
+    /// Whether this member is the only voter. etcd panics on an entry that removes it.
     pub fn is_last_voter(&self, id: u64) -> bool {
         self.voters().map(|voter| voter.id).eq([id])
     }

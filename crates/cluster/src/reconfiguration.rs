@@ -36,29 +36,29 @@ struct VoterCount {
 }
 
 impl Cluster {
-    /// Whether a quorum of voters would have started after another voter, which has not, is added.
-    /// A single member that has started may always get a second one.
+    /// Whether the started voters would still form a quorum after an unstarted voter is added. A
+    /// started single-member cluster may always add a second member.
     pub fn is_ready_to_add_voter(&self) -> bool {
         let VoterCount { voters, started } = self.count_voters(|_| true);
         (voters == 1 && started == 1) || started > voters.div_ceil(2)
     }
 
-    /// Whether a quorum of voters would have started after this one is removed.
+    /// Whether the started voters would still form a quorum after this voter is removed.
     pub fn is_ready_to_remove_voter(&self, id: u64) -> bool {
         let VoterCount { voters, started } = self.count_voters(|member| member.id != id);
         is_majority(started, voters)
     }
 
-    /// Whether a quorum of voters would have started after a learner, which counts as started, is
+    /// Whether the started voters would form a quorum after a learner, which counts as started, is
     /// promoted.
     pub fn is_ready_to_promote(&self) -> bool {
         let VoterCount { voters, started } = self.count_voters(|_| true);
         started >= voters.div_ceil(2)
     }
 
-    /// Makes the checks of `--strict-reconfig-check` before a change is proposed: no change
-    /// may endanger the quorum. `connected` returns the state of this member's connection
-    /// to another one.
+    /// Runs the checks of `--strict-reconfig-check` before a change is proposed: no change may
+    /// endanger the quorum. `connected` returns the state of this member's connection to another
+    /// one.
     ///
     /// # Errors
     /// See [`ReconfigurationError`].
@@ -102,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// Makes the checks of [`Cluster::check_reconfiguration`], and ignores the duration.
+    /// Runs the checks of [`Cluster::check_reconfiguration`], and ignores the duration.
     ///
     /// # Errors
     /// See [`ReconfigurationError`].

@@ -8,7 +8,7 @@ pub struct Partner {
     /// Its member ID.
     pub id: u64,
     /// Whether it has opened its streams to this member. After a restart at another address, a
-    /// cached name can delay that.
+    /// cached DNS record can delay that.
     pub has_connected: bool,
     /// Whether it waits for the same decision, and so gets no clients either.
     pub is_waiting: bool,
@@ -32,8 +32,8 @@ impl Cluster {
             || (partners.len() >= voters / 2 && partners.iter().all(goes_first))
     }
 
-    /// Like [`Cluster::is_ready_for_restart`], for a member that serves clients without a vote.
-    /// It does not count itself, and the only voter of a cluster just has to be there.
+    /// Like [`Cluster::is_ready_for_restart`], for a member that serves clients without a vote. It
+    /// does not count itself, and the only voter of a cluster just has to be up.
     pub fn is_ready_for_restart_without_vote(&self, partners: &[Partner]) -> bool {
         let connected = partners.iter().filter(|partner| partner.has_connected).count();
         if self.voters().count() == 1 {

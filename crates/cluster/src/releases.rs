@@ -2,11 +2,11 @@
 //! is done about each.
 //!
 //! Members that apply one entry differently diverge silently. [`DIFFERENCES`] is the one list of
-//! such rules. A rule that ends with a patch release cannot be followed, because the log does not
-//! say which patch releases the members run. Those rules determine [`oldest_safe`]. Most of them
-//! show only under some [`Condition`], so the [`Verdict`] on an older release depends on what the
-//! cluster does. That assessment may decide what a member proposes, but never how it applies an
-//! entry, because members learn of each other's releases at different times.
+//! such rules. A rule that ends with a patch release cannot be followed, because the Raft log does
+//! not say which patch releases the members run. Those rules determine [`oldest_safe`]. Most of
+//! them take effect only under some [`Condition`], so the [`Verdict`] on an older release depends
+//! on what the cluster does. That assessment may decide what a member proposes, but never how it
+//! applies an entry, because members learn of each other's releases at different times.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -30,22 +30,22 @@ pub struct Difference {
     ends: [u64; 3],
     /// What keeps the members consistent.
     pub remedy: Remedy,
-    /// For [`Remedy::Upgrade`], what must all be met for members to differ.
+    /// For [`Remedy::Upgrade`], the conditions that must all hold for members to diverge.
     conditions: &'static [Condition],
 }
 
-/// What a cluster has or does, without which some old rules never show.
+/// A property of a cluster or its workload that some old rules need in order to take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
-    /// Authentication is on. Users and roles that are only stored do not count.
+    /// Authentication is enabled. Stored users and roles alone do not count.
     Users,
     /// An alarm is raised. This always counts as met: any member raises NOSPACE by itself when its
     /// database or its disk is full, and suppressing that alarm would do more harm than any old
     /// rule.
     Alarm,
-    /// The log has a transaction whose puts are all in nested ones.
+    /// The Raft log has a transaction whose puts are all in nested ones.
     NestedTransactions,
-    /// A member has got new peer URLs while it was a learner.
+    /// A member's peer URLs were updated while it was a learner.
     UpdatedLearner,
 }
 
@@ -77,7 +77,7 @@ impl Condition {
         conditions.iter().map(fact).collect::<Vec<_>>().join(", and ")
     }
 
-    /// A clause which says that none of `conditions` comes about.
+    /// A clause which says that none of `conditions` occurs.
     #[must_use]
     pub fn assumptions(conditions: &[Self]) -> String {
         let assumption = |condition: &Self| match condition {
@@ -97,8 +97,8 @@ impl Condition {
 pub enum Remedy {
     /// This member does not propose such an entry, and neither does etcd.
     Avoid,
-    /// This member does not propose such an entry. An etcd member does, and then etcd's members
-    /// stop or differ among themselves.
+    /// This member does not propose such an entry. An etcd member does, and then the etcd members
+    /// crash or diverge from each other.
     AvoidOwn,
     /// This member follows the old rule: while the cluster has the old version, or always if only
     /// old members cause such entries.
@@ -209,7 +209,7 @@ impl Difference {
         Some(self.ends[at])
     }
 
-    /// The first condition that keeps the old rule from showing.
+    /// The first condition that keeps the old rule from taking effect.
     fn first_unmet(&self, met: &[Condition]) -> Option<Condition> {
         self.conditions.iter().copied().find(|it| *it != Condition::Alarm && !met.contains(it))
     }
@@ -233,19 +233,19 @@ fn needing_upgrade() -> impl Iterator<Item = &'static Difference> {
 pub enum Verdict {
     /// It is, whatever the cluster does.
     Safe,
-    /// It is, as long as none of these conditions comes about.
+    /// It is, as long as none of these conditions occurs.
     SafeWithout(Vec<Condition>),
     /// It is not.
     Unsafe {
-        /// The old rules that can show.
+        /// The old rules that can take effect.
         rules: Vec<&'static Difference>,
         /// The conditions without which it would be safe. There are none if it is safe in no
         /// cluster.
         causes: Vec<Condition>,
     },
-    /// That is unknown, because it is a later patch release than this one of [`NEWEST_KNOWN`]. Such
-    /// releases seldom change a rule, and operators must be able to install their fixes, so this is
-    /// no reason to refuse it.
+    /// That is unknown, because it is a later patch release than the given entry of
+    /// [`NEWEST_KNOWN`]. Such releases seldom change a rule, and operators must be able to install
+    /// their fixes, so this is no reason to reject it.
     NewerPatch(Version),
     /// That is unknown, because its minor version is later than all of [`NEWEST_KNOWN`]. Each minor
     /// version has changed rules.

@@ -1,13 +1,13 @@
 //! Corrects stored members that releases before 3.7 have left wrong.
 //!
-//! Those releases use the members in the log and in `.snap` files, and only write the records of
+//! Those releases use the members in the WAL and in `.snap` files, and only write the records of
 //! the database in addition. Some of them got these records wrong: `snapshot restore` of 3.4 left
 //! the old cluster's members there and did not add the new ones, `--force-new-cluster` kept members
 //! that it had removed, up to 3.5.19 a promoted learner stayed a learner, an updated learner became
 //! a voter, and early releases of 3.5 never stored a new name or URL. Releases since 3.7 use the
 //! records, so the records are corrected first.
 //!
-//! The log also has the changes that were rejected when they were applied, and does not say which.
+//! The WAL also has the changes that were rejected when they were applied, and does not say which.
 //! A change that may be one of them corrects nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use crate::{Attributes, Cluster, Member, RestoreError, Version, persist, v2store
 /// The first release that uses the members in the database.
 const STORE_COUNTS_SINCE: Version = Version::new(3, 7, 0);
 
-/// The members according to the log: those of a snapshot, with the changes since then.
+/// The members according to the WAL: those of a snapshot, with the changes since then.
 #[derive(Clone, Debug, Default)]
 pub struct LoggedMembers {
     voters: BTreeSet<u64>,
@@ -37,18 +37,18 @@ pub struct LoggedMembers {
 /// How a wrong record was corrected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Correction {
-    /// A member was in the log, but not in the database.
+    /// A member was in the WAL, but not in the database.
     Added(Member),
     /// A member was still stored as a learner, although it had been promoted.
     Promoted(u64),
     /// A learner was stored as a voter, because its peer URLs had been updated.
     Demoted(u64),
-    /// A member was in the database, but not in the log.
+    /// A member was in the database, but not in the WAL.
     Removed(Member),
 }
 
 impl LoggedMembers {
-    /// Whether the release that has written this database uses the members in the log.
+    /// Whether the release that wrote this database takes its membership from the WAL.
     ///
     /// # Errors
     /// If the database is corrupted.
@@ -125,7 +125,7 @@ impl LoggedMembers {
         }
     }
 
-    /// Whether another member than `id` may have one of the peer URLs of `wanted`.
+    /// Whether a member other than `id` may have one of the peer URLs of `wanted`.
     fn may_clash(&self, id: u64, wanted: &Member) -> bool {
         let has_url =
             |other: &Member| other.peer_urls.iter().any(|it| wanted.peer_urls.contains(it));
@@ -133,7 +133,7 @@ impl LoggedMembers {
         others.any(|other| self.described.get(other).is_none_or(has_url))
     }
 
-    /// A stored member with the name and the URLs that it has in the log, as far as those are
+    /// A stored member with the name and the URLs that it has in the WAL, as far as those are
     /// certain.
     fn update(&self, stored: &Member) -> Member {
         let mut member = stored.clone();
@@ -150,10 +150,10 @@ impl LoggedMembers {
 }
 
 impl Cluster {
-    /// Corrects the stored members by those of the log, which must be as of the backend's last
-    /// applied entry. Members that are missing are added first. If then no stored member has a vote
-    /// in the log, it is the log of another cluster, and nothing else is changed. Databases of 3.7
-    /// and later are left alone.
+    /// Corrects the stored members from those in the WAL, which must be as of the backend's last
+    /// applied entry. Members that are missing are added first. If no stored member is then a voter
+    /// in the WAL, the WAL belongs to another cluster, and nothing else is changed. Databases of
+    /// 3.7 and later are left alone.
     ///
     /// Names and URLs are updated, too, but not reported: the old release has shown the same ones.
     ///

@@ -113,8 +113,8 @@ pub(crate) struct Contents {
     pub(crate) has_v2_keys: bool,
 }
 
-/// Reads the members in the data of a `.snap` file, and whether it has keys of clients. Data that
-/// is no v2 store has neither.
+/// Reads the members in the data of a `.snap` file, and whether it has client keys. Data that is
+/// not a v2 store has neither.
 pub(crate) fn read(data: &[u8]) -> Contents {
     let Ok(Stored { root }) = serde_json::from_slice(data) else { return Contents::default() };
     let keys = root.at(&["1"]).and_then(|node| node.children.as_ref());

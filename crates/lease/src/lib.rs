@@ -2,7 +2,7 @@
 //!
 //! The existence of leases is replicated, and so are their TTL, the remaining TTL at the last
 //! checkpoint and the attached keys. These make up the [`Table`]. Only the [`Lessor`] changes it,
-//! which the apply thread owns. Others have a [`Reader`].
+//! on the apply thread. Other threads use a [`Reader`].
 //!
 //! The time at which leases expire is not replicated. Only the [`Primary`] tracks expiry, and
 //! consensus has one while the member leads, so that a keep-alive does not wait for apply. A new

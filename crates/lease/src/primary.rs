@@ -15,8 +15,8 @@ const FIRST_CHECKPOINT_AFTER: Duration = Duration::from_secs(2);
 /// The grace period between finding an expired lease and returning it for revocation. If the
 /// process was suspended, the keep-alives that have waited in its sockets arrive meanwhile.
 const GRACE: Duration = Duration::from_millis(100);
-/// The leases that are revoked together, plus their keys: a few milliseconds of work, for which
-/// other writes wait.
+/// The maximum number of leases plus their keys in one revocation batch: a few milliseconds of
+/// work, for which other writes wait.
 const REVOKED_TOGETHER_MAX: usize = 1000;
 /// The time after which the revocation of a lease is retried.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -44,7 +44,7 @@ impl Timer {
     }
 }
 
-/// The TTL that a lease has left according to the log.
+/// A lease's remaining TTL according to the Raft log.
 fn replicated_ttl(lease: Lease) -> i64 {
     if lease.remaining_ttl > 0 { lease.remaining_ttl } else { lease.ttl }
 }
@@ -64,7 +64,7 @@ pub struct Primary {
 }
 
 impl Primary {
-    /// Starts the timers at `now`, with the TTL that each lease has left according to the log.
+    /// Starts the timers at `now`, with each lease's remaining TTL according to the Raft log.
     #[must_use]
     pub fn new(table: &Table, has_checkpoints: bool, now: Duration) -> Self {
         let mut primary = Self {
@@ -137,7 +137,7 @@ impl Primary {
         self.timers.get(&id).map(|timer| timer.lease)
     }
 
-    /// Gives a lease its whole TTL again, if it exists.
+    /// Resets a lease to its full TTL, if it exists.
     pub fn renew(&mut self, id: i64, now: Duration) {
         if let Some(timer) = self.timers.get_mut(&id) {
             timer.prolong(timer.lease.ttl, now);
@@ -229,7 +229,7 @@ impl Primary {
     }
 }
 
-/// Takes the first lease of a queue if its time has come.
+/// Pops the first lease of a queue if it is due.
 fn take_due(queue: &mut BTreeSet<(Duration, i64)>, now: Duration) -> Option<i64> {
     queue.first().filter(|(at, _)| *at <= now)?;
     queue.pop_first().map(|(_, id)| id)

@@ -175,8 +175,8 @@ impl Table {
 pub struct Reader(pub(crate) Arc<RwLock<Table>>);
 
 impl Reader {
-    /// The table, which cannot change until the result is dropped. The lessor holds it only to
-    /// change one lease or key.
+    /// The table, which cannot change until the result is dropped. The lessor holds the lock only
+    /// to change one lease or key.
     #[must_use]
     pub fn table(&self) -> impl Deref<Target = Table> {
         self.0.read()

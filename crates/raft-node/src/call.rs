@@ -215,7 +215,7 @@ fn block<F: Future + Unpin>(future: &mut F, deadline: Option<Instant>) -> Option
         if let Poll::Ready(output) = Pin::new(&mut *future).poll(&mut context) {
             return Some(output);
         }
-        // The thread may also wake without a reason, and then polls again.
+        // The thread may also wake spuriously, and then polls again.
         match deadline {
             None => thread::park(),
             Some(deadline) => {

@@ -10,7 +10,7 @@ pub enum Error {
     /// The timeout of `wait_for` has expired. The call has had no effect.
     #[error("context deadline exceeded")]
     DeadlineExceeded,
-    /// Raft refused the call; see [`raft::Error`], which also lists the reasons for
+    /// Raft rejected the call; see [`raft::Error`], which also lists the reasons for
     /// `ProposalDropped`.
     #[error(transparent)]
     Raft(#[from] raft::Error),

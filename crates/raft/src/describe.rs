@@ -52,7 +52,7 @@ fn push_quoted(text: &mut String, c: char) {
 
 /// Does what Go's `unicode.IsPrint` does, for characters beyond ASCII. The standard library's
 /// `escape_debug` escapes characters that are not printable, but also a combining mark at the
-/// beginning of a text. So the character is put after an `a`.
+/// beginning of a string. So the character is put after an `a`.
 fn is_print(c: char) -> bool {
     let text: [u8; 5] = {
         let mut text = [b'a'; 5];

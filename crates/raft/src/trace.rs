@@ -28,8 +28,8 @@ pub trait Tracer: Any + fmt::Debug + Send {
 pub enum TraceEventType {
     /// The member starts. Its stored state is not loaded yet.
     InitState,
-    /// The member becomes a candidate. Becoming a pre-candidate is no event, because term and vote
-    /// do not change.
+    /// The member becomes a candidate. Becoming a pre-candidate is not an event, because term and
+    /// vote do not change.
     BecomeCandidate,
     /// The member becomes a follower.
     BecomeFollower,

@@ -69,7 +69,7 @@ pub enum Reach {
     Keys,
     /// A range of keys, or the keys of a lease. Its connection is charged for its time in apply.
     ShortRange,
-    /// The same, and this member's store has many keys there.
+    /// Like `ShortRange`, but it covers many keys in this member's store.
     LongRange,
 }
 
@@ -290,7 +290,7 @@ impl<C: Call> Admission<C> {
     /// only a promotion does not wait.
     ///
     /// # Errors
-    /// If too many wait.
+    /// If too many changes are pending.
     pub fn add_change(&mut self, proposal: ConfProposal, call: C) -> Result<(), Error> {
         if self.changes.len() >= CHANGES_MAX {
             return Err(Error::TooManyRequests);

@@ -16,14 +16,14 @@ pub(crate) struct Applying {
     batches: VecDeque<Batch>,
     /// Ticks since startup.
     now: u64,
-    /// The tick in which apply has last finished entries.
+    /// The tick in which apply last made progress.
     progressed_at: u64,
 }
 
 #[derive(Debug)]
 struct Batch {
     last_index: u64,
-    /// The tick in which apply got it.
+    /// The tick in which it was submitted to apply.
     since: u64,
     response: Message,
 }
@@ -59,8 +59,8 @@ impl Applying {
     }
 
     /// Takes the next response for entries up to `applied`. Apply may stop within a batch. Raft
-    /// must then hear of the applied part, because those entries may leave the log, and Raft reads
-    /// all unapplied ones before a campaign.
+    /// must then be notified of the applied part, because those entries may be compacted, and Raft
+    /// reads all unapplied ones before a campaign.
     pub(crate) fn finish(&mut self, applied: u64) -> Option<Message> {
         let batch = self.batches.front_mut()?;
         if batch.last_index <= applied {

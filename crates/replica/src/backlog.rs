@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use raft::Entry;
 
 /// The backlog is full beyond this many times [`Options::log_bytes`](crate::Options::log_bytes).
-/// Apply takes a snapshot after one time that much, so a backlog that is committed and written is
+/// Apply takes a snapshot after `log_bytes` bytes, so a backlog that is committed and written is
 /// never full.
 const FULL: usize = 2;
 /// The limit for deferred proposals, in the same unit. It covers everything that three members
@@ -18,9 +18,9 @@ const HELD: usize = 6;
 /// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of
 /// apply.
 const PREFETCH_PARTS: usize = 4;
-/// That holds for this many ticks after the leader's commit index has risen. So if a peer falls
-/// silent, writes wait for this follower's apply at most so long, which is below their default
-/// timeout.
+/// The prefetch limit applies for this many ticks after the leader's commit index has risen. So if
+/// a peer falls silent, writes wait for this follower's apply at most this long, which is below
+/// their default timeout.
 const PREFETCH_TICKS: u32 = 50;
 /// The minimum number of ticks between two warnings.
 const WARNING_TICKS: u32 = 600;
@@ -46,7 +46,7 @@ pub(crate) struct Backlog {
 struct CatchUp {
     /// The highest commit index in an append, or the end of a candidate's log.
     target: u64,
-    /// When these are over without a further commit, writes may be waiting for this follower.
+    /// If these ticks elapse without a further commit, writes may be waiting for this follower.
     ticks_left: u32,
     /// Set when a peer stops or campaigns. A later commit index proves nothing then, since it may
     /// have been reached before.
@@ -103,8 +103,8 @@ impl Backlog {
         fits
     }
 
-    /// Takes the commit index of an append that ends before it. Returns whether the leader can do
-    /// without this follower.
+    /// Records the commit index of an append that ends before that index. Returns whether the
+    /// leader can commit without this follower.
     pub(crate) fn record_commit(&mut self, commit: u64) -> bool {
         let unknown = CatchUp { target: 0, ticks_left: 0, may_be_needed: false };
         let catch_up = self.catch_up.get_or_insert(unknown);
@@ -171,7 +171,8 @@ impl Backlog {
         self.ticks_until_warning = self.ticks_until_warning.saturating_sub(1);
     }
 
-    /// Whether a full backlog is worth a warning now. If so, the next one must wait.
+    /// Whether to log the rate-limited warning about a full backlog now. If so, the interval
+    /// restarts.
     pub(crate) fn take_warning(&mut self) -> bool {
         let is_due = self.ticks_until_warning == 0;
         if is_due {

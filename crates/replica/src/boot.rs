@@ -2,7 +2,7 @@
 //! both take these steps:
 //!
 //! 1. [`prepare`] makes the directories, and [`Opened::open`] opens and locks the database.
-//! 2. [`Opened::inspect`] checks that the WAL fits the database, and [`Opened::open_log`] tells
+//! 2. [`Opened::inspect`] checks that the WAL matches the database, and [`Opened::open_log`] tells
 //!    whether the member has run before.
 //! 3. If it has, [`Opened::resume`] continues from its [`State`]. Otherwise the caller finds a
 //!    [`Beginning`] for [`Opened::begin`].
@@ -63,7 +63,7 @@ pub struct Opened<D: Disk> {
     pub committer: Committer<D>,
     /// The directory of the snapshots.
     pub snapshotter: Snapshotter<D>,
-    /// What was wrong with the database of an interrupted first start, if it was created anew.
+    /// The error from the database of an interrupted first start, if that database was recreated.
     pub discarded: Option<bolt::Error>,
     /// The IDs in the WAL, once one has been read.
     pub logged_ids: Option<Metadata>,
@@ -124,7 +124,7 @@ pub enum Error {
         operation: &'static str,
         /// The directory, or a file in it.
         path: PathBuf,
-        /// The error of the disk.
+        /// The I/O error.
         source: io::Error,
     },
     /// The database of an interrupted first start cannot be removed.
@@ -233,8 +233,8 @@ fn make_dir<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
 }
 
 impl<D: Disk> Opened<D> {
-    /// Opens the database through `disk`, which may be another handle than that of the WAL. One
-    /// that an interrupted first start has left corrupted is created anew.
+    /// Opens the database through `disk`, which may differ from the WAL's handle. A database left
+    /// corrupted by an interrupted first start is recreated.
     ///
     /// # Errors
     /// See [`Error`]. If another process has locked the database, the call may be retried.

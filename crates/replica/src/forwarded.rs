@@ -60,8 +60,8 @@ pub(crate) struct Forwarded {
     /// Overdue proposals are still being committed, so the leader is only slow. Until this tick,
     /// only an overtaken proposal causes a probe.
     patient_until: u64,
-    /// The latest tick in which a proposal was sent that is committed. Those of earlier ticks have
-    /// been overtaken.
+    /// The latest send tick of any committed proposal. Proposals sent in earlier ticks have been
+    /// overtaken.
     committed_tick: u64,
     /// The oldest probe response that is not processed yet.
     answer: Option<ProbeResponse>,
@@ -154,8 +154,8 @@ impl Forwarded {
         lost
     }
 
-    /// Forgets all proposals, because a snapshot hides the entries that would show their fate.
-    /// Returns their IDs.
+    /// Forgets all proposals, because a snapshot hides the entries that would show whether they
+    /// were committed. Returns their IDs.
     pub(crate) fn clear(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.sent).into_keys().collect()
     }

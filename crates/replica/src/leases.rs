@@ -63,9 +63,9 @@ pub(crate) struct Leases {
     table: lease::Reader,
     primary: Primary,
     unapplied: Unapplied,
-    /// The applied index up to which the primary has followed the log.
+    /// The applied index up to which the primary lessor has followed the Raft log.
     followed: u64,
-    /// Requests that have arrived since the last [`Leases::advance`], which has the time.
+    /// Requests that have arrived since the last [`Leases::advance`], which timestamps them.
     arrived: Vec<PendingRequest>,
     /// Those that wait for a confirmation, with its number.
     unconfirmed: VecDeque<(u64, PendingRequest)>,
@@ -93,7 +93,7 @@ pub(crate) struct Leases {
     /// Whether the first extension is not over yet.
     is_new: bool,
     tick: Duration,
-    /// The ticks that the first extension still lasts at least, whatever the clock says. A former
+    /// The minimum number of ticks left in the first extension, regardless of the clock. A former
     /// leader relies on them.
     extension_ticks: u32,
     /// Whether one of these ticks has passed since the last [`Leases::advance`].
@@ -311,7 +311,7 @@ impl Leases {
         self.confirmations.handle(context);
     }
 
-    /// The responses that can be given now. `committed` is the commit index.
+    /// The responses that can be sent now. `committed` is the commit index.
     pub(crate) fn take_responses(
         &mut self,
         committed: u64,

@@ -24,7 +24,7 @@ pub struct ConfProposal {
 }
 
 impl ConfProposal {
-    /// The promotion of a learner, which the leader refuses unless the learner is ready.
+    /// The promotion of a learner, which the leader rejects unless the learner is ready.
     #[must_use]
     pub fn promotion(learner: u64, request_id: u64) -> Self {
         let change = raft::ConfChange {
@@ -60,7 +60,7 @@ pub enum Event {
         /// The request.
         question: LeaseQuestion,
     },
-    /// Apply's response to [`Effect::LeasesDue`].
+    /// The applier's response to [`Effect::LeasesDue`].
     LeaseRequests(apply::LeaseRequests),
     /// A membership change.
     ProposeConfChange(ConfProposal),

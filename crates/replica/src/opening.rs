@@ -1,8 +1,8 @@
 //! Identifies the start of the last term in a Raft log.
 //!
 //! A term has one leader, so it begins in the same way in all logs of one history. Members that
-//! were rolled back can elect a second leader for it. This shows that before either side has
-//! applied anything.
+//! were rolled back can elect a second leader for it. Comparing the start of the term detects this
+//! before either side has applied anything.
 
 use raft::Entry;
 

@@ -28,7 +28,7 @@ pub(crate) struct Pace {
     election_timeout: Duration,
     last_check: Option<LastCheck>,
     round: Option<Round>,
-    /// For how long all rounds have found the leader slow.
+    /// How long the leader has been slow in consecutive rounds.
     slow_for: Duration,
 }
 
@@ -173,7 +173,7 @@ impl Round {
         let enough = self.delays.into_iter().filter(|(_, delays)| delays.len() >= PROBES_MIN);
         let mut medians: BTreeMap<u64, Duration> =
             enough.map(|(id, delays)| (id, median(delays))).collect();
-        // A write meets a pause with the probability pause / span, and then waits for half of it.
+        // A write hits a pause with probability pause / span, and then waits for half of it.
         let paused = self.pauses / (2 * span.as_micros().max(1));
         let own = medians.remove(&leader)?.saturating_add(Duration::from_micros(paused as u64));
         let (follower, theirs) = medians.into_iter().min_by_key(|(_, delay)| *delay)?;

@@ -115,8 +115,8 @@ impl Database {
         if self.has_exact_term && last.term != self.applied.term && !is_just_restored {
             return Some(Mismatch::Term { applied: self.applied, logged: last.term });
         }
-        // A start does not need the entries before the snapshot, so it is no error if they cannot
-        // be read.
+        // Startup does not need the entries before the snapshot, so it is not an error if they
+        // cannot be read.
         let read_after = |index| entries_after(disk, wal_dir, records, index).ok().flatten();
         if let Some(request) = self.last_request {
             let is_logged = if request.index > snapshot.index {
@@ -325,7 +325,7 @@ fn initial_members(entries: &[Entry]) -> BTreeSet<u64> {
     changed_by(entries.iter().take_while(is_founding))
 }
 
-/// The members that these entries add, update or remove, even if apply refuses that.
+/// The members that these entries add, update or remove, even if apply rejects the change.
 fn changed_by<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<u64> {
     entries
         .into_iter()

@@ -34,15 +34,15 @@ const DELAY_PER_ATTEMPT: Duration = Duration::from_micros(50);
 /// How long the minimum latency sample stays valid if slower ones follow. Without further samples,
 /// it lasts twice as long.
 const SAMPLE_TIME: Duration = Duration::from_millis(500);
-/// A leader begins no attempt while so many of its own requests of that kind have no response. Each
-/// of those takes several times the memory of a request that waits here. Only responses about
-/// missing leases take a round trip.
+/// A leader starts no attempt while this many of its own requests of that kind are outstanding.
+/// Each uses several times the memory of a queued request. Only responses about missing leases need
+/// a round trip.
 const OWN_UNANSWERED_MAX: usize = 8192;
 
 /// A lease operation for the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Renew it.
+    /// Renew the lease.
     Renew(i64),
     /// Return its remaining TTL.
     TimeToLive {
@@ -107,7 +107,7 @@ pub enum End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Renewal,
-    /// A keep-alive that the leader has refused, or has not responded in time.
+    /// A keep-alive that the leader has rejected, or has not responded to in time.
     RepeatedRenewal,
     TimeToLive,
 }
@@ -179,11 +179,11 @@ struct Sent {
     began: Duration,
     /// `None` for a request that has completed or timed out.
     questions: Vec<Option<Question>>,
-    /// How many of them the leader has not responded.
+    /// How many of them still await the leader's response.
     unanswered: usize,
 }
 
-/// See the module.
+/// Forwards lease requests to the leader; see the module documentation.
 #[derive(Debug, Default)]
 pub struct Relay {
     own_id: u64,
@@ -252,8 +252,8 @@ impl Relay {
         true
     }
 
-    /// How long the leader needs for a response. Without a recent one, it is at least the age of
-    /// the oldest attempt.
+    /// The leader's response latency. Without a recent sample, it is at least the age of the oldest
+    /// attempt.
     fn delay(&self, now: Duration) -> Duration {
         match (self.fastest, self.attempts.first_key_value()) {
             (Some((at, took)), _) if now < at + 2 * SAMPLE_TIME => took,
@@ -354,8 +354,8 @@ impl Relay {
         if questions.iter().all(Option::is_none) {
             return;
         }
-        // The pause counts from the beginning, so that many slow failures do not add up to a long
-        // one.
+        // The backoff counts from the start of the attempt, so that many slow failures do not add
+        // up to a long one.
         queue.pause_until(queue.resume_at.max(began + RETRY_INTERVAL));
         let next_kind = if kind == Kind::Renewal { Kind::RepeatedRenewal } else { kind };
         let next = &mut self.queues[next_kind as usize];

@@ -88,7 +88,7 @@ pub struct Replica {
     leadership: Leadership,
     placement: Placement,
     committed: u64,
-    /// The members that have gone since a leader was last heard from.
+    /// The members that have exited since a leader was last heard from.
     gone: BTreeSet<u64>,
     candidacy: Option<Candidacy>,
     /// The ticks for which the leader that is gone may still acknowledge lease keep-alives.

@@ -26,7 +26,7 @@ const NAME: &str = "reserve.tmp";
 const RELEASE_TIME: Duration = Duration::from_secs(1);
 /// The delay between a failed allocation and the next attempt.
 const RETRY_TIME: Duration = Duration::from_secs(5);
-/// A hidden limit is found in steps of this part of a segment.
+/// A hidden limit is probed in steps of the segment size divided by this.
 const STEPS: u64 = 8;
 /// A write that has waited for this long counts as blocked. A defragmentation that has filled the
 /// disk gives up sooner.
@@ -50,7 +50,7 @@ pub enum Recourse {
 pub struct Reserve<D> {
     files: Files<D>,
     segment_bytes: u64,
-    /// The bytes that the member's files can have under a hidden limit.
+    /// The maximum total size of the member's files under a hidden limit.
     ceiling: Option<u64>,
     refused_at: Option<Duration>,
     blocked_until: Duration,

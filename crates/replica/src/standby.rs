@@ -61,7 +61,7 @@ pub enum Error {
         .0.display()
     )]
     OtherDisk(PathBuf),
-    /// The data directory has been exchanged under the running member.
+    /// The data directory has been replaced under the running member.
     #[error("{} is not the database that the member runs on. Put its data directory back", .0.display())]
     OtherDatabase(PathBuf),
     /// The database is locked.
@@ -92,8 +92,8 @@ struct Record {
 pub struct StandbyFiles<D>(pub Files<D>);
 
 impl<D: Disk> StandbyFiles<D> {
-    /// Records a plan that the member has accepted. The database's file must have its kept revision
-    /// if this is the source.
+    /// Records a plan that the member has accepted. On the source, the database file must be at the
+    /// revision that the plan keeps.
     ///
     /// # Errors
     /// If the disk fails. The plan may be recorded anyway, so the member must restart in any case.
@@ -117,7 +117,7 @@ impl<D: Disk> StandbyFiles<D> {
         }
         let aside = aside_name(&record.plan);
         let old = self.lock_old_database(&aside)?;
-        // Another process may have gone on before the lock was taken.
+        // Another process may have advanced the failover before the lock was taken.
         let mut record = self.load()?.ok_or(Error::InUse)?;
         if known_bug!("failover-overwrites-old-files") && record.stage == Stage::Accepted {
             // The new stage is not persisted.

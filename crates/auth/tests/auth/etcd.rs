@@ -181,7 +181,7 @@ impl Teller {
     }
 }
 
-/// Decodes a hexadecimal word that ends with a point.
+/// Decodes a hexadecimal word that ends with a dot.
 fn bytes(word: &str) -> Vec<u8> {
     let digits = word.trim_end_matches('.');
     let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hexadecimal");

@@ -82,7 +82,7 @@ impl Member {
         self.apply(OpRef::AuthRoleRevokePermission(&revoke.encode_to_vec())).expect("granted");
     }
 
-    /// Stores a role as a snapshot brings it.
+    /// Stores a role as if it were restored from a snapshot.
     fn restore_role(&mut self, name: &str, key_permission: Vec<Permission>) {
         let role = Role { name: name.to_owned().into(), key_permission };
         self.backend.put(Bucket::AuthRoles, name.as_bytes(), role.encode_to_vec().into());
@@ -243,7 +243,7 @@ fn permits(permission: &Permission, access: Access, key: &Bytes) -> bool {
     has_key && !permission.key.is_empty() && [kind, 2].contains(&permission.perm_type)
 }
 
-/// Asks for each key, for the longest permitted range from it, and for a range with one more key.
+/// Checks each key, the longest permitted range from it, and a range with one more key.
 fn compare(reader: &Reader, user: &str, permissions: &[Permission], keys: &[Bytes], seed: u64) {
     let checks = reader.checks(user, reader.revision());
     for access in [Access::Read, Access::Write] {
@@ -281,7 +281,7 @@ fn a_range_is_permitted_if_each_of_its_keys_is_in_a_role_of_the_user() {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut member = Member::new();
         for role in &roles {
-            // Old releases have stored permissions that a grant refuses.
+            // Old releases have stored permissions that a grant rejects.
             let mut stored: Vec<_> = (0..random.u64(..=4 * seed))
                 .map(|_| random_permission(&mut random, &keys))
                 .collect();

@@ -1,9 +1,9 @@
 //! The notification that a planned switchover sends to the standbys before it promotes the first of
 //! them.
 //!
-//! The log shows neither to which site a voter belongs nor why a learner was promoted. Without the
-//! announcement, a promoted standby could not be distinguished from a voter of the primary site,
-//! which goes on serving after a failover.
+//! The Raft log shows neither to which site a voter belongs nor why a learner was promoted. Without
+//! the announcement, a promoted standby could not be distinguished from a voter of the primary
+//! site, which goes on serving after a failover.
 
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +41,7 @@ impl Announcement {
         self.staying.iter().flat_map(|seat| &seat.peer_urls)
     }
 
-    /// Whether a member that has this one needs no `other`.
+    /// Whether this announcement makes `other` redundant.
     pub(super) fn covers(&self, other: &Self) -> bool {
         other.staying.iter().all(|seat| self.is_staying(seat))
             && other.leaving.iter().all(|seat| self.is_leaving(seat.id))

@@ -59,7 +59,7 @@ impl Survey {
         concerns
     }
 
-    /// Checks that the given members have space, as each step of a switchover requires.
+    /// Checks that the given members have enough free space, as each step of a switchover requires.
     ///
     /// # Errors
     /// If one of them has a [`Shortage`].
@@ -102,7 +102,7 @@ impl Survey {
         if let Some(successor) = &own.successor {
             return Some(Concern::Obstacle(Refusal::Superseded(own.name(), successor.cluster_id)));
         }
-        // A full disk explains why the member is not current, and a reached quota does not.
+        // A full disk explains why the member is not current, but an exhausted quota does not.
         if !own.has_quorum && self.shortages.get(&own.id) != Some(&Shortage::Disk) {
             return Some(Concern::NotCurrent(own.name()));
         }

@@ -110,7 +110,7 @@ pub enum Denial {
     Superseded,
 }
 
-/// The facts about a member at one moment.
+/// The member's current state.
 #[derive(Clone, Copy, Debug)]
 pub struct Gate {
     /// Set with `--standby`.
@@ -119,7 +119,7 @@ pub struct Gate {
     pub now: Duration,
     /// See [`Lookout::is_superseded`](super::Lookout::is_superseded).
     pub is_superseded: bool,
-    /// Whether it has applied the log that it found at startup, the cluster knows its name,
+    /// Whether it has applied the Raft log that it found at startup, the cluster knows its name,
     /// self-healing lets it serve, and failover detection [has run](super::Lookout::has_looked).
     pub has_started: bool,
     /// Whether its own list has it as a learner.

@@ -26,19 +26,20 @@ pub struct Lag {
     silence_max: Duration,
     /// The age of the data at startup, by the wall clock.
     first_age: Option<Duration>,
-    /// When the last read began that has succeeded.
+    /// The start time of the last successful read.
     confirmed_at: Option<Duration>,
     /// The highest commit index that the leader has reported.
     committed: u64,
     /// When the leader last reported its commit index.
     heard_at: Duration,
-    /// When it has last sent anything.
+    /// When the leader last sent any message.
     seen_at: Duration,
 }
 
 impl Lag {
-    /// `bound` is the greatest age at which stale reads are served. `first_age` is the present one,
-    /// if an earlier run has recorded it. A leader is forgotten after a silence of `silence_max`.
+    /// `bound` is the maximum data age at which stale reads are served. `first_age` is the current
+    /// age, if an earlier run has recorded it. A leader is forgotten after a silence of
+    /// `silence_max`.
     #[must_use]
     pub fn new(bound: Duration, silence_max: Duration, first_age: Option<Duration>) -> Self {
         Self {
@@ -52,7 +53,7 @@ impl Lag {
         }
     }
 
-    /// The greatest age at which stale reads are served.
+    /// The staleness bound: the maximum data age at which stale reads are served.
     #[must_use]
     pub fn bound(&self) -> Duration {
         self.bound

@@ -20,10 +20,10 @@ use super::succession::Successor;
 use super::{Announcement, KnownSuccessor};
 use crate::{Cluster, Member};
 
-/// The pause between two rounds with `--standby`.
+/// The interval between two rounds with `--standby`.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause of other members. They wait half of it before their first round, so that they can
-/// connect first.
+/// The interval on members without `--standby`. They wait half of it before their first round, so
+/// that they can connect first.
 const INTERVAL: Duration = Duration::from_secs(4);
 /// The maximum number of requests in a round. Their URLs come from the network.
 const QUERIES_MAX: usize = 256;
@@ -53,7 +53,7 @@ pub struct Question {
     round: u64,
 }
 
-/// What the endpoint `/members` of another member says.
+/// Another member's `/members` response.
 #[derive(Clone, Debug)]
 pub struct Sighting {
     /// The ID and the members of its cluster.
@@ -65,15 +65,15 @@ pub struct Sighting {
 /// Whether a standby passes a leader's messages to Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Hold {
-    /// It has heard no leader yet.
+    /// It has not heard from a leader yet.
     Unheard,
-    /// It has heard one, and needs a round. After a silence its connections may be dead, so all
-    /// members are queried.
+    /// It has heard from a leader, and needs a round. After a silence its connections may be dead,
+    /// so all members are queried.
     RoundDue { asks_all: bool },
     /// That round is in progress.
     InRound,
-    /// It gives them to Raft while they keep coming, in the term of the first. `at` is the time of
-    /// the last, or the end of the round.
+    /// It passes them to Raft while they keep arriving in the term of the first. `at` is the time
+    /// of the last message, or the end of the round.
     Lifted { term: Option<u64>, at: Duration },
 }
 
@@ -100,8 +100,8 @@ struct Witness {
     successor_id: u64,
 }
 
-/// See the module. All times must come from one clock that includes suspends, and `own` is the
-/// cluster as the member has applied it.
+/// The failover detector; see the module documentation. All times must come from one clock that
+/// includes suspends, and `own` is the cluster as the member has applied it.
 #[derive(Debug)]
 pub struct Lookout {
     is_standby: bool,
@@ -111,7 +111,7 @@ pub struct Lookout {
     announcement: Announcement,
     /// Whether the announced switchover was unfinished at the last poll.
     is_moving: bool,
-    /// The leader that was heard last.
+    /// The leader that was last heard from.
     leader: u64,
     hold: Hold,
     round: Option<Round>,
@@ -210,8 +210,8 @@ impl Lookout {
         matches!(self.hold, Hold::RoundDue { .. } | Hold::InRound)
     }
 
-    /// Whether a member with `--standby` gives a message of another member to Raft. If not, it
-    /// drops the message, and calls [`Lookout::poll`]. A voter takes all, because its leader may
+    /// Whether a member with `--standby` passes a peer's message to Raft. If not, it drops the
+    /// message, and calls [`Lookout::poll`]. A voter accepts all messages, because its leader may
     /// need it for a quorum, unless a switchover is unfinished.
     ///
     /// A snapshot always passes: it only follows messages that have passed, and is costly to
@@ -356,7 +356,7 @@ impl Lookout {
         self.query(own, &member.peer_urls, limit)
     }
 
-    /// Adds those of the URLs to the round that it lacks, and that are not this member's own.
+    /// Adds these URLs to the round, except for those already in it and this member's own.
     fn query(&mut self, own: &Cluster, urls: &[String], limit: Duration) -> Vec<Question> {
         let Some(round) = &mut self.round else { return Vec::new() };
         let local = own.member(own.local_id());

@@ -1,13 +1,13 @@
 //! What the members of the old cluster can prove about the writes that a failover has lost.
 //!
-//! A member has all acknowledged writes after a linearizable read, unless it was forced before they
-//! had reached it. Such a start removes all other members, and an ID is never used again. So a list
-//! that still has the source of the failover rules it out.
+//! A member has all acknowledged writes after a linearizable read, unless it was restarted with
+//! `--force-new-cluster` before they reached it. Such a start removes all other members, and an ID
+//! is never used again. So a list that still has the source of the failover rules it out.
 
 /// A member of the old cluster that has responded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Witness {
-    /// What the operator calls it.
+    /// Its display name.
     pub name: String,
     /// The revision of its store.
     pub revision: i64,
@@ -63,7 +63,8 @@ impl Verdict {
             (witness.revision, doubt(witness).is_none(), witness.members.is_some())
         };
         let (index, best) = witnesses.iter().enumerate().max_by_key(|(_, it)| rank(it))?;
-        // A member that was forced has a history of its own, which the others cannot speak for.
+        // A member restarted with `--force-new-cluster` has its own history, about which the others
+        // prove nothing.
         let is_forced = |witness: &Witness| matches!(doubt(witness), Some(Doubt::Forced(_)));
         let is_proved = doubt(best).is_none() && !witnesses.iter().any(is_forced);
         let others = witnesses.iter().filter(|witness| *witness != best).filter_map(doubt);

@@ -9,7 +9,7 @@ use known_bugs::known_bug;
 use super::survey::check_without;
 use super::{Announcement, Listing, Refusal, Report, Seat, Survey, is_majority};
 
-/// The fewest voters that survive a failure.
+/// The minimum number of voters that tolerates one failure.
 const REDUNDANT: usize = 3;
 
 /// What the operator confirms.
@@ -110,7 +110,7 @@ impl Move {
         if !has(&self.staying, view.leader) {
             return Ok(staying().next().cloned().map(Step::Lead));
         }
-        // Voters that are down go first, since each of the others is part of the quorum.
+        // Voters that are down are removed first, since each of the others is part of the quorum.
         let leaving = voters().filter(|seat| has(&self.leaving, seat.id));
         Ok(leaving.min_by_key(|seat| is_current(seat)).cloned().map(Step::Remove))
     }

@@ -11,8 +11,8 @@ use super::takeover::Plan;
 use super::{Announcement, Refusal, Shortage};
 use crate::{Cluster, Contact, Member, hex, hex_id, is_majority};
 
-/// The endpoint `/standby`. It has the fields that [`Report`] cannot gain, because that is part of
-/// the released API of `server`.
+/// The response of the `/standby` endpoint. It has the fields that [`Report`] cannot gain, because
+/// that is part of the released API of `server`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportPage {
     /// The member's state.
@@ -48,15 +48,15 @@ pub struct Report {
     pub has_alarm: bool,
     /// The members, each with the result of the latest probe.
     pub members: Vec<Seat>,
-    /// The failover that has made its cluster, if it took part.
+    /// The failover that created its cluster, if it took part.
     pub takeover: Option<Plan>,
-    /// What the other members have just shown it on their peer endpoint `/members`.
+    /// The other members' latest responses from their `/members` peer endpoint.
     #[serde(default)]
     pub listings: Vec<Listing>,
     /// The cluster that replaced its own in a failover, if it knows of one.
     #[serde(default)]
     pub successor: Option<KnownSuccessor>,
-    /// Why its disks would not permit a failover. It looks only while it has no quorum.
+    /// Why its disks would not permit a failover. It checks only while it has no quorum.
     #[serde(default)]
     pub disk_fault: Option<String>,
     /// The last switchover that was announced to it. Earlier releases take no announcements, and
@@ -78,8 +78,8 @@ impl Report {
         self.seat(self.id).map_or_else(|| hex(self.id), Seat::to_string)
     }
 
-    /// The failover that has made its present cluster. The record of a failover can outlast the
-    /// data that came from it.
+    /// The failover that created its current cluster. The record of a failover can outlast the data
+    /// that came from it.
     #[must_use]
     pub fn founding(&self) -> Option<&Plan> {
         self.takeover.as_ref().filter(|plan| plan.cluster_id == self.cluster_id)
@@ -122,7 +122,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// The listing of the member `id`, which has shown this cluster.
+    /// The listing of the member `id`, which reported this cluster.
     #[must_use]
     pub fn new(id: u64, cluster: &Cluster) -> Self {
         let members = cluster.members().cloned().map(Seat::from).collect();
@@ -213,8 +213,8 @@ impl Seat {
         self.id == other.id || self.peer_urls.iter().any(|url| other.peer_urls.contains(url))
     }
 
-    /// Makes one list of several, of which the newest comes first. The result is sorted by name,
-    /// and has no contacts.
+    /// Merges several member lists, given newest first. The result is sorted by name, and has no
+    /// contacts.
     pub(super) fn merge<'a>(seats: impl Iterator<Item = &'a Self>) -> Vec<Self> {
         let mut merged: Vec<Self> = Vec::new();
         for seat in seats {

@@ -1,4 +1,4 @@
-//! The *successor* of a cluster, which a failover has made from it.
+//! The *successor* of a cluster: the new cluster created from it by a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -25,7 +25,7 @@ pub struct Survey {
     pub shortages: BTreeMap<u64, Shortage>,
 }
 
-/// A response that the command itself has got at a client URL.
+/// A response that the command received directly from a client URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
     /// The URL.
@@ -114,8 +114,8 @@ impl Survey {
             || (self.report(member_id).is_none() && self.reports.iter().any(is_related))
     }
 
-    /// Whether each of the given members takes them for a majority of the voters. If only some do,
-    /// they may never elect a leader.
+    /// Whether the given members form a majority of the voters in each one's member list. If that
+    /// holds in only some lists, they may never elect a leader.
     pub(super) fn is_quorum(&self) -> bool {
         self.reports.iter().all(|report| {
             let voters = report.members.iter().filter(|seat| !seat.is_learner);

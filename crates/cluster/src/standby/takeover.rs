@@ -7,7 +7,7 @@
 //! quorum (split brain).
 //!
 //! A member responds as [`Contact::Busy`] before it queries the others. Of two sources, at least
-//! one therefore sees the other, and refuses.
+//! one therefore sees the other, and rejects its plan.
 
 mod loss;
 mod steps;
@@ -63,7 +63,7 @@ impl Plan {
         let newest = survey.check()?;
         let left_behind = Self::check_absent(survey, without, newest.cluster_id)?;
         Self::check_successors(survey, None)?;
-        // A follower that refused later would leave the source in a cluster of its own.
+        // A follower that rejected the plan later would leave the source in a cluster of its own.
         survey.reports.iter().try_for_each(Report::check_disks)?;
         let source = Self::choose_source(survey)?.ok_or_else(|| Refusal::Damaged(newest.name()))?;
         let seconds = source.age.unwrap_or(AGE_MAX).min(AGE_MAX).as_secs().cast_signed();
@@ -121,7 +121,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The most recent of the members whose data is intact.
+    /// The most up-to-date member whose data is intact.
     fn choose_source(survey: &Survey) -> Result<Option<&Report>, Refusal> {
         let mut intact = survey.reports.iter().filter(|report| !report.is_damaged);
         if known_bug!("failover-from-stale-standby") {
@@ -135,7 +135,7 @@ impl Plan {
         }
     }
 
-    /// The failover that has made the cluster of the given members, if none of them shows that this
+    /// The failover that created the cluster of the given members, if none of them shows that this
     /// cluster has served.
     fn unfinished(survey: &Survey) -> Option<&Self> {
         let plan = survey.reports.iter().find_map(Report::founding)?;
@@ -157,11 +157,11 @@ impl Plan {
         Seat::merge(self.members.iter().chain(&known).chain(&self.left_behind))
     }
 
-    /// Decides whether a member leaves its cluster for this plan. It must have made `own` while it
-    /// responded as [`Contact::Busy`].
+    /// Decides whether a member leaves its cluster for this plan. It must have built the report
+    /// `own` while it responded as [`Contact::Busy`].
     ///
     /// # Errors
-    /// If it stays.
+    /// If the member rejects the plan.
     pub fn accept(&self, own: &Report) -> Result<(), Refusal> {
         if !self.is_valid() || !self.has(own.id) {
             return Err(Refusal::Invalid);
@@ -260,7 +260,7 @@ impl Plan {
     pub fn is_valid(&self) -> bool {
         let ids: BTreeSet<u64> = self.members.iter().map(|seat| seat.id).collect();
         let is_usable = |seat: &Seat| {
-            // Raft has its own uses for the lowest and the two highest IDs.
+            // Raft reserves the lowest ID and the two highest.
             (1..u64::MAX - 1).contains(&seat.id)
                 && !seat.is_learner
                 && parse_urls(&seat.peer_urls).is_ok()
@@ -302,7 +302,7 @@ impl Plan {
         self.members.iter().any(|seat| seat.id == id)
     }
 
-    /// Whether a member is in the new cluster, or is still to go there.
+    /// Whether a member is in the new cluster, or has yet to join it.
     fn covers(&self, report: &Report) -> bool {
         report.cluster_id == self.cluster_id
             || (report.cluster_id == self.old_cluster_id && self.has(report.id))

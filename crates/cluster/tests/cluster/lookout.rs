@@ -194,7 +194,7 @@ fn a_leader_is_held_until_a_round_has_ended_that_began_after_it_was_heard() {
     assert!(scene.poll().is_empty());
     assert!(scene.admits_leader(3));
 
-    // After a suspend, the connections only seem to be there.
+    // After a suspend, the connections look alive but are dead.
     scene.now += 60 * SECOND;
     scene.run(2, listing(new_id(), &[2, 3], &[]));
     assert!(!scene.admits_leader(3));

@@ -1,4 +1,4 @@
-//! Members that old releases have left wrong in the database are corrected by the log.
+//! Member records that old releases stored incorrectly are corrected from the WAL.
 
 use backend::{Backend, Bucket};
 use bytes::Bytes;
@@ -125,8 +125,8 @@ fn names_and_urls_that_were_not_stored() {
     assert_eq!(cluster.member(2).map(|it| &it.peer_urls), Some(&member(9, "").peer_urls));
 }
 
-/// A database that has applied the log is right, whichever changes it has refused, and whatever the
-/// snapshot describes.
+/// A database that has applied the WAL is correct, whichever changes it has rejected, and whatever
+/// the snapshot describes.
 #[test]
 fn refused_changes_correct_nothing() {
     let at = |id, host, is_learner| add(&Member { id, is_learner, ..member(host, "") });
@@ -167,7 +167,7 @@ fn refused_changes_correct_nothing() {
 #[test]
 fn what_must_not_be_corrected() {
     let members = [member(1, "a"), learner(2, "b")];
-    // This is the log of another cluster, and only the IDs of its members are known.
+    // This is the WAL of another cluster, and only the IDs of its members are known.
     let mut backend = backend();
     let mut cluster = cluster_of(&members, &mut backend);
     let other = LoggedMembers::new(&voters(&[7, 8]), b"{\"Root\":{\"Children\":null}}");

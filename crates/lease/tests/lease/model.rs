@@ -137,7 +137,7 @@ impl Run {
         self.model.values_mut().for_each(|lease| lease.begin(self.now + extension));
     }
 
-    /// Lets the time pass, and then the time of grace for the leases that have expired.
+    /// Advances the clock by `time`, and then by the grace period for expired leases.
     fn wait(&mut self, time: Duration) {
         let found_at = self.now + time;
         self.checkpoint(found_at);

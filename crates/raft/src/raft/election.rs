@@ -25,8 +25,8 @@ pub(crate) enum Campaign {
     Transfer,
 }
 
-/// Context of the vote requests for a leadership transfer, which members answer even if they hear
-/// from their leader.
+/// Context of the vote requests for a leadership transfer, which members respond to even if they
+/// hear from their leader.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
 impl<S: Storage> Raft<S> {

@@ -386,7 +386,7 @@ impl<S: Storage> Raft<S> {
         }
         match progress.state {
             ProgressState::Probe => progress.become_replicate(),
-            // The follower may have applied another snapshot than the one sent, even one from
+            // The follower may have applied a snapshot other than the one sent, even one from
             // another member. It is enough that this log contains the entries that follow it.
             ProgressState::Snapshot if progress.match_index + 1 >= self.log.first_index() => {
                 log_line!(

@@ -41,7 +41,7 @@ impl<S: Storage> Raft<S> {
     fn confirm_read(&mut self, m: Message) {
         let commit = self.log.committed;
         // DIFF(etcd): etcd does not check that the single voter is this member. A removed leader
-        // then answers with an index that the voter has long passed.
+        // then responds with an index that the voter has long passed.
         if self.trk.is_singleton() && self.trk.config.voters.contains(self.config.id) {
             return self.answer_read(m, commit);
         }
@@ -66,7 +66,7 @@ impl<S: Storage> Raft<S> {
         m.term == self.term && self.trk.config.voters.vote_result(is_witness) == VoteResult::Won
     }
 
-    /// Answers the reads that a quorum of the current voters has confirmed.
+    /// Responds to the reads that a quorum of the current voters has confirmed.
     pub(super) fn answer_confirmed_reads(&mut self) {
         for (request, index) in self.read_only.advance(&self.trk.config.voters) {
             self.answer_read(request, index);

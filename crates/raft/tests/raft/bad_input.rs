@@ -17,7 +17,7 @@ type Node = RawNode<MemoryStorage>;
 
 // ---- helpers ----
 
-/// Returns the text of the panic that `f` must cause.
+/// Returns the message of the panic that `f` must cause.
 fn assertion(f: impl FnOnce()) -> String {
     let payload = catch_unwind(AssertUnwindSafe(f)).expect_err("an assertion should have failed");
     match payload.downcast::<String>() {

@@ -1,4 +1,4 @@
-//! Any messages from peers, in any order, are handled or refused without a panic.
+//! Any messages from peers, in any order, are handled or rejected without a panic.
 
 use bytes::Bytes;
 use proptest::collection::vec;

@@ -371,7 +371,7 @@ impl Sim {
     fn respond(&mut self, id: u64, responses: Vec<Message>) {
         for m in responses {
             if m.to == id {
-                // a response is refused if the member was removed in the meantime
+                // a response is rejected if the member was removed in the meantime
                 let _ = self.node(id).expect("it is up").step_local(m);
                 self.check(id);
             } else {
@@ -753,7 +753,7 @@ impl Sim {
             for m in std::mem::take(&mut self.network) {
                 let to = m.to;
                 if let Some(node) = self.node(to) {
-                    // messages of removed members are refused
+                    // messages from removed members are rejected
                     let _ = node.step(m);
                     self.check(to);
                 }

@@ -175,7 +175,7 @@ fn a_read_before_the_first_commit_waits() {
     assert!(messages.iter().any(|m| m.msg_type == MessageType::ReadIndexResp && m.to == 3));
 }
 
-/// A leader that hears from no other member stops answering reads after an election timeout, even
+/// A leader that hears from no other member stops serving reads after an election timeout, even
 /// with a lease.
 #[test]
 fn a_lease_ends() {

@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 
 use super::Flow;
 
-/// What waits in the queue.
+/// A queued proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Queued {
     /// The ID of the proposal.
@@ -165,7 +165,7 @@ impl FairQueue {
 }
 
 impl Client {
-    /// The connection that is next, and the ticket's number and the content of its oldest item.
+    /// The next connection to serve, with its oldest item and that item's ticket number.
     fn first(&self) -> Option<(u32, u64, Queued)> {
         let id = self.schedule.first()?;
         let (number, item) = self.connections.get(&id)?.items.first_key_value()?;

@@ -49,7 +49,7 @@ pub(super) enum Grant {
 /// The window and the queue of one thread. `T` is a point in time.
 #[derive(Debug)]
 pub(super) struct Window<T> {
-    /// The part of the window that is in use, and how much of that long ranges have.
+    /// The part of the window that is in use, and the share of it held by long ranges.
     in_flight: u64,
     long_ranges: u64,
     urgent: usize,
@@ -138,9 +138,9 @@ impl<T: Time> Window<T> {
         Grant::LongRange(weight as u32)
     }
 
-    /// How much of a window of the size `full` is in use, as a write of this reach finds it. Long
-    /// ranges may run for seconds, and the window may have shrunk meanwhile. So they take no more
-    /// from other writes than two of the most costly do.
+    /// How much of a window of size `full` counts as used when admitting a write of this reach.
+    /// Long ranges may run for seconds, and the window may have shrunk meanwhile. So for other
+    /// writes, their total is capped at twice the maximum weight.
     #[inline]
     fn used_for(&self, reach: Reach, full: u64) -> u64 {
         if self.long_ranges == 0 || reach == Reach::LongRange {

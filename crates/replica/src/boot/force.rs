@@ -195,7 +195,7 @@ fn cancel_removal(local: u64, entries: &mut [Entry], commit: u64) -> usize {
     unchanged
 }
 
-/// The members once these entries are applied. An addition that apply will refuse counts, too,
+/// The members once these entries are applied. An addition that apply will reject counts, too,
 /// which only leads to a needless removal.
 fn members_after<'a>(
     cluster: &Cluster,

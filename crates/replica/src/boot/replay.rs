@@ -111,7 +111,7 @@ pub fn apply_entries<D: Disk>(
         let mut output = Output::default();
         match intake.pop(&mut applier, now) {
             Some(input) => applier.handle(input, now, &mut output),
-            // Only an urgent compaction holds entries up here, and every tick advances that.
+            // Only an urgent compaction can block entries here, and every tick advances it.
             None => applier.tick(now, &mut output),
         }
         while let Some(batch) = output.commit.take().or_else(|| applier.close()) {

@@ -15,7 +15,7 @@ pub enum Start {
     Founder,
     /// For the first time, and only under this ID.
     First(u64),
-    /// As the local member of this cluster, with data from the others. The flags about the initial
-    /// cluster do not count.
+    /// As the local member of this cluster, with data from the others. The initial cluster flags
+    /// are ignored.
     Successor(Cluster),
 }

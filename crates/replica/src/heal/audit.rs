@@ -49,7 +49,7 @@ fn is_of_compaction_without_keys(reader: &mvcc::Reader, hash: KvHash) -> bool {
     reader.compaction_hashes().last() == Some(&hash) && has_no_keys(reader, hash.revision)
 }
 
-/// Whether a compaction at the revision of this hash may record another one for the same data.
+/// Whether a compaction at the revision of this hash may record a different hash for the same data.
 pub(super) fn may_change_by_compaction(reader: &mvcc::Reader, hash: KvHash) -> bool {
     (1..hash.revision).contains(&hash.compact_revision) && has_no_keys(reader, hash.revision)
 }
@@ -70,9 +70,10 @@ pub enum Verdict {
     Confirmed,
     /// The hashes differ, and none has a majority.
     Disputed,
-    /// A majority of the voters has applied the same entries, and agrees on other data.
+    /// A majority of the voters has applied the same entries, and agrees on different data.
     Outvoted,
-    /// A majority of the voters has other data, and lacks changes of this member or may do so.
+    /// A majority of the voters has different data, and lacks or may lack some of this member's
+    /// changes.
     Diverged,
     /// The database has a corrupted page, or was deleted.
     Damaged,
@@ -138,8 +139,8 @@ impl Audit {
             (0..self.hashes.len()).map(|at| majority_verdict(&self.votes(at), cluster));
         // Only the first comparison covers the present data, so the others cannot confirm it.
         let first = verdicts.next().unwrap_or(Verdict::Unknown);
-        // Tables count only against a majority: etcd 3.4 gave each member a password hash of its
-        // own.
+        // The hash of leases, users and roles counts only if a majority contradicts it: in etcd
+        // 3.4, each member computed its own password hashes.
         let tables = Some(self.tables_verdict(cluster)).filter(|it| *it == Verdict::Outvoted);
         let others = verdicts.chain(tables).filter(|verdict| *verdict != Verdict::Confirmed);
         match others.fold(first, Ord::max) {
@@ -256,8 +257,9 @@ impl Audit {
         self.voters(cluster).filter(|witness| witness.conflicts_with(&self.own.history))
     }
 
-    /// Whether a voter has other data and another history. As a leader it may have added its
-    /// entries to this member's, which the history does not show if the terms have the same number.
+    /// Whether a voter has different data and a different history. As a leader it may have added
+    /// its entries to this member's, which the history does not show if the terms have the same
+    /// number.
     pub(super) fn has_foreign_voter(&self) -> bool {
         let local = self.hashes.first().copied().map(PeerHash::Known);
         let mut others =
@@ -265,7 +267,7 @@ impl Audit {
         others.any(|witness| witness.conflicts_with(&self.own.history))
     }
 
-    /// The other members that have this member's hash, with what they say about themselves.
+    /// The other members that have this member's hash, with their status reports.
     pub(super) fn agreeing(&self) -> impl Iterator<Item = (u64, &Testimony)> {
         let local = self.hashes.first().copied().map(PeerHash::Known);
         let same =
@@ -316,8 +318,8 @@ mod tests {
 
     use super::*;
 
-    /// The result of the first of `hashes`, which are ID, hash and compact revision. Members 1 to 3
-    /// vote, and 4 is a learner.
+    /// The check result for the first of `hashes`, which are ID, hash and compact revision. Members
+    /// 1 to 3 vote, and 4 is a learner.
     fn verdict(hashes: &[(u64, u32, i64)]) -> Verdict {
         let member = |id| Member { id, is_learner: id == 4, ..Member::default() };
         let hash = |(_, hash, compact_revision)| KvHash { hash, compact_revision, revision: 9 };

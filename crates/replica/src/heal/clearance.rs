@@ -261,7 +261,7 @@ impl<D: Disk> Clearance<D> {
     /// Records that the member `from` has dialed this process to reach the member `to`. `peer_urls`
     /// are the caller's.
     pub fn on_call(&mut self, from: u64, to: u64, peer_urls: Vec<String>) {
-        /// More than any cluster has members. Any process can connect.
+        /// Larger than any cluster. A bound is needed because any process can connect.
         const CALLERS_MAX: usize = 256;
         if self.dialed_ids.len() == CALLERS_MAX {
             self.dialed_ids.clear();
@@ -382,8 +382,8 @@ impl<D: Disk> Clearance<D> {
             _ if !self.may_resume => return Ok(step),
             Step::Refuse(refusal) => refusal.to_string(),
             Step::Wait(Obstacle::Pause) => return Ok(step),
-            // Like a healthy member, it stays away from a majority with which Raft would mix its
-            // data.
+            // Like a healthy member, it stays isolated from a majority with a different history,
+            // because Raft would mix their data.
             Step::Wait(Obstacle::OtherHistory) if self.is_ahead(round) => return Ok(step),
             Step::Wait(Obstacle::OtherHistory) => Obstacle::OtherHistory.to_string(),
             Step::Wait(_) if round.elapsed < self.applicant.patience => return Ok(step),
@@ -581,8 +581,8 @@ impl<D: Disk> Clearance<D> {
         self.take_data_from(contact.cluster, new, source.map(|it| &it.history))
     }
 
-    /// Checks that the cluster takes this member as a learner. Members of quorate are expected to
-    /// have this one's `--max-learners`.
+    /// Checks that the cluster accepts this member as a learner. Members that run quorate are
+    /// expected to have this one's `--max-learners`.
     fn check_learner_limit(&self, cluster: &Cluster, round: &Round) -> Result<(), LearnerLimit> {
         let max_learners = self.applicant.max_learners;
         let others = cluster.members().filter(|member| !self.is_local(member)).map(|member| {
@@ -613,8 +613,8 @@ impl<D: Disk> Clearance<D> {
         }
     }
 
-    /// Removes the old member. That cannot cost the quorum: a majority is there without the member,
-    /// and dials this process in its place, so it is not connected to another one.
+    /// Removes the old member. This cannot cause quorum loss: a majority is up without the member,
+    /// and dials this process under the member's ID, so it is not connected to another instance.
     fn remove(&mut self, old: &Member, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
         let has_called = |voter: &Member, _: &str| self.dialed_ids.get(&voter.id) == Some(&old.id);
         let mut is_dialed_by_quorum = self.has_quorum(contact.cluster, round, has_called);
@@ -729,8 +729,8 @@ struct Contact<'a> {
 }
 
 impl Contact<'_> {
-    /// Makes the message with which a follower forwards a change. Every member accepts it, and
-    /// passes it on to the leader.
+    /// Builds the message with which a follower forwards a membership change. Any member accepts it
+    /// and forwards it to the leader.
     fn propose(&self, from: u64, change: &ConfChange, purpose: String) -> Step {
         let data = Bytes::from(change.encode_to_vec());
         let entries = vec![Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() }];

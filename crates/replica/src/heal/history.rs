@@ -5,8 +5,8 @@
 //! restored or rolled back repeats them. But every such fork begins with an election, and the first
 //! request of the new term has an ID that is never repeated.
 //!
-//! A restored member can also go on with the log of the old cluster, whose first term is the same
-//! as its own. So that term is stamped with the revision that the data had in it.
+//! A restored member can also continue with the Raft log of the old cluster, whose first term is
+//! the same as its own. So that term is stamped with the revision that the data had in it.
 
 use bytes::{BufMut, Bytes};
 use cluster::Cluster;
@@ -96,7 +96,7 @@ pub struct History {
     awaits_stamp: bool,
     /// Whether this process has applied every entry of the log itself.
     is_from_start: bool,
-    /// How often this process has met entries that contradict the history.
+    /// How many times this process has seen entries that contradict the history.
     rewrites: u32,
 }
 
@@ -126,13 +126,14 @@ impl From<History> for Stored {
 }
 
 impl History {
-    /// The history of an empty member that gets its data from a cluster with this one. If the
-    /// process ends before it has recorded any entry, the next start takes the terms from here.
+    /// The history of an empty member that gets its data from a cluster with the history `source`.
+    /// If the process exits before it has recorded any entry, the next start takes the terms from
+    /// here.
     pub(super) fn awaiting(source: &Self) -> Self {
         Self { offered: source.spans.clone(), ..Self::default() }
     }
 
-    /// Records that a member has started on data that stands at this entry and revision.
+    /// Records that a member has started on data at this entry and revision.
     pub fn start_at(&mut self, entry: EntryId, revision: i64) {
         if self.spans.is_empty() && !self.offered.is_empty() && entry.index > 0 {
             self.install(entry);
@@ -149,7 +150,7 @@ impl History {
         self.add(Span { term: BOOTSTRAP_TERM, first: index, last: index, stamp });
     }
 
-    /// Records that the data stands at this entry.
+    /// Records that the data is now at this entry.
     pub(super) fn jump_to(&mut self, entry: EntryId) {
         self.tip = Some(entry);
         self.is_from_start = false;
@@ -197,8 +198,8 @@ impl History {
         self.opening = if opening.term > BOOTSTRAP_TERM { opening } else { Opening::default() };
     }
 
-    /// This history as it is reported to peers. A removal that was proposed twice can open a
-    /// vacancy again whose successor has come and gone.
+    /// This history as it is reported to peers. A removal that was proposed twice can reopen a
+    /// vacancy whose successor has already joined and been removed.
     #[must_use]
     pub fn for_testimony(&self, cluster: &Cluster) -> Self {
         let vacancies = self.vacancies.without(|id| cluster.is_removed(id));
@@ -249,8 +250,8 @@ impl History {
         }
     }
 
-    /// Adds a span. If it contradicts the history, the files under this member were exchanged, and
-    /// the history begins anew.
+    /// Adds a span. If it contradicts the history, this member's files were replaced, and the
+    /// history is reset.
     fn add(&mut self, span: Span) {
         if self.spans.iter().any(|known| known.conflicts_with(&span)) {
             self.spans.clear();
@@ -355,8 +356,8 @@ impl History {
         !is_foreign
     }
 
-    /// Whether this member knows another beginning of a term, or has applied an earlier term where
-    /// a new one begins.
+    /// Whether this member knows a different start of the same term, or has applied an earlier term
+    /// where a new one begins.
     fn has_other_opening(&self, theirs: &Span) -> bool {
         let Opening { term, index, stamp } = self.opening;
         let applied = self.spans.binary_search_by_key(&theirs.term, |span| span.term);

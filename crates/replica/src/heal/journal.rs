@@ -57,7 +57,8 @@ pub(super) struct Journal {
 pub(super) struct Notes {
     /// The terms that the member has applied.
     pub(super) history: History,
-    /// Whether the data has grown from nothing in this cluster, or a majority has confirmed it.
+    /// Whether the data was built from an empty store in this cluster, or a majority has confirmed
+    /// it.
     pub(super) has_known_origin: bool,
     /// The term in which a majority last confirmed the data.
     pub(super) confirmed_term: u64,
@@ -68,7 +69,7 @@ pub(super) struct Notes {
     pub(super) is_provisional: bool,
     /// Whether the member was started with `--force-new-cluster` when it was last healthy.
     pub(super) was_forced: bool,
-    /// How often it has gone back to corrupted data since its last replacement.
+    /// How many times it has restarted on corrupted data since its last replacement.
     pub(super) resumptions: u32,
     /// Why it has stopped.
     pub(super) reason: String,
@@ -109,8 +110,8 @@ impl Journal {
         format!("{stage}\ncluster {cluster_id:x} attempts {attempts}\n{members}\n{notes}\n")
     }
 
-    /// Where an encoded journal has the name of [`Notes::has_known_origin`], if that is true.
-    /// Readers skip a name that they do not know, so a change of this byte makes the flag false.
+    /// The offset in an encoded journal of the field name for [`Notes::has_known_origin`], if the
+    /// flag is set. Readers skip unknown fields, so a change of this byte makes the flag false.
     pub(super) fn find_known_origin(bytes: &[u8]) -> Option<usize> {
         const NOTE: &[u8] = br#"has_known_origin":true"#;
         bytes.windows(NOTE.len()).position(|window| window == NOTE)

@@ -36,9 +36,9 @@ const RESUMED_DOUBLINGS_MAX: u32 = 10;
 /// After this many hash checks that could compare nothing, a snapshot is sent anyway. Members of
 /// some releases never give a comparable hash.
 const MISSED_COMPARISONS_MAX: u32 = 5;
-/// After this time without a refused message, the next one is reported again.
+/// After this time without a rejected message, the next one is reported again.
 const REFUSALS_OVER_AFTER: Duration = Duration::from_secs(60);
-/// How long a learner that has added itself may stay unreachable before that is an alarm.
+/// How long a learner that has added itself may stay unreachable before an alarm is raised.
 const LEARNER_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 const DISPUTED: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, find the \
@@ -68,7 +68,7 @@ pub struct Facts<'a> {
     pub time: Duration,
     /// The members.
     pub cluster: &'a Cluster,
-    /// What the other members run, by ID.
+    /// The releases of the other members, by ID.
     pub releases: &'a BTreeMap<u64, PeerRelease>,
     /// The IDs in the raised CORRUPT alarms.
     pub alarms: &'a [u64],
@@ -117,7 +117,7 @@ pub struct Monitor<D> {
     retries: u32,
     /// The revision of the running hash check.
     revision: i64,
-    /// Whether the last hash check has found the data right, although a majority has other data.
+    /// Whether the last hash check found the data correct, although a majority has different data.
     is_right_but_outvoted: bool,
     /// Whether any hash check has had that result since the data was last confirmed.
     was_right_but_outvoted: bool,
@@ -126,7 +126,7 @@ pub struct Monitor<D> {
     missed_comparisons: u32,
     /// Whether corruption was detected by the last hash check, or since.
     has_met_damage: bool,
-    /// When a message of another history was last refused.
+    /// When a message from a different history was last rejected.
     refused_at: Option<Duration>,
     /// [`History::rewrites`] at the last poll.
     rewrites: u32,
@@ -216,7 +216,7 @@ impl<D: Disk> Monitor<D> {
         !self.alarms.is_empty() || !self.is_sound() || !has_origin
     }
 
-    /// What operators are shown.
+    /// The status reported to operators.
     pub fn status(&self) -> Status {
         Status {
             alarm: self.status.alarm.clone().or_else(|| self.learner_alarm.clone()),
@@ -237,7 +237,7 @@ impl<D: Disk> Monitor<D> {
         repairs.pages = repairs.pages.saturating_add(pages);
     }
 
-    /// Records that [`History::admits`] has refused a message. Returns whether it is the first for
+    /// Records that [`History::admits`] has rejected a message. Returns whether it is the first for
     /// a while, and so worth a report.
     pub fn note_refusal(&mut self, uptime: Duration) -> bool {
         let is_first = self.refused_at.is_none_or(|at| uptime > at + REFUSALS_OVER_AFTER);
@@ -370,7 +370,7 @@ impl<D: Disk> Monitor<D> {
         });
     }
 
-    /// Whether the voters that wait for no snapshot are a majority.
+    /// Whether the voters that are not waiting for a snapshot form a majority.
     fn has_quorum_without_receivers(&self, cluster: &Cluster) -> bool {
         let waits = |voter: &Member| self.snapshots.iter().any(|message| message.to == voter.id);
         cluster.is_quorum(cluster.voters().filter(|voter| !waits(voter)).count())
@@ -440,8 +440,8 @@ impl<D: Disk> Monitor<D> {
         if verdict < Verdict::Disputed {
             self.journal.notes.copies = 0;
         }
-        // Voters of another history, whose messages this member refuses, matter only if it has no
-        // quorum without them.
+        // Voters with a different history, whose messages this member rejects, matter only if it
+        // has no quorum without them.
         let is_cut_off = !audit.is_current && audit.foreign(cluster).next().is_some();
         if is_cut_off
             && self.can_yield_to_other_history(facts, &audit)
@@ -544,9 +544,9 @@ impl<D: Disk> Monitor<D> {
         }
     }
 
-    /// Whether the data is right although it is outvoted, as it is if several members have the same
-    /// corruption. A successor knows that if it has built its data from the log. Others know it if
-    /// a confirmed hash has changed only on the other side.
+    /// Whether the data is correct although it is outvoted, which happens if several members have
+    /// the same corruption. A successor knows that if it has built its data from the Raft log.
+    /// Others know it if a confirmed hash has changed only on the other side.
     fn proves_right(&self, audit: &Audit, cluster: &Cluster) -> bool {
         (self.is_verifying() && audit.own.history.is_from_start())
             || self.confirmed_hash().is_some_and(|hash| audit.is_outvoted_on(hash, cluster))

@@ -127,7 +127,7 @@ pub enum Obstacle {
          data, stop this member, move its data directory away, and start it again"
     )]
     OtherHistory,
-    /// The member's data has proved right, although a majority has other data.
+    /// The member's data has proved correct, although a majority has different data.
     #[error(
         "a majority of the voters has other data, but this member's data is as the log gives it or as an audit has confirmed it. \
          It keeps that data. The others may have the same damage: compare them with a backup. If they are wrong, stop them, and \
@@ -144,7 +144,7 @@ pub enum Obstacle {
     Unproven,
 }
 
-/// Why a cluster takes no further learner.
+/// Why a cluster accepts no more learners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LearnerLimit {
     /// The cluster has as many learners as the flag permits.

@@ -1,6 +1,6 @@
 //! Remembers the members that have removed themselves and have no successor yet.
 //!
-//! If the volume of such a member is exchanged, its journal is gone, and the list of members does
+//! If the volume of such a member is replaced, its journal is gone, and the list of members does
 //! not show who has removed it. So the removal carries the ID of the successor, and the other
 //! members report it.
 
@@ -61,7 +61,7 @@ impl Vacancies {
                 self.0.push(vacancy);
             } else if Role::of(change.node_id).is_some() {
                 // An addition may be rejected, so only a promotion, an update or a removal shows
-                // that the successor has come.
+                // that the successor has joined.
                 let is_addition = change.change_type == ConfChangeType::AddLearnerNode;
                 self.0.retain(|known| is_addition || known.new != change.node_id);
             } else if !is_removal {

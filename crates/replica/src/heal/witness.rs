@@ -129,7 +129,7 @@ impl Witness {
 /// How the data of another member relates to this member's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Relation {
-    /// It has gone through every change that this member holds.
+    /// It has applied every change that this member holds.
     Contains,
     /// This member holds changes that it has never had: this member is ahead, or of another origin.
     Differs,
@@ -144,9 +144,9 @@ pub(super) struct Claim<'a> {
     pub(super) history: &'a History,
     /// The hash at its newest revision, if the database can be read.
     pub(super) hash: Option<KvHash>,
-    /// Whether the data has grown from nothing in this cluster, or a majority has confirmed it. The
-    /// same log applied to two different backups gives different data, so without this the log
-    /// proves nothing.
+    /// Whether the data was built from an empty store in this cluster, or a majority has confirmed
+    /// it. The same log applied to two different backups gives different data, so without this the
+    /// log proves nothing.
     pub(super) has_known_origin: bool,
     /// The relation to a member that is not behind, if the histories cannot be compared.
     pub(super) presumed: Relation,

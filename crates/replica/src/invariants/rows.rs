@@ -114,7 +114,7 @@ pub fn check_rows_from(file: &ReadTx, starts: &[Option<&[u8]>; Bucket::COUNT]) -
         findings.push(Finding::MoreRows(unnamed));
     }
     findings.extend(read.err().map(Finding::from));
-    // Releases before 3.7 take Raft's configuration from the log, and some of them have left
+    // Releases before 3.7 take Raft's configuration from the Raft log, and some of them have left
     // promoted learners in the records.
     if is_upgraded
         && starts[Bucket::Members as usize].is_some()

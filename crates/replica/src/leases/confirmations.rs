@@ -16,7 +16,7 @@ const CONTEXT_PREFIX: &[u8] = b"leases of the leader";
 /// The maximum number of confirmations that are in flight, so that those of a leader without a
 /// quorum do not pile up in Raft.
 const IN_FLIGHT_MAX: usize = 16;
-/// How many confirmations keep the last one recent for an election timeout.
+/// The number of refreshes per election timeout.
 const PER_ELECTION_TIMEOUT: u32 = 5;
 
 /// The confirmations of one term. They are numbered from 1, and each also stands for the earlier
@@ -25,7 +25,7 @@ const PER_ELECTION_TIMEOUT: u32 = 5;
 pub(super) struct Confirmations {
     term: u64,
     election_timeout: Duration,
-    /// The number of the last one that has come.
+    /// The number of the last confirmation received.
     last: u64,
     /// When the later ones were requested.
     requested_at: VecDeque<Duration>,
@@ -89,7 +89,7 @@ impl Confirmations {
             && let Some(requested_at) = self.requested_at.pop_front()
         {
             self.last += 1;
-            // The last quarter is left for clocks that differ in speed.
+            // The last quarter is a margin for clock drift.
             self.recent_until = requested_at + self.election_timeout * 3 / 4;
         }
     }

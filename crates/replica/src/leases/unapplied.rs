@@ -49,7 +49,7 @@ impl Unapplied {
             let changes = self.leases.entry(id).or_default();
             changes.any = index;
             match change {
-                // A lease that exists rejects a grant.
+                // A grant for an existing lease is rejected.
                 LeaseChange::Grant if changes.shortening == 0 => {}
                 LeaseChange::Grant => changes.prolonging = index,
                 LeaseChange::Revoke => changes.shortening = index,
@@ -84,7 +84,8 @@ impl Unapplied {
         changes.map_or(0, |changes| changes.any)
     }
 
-    /// Whether a revocation that is appended now could end a lease that has time left by then.
+    /// Whether a revocation that is appended now could revoke a lease that is no longer expired
+    /// when it is applied.
     pub(super) fn may_prolong(&self, id: i64) -> bool {
         self.leases.get(&id).is_some_and(|changes| changes.prolonging > 0)
     }

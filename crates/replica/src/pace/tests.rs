@@ -7,7 +7,7 @@ const NEVER: u64 = 1_000_000;
 struct Scene {
     /// How long each member takes to store an entry, as the leader sees it.
     delays: [u64; 3],
-    /// The leader runs for the first so many milliseconds of a period of so many.
+    /// The leader's duty cycle: its running time at the start of each period, and the period.
     runs: (u64, u64),
     /// The client's pause between two writes.
     think: u64,

@@ -62,8 +62,8 @@ impl Overlap {
         if expected > 0 && self.similar == 0 {
             return true;
         }
-        // Several members find and repair wrong bytes by comparing their hashes, so they must
-        // start.
+        // A multi-member cluster detects and repairs corruption by comparing hashes, so its members
+        // must be allowed to start.
         let differing = expected.saturating_sub(self.equal);
         members == 1 && differing > 1 && differing > self.equal
     }

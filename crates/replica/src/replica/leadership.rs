@@ -58,8 +58,8 @@ impl Replica {
     }
 
     /// Transfers the leadership if the other members have committed entries without this member's
-    /// disk, and so can continue without it. A leader only applies, and only responds for, entries
-    /// that it has stored itself.
+    /// disk, and so can continue without it. A leader applies an entry, and responds to its client,
+    /// only after persisting the entry itself.
     // DIFF(etcd): in etcd, it stays the leader, and clients get no responses.
     pub(super) fn give_way(&mut self, out: &mut Vec<Effect>) {
         let status = self.node.basic_status();

@@ -106,9 +106,9 @@ impl Replica {
         }));
     }
 
-    /// Leaves out the response to an append that has only brought a new commit index: the leader
-    /// has got the same response before. If that was lost, the leader retries after its next
-    /// heartbeat, and then the commit index stays as it is.
+    /// Drops the response to an append that only advanced the commit index, because the same
+    /// response was already sent to the leader. If that one was lost, the leader retries after its
+    /// next heartbeat, and the retry does not advance the commit index.
     fn drop_repeated_acks(&mut self, responses: &mut Vec<Message>, has_committed: bool) {
         responses.retain(|response| {
             if response.msg_type != MessageType::AppResp || response.reject {
@@ -134,9 +134,9 @@ impl Replica {
         self.node.report_snapshot(to, status);
     }
 
-    /// Has a snapshot saved, and compacts the log. Some entries before the snapshot stay for
-    /// followers that are only slightly behind. Does nothing if a newer snapshot from the leader
-    /// has replaced this one.
+    /// Requests that a snapshot be saved, and compacts the Raft log. Some entries before the
+    /// snapshot stay for followers that are only slightly behind. Does nothing if a newer snapshot
+    /// from the leader has replaced this one.
     pub(super) fn cut_log(&mut self, snapshot: Snapshot, out: &mut Vec<Effect>) {
         let index = snapshot.metadata.index;
         // On a full disk, the entries that would end the wait for a receiver may never come.

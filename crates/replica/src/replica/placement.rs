@@ -20,12 +20,12 @@ use crate::pace::{Pace, Slowness, Voter};
 /// The number of rounds for which a follower with a higher priority must be fit before it gets the
 /// leadership.
 const FIT_ROUNDS: u32 = 10;
-/// The number of rounds for which a member keeps a leadership that was handed to it, whatever the
+/// The number of rounds for which a member stays leader after a leadership transfer, regardless of
 /// priorities.
 const HANDED_ROUNDS: u32 = 300;
 /// The cooldown, in rounds, after a member first finds itself slow.
 const REST_ROUNDS: u32 = 60;
-/// How often a wait is doubled at most.
+/// The maximum number of times that a backoff doubles.
 const DOUBLINGS_MAX: u32 = 5;
 
 /// What a member knows about who should lead.
@@ -38,7 +38,8 @@ pub(super) struct Placement {
     rest: u32,
     /// The number of cooldowns so far.
     rests: u32,
-    /// For so many ticks this member claims no priority, because it is short of disk space.
+    /// The remaining ticks in which this member advertises no priority, because it is short of disk
+    /// space.
     short_ticks: u32,
     /// The last leadership transfer to this member.
     handed_by: Option<Transfer>,
@@ -67,11 +68,11 @@ struct Tenure {
     followers: BTreeMap<u64, Follower>,
     /// The commit index when the round began. A fit follower has it at the end of the round.
     committed: u64,
-    /// For so many rounds priorities cause no transfer.
+    /// The remaining rounds in which priorities trigger no transfer.
     wait: u32,
     /// The member that has transferred leadership to this one, while that is the reason for `wait`.
     predecessor: Option<u64>,
-    /// For so many rounds a lack of disk space causes no transfer.
+    /// The remaining rounds in which low disk space triggers no transfer.
     space_wait: u32,
     /// How many transfers it has tried for either reason.
     attempts: u32,
@@ -266,7 +267,7 @@ impl Tenure {
         if self.wait == 0 {
             self.predecessor = None;
         }
-        // The best one is waited for, so that the leadership moves only once.
+        // Wait for the best follower, so that leadership is transferred only once.
         let (priority, fit_rounds, id) = best?;
         (fit_rounds >= FIT_ROUNDS).then_some(Transferee { id, priority })
     }

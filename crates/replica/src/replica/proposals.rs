@@ -91,7 +91,7 @@ impl Replica {
     /// Whether Raft would drop a forwarded membership change only because this leader is new. One
     /// that follows an unapplied change is still dropped, since its sender may have checked it
     /// against the earlier members.
-    // DIFF(etcd): in etcd, a change times out if it reaches a new leader before that has applied
+    // DIFF(etcd): in etcd, a change times out if it reaches a new leader that has not yet applied
     // its log.
     pub(super) fn is_early_change(&self, message: &Message) -> bool {
         let is_change = |entry: &Entry| entry.entry_type.is_conf_change();
@@ -178,8 +178,8 @@ impl Replica {
 
     /// Sends the oldest waiting proposals to the leader of `term`. Those whose loss can be detected
     /// count only in that term.
-    // DIFF(etcd): in etcd, they count in any term, so a write that a lost leader has swallowed can
-    // only time out.
+    // DIFF(etcd): in etcd, proposals are valid in any term, so a write that is lost with its leader
+    // can only time out.
     fn forward(&mut self, count: usize, leader: u64, term: u64, out: &mut Vec<Effect>) {
         let mut followed = Vec::with_capacity(count);
         let mut others = Vec::new();

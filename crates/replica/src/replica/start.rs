@@ -79,9 +79,9 @@ pub enum Boot {
     New(Vec<raft::Peer>),
     /// A new member of a running cluster. The leader will send it the log.
     Join,
-    /// A member that already has a log.
+    /// A member that already has a WAL.
     Restart {
-        /// The last hard state in the log.
+        /// The last hard state in the WAL.
         hard_state: HardState,
         /// The last entry that the snapshot covers, just before the first of `entries`.
         before_first: EntryId,

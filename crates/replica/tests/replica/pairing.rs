@@ -160,7 +160,7 @@ fn without_request(disk: MemDisk) -> MemDisk {
     disk
 }
 
-/// What a start makes of the database.
+/// The state of the database after startup.
 #[derive(Debug, PartialEq)]
 struct Started {
     applied: u64,

@@ -15,7 +15,7 @@ pub enum Loss {
         /// The last revision that it has kept.
         revision: i64,
     },
-    /// The revisions that a follower has, and the source had not.
+    /// The revisions that a follower has but the source lacked.
     Newer {
         /// The name of the follower.
         name: String,

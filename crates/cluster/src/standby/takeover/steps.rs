@@ -11,13 +11,13 @@ use crate::standby::{Refusal, Report, Seat, Survey};
 #[derive(Clone, Debug)]
 pub struct Takeover {
     plan: Plan,
-    /// The failover that has made the cluster which this one leaves, if that is not known to have
+    /// The earlier failover that created the old cluster, if that cluster is not known to have
     /// served.
     earlier: Option<Plan>,
     without: Vec<String>,
     seed: u64,
     stage: Stage,
-    /// What the operator has been asked about.
+    /// The losses that the operator has been asked to confirm.
     named: Vec<Loss>,
     /// How often followers were chosen. They are chosen round robin, so that one that rejects the
     /// plan does not block the others.
@@ -39,7 +39,8 @@ enum Stage {
 pub enum Step {
     /// Show these losses, and exit unless the operator confirms them.
     Confirm(Vec<Loss>),
-    /// Give the plan to the member with this ID. See [`Takeover::ends_with`] for its refusal.
+    /// Send the plan to the member with this ID. See [`Takeover::ends_with`] for how a rejection is
+    /// handled.
     Offer(u64),
     /// Poll again, since members are restarting or receiving the data.
     Wait,
@@ -102,7 +103,7 @@ impl Takeover {
     /// which took no time.
     ///
     /// # Errors
-    /// If the command must end.
+    /// If the command must abort.
     pub fn next_step(&mut self, survey: &Survey) -> Result<Step, Refusal> {
         if let Some(stranger) = survey.reports.iter().find(|report| !self.plan.covers(report)) {
             return Err(Refusal::Overtaken(stranger.name()));
@@ -157,7 +158,7 @@ impl Takeover {
         Ok(Step::Offer(self.plan.source))
     }
 
-    /// The step once the new cluster exists. `newest` is its most recent member.
+    /// The step once the new cluster exists. `newest` is its most up-to-date member.
     fn complete(&self, survey: &Survey, newest: &Report) -> Result<Step, Refusal> {
         let plan = &self.plan;
         survey.check_once()?;
@@ -294,8 +295,8 @@ impl Takeover {
     }
 }
 
-/// The failover that all given members belong to, unless they are in the cluster that it has made,
-/// and too few for that.
+/// The failover that all given members belong to, unless they are already in its new cluster and
+/// are too few for a quorum there.
 fn plan_to_resume(survey: &Survey) -> Option<&Plan> {
     let mut plans = survey.reports.iter().filter_map(Report::founding);
     let plan = plans.find(|plan| survey.reports.iter().all(|report| plan.covers(report)))?;

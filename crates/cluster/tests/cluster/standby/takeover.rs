@@ -58,7 +58,7 @@ fn a_takeover_asks_once_and_goes_on_one_member_at_a_time() {
     let restarting = Survey { gaps: 1, ..interrupted(&[], &[4]).1 };
     assert_eq!(takeover.next_step(&restarting), Ok(Step::Wait));
 
-    // If one follower refuses, the other is asked.
+    // If one follower rejects the plan, it is offered to the other.
     let (_, founded) = interrupted(&[4], &[]);
     assert_eq!(takeover.next_step(&founded), Ok(Step::Offer(2)));
     assert_eq!(takeover.next_step(&founded), Ok(Step::Offer(3)));

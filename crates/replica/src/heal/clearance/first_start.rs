@@ -15,8 +15,8 @@ impl<D: Disk> Clearance<D> {
     /// other member must confirm that this one has never run. A majority is not enough, because it
     /// may consist of wiped members.
     ///
-    /// A member that an operator has added to a cluster that has served waits for all only for a
-    /// while, since the quorum may need it.
+    /// A member that an operator added to an established cluster waits for all peers only until a
+    /// timeout, since the quorum may need it.
     pub(super) fn first_start_without_quorum(&mut self, round: &Round) -> io::Result<Step> {
         let answers = &round.answers;
         let lists: Vec<&Cluster> = answers.values().filter_map(|it| self.list_in(it)).collect();

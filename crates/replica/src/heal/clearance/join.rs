@@ -14,7 +14,7 @@ use crate::role::Role;
 
 /// The old ID in [`Stage::Replacing`] for a member that joins. No member has it.
 const NO_PREDECESSOR: u64 = 0;
-/// The initial members are looked for among this many members.
+/// The maximum number of members that are searched for the initial members.
 const CANDIDATES_MAX: usize = 9;
 
 /// What a member needs to add itself to a cluster.
@@ -26,8 +26,8 @@ pub struct Join {
     pub incarnation: String,
     /// Whether the initial cluster names the member. One that was dropped from there does not join.
     pub is_wanted: bool,
-    /// A number that differs at each start. The cluster never takes an ID twice, and does not show
-    /// the removed ones.
+    /// A number that differs at each start. The cluster never reuses an ID, and does not list the
+    /// removed ones.
     pub seed: u64,
     /// Its `--initial-cluster-token`, unless that is the default.
     pub token: Option<String>,

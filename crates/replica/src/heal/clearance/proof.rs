@@ -26,8 +26,8 @@ impl<D: Disk> Clearance<D> {
         }
     }
 
-    /// Sets `is_proven` if the others have all that this member holds. Returns a step if they have
-    /// another history, or if a member that has stayed away from one may run again.
+    /// Sets `is_proven` if the others have all of this member's data. Returns a step if they have a
+    /// different history, or if a member that was isolated for that reason may run again.
     pub(super) fn compare_histories(
         &mut self,
         round: &Round,
@@ -115,8 +115,9 @@ impl<D: Disk> Clearance<D> {
         })
     }
 
-    /// The member's ID, and the list of a running member that holds its restored backup and has
-    /// gone on from there. `None` if there is no such member, or if another one runs on any backup.
+    /// The member's ID, and the member list of a running peer that was restored from the same
+    /// backup and has advanced since. `None` if there is no such peer, or if another one runs on
+    /// any backup.
     fn overtaken_in<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
         let holdings = self.holdings.as_ref().filter(|it| it.is_restored())?;
         let ids = holdings.log.as_ref()?.ids;

@@ -18,7 +18,7 @@ use super::{Answer, Clearance, Round};
 use crate::heal::Obstacle;
 use crate::role::Role;
 
-/// More cluster IDs than the responses of healthy members show.
+/// The maximum number of cluster IDs to track. Healthy members never report this many.
 const SEEN_MAX: usize = 256;
 
 impl<D: Disk> Clearance<D> {

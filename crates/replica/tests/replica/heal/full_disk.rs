@@ -1,4 +1,5 @@
-//! A member whose journal cannot be written goes on, and relies on nothing that the journal lacks.
+//! A member whose journal cannot be written keeps running, and relies on nothing that the journal
+//! lacks.
 
 use std::io::ErrorKind;
 use std::time::Duration;

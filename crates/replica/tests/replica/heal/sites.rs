@@ -150,7 +150,7 @@ fn a_member_of_the_second_site_does_not_return_to_a_cluster_that_was_taken_over(
     let all: [Side<'_>; 1] = [(&[1, 2, 3, 5, 6], &old())];
     assert_eq!(outcome(emptied(4, &[1]), 4, &all, report_takeover), Err(Obstacle::TakenOver));
 
-    // It has taken over alone, and only the calls of later members show that.
+    // It has failed over alone, and only incoming connections from later members show that.
     let grown = new(&[4, 8, 9]);
     for learners in [vec![4], vec![]] {
         let sides: [Side<'_>; 2] =
@@ -167,7 +167,7 @@ fn a_voter_heals_while_the_second_site_is_down() {
     assert_eq!(heal(1, &[2, 3], &sides), Ok(OLD));
     assert_eq!(outcome(emptied(1, &[2, 3]), 1, &sides, report_takeover), Ok(OLD));
 
-    // A standby that responds must still be quorate.
+    // A standby that responds must still run quorate.
     let beside_etcd: [Side<'_>; 1] = [(&[2, 3, 4], &old())];
     let as_etcd = |round: &mut Round| round.quorate_urls.retain(|it| *it != url(4));
     assert_eq!(

@@ -10,8 +10,8 @@ use super::*;
 const LAST: u64 = 200;
 const CACHE_BYTES: usize = 10_000;
 
-/// Member 1 with a real log. It has committed and applied [`LAST`] entries with member 2, while
-/// member 3 was away.
+/// Member 1 with a real WAL. It has committed and applied [`LAST`] entries with member 2, while
+/// member 3 was down.
 struct Leader {
     replica: Replica,
     disk: MemDisk,

@@ -234,7 +234,7 @@ fn a_lease_lasts_for_its_ttl_after_the_last_renewal() {
     assert_eq!(leader.remaining(1), 4);
     assert_eq!(leader.ask(LeaseQuestion::Sort(vec![1, 2])), Some(LeaseAnswer::Sorted(vec![2, 1])));
     leader.wait(3.0);
-    // A refused grant is no keep-alive.
+    // A rejected grant does not count as a keep-alive.
     leader.propose([grant(1, 5)]);
     assert_eq!(leader.remaining(1), 1);
     assert_eq!(leader.renew(1), renewed(5));
