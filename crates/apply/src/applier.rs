@@ -44,7 +44,7 @@ pub struct Options {
     pub snapshot_count: u64,
     /// A snapshot is also due after this many bytes of entries, because a restart reads all entries
     /// after the last snapshot into memory. DIFF(etcd): etcd only counts the entries, and 10,000 of
-    /// them can have 15 GB.
+    /// them can take up 15 GB.
     pub snapshot_bytes: usize,
     /// Whether expensive ranges in transactions are deferred to the caller, in
     /// [`Output::unfinished`].
@@ -157,7 +157,7 @@ pub struct Applier {
     snapshot_index: u64,
     /// The size of the entries that this process has applied since its last snapshot.
     pub(crate) bytes_since_snapshot: usize,
-    /// When a compaction has done its last step, and when it may begin its next batch.
+    /// When the compaction ran its last step, and when it may start its next batch.
     compaction_stepped_at: Duration,
     compaction_batch_at: Duration,
     /// When to retry a compaction that hit a corrupted page.
@@ -224,7 +224,7 @@ impl Applier {
         &self.options.settings
     }
 
-    /// Counts for the metrics.
+    /// Counters for metrics.
     #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.stats
@@ -319,7 +319,7 @@ impl Applier {
 
     fn reconfigure(&mut self, settings: &Settings, now: Duration) {
         if self.options.settings.auto_compaction != settings.auto_compaction {
-            // The samples of the former schedule say nothing about the new period.
+            // The previous schedule's samples are not valid for the new period.
             self.compactor = Compactor::new(settings.auto_compaction, now, self.store.revision());
         }
         self.options.settings = settings.clone();

@@ -52,8 +52,8 @@ pub enum DefragNeed {
     Running,
 }
 
-/// What a member must know about its database to agree on slots with the others, and to compare its
-/// disks with theirs.
+/// The database state that a member needs to negotiate slots and to compare its disk space with
+/// that of its peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DefragState {
     /// Whether the database needs a defragmentation.

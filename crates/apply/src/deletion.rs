@@ -25,9 +25,9 @@ use raft::{Entry, EntryType};
 
 use crate::{Applier, DeleteOutcome, OpOutcome, Outcome, Output, Reply, SideEffect, TxnOutcome};
 
-/// For this many overtaking entries, the next step deletes one more step's worth of keys. So a
-/// deletion gets most of the time of a busy member, and its watchers do not wait much longer than
-/// those of an idle one.
+/// For this many overtaking entries, the next step deletes one more step's worth of keys. A busy
+/// member therefore spends most of its time on the deletion, and its watchers do not wait much
+/// longer than those of an idle one.
 const ENTRIES_PER_STEP: usize = 64;
 
 /// The estimated time to delete one key. The client is charged this cost, because the caller cannot

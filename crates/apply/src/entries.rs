@@ -116,7 +116,7 @@ impl Applier {
             Some(OpRef::ClusterMemberAttrSet(_)) => {
                 self.handle_published(request.id);
                 // A member publishes its attributes at each startup, after all entries that an
-                // earlier release has left in its log.
+                // earlier release has left in its Raft log.
                 if self.is_local(request.id) {
                     self.keep_from_replay();
                 }

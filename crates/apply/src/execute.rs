@@ -30,8 +30,8 @@ const CHECKPOINTS_STORED_SINCE: cluster::Version = cluster::Version::new(3, 6, 0
 /// The result of a request.
 pub(crate) type Applied = Result<Outcome, api::Error>;
 
-/// The same for a request that may begin a large deletion. Its outcome is `None` then, and comes
-/// later.
+/// The result of a request that may start an incremental deletion. `None` means that the response
+/// is deferred.
 type MaybeLater = Result<Option<Outcome>, api::Error>;
 
 /// Why a committed request cannot be decoded. Such a request is skipped.
@@ -255,8 +255,8 @@ impl Applier {
     }
 
     /// Sets the cluster version. A lower version means that an older release will soon read this
-    /// member's files. It may not know all entries of the current log, so a snapshot is taken after
-    /// them.
+    /// member's files. It may not understand all entries in the Raft log, so a snapshot is taken
+    /// after them.
     fn set_cluster_version(&mut self, version: cluster::Version) {
         if self.cluster.version().is_some_and(|before| version < before) {
             self.force_snapshot();

@@ -18,7 +18,8 @@ pub struct Intake {
     begun: VecDeque<Entry>,
     /// The inputs that follow them.
     waiting: VecDeque<Input>,
-    /// Whether [`Input::Stop`] has come. Nothing waits then, so that the database gets all entries.
+    /// Whether [`Input::Stop`] was received. Backpressure is then disabled, so that all entries
+    /// reach the backend.
     is_stopping: bool,
 }
 

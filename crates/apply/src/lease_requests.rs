@@ -45,7 +45,7 @@ pub enum LeaseChange {
 }
 
 impl LeaseChange {
-    /// The change in an entry, with the IDs of its leases; `None` if it is about something else.
+    /// The lease change in an entry, with the lease IDs; `None` for any other entry.
     #[inline]
     #[must_use]
     pub fn of(entry: &Entry) -> Option<(Self, Vec<i64>)> {

@@ -1,5 +1,5 @@
 //! Requests in the format of etcd's v2 store. Members before 3.6 still publish their name with
-//! them, and much older ones also set the cluster version. They are translated to today's requests.
+//! them, and much older ones also set the cluster version. They are translated to v3 requests.
 
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use api::internal::{InternalRequestRef, OpRef};
@@ -63,7 +63,7 @@ pub fn writes_v2_key(data: &[u8]) -> bool {
     StoreRequest::read(data).is_some_and(is_write)
 }
 
-/// The member and the attributes that an entry publishes, in the old format or in today's.
+/// The member and the attributes that an entry publishes, in the v2 or v3 format.
 #[must_use]
 pub fn published(data: &[u8]) -> Option<(u64, Attributes)> {
     let Ok(request) = InternalRequestRef::decode(data) else { return published(&translate(data)?) };

@@ -83,7 +83,7 @@ pub enum Answer {
     Prepared(Result<Box<Draft>, api::Error>),
     /// A committed view of the backend.
     View(SnapshotView),
-    /// There is no such view, because a commit waits for space on the disk.
+    /// No view is available, because a commit is blocked on a full disk.
     DiskFull,
     /// The result of a defragmentation.
     Defragmented(Result<(), String>),

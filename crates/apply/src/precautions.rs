@@ -69,8 +69,8 @@ pub fn is_due_under_alarm(op: OpRef<'_>, version: Option<Version>) -> bool {
 
 /// Whether a transaction that is not read-only must be prepared. `is_restricted` says that its user
 /// may lack a permission. Most transactions need neither `version`, which returns the cluster's
-/// version, nor `may_have_3_7_0`, which says what that version does not show: whether a member may
-/// run the one release of etcd 3.7 in which nested puts do not count against the quota.
+/// version, nor `may_have_3_7_0`, which reports whether a member may run the one release of etcd
+/// 3.7 in which nested puts do not count against the quota.
 #[must_use]
 pub fn is_due_for_txn(
     txn: &pb::TxnRequest,

@@ -1,8 +1,8 @@
 //! Defers the expensive ranges of committed transactions, so that they do not block apply.
 //!
-//! A range changes nothing, so only its client waits for it. It is read at the revision before its
-//! transaction or after it, whichever has the same keys in that range as the transaction had at the
-//! range's place.
+//! A range is read-only, so only its client needs to wait for it. It is read at the revision before
+//! or after its transaction, whichever matches the state that the range would have seen inside the
+//! transaction.
 // DIFF(etcd): in etcd, all later writes wait for such a range.
 
 use api::request::RangeRequestRef;

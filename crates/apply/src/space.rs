@@ -42,12 +42,12 @@ const BASELINE_PERCENT: u64 = 50;
 /// The number of revision samples per retention period, which also bounds the compactions in that
 /// period.
 const SAMPLES: u32 = 8;
-/// The longest time between two checks. An alarm is also kept, and a proposal about it awaited, for
-/// this long.
+/// The maximum interval between checks. It is also the minimum duration of an alarm, and the
+/// timeout of an alarm proposal.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The usual time from the end of a defragmentation to the next automatic one.
+/// The usual cooldown between a defragmentation and the next automatic one.
 const PAUSE: Duration = Duration::from_secs(60);
-/// The same after a failure, which usually means that the disk is too full.
+/// The cooldown after a failure, which usually means that the disk is too full.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(600);
 /// How often a member with free space logs the members whose alarms are still active.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(15);
@@ -146,8 +146,8 @@ pub(crate) struct Policy {
     /// When the cooldown ends, which can make a defragmentation due on an idle database. The first
     /// tick after that clears it.
     pause_end: Option<Duration>,
-    /// Whether `--auto-free-retention` is on. Only then are there checks, to which the remaining
-    /// fields belong.
+    /// Whether `--auto-free-retention` is on. The periodic checks, which use the remaining fields,
+    /// run only then.
     is_freeing: bool,
     pub(crate) times: RevisionTimes,
     disks: Disks,
@@ -228,7 +228,8 @@ impl Policy {
 
     fn compaction(&mut self, now: Duration, input: &PolicyInput) -> Option<i64> {
         let share = if input.is_leader { COMPACT_AS_LEADER } else { COMPACT_AS_FOLLOWER };
-        // A learner's settings must not decide about the voters' history, so they compact for it.
+        // A learner's settings must not determine the voters' retention, so the voters compact on
+        // its behalf.
         let is_needed =
             input.room.is_used(share) || input.room.is_disk_tight() || input.has_learner_alarm;
         if !is_needed || !input.is_voter || input.is_compacting {

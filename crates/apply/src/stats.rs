@@ -1,4 +1,4 @@
-//! Counts for the metrics.
+//! Counters for metrics.
 
 use api::request::{DeleteRangeRequestRef, PutRequestRef};
 
@@ -96,7 +96,7 @@ pub struct Stats {
     pub alarm_changes: u64,
     /// Calls of [`crate::Applier::tick`] in which a compaction made progress.
     pub compaction_steps: u64,
-    /// Those of these calls in which a compaction pruned the key index.
+    /// The compaction steps that pruned the key index.
     pub index_prunes: u64,
     /// Applied requests by position in [`OPS`]: failed ones, then successful ones.
     ops: [[u64; 2]; OPS.len()],

@@ -8,8 +8,8 @@ use prost::Message as _;
 
 use crate::Applier;
 
-/// TTLs below this are hashed alike. Each member raises a short TTL to one and a half of its own
-/// election timeout, which is at most 50 seconds.
+/// TTLs below this are hashed alike. Each member raises a short TTL to 1.5 times its own election
+/// timeout, which is at most 50 seconds.
 const TTL_COMPARABLE_MIN: i64 = 75;
 
 /// The hash of the tables, which are the leases, users and roles. They have no revisions, so the
@@ -62,8 +62,8 @@ impl Applier {
     }
 }
 
-/// The record of a lease without what depends on a member's flags: a short TTL, and the stored
-/// remaining TTL.
+/// A lease record without the fields that depend on a member's flags: a short TTL, and the
+/// persisted remaining TTL.
 fn comparable_lease(row: &[u8]) -> Vec<u8> {
     let Ok(lease) = leasepb::Lease::decode(row) else { return row.to_vec() };
     let ttl = lease.ttl.max(TTL_COMPARABLE_MIN);

@@ -436,8 +436,8 @@ fn execute_op(
             OpOutcome::Range(RangeOutcome { revision: txn.revision(), ..RangeOutcome::default() })
         }
         // A put fails if it should keep the value or lease of a key that this transaction has
-        // deleted. Members reject to propose such a transaction; if the Raft log contains one, the
-        // put does nothing.
+        // deleted. Members reject such a transaction before proposing it; if the Raft log contains
+        // one, the put does nothing.
         CommittedOp::Put(put) => OpOutcome::Put(
             kv::put(txn, lessor, put)
                 .unwrap_or_else(|_| PutOutcome { revision: txn.revision(), prev_kv: None }),

@@ -16,7 +16,7 @@ use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 /// batch when the surviving neighbours of the deleted records reach this many bytes.
 pub const REWRITTEN_BYTES_MAX: usize = 4 << 20;
 
-/// A batch with values of this many bytes is full, however few its records.
+/// A batch is full when its values reach this many bytes, regardless of the number of records.
 /// DIFF(etcd): etcd only counts the records.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
@@ -51,8 +51,8 @@ impl Default for Options {
     }
 }
 
-/// The key in bucket `meta` for the index of the last applied log entry, which is stored as 8 bytes
-/// big-endian.
+/// The key in bucket `meta` for the index of the last applied Raft entry, which is stored as 8
+/// bytes big-endian.
 pub const CONSISTENT_INDEX_KEY: &[u8] = b"consistent_index";
 /// The key in bucket `meta` for the term of that entry, which is stored in the same way.
 pub const TERM_KEY: &[u8] = b"term";
@@ -61,7 +61,7 @@ pub const AUTH_ENABLED_KEY: &[u8] = b"authEnabled";
 /// The key in bucket `auth` for the auth revision.
 pub const AUTH_REVISION_KEY: &[u8] = b"authRevision";
 
-/// The last log entry whose effect the backend contains. Both are 0 if there was none.
+/// The last Raft entry applied to the backend. Both fields are 0 if there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsistentIndex {
     /// The entry's index.
@@ -107,7 +107,7 @@ pub struct Backend {
     /// How long after that the open batch is due while [`Backend::may_wait`].
     small_wait: Duration,
     allowance: Allowance,
-    /// Whether the open batch has other records than keys and leases, or [`Backend::hurry`] was
+    /// Whether the open batch has records other than keys and leases, or [`Backend::hurry`] was
     /// called for it.
     is_hurried: bool,
     /// The number of the frozen batch, until it is committed.
@@ -450,7 +450,7 @@ impl Writer<'_> {
         self.layers.open.rows_mut(bucket).set(key, Some(value));
     }
 
-    /// Sets one of many records with ascending keys. That stays quick although the batch has a few
+    /// Sets one of many records with ascending keys. This stays fast even if the batch has a few
     /// records with higher keys.
     pub fn put_ascending(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
         self.count(bucket);

@@ -9,7 +9,7 @@ use crate::defrag::Defrag;
 use crate::overlay::Overlay;
 use crate::{Backend, Bucket, Error, LastRequest, Options};
 
-/// The size of the steps of a defragmentation that runs alone.
+/// The step size of a defragmentation that is not interleaved with commits.
 const DEFRAG_STEP_BYTES: usize = 4 << 20;
 
 /// Branch pages are about 1 % of a file. Adding checksums needs the file size divided by this as

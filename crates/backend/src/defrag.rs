@@ -17,7 +17,7 @@ use crate::overlay::Overlay;
 /// that is when a defragmentation is needed most.
 const RESERVE_BYTES: u64 = 256 << 20;
 
-/// The free space with which a file that has `in_use` bytes in use can be defragmented.
+/// The free space needed to defragment a file with `in_use` bytes in use.
 #[must_use]
 pub fn defrag_space(in_use: u64) -> u64 {
     in_use + RESERVE_BYTES.min(in_use / 3)

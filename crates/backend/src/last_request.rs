@@ -4,7 +4,7 @@
 //! and a backend does not load it from its file. So a restore, a received snapshot or a commit by
 //! another program never leaves a stale one.
 
-/// A request, and its position in the WAL.
+/// A request, and its position in the Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastRequest {
     /// The index of its entry.

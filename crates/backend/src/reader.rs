@@ -122,8 +122,8 @@ impl Reader {
         self.scan_with(bucket, (from, to), 0, Scan::Bulk, visit).map(drop)
     }
 
-    /// Like [`Reader::scan`] to the end of a bucket, which the disk reads ahead. Returns the leaves
-    /// that it has read, for [`Backend::set_leaves`](crate::Backend::set_leaves).
+    /// Like [`Reader::scan`] to the end of a bucket, with readahead. Returns the leaves that it has
+    /// read, for [`Backend::set_leaves`](crate::Backend::set_leaves).
     pub fn scan_at_start(
         &self,
         bucket: Bucket,

@@ -137,7 +137,8 @@ impl Scrubber {
         true
     }
 
-    /// Sets the store's current revision. A pass reads the revisions up to that of its beginning.
+    /// Sets the store's current revision. A pass stops at the revision that was current when it
+    /// started.
     pub fn set_revision(&mut self, revision: i64) {
         self.revision = revision;
     }

@@ -91,7 +91,7 @@ impl BulkRead {
             .take_while(|id| (2..high_water).contains(id));
         let Some(first) = children.clone().next() else { return };
         self.fetch_all(children.clone().take(1).map(|id| id..id + 1).collect());
-        // The next branch would be evicted again before its turn.
+        // The next branch would be evicted again before it is read.
         let is_branch = self.header(first).is_some_and(|header| header.flags == FLAG_BRANCH);
         let (heads, whole) = if is_branch { (1, 1) } else { (2 * GROUP_LEAVES, GROUP_LEAVES) };
         self.fetch_all(children.clone().take(heads).map(|id| id..id + 1).collect());

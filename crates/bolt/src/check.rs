@@ -24,7 +24,7 @@ pub enum Scope {
 struct Checker<'a> {
     pages: &'a Pages,
     walk: Walk<'a>,
-    /// For each bucket around the current page, the level of its leaves, once one of them was read.
+    /// The leaf level of each enclosing bucket, once one of its leaves has been read.
     leaf_levels: Vec<Option<usize>>,
     problems: Vec<Damage>,
 }

@@ -64,8 +64,8 @@ pub fn compact_with_fill<D: Disk>(
 /// if the caller repeats in the copy each change of an element that [`Copier::has_passed`].
 #[derive(Debug)]
 pub struct Copier {
-    /// The names of the buckets around the element that was copied last, and then its key. The key
-    /// is empty if the innermost bucket was only created.
+    /// The bucket path and key of the last element copied. The key is empty if the innermost bucket
+    /// was only created.
     position: Vec<Vec<u8>>,
     fill_percent: f64,
     copied_bytes: u64,
@@ -114,7 +114,7 @@ impl Copier {
         Ok(self.position.is_empty())
     }
 
-    /// Whether later steps will not come to a bucket or element. `path` has the names from the
+    /// Whether the copy has already passed a bucket or element. `path` has the names from the
     /// top-level bucket down to it.
     #[must_use]
     pub fn has_passed(&self, path: &[&[u8]]) -> bool {

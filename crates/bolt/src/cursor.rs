@@ -1,4 +1,4 @@
-//! Walking a bucket in order.
+//! Iterates over a bucket in key order.
 
 use crate::bulk::BulkRead;
 use crate::layout::Page;

@@ -65,7 +65,7 @@ pub struct Db<D: Disk> {
     pub(crate) misshapen: Vec<Misshapen>,
     /// The buffer for the pages of a commit, which the next commit reuses.
     buffer: PageBuffer,
-    /// Set while a commit or a renaming is in progress; stays set if it fails.
+    /// Set while a commit or a rename is in progress; stays set if it fails.
     failed: bool,
     /// See [`Db::set_note`].
     pub(crate) note: Option<Note>,
@@ -356,7 +356,7 @@ fn open_pages<F: File>(
 }
 
 /// Maps at least `needed` bytes. Like bbolt, it rounds them up to a power of two, or to a multiple
-/// of 1 GiB if there are more than that. It maps `map_bytes` instead if these are more and there is
+/// of 1 GiB if there are more than that. It maps `map_bytes` instead if that is larger and there is
 /// enough address space. A large file gets address space to grow fourfold, because every page of a
 /// new map must be faulted in again.
 fn map_file<F: File>(file: &F, path: &Path, needed: u64, map_bytes: u64) -> Result<F::Map, Error> {

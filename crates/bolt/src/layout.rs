@@ -570,8 +570,8 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// Returns the position of `key` among the elements, or as an error the position where it
-    /// belongs; `None` if an element is invalid.
+    /// Returns `Ok` with the position of `key`, or `Err` with its insertion point; `None` if an
+    /// element is invalid.
     pub(crate) fn search(&self, key: &[u8]) -> Option<Result<usize, usize>> {
         let mut low = 0;
         let mut high = self.count();

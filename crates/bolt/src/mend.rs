@@ -34,7 +34,8 @@ impl ReadTx {
     /// If the disk fails, or the file was opened only for reading.
     ///
     /// # Panics
-    /// If another transaction has found the hole. Only a live one keeps the page from being reused.
+    /// If `hole` was found by another transaction. Only a live transaction keeps the page from
+    /// being reused.
     pub fn mend(&self, hole: &Hole, rows: &[(&[u8], &[u8])]) -> Result<bool, Error> {
         let page_size = self.page_size() as usize;
         let mut leaf = Node::empty_leaf();

@@ -12,8 +12,8 @@ use platform::{CachedRead, File, Map};
 use crate::Error;
 use crate::layout::{FLAG_BRANCH, LeafRow, Meta, Page, PageHeader, Pointer, StoredBucket};
 
-/// How many top-level buckets get a copy of their root, and how long the root of the file may be to
-/// get one.
+/// The maximum number of top-level buckets whose root is cached, and the maximum size at which the
+/// file's root is cached.
 const COPIED_BUCKETS_MAX: usize = 16;
 const COPIED_OVERFLOW_MAX: u32 = 4;
 
@@ -88,8 +88,8 @@ pub(crate) struct Pages {
     pub(crate) meta: Meta,
     /// Whether anyone has hit corruption, in this state of the file or in another.
     pub(crate) has_met_damage: Arc<AtomicBool>,
-    /// Verified copies of the roots, by page ID. Every lookup passes two of these, which would
-    /// double its checksums.
+    /// Verified copies of the roots, by page ID. Every lookup passes two of these, and verifying
+    /// them each time would double its checksum cost.
     roots: Arc<[(u64, Box<[u8]>)]>,
 }
 

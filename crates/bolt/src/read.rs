@@ -103,7 +103,7 @@ impl ReadTx {
     /// They may outlive the database: another one that is opened on the same file in the meantime
     /// does not overwrite these pages.
     ///
-    /// A value that does not lie in the map is copied, which may be one of a small bucket.
+    /// A value outside the memory map, as in a small bucket, is copied.
     #[must_use]
     pub fn lend(&self, value: &[u8]) -> Bytes {
         let map = self.pages().source.mapped(0, 0);

@@ -1,7 +1,8 @@
-//! Copies every element that a corrupted file still has, and names those that are missing or in
-//! doubt.
+//! Copies every recoverable element of a corrupted file, and reports those that are missing or
+//! suspect.
 //!
-//! [`Salvage::plan`] only reads. It takes these steps, each for what the ones before have left:
+//! [`Salvage::plan`] only reads. Each of these steps handles what the previous ones could not
+//! recover:
 //!
 //! 1. A checksum locates a single flipped bit, so such a page is corrected.
 //! 2. The elements of any other corrupted page are read as far as they make sense. A branch only
@@ -34,7 +35,7 @@ const FOUND_ROOTS_MAX: usize = 8;
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// What the owner of a file knows about its elements. The default methods know nothing.
+/// Application-specific knowledge about a file's elements. The default methods assume nothing.
 pub trait Schema {
     /// The top-level buckets that the file should have. They hold only values.
     fn buckets(&self) -> Vec<&'static [u8]> {
@@ -46,7 +47,7 @@ pub trait Schema {
         true
     }
 
-    /// What an element that is not accepted may have been, in the order of the keys.
+    /// Candidate reconstructions of a rejected element, in key order.
     fn guesses(&self, _bucket: &[u8], _key: &[u8], _value: &[u8]) -> Vec<Row> {
         Vec::new()
     }
@@ -60,7 +61,7 @@ pub trait Schema {
 
 impl Schema for () {}
 
-/// Which transaction a copy has.
+/// The transaction from which the copy is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// The last one.
@@ -79,8 +80,7 @@ pub struct Loss {
     /// The corrupted pages. There are none if elements were found after the end of an outdated
     /// state.
     pub pages: Vec<u64>,
-    /// The names of the buckets around the elements, from the top-level one down. Empty if the
-    /// elements are top-level buckets.
+    /// The bucket path of the elements. Empty if the elements are top-level buckets.
     pub bucket: Vec<Vec<u8>>,
     /// The last intact key before the range, and the first one after it; `None` at an end of the
     /// bucket.
@@ -99,10 +99,10 @@ pub struct Loss {
 pub struct Salvage<'a> {
     /// The transaction whose elements are copied.
     pub state: State,
-    /// The corrupted pages that cost no element: those with a corrected bit, and branches without
-    /// checksums.
+    /// The corrupted pages from which no element was lost: those with a corrected bit, and branches
+    /// without checksums.
     pub corrected: Vec<u64>,
-    /// The list of top-level buckets, and then each bucket after the one around it.
+    /// The list of top-level buckets, and then all buckets, parents first.
     buckets: Vec<SalvagedBucket<'a>>,
 }
 
@@ -154,7 +154,7 @@ impl<'a> Salvage<'a> {
         salvage
     }
 
-    /// The buckets, each after the one around it.
+    /// The buckets, parents first.
     #[must_use]
     pub fn buckets(&self) -> &[SalvagedBucket<'a>] {
         &self.buckets[1..]

@@ -8,16 +8,15 @@ use crate::pages::Pages;
 use crate::walk::{Place, Walk};
 use crate::{Damage, Error, ReadTx};
 
-/// The names of the buckets around a key, from the top-level one down, and then the key.
+/// A bucket path, followed by a key.
 type Position = Vec<Vec<u8>>;
 
 /// A corrupted page, and the elements that cannot be read because of it.
 #[derive(Debug)]
 pub struct Hole {
-    /// The names of the buckets around the elements, from the top-level one down. Empty if the
-    /// elements are top-level buckets.
+    /// The bucket path of the elements. Empty if the elements are top-level buckets.
     pub bucket: Vec<Vec<u8>>,
-    /// The least key that the elements may have.
+    /// The inclusive lower bound of the elements' keys.
     pub from: Vec<u8>,
     /// The key of the next element after them; `None` at the end of the bucket.
     pub to: Option<Vec<u8>>,
@@ -63,7 +62,7 @@ impl Scrub {
         Self::resume(medium, vec![Vec::new()])
     }
 
-    /// A pass from the first key of a hole on.
+    /// A pass that starts at the first key of a corrupted page.
     #[must_use]
     pub fn from_hole(medium: Medium, hole: &Hole) -> Self {
         let position = hole.bucket.iter().chain([&hole.from]).cloned().collect();
@@ -76,8 +75,7 @@ impl Scrub {
         Self { medium, position: Some(position), bytes: 0, cached_read: None }
     }
 
-    /// Where the next step begins: the names of the buckets around a key, and then that key. `None`
-    /// at the end.
+    /// The bucket path and key at which the next step begins; `None` at the end.
     #[must_use]
     pub fn position(&self) -> Option<&[Vec<u8>]> {
         self.position.as_deref()
@@ -149,7 +147,7 @@ impl Scrub {
     }
 }
 
-/// Verifies the page of a place, and descends into it. Returns its length in bytes.
+/// Verifies the page at `place`, and descends into it. Returns its length in bytes.
 fn verify<'a>(
     walk: &mut Walk<'a>,
     place: &Place<'a>,

@@ -16,7 +16,7 @@ use crate::{Error, Leaves, ReadTx};
 pub struct Misshapen {
     page: u64,
     flaw: Flaw,
-    /// The names of the buckets around the page, and a key that leads to it.
+    /// The page's bucket path, and a key that leads to the page.
     pub(crate) bucket: Vec<Vec<u8>>,
     pub(crate) key: Vec<u8>,
 }

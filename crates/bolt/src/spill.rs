@@ -166,7 +166,7 @@ fn merge(
             let page = right.page.map_or(0, |(id, _)| id);
             return Err(pages.corrupted(page, "a branch and a leaf side by side"));
         }
-        // A surgery has put an empty leaf in the place of a branch.
+        // A surgery command has replaced a branch with an empty leaf.
         let empty = node.remove_child(index + usize::from(!left_is_empty));
         free_page(empty.and_then(|empty| empty.page), freed);
         return Ok(true);

@@ -77,7 +77,7 @@ impl Stats {
 pub fn stats(tx: &ReadTx) -> Result<BucketStats<'_>, Error> {
     let pages = tx.pages();
     let mut walk = Walk::new(pages, pages.meta.root.root);
-    // The buckets around the current page, from the outermost one on.
+    // The buckets that enclose the current page, outermost first.
     let mut open = Vec::new();
     while let Some(place) = walk.next() {
         place.limit_nesting(pages)?;
@@ -103,7 +103,7 @@ pub fn stats(tx: &ReadTx) -> Result<BucketStats<'_>, Error> {
     Ok(open.remove(0))
 }
 
-/// Moves each of the inner buckets into the one around it, until `count` are left.
+/// Moves each nested bucket into its parent, until `count` are left.
 fn close(open: &mut Vec<BucketStats<'_>>, count: usize) {
     for inner in (count..open.len()).rev() {
         let bucket = open.remove(inner);

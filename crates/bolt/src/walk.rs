@@ -25,7 +25,7 @@ pub(crate) struct Place<'a> {
     pub(crate) origin: Origin<'a>,
     /// How many pages of its bucket lie above it.
     pub(crate) level: usize,
-    /// How many named buckets lie around it.
+    /// The number of named buckets that enclose it.
     pub(crate) nesting: usize,
     /// On the way down to where an earlier walk has ended, this is the rest of that position.
     /// Elsewhere it is empty.
@@ -41,7 +41,7 @@ pub(crate) enum Origin<'a> {
     Branch { page: Page<'a>, index: usize },
     /// The element of a bucket with pages of its own.
     Bucket { name: &'a [u8], stored: StoredBucket },
-    /// The element of a bucket that holds its only page.
+    /// The element of an inline bucket, which contains the bucket's only page.
     Inline { name: &'a [u8], page: Page<'a> },
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct Walk<'a> {
     pages: &'a Pages,
     /// The stack of pages still to visit.
     ahead: Vec<Place<'a>>,
-    /// The names of the buckets around the current page.
+    /// The bucket path of the current page.
     bucket: Vec<&'a [u8]>,
     /// The pages that were read or claimed.
     pub(crate) reached: PageSet,
@@ -91,8 +91,7 @@ impl<'a> Walk<'a> {
         Self::resume(pages, root, &[], BulkRead::new(pages))
     }
 
-    /// Like [`Walk::new`], without the pages before `position`: the names of the buckets around a
-    /// key, and then that key.
+    /// Like [`Walk::new`], but skips the pages before `position`: a bucket path followed by a key.
     pub(crate) fn resume(
         pages: &'a Pages,
         root: Pointer,
@@ -126,7 +125,7 @@ impl<'a> Walk<'a> {
         Some(place)
     }
 
-    /// The names of the buckets around the current page, from the top-level one down.
+    /// The bucket path of the current page.
     pub(crate) fn bucket(&self) -> &[&'a [u8]] {
         &self.bucket
     }
@@ -136,7 +135,7 @@ impl<'a> Walk<'a> {
         self.bucket.iter().map(|name| name.to_vec()).collect()
     }
 
-    /// Reads and verifies the page of a place.
+    /// Reads and verifies the page at `place`.
     pub(crate) fn read(&mut self, place: &Place<'a>) -> Result<Page<'a>, Error> {
         let Pointer { id, .. } = place.pointer;
         match (place.origin, &mut self.bulk) {
@@ -173,7 +172,7 @@ impl<'a> Walk<'a> {
         added
     }
 
-    /// Reads the page of a place, and descends into it.
+    /// Reads the page at `place`, and descends into it.
     pub(crate) fn enter(&mut self, place: &Place<'a>) -> Result<Page<'a>, Error> {
         let page = self.read(place)?;
         self.descend(place, page).map(|()| page)

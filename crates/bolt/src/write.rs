@@ -46,7 +46,8 @@ pub(crate) struct BucketState {
     /// `stored`.
     pub(crate) root_page: Pointer,
     sequence: u64,
-    /// The root node, if it has been loaded. Invariant: it is, if the bucket has no root page.
+    /// The root node, if it has been loaded. Invariant: it is always loaded if the bucket has no
+    /// root page.
     pub(crate) root: Option<Node>,
     pub(crate) buckets: BTreeMap<Vec<u8>, Self>,
     pub(crate) fill_percent: f64,
@@ -76,8 +77,8 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         &self.db.misshapen
     }
 
-    /// Commits buckets in which every pointer has a checksum, in the place of the file's. They no
-    /// longer use `freed`. Misshapen leaves are among theirs, and are left to the next commit.
+    /// Commits fully checksummed buckets in place of the file's current ones. They no longer use
+    /// `freed`. Any misshapen leaves are kept, and left to the next commit.
     pub(crate) fn commit_sealed(
         mut self,
         root: BucketState,
@@ -97,7 +98,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         self.root().into_bucket(name)
     }
 
-    /// The top-level bucket `name`, made if it is missing.
+    /// The top-level bucket `name`, created if it is missing.
     pub fn create_bucket_if_missing(&mut self, name: &[u8]) -> Result<BucketMut<'_>, Error> {
         self.root().into_bucket_or_new(name)
     }
@@ -322,7 +323,7 @@ impl<'tx> BucketMut<'tx> {
         self.reborrow().into_bucket(name)
     }
 
-    /// The bucket `name` inside this one, made if it is missing.
+    /// The bucket `name` inside this one, created if it is missing.
     pub fn create_bucket_if_missing(&mut self, name: &[u8]) -> Result<BucketMut<'_>, Error> {
         self.reborrow().into_bucket_or_new(name)
     }

@@ -21,7 +21,7 @@ pub struct PrefixSize {
     pub keys: u64,
     /// Their approximate size in the database file.
     pub bytes: u64,
-    /// The part of it in keys that were created after the revision given to [`Census::new`].
+    /// The size of the keys that were created after the revision given to [`Census::new`].
     pub new_bytes: u64,
 }
 

@@ -94,7 +94,7 @@ struct RowWalk {
     rows_removed: u64,
     /// How many records of the current batch were looked at.
     batch_rows: usize,
-    /// The keys of those of them that are to be removed.
+    /// The keys of the batch's records that are to be removed.
     gone: Vec<Vec<u8>>,
     neighbours: Neighbours,
 }

@@ -193,7 +193,8 @@ impl Shared {
 impl Reader {
     /// The revision up to which the backend has all records.
     pub(crate) fn written_revision(&self) -> i64 {
-        // In this order, because a deletion is known to the index before its revision is current.
+        // The order matters: a deletion is registered in the index before its revision becomes
+        // current.
         let current = self.current_revision();
         self.shared.unfinished_revision().map_or(current, |unfinished| current.min(unfinished - 1))
     }

@@ -35,8 +35,7 @@ pub(crate) struct Index {
     histories: Histories,
     /// A reusable buffer for encoding a history.
     packed: Vec<u8>,
-    /// The records that a deletion puts into a leaf, and the key that it is at. Their memory is
-    /// reused, too.
+    /// Reusable buffers for the records that a deletion writes to a leaf, and for its current key.
     records: Leaf,
     key: Vec<u8>,
     /// The keys of the deletion in progress.
@@ -173,7 +172,7 @@ impl Cursor {
 }
 
 impl Index {
-    /// Whether the index is a significant part of a member's memory, which it is from about 100,000
+    /// Whether the index is a significant part of a member's memory, as it is above about 100,000
     /// keys.
     pub(crate) fn is_large(&self) -> bool {
         self.tree.leaves() >= 1024

@@ -67,7 +67,8 @@ pub(crate) struct Upkeep {
     is_configured: bool,
     /// The new rules whose stored keys are not all counted.
     counts: VecDeque<(Scope, LiveKeys)>,
-    /// Whether those counts finish that of a restored store, and so give no new margin.
+    /// Whether these scans complete the initial count of a restored store, and so grant no new
+    /// margin.
     is_restoring: bool,
     /// The shortest period of `written=`.
     period: Option<Duration>,

@@ -70,7 +70,7 @@ impl Reader {
 
     /// Like [`Reader::range`], but calls `is_over` after every few keys, while it holds no lock.
     /// Once that returns `true`, it must keep doing so. The result is then `None`, and `sink` may
-    /// have got any part of the records.
+    /// have received some of the records.
     ///
     /// # Errors
     /// As [`Reader::range`].
@@ -184,8 +184,8 @@ impl Reader {
 
     /// The view of a read that holds a `ReadGuard`.
     pub(crate) fn view(&self) -> View<'_> {
-        // In this order, the current revision is not below the compact one, so a read at it does
-        // not fail as compacted.
+        // This load order keeps the current revision at or above the compact revision, so a read at
+        // it does not fail as compacted.
         let compact = self.shared.compact();
         let current = self.shared.current();
         View { shared: &self.shared, backend: &self.backend, current, compact, is_over: None }

@@ -87,7 +87,7 @@ impl<'a> Sorter<'a> {
         self.items
     }
 
-    /// Reads the records without a copy: all values of a range may be far more than the memory.
+    /// Reads the records without copying them, because the values of a range may not fit in memory.
     fn read_values(&mut self, backend: &backend::Reader) -> Result<(), Error> {
         let mut keys = std::mem::take(&mut self.unread);
         backend.get_many(&keys, |position, row| {

@@ -135,9 +135,9 @@ impl Store {
         Ok(())
     }
 
-    /// Continues the requested compactions, oldest first. Each call looks at some hundred records
-    /// or keys of the index, and records are removed in batches of `batch_limit`. Call it between
-    /// entries until it returns [`CompactionProgress::Idle`].
+    /// Continues the requested compactions, oldest first. Each call visits a few hundred records or
+    /// index keys, and records are removed in batches of `batch_limit`. Call it between entries
+    /// until it returns [`CompactionProgress::Idle`].
     ///
     /// # Errors
     /// If the backend fails or is corrupted.

@@ -47,7 +47,7 @@ pub struct DeleteRange {
     pub prev_kvs: Vec<Bytes>,
 }
 
-/// A key that has been deleted in the index, and has no record for that yet.
+/// A key that is deleted in the index, but whose tombstone is not yet written to the backend.
 pub(crate) struct Tombstone {
     rev: Rev,
     /// Its last state.

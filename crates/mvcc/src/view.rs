@@ -41,7 +41,8 @@ impl View<'_> {
         Ok((at, Span::new(args.key, args.range_end)))
     }
 
-    /// Whether a range has few keys to count, and few records to read. An error is short, too.
+    /// Whether a range has few keys to count, and few records to read. A range that fails also
+    /// counts as short.
     pub(crate) fn is_short(&self, args: &RangeArgs<'_>) -> bool {
         let Ok((at, Some(span))) = self.resolve(args) else { return true };
         if span.single().is_some() {
@@ -181,7 +182,7 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Sorts by another field than the key. Records can be sent only after the walk.
+    /// Sorts by a field other than the key. Records can be sent only after the walk.
     fn range_sorted(
         &self,
         args: &RangeArgs<'_>,

@@ -62,17 +62,18 @@ pub struct Options {
     pub progress_notify_interval: Duration,
     /// Seed for the random delay of up to 10 % that is added to each stream's interval.
     pub seed: u64,
-    /// The number of unacknowledged responses at which a stream has used up its allowance.
+    /// The number of unacknowledged responses at which a stream has filled its flow control window.
     pub outstanding_max: usize,
     /// Raises that limit to this many responses for each watcher of the stream, if that is more,
     /// since one change may concern all of them.
     pub outstanding_per_watcher: usize,
-    /// The number of unacknowledged bytes of events at which a stream has used up its allowance.
+    /// The number of unacknowledged bytes of events at which a stream has filled its flow control
+    /// window.
     pub outstanding_bytes_max: usize,
-    /// With this many unacknowledged bytes on all streams together, each has only a small
-    /// allowance, and must borrow the rest.
+    /// Once all streams together have this many unacknowledged bytes, each gets only a small
+    /// window, and must borrow the rest.
     pub crowded_bytes: usize,
-    /// The memory that all streams together may borrow beyond their allowances; none by default.
+    /// The memory that all streams together may borrow beyond their windows; none by default.
     pub reserve_bytes: usize,
     /// The most bytes of events in a response with several revisions, unless its watcher allows
     /// fragments.
@@ -168,8 +169,8 @@ pub struct Response {
     pub revision: i64,
     /// The content.
     pub kind: Kind,
-    /// Whether the stream has no allowance left, so that the acknowledgement must not wait for
-    /// others.
+    /// Whether the stream's flow control window is full, so that the acknowledgement must not be
+    /// delayed for batching.
     pub is_ack_urgent: bool,
 }
 
@@ -253,7 +254,7 @@ impl WantPrev {
     }
 }
 
-/// Counts for the metrics.
+/// Counters for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// The number of streams.

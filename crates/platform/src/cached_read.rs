@@ -9,7 +9,7 @@ use std::{fmt, io};
 pub enum CachedRead {
     /// Direct I/O is not supported on this operating system.
     Unsupported,
-    /// The direct read was rejected, for a reason that says nothing about the disk.
+    /// The direct read was rejected, for a reason other than a disk failure.
     Refused(io::Error),
     /// The direct read has succeeded, but the system has counted no read from a device.
     Ignored,

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Each content that a range has had when it was asked for, by the range's offset and length.
+/// Every version of a range that has been read, by the range's offset and length.
 type Contents = BTreeMap<(u64, usize), Vec<Arc<[u8]>>>;
 
-/// Copies of parts of a file. None is changed or freed before all are. With `parking_lot`'s lock,
-/// the released maps would no longer be `RefUnwindSafe`.
+/// Copies of parts of a file. They are immutable, and are only freed together. With `parking_lot`'s
+/// lock, the public map types would no longer be `RefUnwindSafe`.
 #[derive(Default)]
 pub(crate) struct Copies(Mutex<Contents>);
 

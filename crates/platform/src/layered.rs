@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::{CachedRead, Disk, File, Open};
 
-/// A call of a disk or of a file, without the path.
+/// A disk or file operation, without its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Call<'a> {
     /// [`Disk::open`].

@@ -67,7 +67,7 @@ struct State {
     short: u64,
     /// The limit for the bytes of all files together.
     capacity: Option<u64>,
-    /// The capacity from which [`Disk::free_bytes`] follows.
+    /// The capacity from which [`Disk::free_bytes`] is calculated.
     shown_capacity: Option<u64>,
     /// Counts operations that have failed, because of a simulated failure or a full disk.
     failures: u64,

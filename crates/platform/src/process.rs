@@ -6,7 +6,7 @@ use std::process::Command;
 use std::{fs, io};
 
 /// Raises the soft limit on descriptors as far as the system permits, as Go's runtime does. The
-/// usual limit, 1,024 on Linux and 256 on macOS, allows only few clients. After a failure the old
+/// usual limit, 1,024 on Linux and 256 on macOS, allows too few clients. After a failure the old
 /// limit applies.
 #[cfg(unix)]
 pub fn raise_descriptor_limit() {
@@ -35,7 +35,7 @@ fn descriptors_per_process() -> Option<u64> {
     None
 }
 
-/// Has the system kill the process of `command` when the thread that starts it exits, also by
+/// Makes the kernel kill the child process when the thread that spawned it exits, even through
 /// SIGKILL. Linux only.
 pub fn end_with_parent(command: &mut Command) -> &mut Command {
     #[cfg(target_os = "linux")]
@@ -69,7 +69,7 @@ pub struct ProcessStart {
 }
 
 impl ProcessStart {
-    /// Reads that of a process. Linux only.
+    /// Reads the arguments, environment and working directory of a process. Linux only.
     ///
     /// # Errors
     /// If there is no such process, or it belongs to another user.

@@ -83,7 +83,7 @@ impl Program {
         take_once(&env::var(HANDOVER).unwrap_or_default(), &IS_TAKEN)
     }
 
-    /// Lets this thread get all signals, including those that have arrived during a restart.
+    /// Unblocks all signals on this thread, including those that became pending during the re-exec.
     pub fn accept_signals() {
         mask_signals(libc::SIG_UNBLOCK);
     }

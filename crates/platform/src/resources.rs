@@ -8,7 +8,7 @@ use std::path::Path;
 /// Replaces the memory limit of the cgroup. `GOMEMLIMIT` does not: etcd rejects no request because
 /// of that variable.
 const MEMORY_VARIABLE: &str = "QUORATE_MEMORY_LIMIT";
-/// A smaller limit has most likely lost its unit.
+/// A smaller limit most likely means that the unit was omitted.
 const MEMORY_MIB_MIN: u64 = 32;
 
 /// The CPUs and the memory that this process should plan with.

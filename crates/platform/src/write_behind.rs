@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 
-/// The disk is given this many bytes at a time, and has at most two such steps to write.
+/// Writeback is started in chunks of this size, with at most two in flight.
 const STEP_BYTES: u64 = 2 << 20;
 
 /// Prevents a large sequential write from stalling other I/O on the disk.
@@ -20,7 +20,8 @@ pub struct WriteBehind {
 }
 
 impl WriteBehind {
-    /// For a file that is not read soon. It leaves the page cache as it is written.
+    /// For a file that will not be read soon. Its pages are evicted from the page cache as they are
+    /// written.
     #[must_use]
     pub const fn uncached() -> Self {
         Self { len: 0, begun: 0, keeps_cache: false }

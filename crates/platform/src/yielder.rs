@@ -26,7 +26,7 @@ impl Default for Yielder {
 }
 
 impl Yielder {
-    /// Lets waiting threads run if it is time. Call it often, and never with a lock.
+    /// Lets waiting threads run if it is time. Call it often, and never while holding a lock.
     pub fn yield_if_due(&self) {
         let begin = Instant::now();
         if begin >= self.next.get() {

@@ -105,7 +105,7 @@ pub enum Reason {
     /// A segment does not begin with a checksum and metadata. DIFF(etcd): etcd does not check this,
     /// and loses a record whose type has changed.
     Head,
-    /// No member writes such a record, although it can be read. Its type may have changed, which
+    /// The record can be decoded, but no member would write it. Its type may have changed, which
     /// the checksum does not cover.
     /// DIFF(etcd): etcd accepts it as a record of the changed type.
     Impossible(&'static str),

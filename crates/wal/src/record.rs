@@ -168,7 +168,7 @@ fn varint32(mut value: u32) -> ([u8; CRC_VARINT_MAX], usize) {
     (bytes, len + 1)
 }
 
-/// The member that a WAL belongs to, recorded at the header of every segment. Both fields are
+/// The member that a WAL belongs to, recorded in the header of every segment. Both fields are
 /// always encoded, even if zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {

@@ -45,16 +45,16 @@ impl Default for Options {
 
 /// A WAL open for appending. Dropping it closes the files and fsyncs nothing.
 ///
-/// After an error of a method that writes, nothing is known about what is on disk: all later calls
-/// fail with [`Error::Poisoned`], and the member must stop and replay.
+/// After a write method fails, the on-disk state is unknown: all later calls fail with
+/// [`Error::Poisoned`], and the member must stop and replay.
 #[derive(Debug)]
 pub struct Wal<D: Disk> {
     disk: D,
     dir: PathBuf,
     options: Options,
-    /// The encoded metadata, which is written at the header of each segment.
+    /// The encoded metadata, which is written in the header of each segment.
     metadata: Vec<u8>,
-    /// The last state written, repeated at the header of the next segment.
+    /// The last hard state written, which is repeated at the start of the next segment.
     state: HardState,
     /// Index of the last entry, or of a snapshot beyond it.
     last_index: u64,

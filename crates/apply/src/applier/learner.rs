@@ -2,7 +2,7 @@
 //!
 //! These rules only decide what a member proposes. A committed alarm takes effect on every member,
 //! even if it names a learner.
-// DIFF(etcd): every learner of etcd raises NOSPACE at its quota.
+// DIFF(etcd): an etcd learner always raises NOSPACE at its quota.
 
 use std::time::Duration;
 

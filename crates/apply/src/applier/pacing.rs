@@ -40,8 +40,8 @@ const HEADROOM_DIVISOR: u64 = 8;
 
 /// The longest single stall on a member that serves clients.
 const HOLD_MAX: Duration = Duration::from_millis(100);
-/// Then the data may grow by the budget divided by this, and at least by the bytes between two
-/// checks.
+/// After a stall, the data may grow by the budget divided by this, and at least by the bytes
+/// between two checks.
 const EXTENSION_PARTS: u64 = 8;
 
 /// The budget is checked after entries of at most this many bytes, or of the quota divided by
@@ -59,7 +59,7 @@ pub(super) struct GrowthBudget {
     /// The bytes in use at the beginning.
     base: u64,
     bytes: u64,
-    /// How far the data may grow after each wait.
+    /// How far the data may grow after each stall.
     extension: u64,
     hold: Hold,
     /// Whether `base` was measured after the first backend commit. Before that, free pages count as
@@ -92,8 +92,8 @@ impl GrowthBudget {
 }
 
 impl Applier {
-    /// How many of `entries` may be applied now. If none, a tick or the end of a commit or of a
-    /// snapshot installation changes that.
+    /// How many of `entries` may be applied now. A result of 0 can change after a tick, a commit or
+    /// a snapshot installation.
     pub(crate) fn admit(&mut self, entries: &[Entry], now: Duration) -> usize {
         let mut is_installing = self.installing.is_some();
         if known_bug!("overlapping-snapshot-installs") {
@@ -207,8 +207,8 @@ impl Applier {
         count
     }
 
-    /// Whether the database grows too fast for the pauses of a compaction, or a defragmentation
-    /// waits for it.
+    /// Whether compaction must skip its sleeps, because the database grows too fast or a
+    /// defragmentation waits for it.
     pub(super) fn is_compaction_urgent(&self) -> bool {
         self.commits.is_compaction_awaited()
             || self.growth_budget.as_ref().is_some_and(|budget| budget.is_urgent)

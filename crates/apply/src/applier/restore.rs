@@ -122,7 +122,7 @@ impl Applier {
         let metadata = &snapshot.metadata;
         let index = backend.consistent_index().index;
         assert_eq!(index, metadata.index, "the database matches the snapshot");
-        // Databases of members before 3.5 do not contain the term of their last entry.
+        // Databases written before etcd 3.5 do not record the term of their last entry.
         backend.set_consistent_index(metadata.index, metadata.term);
         let written = self.store.save_written(now, now);
         if let Err(err) = self.replace_state(&mut backend, &snapshot, out) {

@@ -103,7 +103,7 @@ impl Applier {
         self.options.settings.auto_free_retention.is_some() || self.waits_for_disk()
     }
 
-    /// Whether the next tick looks at the space, and so should follow an
+    /// Whether the next tick checks the free space, and so should follow an
     /// [`Input::Disk`](crate::Input::Disk).
     #[must_use]
     pub fn is_space_check_due(&self, now: Duration) -> bool {
@@ -166,8 +166,8 @@ impl Applier {
         DefragState { need, compact_revision, disk_limit, asks_for_room }
     }
 
-    /// Whether a defragmentation should wait until no compaction runs. That may be never if one
-    /// follows the other.
+    /// Whether a defragmentation should wait until no compaction runs. Back-to-back compactions
+    /// could starve it.
     fn defers_defrag(&self) -> bool {
         self.is_busy() && self.commits.compactions_in_a_row() < AWAITED_COMPACTIONS_MAX
     }
@@ -206,7 +206,8 @@ impl Applier {
             out.space_events.push(SpaceEvent::Waiting(alarmed.clone()));
         }
         out.successors = remedies.successors;
-        // A database of etcd 3.4 lacks the term, which a snapshot needs, until the next entry.
+        // An etcd 3.4 database has no term until the next entry is applied, and a snapshot needs
+        // one.
         if remedies.is_snapshot_due
             && self.applied.term > 0
             && self.applied.index > self.snapshot_index

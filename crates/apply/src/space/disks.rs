@@ -89,8 +89,8 @@ pub(super) struct Disks {
     released_at: Duration,
     /// The size of the database file and the state of the disks when there was no such copy.
     without_copy: (u64, DiskSpace),
-    /// The size of the database file at the last check, and the last estimate of its copy unless a
-    /// new file has followed.
+    /// The size of the database file at the last check, and the last estimate of its copy's size,
+    /// which a new file resets.
     size: u64,
     copy: Option<u64>,
     /// The high-water marks of the WAL's size plus its free space, and of the database size.

@@ -48,8 +48,8 @@ impl DiskSpace {
 pub struct Room {
     /// The size of the database's file.
     pub size: u64,
-    /// The part of it that new records cannot take. That includes replaced pages which a reader may
-    /// still need.
+    /// The bytes that are unavailable for new records. That includes replaced pages which a reader
+    /// may still need.
     pub in_use: u64,
     /// The applied values that are not yet committed to the backend.
     pub unwritten: u64,

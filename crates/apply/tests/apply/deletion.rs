@@ -268,8 +268,8 @@ fn compare_reads(rng: &mut Rng, stepping: &Driver, plain: &Driver) {
         assert_eq!(stepping.leases(&key), plain.leases(&key));
     }
     let revision = revisions[rng.usize(..revisions.len())];
-    // A member that has finished a compaction returns the hash of that, and only one of the two
-    // gets ticks.
+    // A member that has finished a compaction returns that compaction's hash, and only one of the
+    // two members is ticked.
     if ours.compaction_hashes().iter().all(|hash| hash.revision != revision) {
         assert_eq!(ours.hash_kv(revision).ok(), theirs.hash_kv(revision).ok(), "at {revision}");
     }

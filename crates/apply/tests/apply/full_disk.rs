@@ -1,4 +1,4 @@
-//! Nothing waits for a commit that waits for space.
+//! Tests that no request waits for a commit that is blocked on a full disk.
 
 use api::etcdserverpb as pb;
 use api::internal::OpRef;

@@ -103,8 +103,8 @@ impl Member {
         out
     }
 
-    /// Applies a request that this member has proposed for a user, who has logged in at a revision.
-    /// Writes no batch.
+    /// Applies a request that this member has proposed for a user who authenticated at the given
+    /// auth revision. Writes no batch.
     pub(crate) fn apply_as(&mut self, user: (&[u8], u64), op: OpRef<'_>) -> Output {
         let (username, auth_revision) = user;
         let id = LOCAL | (self.index + 1);

@@ -40,7 +40,7 @@ const OPS: [&str; 14] = [
 ];
 
 impl Member {
-    /// A member of a cluster of 3.5 at revision 4, compacted at 3. The user `app` may use the keys
+    /// A member of a 3.5 cluster at revision 4, compacted at 3. The user `app` may use the keys
     /// below `own/` and write `inbox`. The lease 7 has the key `other`.
     fn of_old_cluster(has_auth: bool, alarm: Option<AlarmType>) -> Self {
         let mut member = Self::new();

@@ -1,4 +1,4 @@
-//! A transaction has the same outcome whether its long ranges are read in its place or later.
+//! A transaction has the same result whether its expensive ranges are read inline or deferred.
 
 use std::time::Duration;
 

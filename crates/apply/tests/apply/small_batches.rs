@@ -1,5 +1,5 @@
-//! With the default flags, a trickle of plain writes is seldom committed. Everything else is
-//! committed as soon as ever.
+//! With the default flags, a trickle of plain writes is seldom committed. No other commit is
+//! delayed.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! An applier that is ticked only when it requests leaves no work undone, and requests no needless
-//! tick.
+//! An applier that gets only the ticks it requests completes all its work, and requests no
+//! unnecessary ticks.
 
 use std::path::Path;
 use std::time::Duration;

@@ -15,13 +15,13 @@ use crate::pages::DEPTH_MAX;
 use crate::raw::RawFile;
 use crate::walk::NESTING_MAX;
 
-/// The page of a gap that no corruption has caused. No page has this ID.
+/// A sentinel page ID for a gap that is not caused by corruption.
 const OPEN_END: u64 = u64::MAX;
 
 /// What is left of one state.
 #[derive(Debug)]
 pub(super) struct Tree<'a> {
-    /// The list of top-level buckets, and then each bucket after the one around it.
+    /// The list of top-level buckets, and then all buckets, parents first.
     pub(super) buckets: Vec<Contents<'a>>,
     pub(super) corrected: Vec<u64>,
     /// The pages that were read, and the overflow pages of the intact ones.
@@ -196,8 +196,8 @@ impl<'a, 's> Descent<'a, 's> {
         depth: usize,
     ) {
         let is_sealed = pointer.checksum.is_some();
-        // A checksum that fails says nothing of how much is wrong. The page may even be an older
-        // one, which lacks children.
+        // A checksum mismatch does not show the extent of the corruption. The page may even be a
+        // stale one that lacks children.
         let is_doubtful = is_sealed && !is_intact;
         let first = self.current.leaves.len();
         let key = |index: usize| if index < branch.count() { branch.key(index) } else { None };

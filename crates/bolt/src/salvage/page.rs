@@ -11,8 +11,8 @@ use crate::raw::{PageKind, RawFile};
 
 /// The polynomial of CRC-32C, lowest bit first.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
-/// Other corruption looks like one flipped bit with a chance of the page's bits in 2^32. Up to this
-/// length, that is below one in 8,000, and the corrected page must also be well-formed.
+/// Other corruption looks like one flipped bit with probability n / 2^32, for a page of n bits. Up
+/// to this length, that is below one in 8,000, and the corrected page must also be well-formed.
 const PROVEN_BYTES_MAX: usize = 64 << 10;
 
 /// What a pointer leads to.

@@ -277,7 +277,7 @@ fn after_a_commit_without_checksums_the_file_is_sealed_anew() {
     drop(raw);
     patches.iter().for_each(|patch| write(&disk, &patch.bytes, patch.page as usize * PAGE));
     let mut db = open(&disk).expect("open");
-    // As after etcd, the pages that this commit does not touch keep their checksums.
+    // As after a commit by etcd, the pages that this commit does not touch keep their checksums.
     fill(&mut db, &mut rows, 9, 300).expect("commit");
     assert!(!db.begin_read().is_sealed());
     db.seal(|_| ()).expect("seal");

@@ -219,7 +219,7 @@ fn rows_are_found_without_meta_pages_and_without_any_branch() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
-    /// Noise, pages in the wrong place, and a cut. With checksums, whatever is lost is also named.
+    /// Random bytes, misplaced pages, and truncation. With checksums, every loss is reported.
     #[test]
     fn any_damage_is_survived(
         is_sealed in any::<bool>(),

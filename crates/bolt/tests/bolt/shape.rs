@@ -1,4 +1,5 @@
-//! Checks that commits leave trees on which bbolt can go on writing, also where they find others.
+//! Checks that commits leave trees that bbolt can modify safely, even if they start from a
+//! misshapen tree.
 
 use std::io::ErrorKind;
 use std::path::Path;

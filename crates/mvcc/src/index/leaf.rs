@@ -66,7 +66,7 @@ impl Leaf {
         self.record(at).1
     }
 
-    /// The position of `key`, or as an error the position where it belongs.
+    /// Binary search: `Ok` with the position of `key`, or `Err` with its insertion point.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let Some(suffix) = key.strip_prefix(self.prefix()) else {
             return Err(if key < self.prefix() { 0 } else { self.len() });
@@ -89,8 +89,8 @@ impl Leaf {
         self.search(key).unwrap_or_else(|at| at)
     }
 
-    /// Whether `key` can be inserted without making the other records much longer, as a key does
-    /// that lacks a long prefix.
+    /// Whether `key` can be inserted without making the other records much longer. They grow if the
+    /// key does not share the leaf's prefix.
     pub(super) fn suits(&self, key: &[u8]) -> bool {
         (self.start(0) - shared_len(self.prefix(), key)) * self.len() <= BYTES_MAX
     }
@@ -154,8 +154,7 @@ impl Leaf {
         self.starts.clear();
     }
 
-    /// A leaf with the keys at these positions, of which there must be some, in as little memory as
-    /// possible.
+    /// A tightly allocated leaf with the keys in `range`, which must not be empty.
     pub(super) fn part(&self, range: Range<usize>) -> Self {
         let first = self.key(range.start);
         let shared = shared_len(self.record(range.start).0, self.record(range.end - 1).0);
@@ -230,7 +229,7 @@ impl Leaf {
     }
 }
 
-/// The number of leading bytes in which two keys agree.
+/// The length of the common prefix of two keys.
 #[inline]
 pub(crate) fn shared_len(a: &[u8], b: &[u8]) -> usize {
     let mut len = 0;

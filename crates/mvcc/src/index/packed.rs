@@ -18,7 +18,7 @@ const WHOLE: u8 = 0;
 const PARTIAL: u8 = 1;
 const LONG: u8 = 2;
 
-/// The most changes in a packed history. A lookup reads them one after the other.
+/// The maximum number of changes in a packed history. A lookup scans them linearly.
 const CHANGES_MAX: usize = 12;
 
 /// Reads and changes packed histories, and holds those that are too long to be packed.

@@ -12,7 +12,7 @@ const CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 32 };
 /// The live key count of a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
-    /// Their number at the current revision.
+    /// The number of live keys at the current revision.
     pub(super) live: usize,
     /// No key was created or deleted after this main revision, so `live` holds from here on.
     pub(super) since: i64,
@@ -27,8 +27,8 @@ pub(super) struct Tree {
 
 #[derive(Debug)]
 struct Node {
-    /// The least key that belongs in this node. It means nothing in a first child, which takes all
-    /// keys before the second.
+    /// The lower bound of this node's keys. It is ignored in a first child, which holds all keys
+    /// before the second.
     from: Box<[u8]>,
     tally: Tally,
     below: Below,
@@ -44,7 +44,7 @@ enum Below {
 /// A range of keys, and the direction in which it is visited.
 #[derive(Clone, Copy)]
 pub(super) struct Route<'a> {
-    /// The least key; `None` if there is no bound.
+    /// The lower bound; `None` if unbounded.
     pub(super) from: Option<&'a [u8]>,
     pub(super) end: Bound<&'a [u8]>,
     pub(super) is_backward: bool,
@@ -54,13 +54,12 @@ pub(super) struct Route<'a> {
 pub(super) enum Part<'a> {
     /// The key count of a subtree that was not visited.
     Counted(usize),
-    /// The keys at these positions of a leaf, of which there are some. The tally is that of the
-    /// whole leaf.
+    /// A non-empty range of positions in a leaf, with the live key count of the whole leaf.
     Leaf(&'a Leaf, Range<usize>, Tally),
 }
 
 impl Tally {
-    /// The tally of the keys of both.
+    /// The sum of two counts.
     pub(super) fn plus(self, other: Self) -> Self {
         Self { live: self.live + other.live, since: self.since.max(other.since) }
     }
@@ -120,7 +119,7 @@ impl Tree {
     }
 
     /// Calls `edit` with the leaf in which `key` belongs. `edit` keeps the tally up to date, and
-    /// may return a leaf that is to follow.
+    /// may return a new right sibling.
     pub(super) fn change(
         &mut self,
         key: &[u8],
@@ -192,7 +191,7 @@ impl Node {
         })
     }
 
-    /// Returns the node that is to follow this one, if this one was split.
+    /// Returns the new right sibling if this node was split.
     fn change(
         &mut self,
         key: &[u8],

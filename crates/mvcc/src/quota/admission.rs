@@ -151,8 +151,8 @@ impl Reader {
             let line = Arc::clone(&account.line);
             let claimed = line.load();
             let is_next = number.map_or(!line.has_places(), |number| line.is_next(number));
-            // The write that crosses a limit succeeds, but it has only one value that its client
-            // has not sent.
+            // The write that crosses a limit succeeds, but may copy only one value with
+            // `ignore_value`.
             let copies = claimed.copies + demand.load.copies.saturating_sub(1);
             let fits = claimed.puts == 0
                 || has_headroom(account, Load { copies, ..claimed }, demand.effect, sharing);

@@ -11,8 +11,8 @@ use super::prefix_map::PrefixMap;
 use super::rules::{Rules, Scope};
 use crate::Rev;
 
-/// The most children of one rule with accounts of their own. Clients choose their names, so further
-/// ones share that of their parent.
+/// The maximum number of child accounts per rule. Clients choose the child prefixes, so any further
+/// children share their parent's account.
 pub const CHILDREN_MAX: usize = 4096;
 
 #[derive(Debug, Default)]

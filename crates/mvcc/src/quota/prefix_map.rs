@@ -1,15 +1,15 @@
-//! Finds the account whose prefix a key has. Each put does so, and a search that compares whole
-//! prefixes would be most of its cost.
+//! Maps a key to the account of its prefix. Every put does this lookup, and comparing whole
+//! prefixes would dominate its cost.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::account::Account;
 use crate::index::shared_len;
 
-/// The least number of hints for each account.
+/// The minimum number of hints per account.
 const HINTS: usize = 16;
 
-/// Accounts of which no prefix begins with another.
+/// A set of accounts with non-overlapping prefixes.
 #[derive(Debug, Default)]
 pub(super) struct PrefixMap {
     /// Ordered by prefix.

@@ -35,11 +35,11 @@ pub struct Limits {
     pub is_report_only: bool,
 }
 
-/// The keys that a rule is about.
+/// The keys that a rule applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Scope {
     pub(super) prefix: Arc<[u8]>,
-    /// Whether each child of the prefix has the limits for itself.
+    /// Whether the limits apply to each child of the prefix separately.
     pub(super) is_per_child: bool,
 }
 
@@ -60,7 +60,7 @@ pub enum RulesError {
         /// What is wrong with it.
         why: &'static str,
     },
-    /// Two rules are about the same keys.
+    /// Two rules overlap.
     #[error(
         "the prefixes {0} and {1} overlap, but a key can have only one quota; remove or narrow one rule. Only a rule for one child, like /tenants/a/, may stand beside /tenants/*"
     )]

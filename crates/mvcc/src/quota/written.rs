@@ -2,7 +2,7 @@
 //! restart.
 //!
 //! The bytes of a put count for one period from when the member applies it. Fixed windows would
-//! differ between the members, and a tenant could use up that of each member in turn.
+//! differ between the members, and a tenant could exhaust each member's window in turn.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;

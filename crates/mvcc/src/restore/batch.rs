@@ -4,18 +4,18 @@
 use super::run::{Row, Run};
 use crate::index::shared_len;
 
-/// Rows in revision order.
+/// Records in revision order.
 #[derive(Default)]
 pub(super) struct Batch {
-    /// For each row: the length of the packed row in one byte, the key, and the packed row.
+    /// For each record: the length of its packed `Row` in one byte, the key, and the packed `Row`.
     records: Vec<u8>,
     places: Vec<Place>,
 }
 
-/// Where the key of a row is in the records.
+/// The position of a record's key in the batch's buffer.
 #[derive(Clone, Copy)]
 struct Place {
-    /// The part of the key by which the row is being sorted.
+    /// The part of the key by which the record is being sorted.
     digit: u64,
     start: u32,
     len: u32,
@@ -33,13 +33,12 @@ impl Batch {
         self.places.push(Place { digit: 0, start: narrow(start), len: narrow(key.len()) });
     }
 
-    /// The memory that the rows take.
+    /// The memory used by the records.
     pub(super) fn bytes(&self) -> usize {
         self.records.len() + size_of_val(self.places.as_slice())
     }
 
-    /// Empties the batch, and returns its rows in key order; rows of the same key are in revision
-    /// order.
+    /// Empties the batch, and returns its records sorted by key, then by revision.
     pub(super) fn take_sorted(&mut self) -> Run {
         self.sort();
         let run = Run::new(self.places.drain(..).map(|place| {
@@ -52,9 +51,8 @@ impl Batch {
     }
 
     fn sort(&mut self) {
-        // Ranges of rows that are still to be sorted, with the number of leading bytes in which
-        // their keys agree. This is a list and not a recursion because clients choose the keys, and
-        // long ones would nest deeply.
+        // The ranges still to be sorted, each with the length of its keys' common prefix. An
+        // explicit stack avoids deep recursion on long keys, which clients control.
         let mut pending = vec![(0, self.places.len(), 0)];
         while let Some((start, end, from)) = pending.pop() {
             let range = &mut self.places[start..end];
@@ -84,8 +82,8 @@ impl Place {
     }
 }
 
-/// The number of leading bytes in which all keys of `range` agree; they are known to agree in the
-/// first `from`. `None` if all keys are equal.
+/// The length of the common prefix of the keys in `range`, which is known to be at least `from`.
+/// `None` if all keys are equal.
 fn agreed(records: &[u8], range: &[Place], from: usize) -> Option<usize> {
     let first = &range.first()?.key(records)[from..];
     let mut agreed = first.len();

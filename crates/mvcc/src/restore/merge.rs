@@ -88,8 +88,8 @@ impl Merge {
         Player { code: shared.map_or(ENDED, |shared| code(&self.runs[run].key, shared)), run }
     }
 
-    /// Returns the winner and the loser. If their codes differ, that of the loser also holds
-    /// against the winner.
+    /// Returns the winner and the loser. If their codes differ, the loser's code is also valid
+    /// relative to the winner.
     #[inline]
     fn play(&self, a: Player, b: Player) -> (Player, Player) {
         if a.code == b.code && a.code != ENDED {
@@ -111,7 +111,7 @@ impl Merge {
 
 /// The code of `key` against a key that is not greater and has the same first `shared` bytes. From
 /// the highest bit: the inverted number of the column (29 bits, since a key is shorter than 2 GiB),
-/// its bytes (32), and how many they are (3).
+/// its bytes (32), and their count (3).
 #[inline]
 fn code(key: &[u8], shared: usize) -> u64 {
     if shared == key.len() {

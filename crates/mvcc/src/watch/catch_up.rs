@@ -1,6 +1,6 @@
 //! Syncs unsynced watchers from the store, one pass at a time.
 //!
-//! Most of them do so in a [sweep](super::sweep). Those that a sweep cannot serve wait in the
+//! Most of them catch up in a [sweep](super::sweep). Those that a sweep cannot serve wait in the
 //! *queue*: watchers whose stream was full, and those of a record with very many watchers. The
 //! queue serves some of them at a time, and returns a watcher to a sweep when a pass finds no event
 //! for it.
@@ -24,12 +24,12 @@ const QUEUE_GROUP: usize = LANES + 1;
 const GROUPS: usize = LANES + 2;
 
 impl Hub {
-    /// Lets some of the watchers that are behind catch up. Call it as long as [`Hub::has_work`]
-    /// says so, and after [`Hub::idle_time`]. Handle new commands and events between the calls.
+    /// Syncs some of the unsynced watchers. Call it as long as [`Hub::has_work`] returns true, and
+    /// after [`Hub::idle_time`]. Handle new commands and events between the calls.
     ///
     /// # Errors
-    /// If the store is corrupted. A watcher that needs the corrupted records has then got
-    /// [`Kind::Damaged`], and the others go on.
+    /// If the store is corrupted. A watcher that needs the corrupted records then receives
+    /// [`Kind::Damaged`], and the others continue.
     pub fn sync(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
         self.tick(now, out);
         if self.needs_users() {

@@ -40,7 +40,7 @@ pub struct Hub {
     /// which that round ends.
     pub(super) cursor: (i64, WatcherKey),
     pub(super) round_end: i64,
-    /// The lane or the part of the queue that has had the last pass.
+    /// The lane or part of the queue that was served last.
     pub(super) group: usize,
     /// The streams that have drained and still have stalled watchers, and the last one whose
     /// watchers have resumed.
@@ -148,7 +148,7 @@ impl Hub {
             Ok((watch_id, keys)) => {
                 self.respond(stream, watch_id, current, Kind::Created, out);
                 let watcher = self.add_watcher(stream, watch_id, keys, current, create);
-                // The permission may have changed since the RPC layer has checked it.
+                // The permission may have changed since the RPC layer checked it.
                 self.end_unless_permitted(watcher, out);
             }
             Err(refusal) => self.respond(stream, NO_WATCHER, current, Kind::Refused(refusal), out),

@@ -9,8 +9,8 @@ use super::{Command, Response, StreamId};
 /// from watch streams.
 const WATCH_BACKLOG_MAX: usize = 10_000;
 
-/// Acknowledgements wake the hub once they are for this many responses or bytes of events, which is
-/// an eighth of a stream's usual allowance. An urgent one wakes it at once.
+/// Acknowledgements wake the hub once they cover this many responses or bytes of events, which is
+/// an eighth of a stream's default window. An urgent one wakes it at once.
 const HELD_RESPONSES_MAX: usize = 128;
 const HELD_BYTES_MAX: usize = 128 << 10;
 
@@ -18,15 +18,15 @@ const HELD_BYTES_MAX: usize = 128 << 10;
 /// bytes get responses. So streams that the client does not read do not block others. Other RPCs do
 /// not count, or a large range would stop the events.
 const UNSENT_SHARED_MAX: usize = 4 << 20;
-/// With more than this, none of them gets a response.
+/// With more unsent bytes than this, no watch stream of the connection gets responses.
 const UNSENT_TOTAL_MAX: usize = 16 << 20;
 
 /// The bytes of encoded responses that a client has not read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unsent {
-    /// Those of one stream.
+    /// The unsent bytes of one stream.
     pub stream: usize,
-    /// Those of all watch streams of its connection.
+    /// The unsent bytes of all watch streams on its connection.
     pub connection: usize,
 }
 
@@ -133,7 +133,7 @@ pub struct Commands {
     unsent: Vec<Command>,
     /// If false, `unsent` has only acknowledgements that can wait for the next tick.
     is_due: bool,
-    /// What these acknowledgements are for.
+    /// The responses and bytes that the delayed acknowledgements cover.
     held_responses: usize,
     held_bytes: usize,
 }
@@ -167,7 +167,7 @@ impl Commands {
         self.is_due
     }
 
-    /// Whether the hub has got all commands.
+    /// Whether all commands have been submitted to the hub.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {

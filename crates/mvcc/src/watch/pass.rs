@@ -157,8 +157,8 @@ impl<'a> Pass<'a> {
         Ok(None)
     }
 
-    /// Adds the next event to the shares of those in `found` that want it. Returns whether one of
-    /// them wants the previous key-value pair, or `None` if none wants the event.
+    /// Assigns the next event to the watchers in `found` that want it. Returns whether one of them
+    /// wants the previous key-value pair, or `None` if none wants the event.
     fn share_next_event(&mut self, kind: EventKind) -> Option<bool> {
         let ScanResult { events, shares, .. } = &mut self.findings;
         let mut wants_prev = None;

@@ -23,8 +23,8 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 /// The streams that wait for progress responses.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// Streams with unanswered progress requests. Each event looks at all of them, so a stream with
-    /// a watcher that is behind stays out until [`Hub::recall_progress`].
+    /// Streams with pending progress requests. Each event looks at all of them, so a stream with an
+    /// unsynced watcher is excluded until [`Hub::recall_progress`].
     asking: BTreeSet<StreamKey>,
     /// When the next progress notifications are due, for each stream whose watchers get some.
     deadlines: BTreeSet<(Duration, StreamKey)>,
@@ -110,8 +110,8 @@ impl Hub {
         if self.has_work() {
             return Duration::ZERO;
         }
-        // The users may have changed since the caller has looked, and no watcher catches up until
-        // the hub has them.
+        // Users and roles may have changed since the caller checked, and no watcher catches up
+        // until the hub has the update.
         if !self.progress.unscheduled.is_empty() || self.needs_users() {
             return WAIT_MIN;
         }

@@ -17,15 +17,15 @@ use crate::Event;
 /// The weight of the responses for which a stream may borrow. Each of its watchers adds
 /// [`RESPONSE_WEIGHT_MAX`], since one change may concern all of them.
 const STREAM_WEIGHT_MAX: usize = 16 << 20;
-/// A response weighs as much as its size, but at most this.
+/// A response's weight is its size, capped at this value.
 const RESPONSE_WEIGHT_MAX: usize = 64 << 10;
 /// The memory of a response in the queues of the hub and of the RPC layer, which grow by doubling.
 const RESPONSE_BYTES: usize = 192;
 /// The memory of a slice of events and of an event, besides the records.
 const SLICE_BYTES: usize = 160;
 const EVENT_BYTES: usize = size_of::<Event>() + 64;
-/// A stream may hold this many times what is free. So a stream that never reads again leaves memory
-/// for others.
+/// A stream may borrow up to this multiple of the pool's free memory, so a stream that is never
+/// read again leaves memory for others.
 const SHARE_FACTOR: usize = 3;
 /// Under memory pressure, the limits of one stream are divided by this.
 const CROWDED_DIVISOR: usize = 32;

@@ -30,7 +30,7 @@ pub(super) struct Stream {
     pub(super) stalled: BTreeSet<(i64, WatcherKey)>,
     /// The position in `stalled` of the last watcher that has resumed.
     pub(super) resumed: (i64, WatcherKey),
-    /// The number of unanswered progress requests.
+    /// The number of pending progress requests.
     pub(super) progress_requests: u32,
     /// The lowest revision that satisfies the pending progress requests.
     pub(super) progress_revision: i64,
@@ -120,8 +120,8 @@ impl Stream {
             && !reserve.has_capacity(&self.unacknowledged.loans, self.watchers.len(), 1)
     }
 
-    /// Whether enough was acknowledged for stalled watchers to resume: half of the allowance, or of
-    /// what it may borrow.
+    /// Whether enough was acknowledged for stalled watchers to resume: half of the stream's window,
+    /// or of what it may borrow.
     pub(super) fn is_drained(&self, options: &Options, reserve: &Reserve) -> bool {
         self.unacknowledged.sizes.len() <= self.responses_max(options) / 2
             && self.unacknowledged.bytes <= reserve.allowance(options) / 2
@@ -137,7 +137,8 @@ impl Stream {
     ) -> usize {
         let events =
             if let Kind::Events { events, .. } = &response.kind { events.len() } else { 0 };
-        // Other responses are sent even to a full stream, so they could take all of the reserve.
+        // Other responses are sent even to a full stream, so they could exhaust the shared memory
+        // pool.
         let borrows = matches!(response.kind, Kind::Events { .. } | Kind::Progress)
             && !self.has_allowance(options, reserve);
         let Unacknowledged { sizes, bytes, first, loans } = &mut self.unacknowledged;

@@ -9,9 +9,9 @@
 //! Watchers are sorted into *lanes* by how far they are behind, and each lane has its own sweeps.
 //! So a watcher waits only for those that are about as far behind as itself.
 //!
-//! After a reconnect, a client creates its watchers one after the other. So that the records are
-//! not read again for each few of them, new watchers wait for a *pause* after a sweep that has read
-//! many records without an event.
+//! After a reconnect, a client creates its watchers one after the other. To avoid rereading the
+//! records for every few watchers, new watchers wait for a *pause* after a sweep that has read many
+//! records without an event.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +30,7 @@ const LANE_FACTOR: i64 = 16;
 
 /// The pause for each record without an event, which is many times as long as reading it takes.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(4);
-/// A sweep with fewer such records is followed by no pause.
+/// No pause follows a sweep with fewer such records.
 const PAUSE_ROWS_MIN: usize = 1024;
 /// The longest pause. In etcd, every watcher that is behind may wait this long.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ pub(super) struct Lanes {
 struct Lane {
     /// The sweep that is in progress, if it has watchers, and the next one.
     sweeps: [Sweep; 2],
-    /// The position of the former in `sweeps`.
+    /// The index of the current sweep in `sweeps`.
     current: u8,
     /// The records without an event that the latest sweep has read.
     unwanted_rows: usize,
@@ -65,8 +65,8 @@ struct Sweep {
     unfragmented: usize,
     /// None of them lacks a revision below this one.
     position: i64,
-    /// They leave from this position on, so that the next sweep begins however fast revisions are
-    /// added.
+    /// Watchers leave the sweep once it reaches this revision, so that a high write rate cannot
+    /// starve the next sweep.
     end: i64,
 }
 
@@ -137,7 +137,7 @@ impl Lanes {
         self.watchers > 0 && self.lanes.iter().any(Lane::is_ready)
     }
 
-    /// When the first pause ends for which watchers wait.
+    /// When the earliest pause with waiting watchers ends.
     pub(super) fn next_pause_end(&self) -> Option<Duration> {
         self.lanes.iter().filter(|lane| lane.has_next()).filter_map(|lane| lane.pause_end).min()
     }

@@ -220,7 +220,8 @@ fn a_large_event_for_the_watchers_of_one_stream_moves_each_a_few_times() {
 #[test]
 fn a_watcher_that_is_a_little_behind_does_not_wait_for_those_far_behind() {
     let mut world = World::with_other_rows(20_000);
-    // One sweep has a watcher with many events, one has a quiet watcher, and the queue has a crowd.
+    // One sweep has a watcher with many events, one has a quiet watcher, and the queue has many
+    // watchers of one key.
     (3..600).for_each(|id| world.watch(id as u64, id, "other", 2));
     world.watch(1, 2, "quiet", 18_000);
     world.sync();

@@ -32,7 +32,7 @@ pub(super) struct Watcher {
     pub(super) state: SyncState,
 }
 
-/// How far a watcher has got; see [`watch`](super).
+/// A watcher's sync state; see [`watch`](super).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SyncState {
     /// In the group of synced watchers, at this position.

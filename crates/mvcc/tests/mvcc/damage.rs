@@ -31,8 +31,8 @@ fn damaged_rows_are_refused() {
     }
 }
 
-/// All writes would wait for a second pass over a large file. Such a pass would meet the pages that
-/// are wiped after the start.
+/// All writes would wait for a second pass over a large file. Such a pass would hit the pages that
+/// the test wipes after startup.
 #[test]
 fn the_first_commit_does_not_read_again_what_the_start_has_read() {
     const PAGE_BYTES: usize = 4096;

@@ -58,8 +58,7 @@ impl MemDisk {
         state.moments.take().unwrap_or_default()
     }
 
-    /// Returns a hash of all names and contents, which practically never is the same for disks that
-    /// differ.
+    /// Returns a hash of all names and contents. Collisions are very unlikely.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();

@@ -12,8 +12,8 @@ pub enum Survival {
     Nothing,
     /// Everything.
     All,
-    /// The first changes of names, up to any point; any of the changes of contents, even without
-    /// earlier ones; and any sectors of a write.
+    /// Any prefix of the directory changes, any subset of the content changes, and any subset of a
+    /// write's sectors.
     Some,
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Appender {
     start: u64,
     /// How many bytes of the blocks are in use. Invariant: the others are zero.
     len: usize,
-    /// How many bytes of the blocks the next write has; 0 if the file lacks none.
+    /// The length of the next write in bytes; 0 if nothing is buffered.
     due: usize,
     /// The bytes of the last appends, back to the last one that was longer than a block.
     short_bytes: usize,
@@ -230,7 +230,7 @@ mod tests {
         std::fs::remove_file(path).expect("a name");
         file.set_len(1 << 20).expect("a length");
         let mut appender = Appender::new(&file, 0).expect("an appender");
-        // No disk has sectors that begin here.
+        // This offset is misaligned for every sector size.
         appender.start = 1;
         for bytes in [b"one", b"two"] {
             appender.append(&file, bytes).expect("an append");

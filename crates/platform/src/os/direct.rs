@@ -56,9 +56,10 @@ fn read_with(
     Ok((!has_device(file)).then_some(CachedRead::Indirect))
 }
 
-/// Whether a failed read says nothing about the disk: it is not aligned, not supported, or lacks
-/// memory. Every other error counts, since Linux passes on the status of the device: a medium error
-/// is ENODATA, for example, and a failed integrity check EILSEQ.
+/// Whether a failed read was rejected, as opposed to a disk failure: it is not aligned, not
+/// supported, or lacks memory. Every other error counts as a disk failure, since Linux passes on
+/// the status of the device: a medium error is ENODATA, for example, and a failed integrity check
+/// EILSEQ.
 fn is_refusal(err: &io::Error) -> bool {
     matches!(err.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOMEM))
 }

@@ -11,8 +11,8 @@ use rustix::io::Errno;
 
 use crate::Inode;
 
-/// The most bytes in one request to read ahead. Linux cuts off a request at the device's limit,
-/// which is seldom lower.
+/// The maximum size of a readahead request. Linux truncates a request at the device's limit, which
+/// is seldom lower.
 const PREFETCH_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) fn set_file_mode(options: &mut OpenOptions, mode: u32) -> &mut OpenOptions {
@@ -74,8 +74,8 @@ fn allocate(file: &File, len: u64) -> Result<(), Errno> {
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len)
 }
 
-/// rustix's `fallocate` would reserve `len` bytes in addition to those that the file has, and cut
-/// off a longer file.
+/// rustix's `fallocate` would reserve `len` bytes in addition to those that the file has, and
+/// truncate a longer file.
 #[cfg(target_os = "macos")]
 fn allocate(file: &File, len: u64) -> Result<(), Errno> {
     use std::os::fd::AsRawFd;

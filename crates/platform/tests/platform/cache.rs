@@ -1,5 +1,4 @@
-//! Linux's cache gives up the pages that it is told to, and readers that use it see the appends
-//! that bypass it.
+//! Tests page cache eviction on Linux, and that buffered reads see direct I/O appends.
 #![cfg(target_os = "linux")]
 #![expect(unsafe_code, reason = "the maps themselves are read, and a filter is installed")]
 

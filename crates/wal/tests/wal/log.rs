@@ -125,7 +125,8 @@ fn a_log_that_begins_with_a_received_snapshot() {
     let (_, replay) = open_at(&disk, &snapshot(3, 1000)).expect("opened");
     assert_eq!(replay.entries.len(), 20);
 
-    // Read from the beginning, the WAL has a gap, for which no thousand entries are allocated.
+    // Read from the beginning, the WAL has a gap. Replay must not allocate a thousand entries for
+    // it.
     let err = open_at(&disk, &SnapshotRecord::default()).expect_err("refused");
     assert!(
         matches!(err, Error::Corrupt { reason: Reason::Gap { index: 1001, expected: 1 }, .. }),

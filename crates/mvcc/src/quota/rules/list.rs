@@ -51,8 +51,8 @@ fn check_line(line: &str) -> Result<(), RulesError> {
     Ok(())
 }
 
-/// Whether the text after a comma may continue a comment. A list that a program has joined has no
-/// space there.
+/// Whether the text after a comma may continue a comment. A machine-generated list has no space
+/// there.
 fn may_be_prose(entry: &str) -> bool {
     entry.starts_with(char::is_whitespace) || parse_rule(entry).is_err()
 }
@@ -79,7 +79,8 @@ fn has_amount(text: &str) -> bool {
     text.split_whitespace().any(|word| word.contains('=') && is_limit(word))
 }
 
-/// The limit in whose number the comma between these entries may stand, such as `keys=1,000`.
+/// The limit, such as `keys=1,000`, in which the comma between these entries may be a thousands
+/// separator.
 fn split_number(before: &str, after: &str) -> Option<String> {
     let is_digit = |c: char| c.is_ascii_digit();
     let last = before.split_whitespace().next_back().filter(|word| word.ends_with(is_digit))?;

@@ -26,7 +26,7 @@ fn truncated_netlink_data_ends_the_list() {
     assert_eq!(attributes(&[0, 0, 4, 0], 0), []);
 }
 
-/// Checks that the kernel answers, whatever routes this machine has.
+/// Checks that the kernel responds, whatever routes this machine has.
 #[test]
 fn the_kernel_is_asked() {
     let routes = dump(RTM_GETROUTE, RTM_NEWROUTE).expect("an answer");
