@@ -115,8 +115,8 @@ impl<D: Disk> Clearance<D> {
         })
     }
 
-    /// The member's ID, and the member list of a running peer that was restored from the same
-    /// backup and has advanced since. `None` if there is no such peer, or if another one runs on
+    /// The member's ID, and the member list of a running peer whose data includes this member's
+    /// restored backup and later writes. `None` if there is no such peer, or if another one runs on
     /// any backup.
     fn overtaken_in<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
         let holdings = self.holdings.as_ref().filter(|it| it.is_restored())?;
