@@ -46,7 +46,7 @@ pub enum Next {
     Pending,
     /// A message.
     Message(Bytes),
-    /// The end of the call, which is then forgotten.
+    /// The end of the call, after which its state is dropped.
     End(End),
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Call {
     kind: Kind,
     length_max: usize,
     assembly: Assembly,
-    /// Complete messages that were not taken yet.
+    /// Complete messages that the caller has not consumed yet.
     messages: VecDeque<Bytes>,
     /// Invariant: the memory that `messages` take, including that of empty ones.
     untaken: usize,

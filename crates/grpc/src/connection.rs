@@ -12,8 +12,8 @@ use crate::call::{Call, End, Kind, Next};
 use crate::pacer::{self, Pacer};
 use crate::status;
 
-/// How many bytes of complete messages may wait to be taken from a call. Above that, its
-/// flow-control window is no longer refilled, so that the server stops sending.
+/// The maximum bytes of complete, unconsumed messages per call. Above this, its flow-control window
+/// is no longer refilled, so that the server stops sending.
 pub const UNTAKEN_MAX: usize = 1 << 20;
 
 /// The headers that gRPC servers require.
@@ -24,8 +24,8 @@ pub const REQUIRED_FIELDS: [Field<'static>; 2] =
 /// has read them.
 const FIRST_WINDOW_BYTES: u32 = 4 << 20;
 
-/// The window of a call that has used up its first one, and whose owner keeps up. One window
-/// arrives in each round trip, and grpc-go's grows to this size.
+/// The window of a call that has exhausted its initial window, and whose consumer keeps up.
+/// Throughput is limited to one window per RTT; grpc-go's window grows to the same size.
 const WIDE_WINDOW_BYTES: u32 = 16 << 20;
 
 /// The connection-level window. Up to three unread streams cannot block the others.
@@ -37,11 +37,11 @@ const HEADER_LIST_MAX: u32 = 1 << 20;
 /// Messages up to this size are copied into the output, larger ones are not.
 const COPIED_MAX: usize = 16 << 10;
 
-/// After this many calls, a connection asks to be replaced. They take three quarters of its stream
-/// IDs, as in grpc-go, so no call finds the IDs used up.
+/// After this many calls, a connection should be replaced. As in grpc-go, this is three quarters of
+/// the stream ID space, so no call runs out of IDs.
 const CALLS_MAX: u32 = 3 << 28;
 
-/// Identifies a call, by the number of its stream.
+/// Identifies a call by its stream ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(StreamId);
 
@@ -76,9 +76,9 @@ impl Connection {
         Self::with(authority, FIRST_WINDOW_BYTES, None)
     }
 
-    /// As [`Self::new`], but only a few large responses of unary calls arrive at a time, and 64 KiB
-    /// of each other one. That costs a larger response one more round trip, and a stream begins
-    /// with only 64 KiB in each.
+    /// Like [`Self::new`], but only a few large unary responses are received at a time; the others
+    /// are paused after 64 KiB. This costs a larger response one extra RTT, and initially limits a
+    /// stream to 64 KiB per RTT.
     pub fn paced(authority: &str) -> Self {
         Self::with(authority, pacer::WINDOW_BYTES, Some(Pacer::default()))
     }
@@ -212,8 +212,7 @@ impl Connection {
     }
 
     /// Processes `input` until something happens to a call, and returns that call. Returns `None`
-    /// once all input is used up. `now_ms` may count from any origin; it is for the limits on
-    /// floods of frames.
+    /// once all input is used up. `now_ms` may count from any origin; it drives flood protection.
     ///
     /// # Errors
     /// If the server violated the protocol. Write the output, call [`Self::close`], and close the

@@ -12,11 +12,11 @@ use http2::{Account, Client, StreamId};
 /// The bytes of a response that arrive without waiting.
 pub(crate) const WINDOW_BYTES: u32 = 65_535;
 
-/// No further large response begins while so many bytes are arriving. This keeps the connection's
-/// window filled.
+/// No further large response is admitted while this many bytes are in flight. This is enough to
+/// keep the connection's window full.
 const ARRIVING_BYTES_MAX: usize = 64 << 20;
 
-/// The most that one response counts, so that a huge one does not hold up all others.
+/// The maximum charge for one response, so that a huge one does not block all others.
 const COUNTED_BYTES_MAX: usize = ARRIVING_BYTES_MAX / 4;
 
 /// The large responses of a connection, each with its counted bytes.
@@ -49,7 +49,7 @@ impl Pacer {
         self.open_windows(http2);
     }
 
-    /// Lets the responses of the oldest calls arrive.
+    /// Opens the flow-control windows of the oldest waiting calls.
     fn open_windows(&mut self, http2: &mut Client) {
         while self.arriving_bytes < ARRIVING_BYTES_MAX
             && let Some((stream, bytes)) = self.waiting.pop_first()

@@ -19,5 +19,5 @@ pub use sketch::Sketch;
 pub use slowest::Slowest;
 pub use window::{Summary, Window};
 
-/// How many names or requests a ranking has at most.
+/// The maximum number of names or requests in a ranking.
 pub const RANKS_MAX: usize = 20;

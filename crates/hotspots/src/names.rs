@@ -1,6 +1,6 @@
 //! The names under which requests are counted.
 
-/// Names are told apart by this many bytes, and by whether they are longer.
+/// Names are distinguished only by this many leading bytes, and by whether they are longer.
 pub const NAME_BYTES_MAX: usize = 256;
 
 /// Truncates a name after one byte more than [`NAME_BYTES_MAX`], so that a reader can tell that it

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// Up to this many requests a second, all are counted.
 const EXACT_RATE: f64 = 500.0;
-/// The most samples a second. A minute of these is just enough to rank the ten busiest of a million
-/// keys reliably.
+/// The maximum number of samples per second. A minute of these is just enough to rank the ten
+/// busiest of a million keys reliably.
 const SAMPLE_RATE_MAX: f64 = 3600.0;
 /// The rate is measured again after this time, or after this many samples.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -39,7 +39,7 @@ pub struct Sampler {
     left: u64,
     /// The mean distance between two samples.
     interval: u64,
-    /// The requests since `period_begin`, as far as the samples tell.
+    /// The estimated number of requests since `period_begin`.
     requests: u64,
     period_begin: Duration,
     random: fastrand::Rng,
@@ -62,8 +62,8 @@ impl Sampler {
         is_skipped
     }
 
-    /// Decides about one request. If it is to be counted, returns how many requests it stands for.
-    /// Only then is `now` called.
+    /// Decides whether to sample a request, and if so returns its weight (the number of requests it
+    /// represents). `now` is called only for samples.
     #[inline]
     pub fn sample(&mut self, now: impl FnOnce() -> Duration) -> Option<u64> {
         self.left -= 1;
@@ -79,8 +79,8 @@ impl Sampler {
         weight
     }
 
-    /// Follows the rate of requests. Call it about once a second, so that all requests are counted
-    /// again after a burst.
+    /// Adapts the sampling interval to the request rate. Call it about once a second, so that all
+    /// requests are counted again after a burst.
     pub fn adapt(&mut self, now: Duration) {
         let elapsed = now.saturating_sub(self.period_begin);
         if elapsed < PERIOD && self.requests < PERIOD_SAMPLES * self.interval {

@@ -12,11 +12,11 @@ use crate::{Load, Measure, RANKS_MAX};
 
 /// When a sketch has this many names, it drops the least busy ones.
 const NAMES_MAX: usize = 1024;
-/// How many names stay then, for each measure.
+/// The number of names per measure that survive an eviction.
 const KEPT: usize = 128;
 
-/// Adds up loads by name. A name that is dropped and returns begins again at zero, so a sum is
-/// never too high, and a name that stays among the busiest loses nothing.
+/// Accumulates load by name. An evicted name restarts from zero, so the sketch never overestimates,
+/// and a name that stays among the busiest is counted in full.
 #[derive(Clone, Debug, Default)]
 pub struct Sketch {
     /// All names, one after another. An allocation for each would scatter the short-lived
@@ -53,7 +53,7 @@ impl Sketch {
         other.iter().for_each(|(name, load)| self.add_exactly(name, load));
     }
 
-    /// Frees the memory that is not needed once no more is added.
+    /// Releases spare memory once the sketch is complete.
     pub(crate) fn finish(&mut self) {
         self.shrink();
         self.names.shrink_to_fit();

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::RANKS_MAX;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Each slice of this length has a ranking of its own, so that there are successors when old
-/// requests drop out.
+/// Each time slice of this length has its own ranking, so that runners-up are available when old
+/// requests expire.
 const SLICE_SECONDS: u64 = 300;
 
 /// Keeps descriptions of the slowest requests.
@@ -31,7 +31,7 @@ impl<T> Default for Slowest<T> {
 }
 
 impl<T> Slowest<T> {
-    /// Only a request that takes longer than this has a place at `now`.
+    /// The latency that a request must exceed to be ranked at `now`.
     #[must_use]
     pub fn threshold(&self, now: Duration) -> Duration {
         self.displaced(now).map_or(Duration::ZERO, |index| self.requests[index].took)

@@ -15,7 +15,7 @@ const SLICES: u64 = 12;
 /// cache.
 const BATCH_SAMPLES: usize = 1024;
 
-/// The load of some time, in total and by name.
+/// The load over a period, in total and by name.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     /// The load of all requests.

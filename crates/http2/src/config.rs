@@ -3,7 +3,8 @@
 #[derive(Clone, Debug)]
 pub struct Config {
     /// How long a server waits, in milliseconds, for the end of a request that it has already
-    /// answered, before it resets the stream. What arrives in this time is checked and dropped.
+    /// responded to, before it resets the stream. Data that arrives meanwhile is validated and
+    /// discarded.
     pub linger_ms: u64,
     /// Streams that a client may have open at a time; `u32::MAX` (etcd's default) is not announced.
     pub max_concurrent_streams: u32,

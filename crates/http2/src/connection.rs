@@ -91,7 +91,7 @@ pub(crate) trait Half: Debug + Sized {
     /// Called when a stream was closed and removed.
     fn on_stream_closed(connection: &mut Connection<Self>);
 
-    /// How a stream ended that is no longer open.
+    /// How a closed stream ended.
     fn how_ended(connection: &Connection<Self>, id: u32) -> Ended;
 
     /// Handles the acknowledgement of a PING; true if this half had sent the PING for itself.
@@ -373,7 +373,8 @@ impl<H: Half> Connection<H> {
         Ok(())
     }
 
-    /// Whether the stream is answered and stays open only to check the rest of the request.
+    /// Whether the response is complete, and the stream stays open only to validate the rest of the
+    /// request.
     pub(crate) fn lingers(&self, id: u32) -> bool {
         self.streams.get(id).is_some_and(|stream| stream.lingers)
     }

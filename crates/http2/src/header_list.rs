@@ -146,7 +146,7 @@ pub(crate) fn fault_of_head(
     announced: Option<u64>,
 ) -> Option<ErrorCode> {
     match validity {
-        // grpc-go answers a list above its limit with this code.
+        // grpc-go rejects an oversized header list with this code.
         Err(Unusable::TooLarge) => Some(ErrorCode::FRAME_SIZE_ERROR),
         Err(Unusable::Malformed) => Some(ErrorCode::PROTOCOL_ERROR),
         Ok(()) if end && announced.is_some_and(|length| length > 0) => {

@@ -60,7 +60,7 @@
 //! modules `server` and `client` contain the differences: who opens streams, how headers are
 //! handled, when a stream is closed, and how a connection ends.
 //!
-//! A client [opens](Client::open) streams instead of answering them. Headers that equal the
+//! A client [opens](Client::open) streams instead of accepting them. Headers that equal the
 //! previous request's are not encoded again; the block, a few bytes, is copied. A server that sends
 //! GOAWAY or refuses a stream says which requests it has not processed, and [`Client::is_unsent`]
 //! says which were never sent. Both kinds can be retried elsewhere.

@@ -15,7 +15,8 @@ use crate::{
 
 /// Payload of the PING of a graceful drain, which identifies its acknowledgement.
 const DRAIN_PING: [u8; 8] = *b"drain\0\0\0";
-/// Number of answered requests that may still be unfinished; one more resets the oldest.
+/// The maximum number of lingering streams (response complete, request unfinished). Beyond it, the
+/// oldest is reset.
 const LINGERING_MAX: usize = 64;
 const LAST_STREAM_ANY: u32 = (1 << 31) - 1;
 
@@ -107,8 +108,8 @@ impl Connection<ServerHalf> {
         }
     }
 
-    /// Resets answered requests that are still unfinished, oldest first, while `is_due` returns
-    /// true for the deadline of the oldest and their number.
+    /// Resets lingering streams, oldest first, while `is_due` returns true for the oldest deadline
+    /// and the number of such streams.
     fn end_lingering(&mut self, is_due: impl Fn(u64, usize) -> bool) {
         while let Some(&(deadline, id)) = self.half.lingering.front()
             && is_due(deadline, self.half.lingering.len())

@@ -28,8 +28,8 @@ pub(crate) struct Stream {
     pub(crate) head_received: bool,
     /// This side's headers are sent.
     pub(crate) head_sent: bool,
-    /// The request is completely answered but not complete itself; the rest of it is checked and
-    /// dropped.
+    /// The response is complete but the request is not; the rest of the request is validated and
+    /// discarded.
     pub(crate) lingers: bool,
     /// Received data is returned to the peer's window only by [`crate::Connection::release`].
     pub(crate) held: bool,
@@ -344,7 +344,7 @@ impl Streams {
         }
     }
 
-    /// Lets a stream wait for its quantum if it has data, has a window, and does not wait yet.
+    /// Schedules a stream if it has data and send window, and is not scheduled yet.
     pub(crate) fn wake(&mut self, slot: Slot) {
         let stream = self.at(slot);
         if stream.can_send() && !stream.ready {

@@ -233,7 +233,7 @@ impl Metrics {
         self.server_quota_backend_bytes.set(quota_bytes);
     }
 
-    /// Adds the metrics of another part of the member to these.
+    /// Registers the collectors of another component.
     ///
     /// # Panics
     /// If a metric of that name is registered.

@@ -7,7 +7,7 @@ use prometheus::proto::MetricFamily;
 use crate::family::About;
 use crate::go;
 
-/// Collects the metrics of this process. It asks the system at every scrape.
+/// Collects the metrics of this process. It queries the OS at every scrape.
 #[derive(Debug)]
 pub struct ProcessCollector {
     descs: Vec<Desc>,
@@ -66,7 +66,7 @@ impl prometheus::core::Collector for ProcessCollector {
         let usage = Usage::read();
         let resources = Resources::read();
         let limits = Limits::read();
-        // Without a limit Go shows the largest number.
+        // Go reports an unlimited resource as the maximum value.
         let limit = |limit: Option<u64>| limit.unwrap_or(u64::MAX) as f64;
         let value = |fact| match fact {
             Fact::CpuSeconds => usage.cpu_seconds,

@@ -14,7 +14,7 @@ const NAMESPACE: &str = "etcd_server_prefix_quota_";
 /// The byte budget of per-prefix series in a scrape. Tenants choose the prefix names, and our tools
 /// read responses of up to 16 MiB.
 const PAGE_BYTES_MAX: usize = 8 << 20;
-/// The most bytes of a line besides its prefix.
+/// The maximum length of a line in bytes, excluding the key prefix.
 const LINE_BYTES: usize = 90;
 /// A prefix with a longer label gets only the budget that the others leave.
 const SHORT_LABEL_BYTES_MAX: usize = 256;
@@ -24,13 +24,13 @@ const SHORT_LABEL_BYTES_MAX: usize = 256;
 pub struct Quotas {
     /// The same on members with the same rules.
     pub rules_checksum: u32,
-    /// Whether the member still counts stored keys, so that the figures may be too low.
+    /// Whether the prefix scan is still in progress, so usage may be under-reported.
     pub counting: bool,
     /// [`Quotas::read`] puts the fullest first.
     pub prefixes: Vec<PrefixQuota>,
 }
 
-/// What one prefix uses, beside its limits.
+/// The usage and limits of one prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct PrefixQuota {
     /// The prefix as it is written in a rule.

@@ -98,16 +98,16 @@ impl Readings {
         current.filter_map(move |(series, _)| series.label(label))
     }
 
-    /// Whether the member is quorate. It reports etcd's version, but names its compiler where etcd
-    /// names that of Go.
+    /// Whether the member runs quorate, which reports etcd's version, but its own compiler in place
+    /// of the Go version.
     #[must_use]
     pub fn is_quorate(&self) -> Option<bool> {
         let compiler = self.texts("etcd_server_go_version", "server_go_version").next()?;
         Some(compiler.starts_with("rust"))
     }
 
-    /// How much the sum of a counter has grown each second since `before`, which was read `elapsed`
-    /// earlier. `None` if it has fallen, because the member has restarted.
+    /// The per-second rate of a counter, summed over its series, since `before`, which was scraped
+    /// `elapsed` earlier. `None` if a restart has reset the counter.
     #[must_use]
     pub fn rate(&self, name: &str, before: &Self, elapsed: Duration) -> Option<f64> {
         let increase = self.sum(name)? - before.sum(name).unwrap_or_default();

@@ -18,7 +18,7 @@ pub struct ScrubMetrics {
     pub reads_cache: IntGauge,
     /// The bytes that the scrub has read.
     pub read_bytes: IntCounter,
-    /// When the last complete pass has ended, in seconds since the Unix epoch.
+    /// When the last complete pass finished, in seconds since the Unix epoch.
     pub last_pass: IntGauge,
 }
 

@@ -11,7 +11,7 @@ use tracing::{info, warn};
 
 use crate::flags;
 
-/// How long an endpoint has to show its certificate.
+/// The timeout for validating an endpoint's certificate.
 const VALIDATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the usable endpoints of the domain; none without the flag. DNS responses can be forged,

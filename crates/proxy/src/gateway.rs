@@ -173,7 +173,8 @@ impl Gateway {
             if let Ok(ended) = timeout(HEAD_START, attempts.join_next()).await
                 && let Ok(Some(member)) = ended?
             {
-                // The slower attempts go on, and show whether their members work.
+                // The slower attempts continue in the background, and update the health of their
+                // endpoints.
                 attempts.detach_all();
                 return Some(member);
             }
@@ -183,7 +184,7 @@ impl Gateway {
     async fn retry_inactive(self: Rc<Self>, delay: Duration) {
         loop {
             tokio::time::sleep(delay).await;
-            // An attempt is still in flight at a slow one.
+            // A slow endpoint still has an attempt in flight.
             let is_due = |remote: &&Rc<Remote>| !remote.is_active.get() && !remote.is_slow.get();
             for remote in self.remotes.iter().filter(is_due) {
                 spawn_local(Rc::clone(remote).retry());
@@ -195,8 +196,8 @@ impl Gateway {
 /// Chooses among the active endpoints of the best priority: by weight, or round robin if they have
 /// none. Slow ones come after the others.
 ///
-/// DIFF(etcd): if none is active, the inactive ones are tried. etcd turns clients away until
-/// `--retry-delay` is over.
+/// DIFF(etcd): if none is active, the inactive ones are tried. etcd rejects clients until
+/// `--retry-delay` has elapsed.
 fn pick<R: Deref<Target = Remote>>(remotes: &[R], number: usize) -> Option<&R> {
     let rank = |remote: &R| (!remote.is_active.get(), remote.is_slow.get(), remote.priority);
     let best = remotes.iter().map(rank).min()?;

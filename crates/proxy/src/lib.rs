@@ -21,7 +21,7 @@ use tracing::Level;
 
 use flags::Mode;
 
-/// Runs a proxy until a signal ends it. `arguments` begin with `grpc-proxy` or `gateway`.
+/// Runs a proxy until a signal terminates it. `arguments` begin with `grpc-proxy` or `gateway`.
 /// `background` runs on the proxy's thread meanwhile.
 pub fn main(arguments: &[String], background: impl Future<Output = ()> + 'static) -> ExitCode {
     match flags::interpret(arguments) {

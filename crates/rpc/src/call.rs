@@ -83,7 +83,7 @@ impl CallInfo {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
 
-    /// When the call times out if it begins to wait for another part of the member now.
+    /// The deadline for a wait on another component that starts now.
     #[inline]
     pub(crate) fn wait_deadline(&self, limits: &Limits, now: Instant) -> Instant {
         let timeout = now + limits.request_timeout();

@@ -11,9 +11,9 @@ use settings::{DEFAULT_QUOTA_BYTES, ExtraSettings, table};
 pub struct Limits {
     /// `--max-request-bytes`: the largest encoded `InternalRaftRequest`.
     pub max_request_bytes: usize,
-    /// `--max-txn-ops`: the most operations in a transaction.
+    /// `--max-txn-ops`: the maximum number of operations in a transaction.
     pub max_txn_ops: usize,
-    /// `--max-concurrent-streams`: the most open streams on one connection.
+    /// `--max-concurrent-streams`: the maximum number of open streams on one connection.
     pub max_concurrent_streams: u32,
     /// `--grpc-keepalive-min-time`: a client that sends PINGs more often than this is disconnected.
     pub keepalive_min_time: Duration,
@@ -29,20 +29,20 @@ pub struct Limits {
     /// How long a client may take to send the headers of an HTTP/1 request; etcd's
     /// `ReadHeaderTimeout`.
     pub header_timeout: Duration,
-    /// The most open calls on all connections of the member. Beyond it, a connection may not open
-    /// more calls than its fair share.
+    /// The maximum number of open calls across all connections of the member. Beyond it, a
+    /// connection may not open more calls than its fair share.
     pub calls_max: usize,
-    /// The most bytes of incomplete requests on all connections of the member. Beyond it, the
-    /// oldest of them are ended.
+    /// The maximum bytes of incomplete requests across all connections. Beyond it, the oldest are
+    /// aborted.
     pub incomplete_bytes_max: usize,
-    /// The most bytes of unwritten responses on all connections of the member. Beyond it, a client
-    /// for which more than its fair share waits gets no further responses, and is disconnected if
-    /// it reads nothing for [`Limits::stall_timeout`].
+    /// The maximum bytes of unwritten responses across all connections. Beyond it, a client that
+    /// exceeds its fair share gets no further responses, and is disconnected if it reads nothing
+    /// for [`Limits::stall_timeout`].
     pub unwritten_bytes_max: usize,
-    /// The most bytes of changes that wait in the queue or for their outcome, and as many of
-    /// waiting reads. Further ones are refused.
+    /// The maximum bytes of queued and in-flight proposals. The same limit applies separately to
+    /// pending reads. Further requests are rejected.
     pub proposal_bytes_max: usize,
-    /// How long a client may read none of its responses when memory for them is short.
+    /// The timeout for a client that has stopped reading its responses, under memory pressure.
     pub stall_timeout: Duration,
     /// `--warning-unary-request-duration`: a slower unary call is logged.
     pub warning_unary_request_duration: Duration,
@@ -56,9 +56,9 @@ pub struct Limits {
     pub quota_bytes: i64,
     /// `--election-timeout`: how long a follower waits for the leader before it starts an election.
     pub election_timeout: Duration,
-    /// The time that a request may need for the disks.
+    /// The allowance for disk I/O in the request timeout.
     pub disk_timeout: Duration,
-    /// `--strict-reconfig-check`: refuse changes of members that would cost the quorum.
+    /// `--strict-reconfig-check`: reject membership changes that would cause quorum loss.
     pub strict_reconfig_check: bool,
     /// `--cors`: origins whose scripts may send HTTP requests. An empty list or `*` allows all.
     pub cors: Vec<String>,
@@ -92,13 +92,13 @@ impl Limits {
         self.max_request_bytes.saturating_add(GRPC_OVERHEAD_BYTES)
     }
 
-    /// How long a request may wait for consensus: the time for the disks and for two elections.
+    /// How long a request may wait for consensus: the disk timeout plus two election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
         self.time_limits().request()
     }
 
-    /// How long the member waits for other members and for disks.
+    /// The timeouts for peers and disk I/O.
     pub(crate) fn time_limits(&self) -> TimeLimits {
         TimeLimits::new(self.election_timeout).with_disk(self.disk_timeout)
     }

@@ -29,8 +29,8 @@ pub(crate) struct Frame {
     is_borrowed: bool,
     /// The result of the range, if this is the response to one.
     pub(crate) found: RangeCounts,
-    /// How long the reactor has read the store for this response, which the time of the iteration
-    /// does not show.
+    /// The time spent reading the store for this response, which the iteration's timestamp does not
+    /// include.
     pub(crate) took: Duration,
     /// The revision, if this is the response to a put. The access log need not decode the header
     /// for it.
@@ -51,7 +51,7 @@ pub(crate) struct RangeCounts {
 /// Headroom for the frame's prefix, for the tag and the length of the header, and for the longest
 /// header.
 const FRONT_BYTES: usize = PREFIX_BYTES + 2 + 4 * 11;
-/// A frame without long rows is copied to the output if it is shorter than this.
+/// A frame without large key-value pairs is copied to the output if it is shorter than this.
 const LARGE: usize = 32 << 10;
 /// Key-value pairs are collected in buffers of this size. One buffer for all would be copied
 /// whenever it grows, and the allocator may make other threads wait meanwhile.
@@ -231,8 +231,8 @@ impl Frame {
         self.is_borrowed
     }
 
-    /// Gives back memory that was lent for a response and not sent, because the call has ended or
-    /// the response was too large.
+    /// Releases memory that was borrowed for an unsent response, because the RPC has ended or the
+    /// response was too large.
     pub(crate) fn give_back(&mut self) {
         if self.is_borrowed {
             self.clear();
@@ -349,7 +349,7 @@ mod tests {
         assert!(frame.is_borrowed() && frame.small().is_none());
         frame.give_back();
         assert_eq!((frame.is_borrowed(), frame.len()), (false, 0));
-        // A row that was not lent stays in the frame.
+        // A key-value pair that is not borrowed stays in the frame.
         frame.begin();
         frame.row(2, &Row::Memory(&row));
         frame.finish(&ResponseHeader::default()).expect("small");

@@ -7,9 +7,9 @@
 //!                                                                    +-> hot spots, access log (`activity`)
 //! ```
 //!
-//! A call and a request are not the same: a stream has many requests, a call may be refused before
-//! its request arrives, and a write goes on when its call is cancelled. So `calls` has the reports
-//! of owners, and `requests` those of handlers.
+//! Calls and requests have different lifetimes: a stream has many requests, a call may be rejected
+//! before its request arrives, and a write continues after its call is cancelled. So call owners
+//! report through `calls`, and handlers through `requests`.
 
 pub(crate) mod activity;
 mod calls;
@@ -61,8 +61,7 @@ pub(crate) struct Observer {
     versions: Versions,
     durations: Durations,
     traces: Traces,
-    /// A request that takes no longer is of no interest to `slow_requests` and `slow_steps`, except
-    /// at the debug level.
+    /// `slow_requests` and `slow_steps` ignore requests up to this latency, except at debug level.
     quick: Duration,
     slow_requests: SlowRequests,
     slow_steps: SlowSteps,
@@ -101,7 +100,7 @@ impl Observer {
         self.now = now;
     }
 
-    /// Follows a change of the settings.
+    /// Applies changed settings.
     pub(crate) fn set_limits(&mut self, limits: Arc<Limits>) {
         self.quick = quick(&limits);
         self.limits = limits;
@@ -129,8 +128,8 @@ impl Observer {
         }
     }
 
-    /// Drops what is known of requests whose calls were gone when they ended. Must be called at the
-    /// end of an event loop iteration, unless calls have failed that do not know it yet.
+    /// Drops the state of finished requests whose calls had already ended. Must be called at the
+    /// end of an event loop iteration, unless failures are still to be delivered to their calls.
     #[inline]
     pub(crate) fn forget_ended_requests(&mut self) {
         self.slow_requests.clear();
@@ -145,7 +144,7 @@ impl Observer {
         }
     }
 
-    /// Logs all writes whose outcome is still unknown, because this reactor ends.
+    /// Logs all writes whose outcome is still unknown, because this reactor is shutting down.
     pub(crate) fn close(&mut self) {
         if let Some(logger) = &mut self.activity.logger {
             logger.close(self.now);
@@ -158,14 +157,14 @@ impl Observer {
         self.now.saturating_duration_since(call.begun)
     }
 
-    /// Whether a request that took so long may get a line in the log.
+    /// Whether a request with this latency may be logged.
     #[inline]
     fn is_notable(&self, took: Duration) -> bool {
         took > self.quick || tracing::enabled!(tracing::Level::DEBUG)
     }
 }
 
-/// The least of the times above which something is kept or logged about a request.
+/// The lowest latency threshold above which a request is recorded or logged.
 fn quick(limits: &Limits) -> Duration {
     LONG_STEP.min(limits.warning_apply_duration).min(limits.warning_unary_request_duration)
 }

@@ -1,4 +1,4 @@
-//! Compresses and decompresses messages, each by itself.
+//! Per-message gzip compression and decompression.
 
 use std::io::{self, Read as _, Write as _};
 

@@ -14,14 +14,14 @@ use super::metadata;
 pub struct Head {
     /// The requested method.
     pub rpc: Rpc,
-    /// How long the client waits.
+    /// The client's timeout.
     pub timeout: Option<Duration>,
     /// Whether the call must fail when there is no leader.
     pub requires_leader: bool,
     /// Whether `content-type` was `application/grpc+proto`, which the response repeats.
     pub proto_subtype: bool,
-    /// Whether the request names gzip. Then its messages may be compressed, and those of the
-    /// response are.
+    /// Whether the request specifies gzip encoding. If so, its messages may be compressed, and
+    /// responses are compressed.
     pub allows_gzip: bool,
 }
 
@@ -67,7 +67,7 @@ const REFLECTION_ALPHA: &[u8] = b"/grpc.reflection.v1alpha.ServerReflection/Serv
 /// service.
 ///
 /// # Errors
-/// The response to a request that must not become a call.
+/// The response with which the request is rejected.
 #[inline]
 pub fn accept(head: &HeaderList, is_served: impl Fn(Rpc) -> bool) -> Result<Head, Refusal> {
     let hosts = head.fields().filter(|(name, ..)| *name == Name::Host).count();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// How many PINGs that come too early are tolerated.
 const STRIKES_MAX: u32 = 2;
-/// The least time between two PINGs of a client without open calls.
+/// The minimum interval between PINGs from a client without open calls.
 const IDLE_PING_MIN: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// How often a client may send PINGs, and when the server sends one itself.
@@ -19,7 +19,7 @@ pub struct KeepalivePolicy {
     pub timeout: Duration,
 }
 
-/// Remembers when the client was last heard, and how often its PINGs came too early. `Time` is a
+/// Tracks when the client was last active, and how often its PINGs came too early. `Time` is a
 /// reading of the caller's monotonic clock.
 #[derive(Debug)]
 pub struct Keepalive<Time> {

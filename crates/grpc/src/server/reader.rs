@@ -22,7 +22,7 @@ pub struct MessageReader {
     partial: Vec<u8>,
     /// Whether the frame in `partial` was returned already.
     is_returned: bool,
-    /// Whether messages may be compressed, because the request names gzip.
+    /// Whether messages may be compressed, because the request specifies gzip encoding.
     allows_gzip: bool,
     /// The last message that was decompressed.
     inflated: Vec<u8>,
@@ -61,7 +61,7 @@ impl MessageReader {
                     .map(Some);
             }
         }
-        // A stream that waits must not keep its last message, which no limit counts.
+        // An idle stream must not retain its last message, because no memory limit accounts for it.
         if self.allows_gzip {
             self.inflated = Vec::new();
         }
@@ -148,8 +148,8 @@ pub fn missing_request(kind: Kind) -> Status {
     }
 }
 
-/// Checks the end of a body, whose last `unread` bytes are no complete frame. As in grpc-go, a part
-/// of a prefix is ignored.
+/// Checks the end of a body whose last `unread` bytes do not form a complete frame. As in grpc-go,
+/// a partial prefix is ignored.
 ///
 /// # Errors
 /// The status of a call whose body ends in the middle of a message.

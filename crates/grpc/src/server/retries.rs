@@ -40,7 +40,7 @@ pub fn may_write(rpc: Rpc) -> bool {
 }
 
 /// The error for a call whose deadline has passed, if the server does not know how far the call has
-/// come.
+/// progressed.
 ///
 /// The client may still be waiting, because its clock is slower or it has rounded the timeout down.
 /// So a write must not get a [context error](is_context_error).

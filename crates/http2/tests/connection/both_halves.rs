@@ -75,8 +75,8 @@ fn any_scene() -> impl Strategy<Value = Scene> {
     let drain = prop::option::weighted(0.3, 0usize..60);
     (vec(call, 1..14), any_config(), any_config(), cuts, drain).prop_map(
         |(mut calls, client, server, cuts, drain)| {
-            // With a window of a few bytes, every few bytes are a frame, and each small cut takes a
-            // turn. So the bodies are kept short.
+            // With a window of a few bytes, every few bytes are a frame, and each small chunk takes
+            // an iteration. So the bodies are kept short.
             let cut = cuts.iter().sum::<usize>() / cuts.len();
             for call in &mut calls {
                 call.sent = call.sent.min(server.initial_window as usize * 200).min(cut * 500);

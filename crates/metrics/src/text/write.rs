@@ -83,7 +83,7 @@ fn write_labels(text: &mut String, labels: &[LabelPair], extra: Option<(&str, f6
     }
 }
 
-/// A text with a backslash before special characters.
+/// A string whose special characters are backslash-escaped.
 struct Escaped<'a> {
     text: &'a str,
     special: &'static [char],

@@ -53,7 +53,7 @@ struct Entry {
     /// because a write may have overtaken them.
     ticket: Ticket,
     response: Option<Bytes>,
-    /// When the response has arrived.
+    /// When the response arrived.
     filled: Instant,
     /// When the entry is removed.
     expires: Instant,
@@ -69,7 +69,7 @@ impl Entry {
     }
 }
 
-/// When it is full, it takes no new entries until old ones expire.
+/// A full cache accepts no new entries until old ones expire.
 #[derive(Default)]
 pub(super) struct Cache {
     /// Reads of single keys, which a write finds without a scan.

@@ -27,8 +27,8 @@ pub(super) const NOT_READING: Status =
 
 /// The maximum size of a batch of requests.
 const BATCH_BYTES: usize = 16 << 10;
-/// The largest response that is compressed for a client that names gzip. All clients wait
-/// meanwhile.
+/// The largest response that is compressed for a client that uses gzip. Compression blocks all
+/// other clients.
 // DIFF(etcd): etcd's proxy compresses responses of any size.
 const COMPRESSED_BYTES_MAX: usize = 1 << 20;
 
@@ -41,7 +41,7 @@ pub(super) struct Call {
     logged_peer: Option<SocketAddr>,
     /// How the call is counted when it is dropped.
     code: Code,
-    /// Whether the last batch of requests was as large as one may be.
+    /// Whether the last batch of requests reached the maximum size.
     was_batch_full: Cell<bool>,
 }
 

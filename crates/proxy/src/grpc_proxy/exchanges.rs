@@ -39,7 +39,7 @@ const STREAM_UNSENT_MAX: usize = 64 << 10;
 /// While an [`Account`] and those before it have this many unsent bytes, its streams get no more
 /// and its new calls wait.
 const UNSENT_PAUSE: usize = 32 << 20;
-/// While they have this many, the responses to reads are dropped, and the reads are retried later.
+/// At this many unsent bytes, read responses are dropped, and the reads are retried later.
 const UNSENT_KEPT: usize = 128 << 20;
 /// While a connection has this many unsent bytes besides those of large reads, its other calls fail
 /// when their responses arrive.
@@ -63,8 +63,8 @@ pub(super) struct Exchanges {
     /// The connection's task; `None` if it is awake.
     writer: Option<Waker>,
     has_responded: bool,
-    /// For small reads and for large ones that are retried. Each has a permit for each byte that is
-    /// expected.
+    /// Semaphores for retried reads, one for small reads and one for large ones, with one permit
+    /// per expected byte.
     repeats: [Arc<Semaphore>; 2],
     /// Has a permit for each [`READ_BYTES`].
     reads: Arc<Semaphore>,
@@ -95,7 +95,7 @@ struct Request {
     in_use: usize,
     /// The sum of the task's [`Charge`]s.
     charged: usize,
-    /// Says when the request began to hold memory.
+    /// A sequence number, assigned when the request began to hold memory.
     number: u64,
     /// Whether the task has taken a message, which may have reached a member.
     has_begun: bool,
@@ -390,7 +390,7 @@ impl Exchange {
         Some([own, shared.acquire_many_owned(bytes).await.ok()?])
     }
 
-    /// Decides which unsent responses of the connection hold this one up.
+    /// Sets the backpressure class, which determines the unsent responses that block this one.
     pub(super) fn set_account(&self, account: Account) {
         self.all.borrow_mut().http2.set_account(self.stream, account);
     }
@@ -415,7 +415,7 @@ impl Exchange {
         &self,
         send_request: impl AsyncFn() -> Result<Bytes, Status>,
     ) -> Result<Bytes, Status> {
-        // A large read that comes to a congested connection must not pass those that wait.
+        // A new large read on a congested connection must not overtake queued ones.
         let is_congested = self.unwritten(Account::Bulk) >= UNSENT_PAUSE;
         let mut large_max = if is_congested { UNSENT_PAUSE } else { UNSENT_KEPT };
         let mut permits = None;

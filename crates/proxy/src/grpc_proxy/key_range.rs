@@ -33,7 +33,7 @@ impl KeyRange {
         !self.ends_before(&other.key) && !other.ends_before(&self.key)
     }
 
-    /// The same keys, as the members name them.
+    /// The same range with the namespace prefix, as stored on the members.
     pub(super) fn in_namespace(&self, namespace: &[u8]) -> Self {
         let end = match &*self.end {
             [] => Bytes::new(),

@@ -23,11 +23,11 @@ use super::metrics::Metrics;
 use super::outline::Outline;
 use crate::flags;
 
-/// The most comparisons and operations of a transaction that is decoded, with those of nested ones.
-/// Members have their own limit, which is 128 for a list by default.
+/// The maximum number of comparisons and operations in a decoded transaction, including nested
+/// ones. Members have their own limit, by default 128 per list.
 // DIFF(etcd): etcd's proxy decodes any transaction.
 const TXN_OPS_MAX: usize = 1 << 16;
-/// The most that the depths of these may add up to.
+/// The maximum sum of their nesting depths.
 const TXN_DEPTHS_MAX: usize = 1 << 20;
 /// The memory of a decoded operation and of its clones for further attempts, besides its keys.
 const OP_BYTES: usize = 1024;
@@ -130,7 +130,7 @@ impl Kv {
         result
     }
 
-    /// An upper estimate of the memory that a request with so many operations needs until it
+    /// An upper estimate of the memory that a request with this many operations needs until it
     /// completes, besides its own bytes.
     fn copy_bytes(&self, request: &[u8], ops: usize) -> usize {
         if self.passes_bytes {

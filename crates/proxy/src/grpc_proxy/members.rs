@@ -25,13 +25,14 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const ATTEMPTS_MAX: u32 = 20;
 /// The maximum reconnect backoff.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The least time between pings, as in grpc-go. Members disconnect clients that ping too often.
+/// The minimum interval between pings, as in grpc-go. Members disconnect clients that ping too
+/// often.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// What `--dial-keepalive-timeout=0` stands for.
 const PING_TIMEOUT_FOR_ZERO: Duration = Duration::from_secs(20);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 const SYNC_RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// How often the log repeats that there is no member.
+/// How often to log that no member is reachable.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The metadata of a client's call that is passed on to members.
@@ -47,7 +48,7 @@ pub(super) struct Members {
     calls: Client,
     streams: Client,
     pub(super) namespace: Bytes,
-    /// The highest revision of which a client may have heard through this proxy.
+    /// The highest revision that a client may have observed through this proxy.
     pub(super) revision: Cell<i64>,
 }
 
@@ -66,8 +67,7 @@ impl Members {
         let connect =
             async |config: Config| Client::connect(config).await.map_err(|error| error.to_string());
         let namespace = Bytes::copy_from_slice(input.bytes("namespace"));
-        // Any number of reads may be at the members, so their responses must not all arrive at
-        // once.
+        // Any number of reads may be in flight upstream, so their responses must be paced.
         let calls = connect(config.clone().pace_responses()).await?.with_namespace(&namespace);
         let streams = connect(config).await?;
         if let Some(interval) = flags::duration(input, "endpoints-auto-sync-interval") {
@@ -104,7 +104,7 @@ impl Members {
         Relay::new(&self.streams, caller.token.clone(), caller.requires_leader)
     }
 
-    /// The number of attempts after which a failure is taken to be that of all members.
+    /// The number of failed attempts after which all members are assumed to fail.
     pub(super) fn attempts_for_all(&self) -> usize {
         3 * self.streams.endpoints().len()
     }
@@ -116,8 +116,8 @@ impl Members {
         is_temporary(status) && (!is_learner || self.streams.endpoints().len() > 1)
     }
 
-    /// Looks at the connections at this interval, and returns the status for clients once there is
-    /// none.
+    /// Polls the upstream connections at this interval, and returns the status for clients once all
+    /// are down.
     pub(super) async fn outage(&self, interval: Duration) -> Status {
         let reason = wait_for_outage(&self.calls, interval).await;
         Status::new(Code::Unavailable, format!("grpc-proxy: no member is reachable: {reason}"))

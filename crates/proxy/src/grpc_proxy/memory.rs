@@ -40,7 +40,8 @@ pub(super) struct Memory {
 enum Rank {
     /// The oldest comes first, because an ordinary request does not hold much memory for long.
     Large { number: u64 },
-    /// Old ones are ordinary here, such as locks. The connection that holds the most comes first.
+    /// Long-lived small requests, such as locks, are normal. The connection that holds the most
+    /// memory comes first.
     Small { connection_bytes: Reverse<usize>, number: Reverse<u64> },
 }
 

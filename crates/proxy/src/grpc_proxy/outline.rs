@@ -9,7 +9,8 @@ use bytes::Bytes;
 
 use super::key_range::KeyRange;
 
-/// A change of more ranges clears the cache, which is cheaper than a search for each.
+/// A write to more ranges than this clears the whole cache, which is cheaper than invalidating each
+/// range.
 const RANGES_MAX: usize = 256;
 
 // The field numbers of `TxnRequest`, `Compare` and `RequestOp`.
@@ -106,8 +107,8 @@ impl<'a> Outline<'a> {
         let mut has_request = false;
         while let Some(Field { number, value }) = reader.next_field()? {
             if let (OP_RANGE..=OP_TXN, Value::Bytes(request)) = (number, value) {
-                // A member merges the requests of one operation, so the range of neither may be the
-                // one that it uses.
+                // A member merges repeated requests within one operation, so the effective range
+                // may differ from both.
                 if std::mem::replace(&mut has_request, true) {
                     self.ranges = None;
                 }

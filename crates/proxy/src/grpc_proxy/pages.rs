@@ -77,7 +77,7 @@ async fn check_read(members: &Members) -> Result<(), String> {
     }
 }
 
-/// Checks the connections for calls and those for streams. The thread that handles this also serves
+/// Checks both the unary and the streaming connections. The thread that handles this also serves
 /// gRPC, so the proxy need not call itself.
 async fn check_read_and_watch(members: &Members) -> Result<(), String> {
     check_read(members).await?;

@@ -1,5 +1,4 @@
-//! The streaming methods other than Watch: keep-alives of leases, observers of elections, and
-//! snapshots.
+//! The streaming methods other than Watch: lease keep-alives, election observers, and snapshots.
 //!
 //! DIFF(etcd): an observer is served with its token. etcd's proxy ends its stream whenever
 //! authentication is on.
@@ -24,19 +23,19 @@ use super::members::{Members, RETRY_PAUSE};
 
 /// The memory of a keep-alive until it completes. It counts as part of its stream's request.
 const KEEP_ALIVE_BYTES: usize = 128;
-/// While the unanswered keep-alives of a stream have this much memory, its further ones wait.
+/// A stream's keep-alives are throttled while those in flight hold this much memory.
 const KEEP_ALIVES_BYTES_MAX: usize = 8 << 20;
-/// The most snapshots that are sent at a time. Each has its own connection to a member, with
+/// The maximum number of concurrent snapshots. Each has its own connection to a member, with
 /// megabytes of buffers.
 const SNAPSHOTS_MAX: usize = 16;
-/// How long the client of a snapshot may read nothing.
+/// The timeout for a snapshot client that has stopped reading.
 const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
 /// An observer's stream that lasts this long was not rejected at once.
 const OBSERVED_MIN: Duration = Duration::from_secs(1);
 /// The longest that a rejection takes. A member gives up on a request after 7 seconds by default.
 const REFUSAL_MAX: Duration = Duration::from_secs(10);
 
-/// Decides whether a stream that a member has ended continues at another.
+/// Decides whether a stream that a member has closed fails over to another member.
 struct Failover<'a> {
     members: &'a Members,
     /// How many members in a row had no leader.
@@ -178,9 +177,9 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
     }
 }
 
-/// Whether an observer's stream without updates has worked. An election without a leader has no
-/// responses, but neither has a slow refusal. So a silence that a rejection can explain does not
-/// count if the stream before `was_ended`, too.
+/// Whether an `Observe` stream without updates was healthy. An election without a leader produces
+/// no responses, but neither does a slow rejection. So a silence short enough to be a rejection
+/// does not count if the previous stream was also closed (`was_ended`).
 fn has_lasted(time: Duration, has_responded: bool, was_ended: bool) -> bool {
     time >= if has_responded || !was_ended { OBSERVED_MIN } else { REFUSAL_MAX }
 }

@@ -46,7 +46,7 @@ pub(super) use hub::Hub;
 
 /// The ID in a response that is not for a single watcher.
 const NO_WATCHER: i64 = -1;
-/// The most watchers of a stream.
+/// The maximum number of watchers per stream.
 const WATCHERS_MAX: usize = 1 << 20;
 /// The part of a watcher's keys that does not count as memory of its stream's request.
 /// [`WATCHERS_MAX`] bounds it.
@@ -56,11 +56,11 @@ const KEY_BYTES_FREE: usize = 256;
 const KEY_COPIES: usize = 3;
 /// How many bytes of responses are collected before they go to the connection.
 const CHUNK_BYTES: usize = 32 << 10;
-/// How long a progress request first holds events back for watchers that are behind, besides two
-/// round trips.
+/// How long a progress request initially delays events so that lagging watchers can catch up, in
+/// addition to two RTTs.
 const HOLD_MIN: Duration = Duration::from_secs(1);
-/// The most progress requests that wait for their responses, which are all sent at once. Further
-/// ones share these.
+/// The maximum number of pending progress requests, whose responses are all sent at once. Further
+/// requests are coalesced with them.
 const PROGRESS_REQUESTS_MAX: usize = 4096;
 
 pub(super) async fn serve(hub: &Rc<Hub>, members: &Rc<Members>, call: &Call) -> Result<(), Status> {
@@ -124,7 +124,8 @@ impl Stream<'_> {
         }
     }
 
-    /// Creates and cancels watchers in the order of the requests. Watchers continue after the last.
+    /// Creates and cancels watchers in request order. Watchers keep running after the client
+    /// half-closes the stream.
     async fn handle_requests(&self) -> Result<(), Status> {
         loop {
             let requests = self.call.requests().await?;
@@ -293,7 +294,7 @@ impl Stream<'_> {
     /// starts later.
     async fn progress_header(&self) -> Option<ResponseHeader> {
         let feed = Rc::clone(self.watchers.borrow().values().next()?.feed());
-        // If the token has expired, the last revision that the feed has heard of must do.
+        // If the token has expired, fall back to the last revision that the feed has seen.
         let current =
             check(self.members, &self.call.caller, &KeyRange::new(&feed.range.key, &[])).await;
         let header = current.unwrap_or_else(|_| feed.header.get());
@@ -312,8 +313,8 @@ fn decode_request(request: Bytes) -> Result<Option<RequestUnion>, Status> {
     Ok(request)
 }
 
-/// Names each filter once. A request can have millions of them, which take four times their encoded
-/// size.
+/// Deduplicates the filters. A request can have millions of them, which take four times their
+/// encoded size.
 fn known_filters(filters: &[i32]) -> Vec<i32> {
     let known = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
     known.into_iter().filter(|filter| filters.contains(filter)).collect()

@@ -1,4 +1,4 @@
-//! Calls other than watches, the pages, and the flags.
+//! RPCs other than Watch, the HTTP endpoints, and the flags.
 
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use api::service::Rpc;

@@ -1,5 +1,5 @@
-//! Members that are far away, lag behind, or have no quorum. A link that holds the member's bytes
-//! back stands for a round trip of any length.
+//! Members that are on a high-latency link, lag behind, or have no quorum. A link that delays the
+//! member's output simulates an arbitrary RTT.
 
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ fn watchers_are_created_without_a_quorum() {
         setup.direct.member_add([format!("http://{}", absent.address())]).await?;
         let before = received(setup, Rpc::KvRange).await?;
         let (mut stream, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
-        // Go's client, too, asks for the next watcher only when it has the last.
+        // clientv3 also creates watchers sequentially.
         for _ in 1..300 {
             stream.send(CreateRequest(watch_of("k", 0)));
             let response = stream.next().await?;

@@ -1,4 +1,4 @@
-//! Watchers while members are cut off. Two clusters of one member stand for two members that cannot
+//! Watchers during a network partition. Two single-member clusters simulate two members that cannot
 //! reach each other.
 
 use api::etcdserverpb::watch_request::RequestUnion::{CreateRequest, ProgressRequest};

@@ -1,4 +1,4 @@
-//! A member and the proxy answer unusual requests alike, with grpc-go's codes.
+//! A member and the proxy respond identically to unusual requests, with grpc-go's codes.
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use api::frame::PREFIX_BYTES;

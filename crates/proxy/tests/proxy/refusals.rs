@@ -1,4 +1,4 @@
-//! A member's refusal reaches the client as the member has sent it, and the call is not repeated.
+//! A member's rejection reaches the client unchanged, and the RPC is not retried.
 
 use api::service::Rpc;
 use bytes::Bytes;

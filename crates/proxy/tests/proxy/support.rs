@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// A test that takes longer than this hangs.
+/// A test that takes longer than this is considered hung.
 const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Setup {
@@ -102,7 +102,7 @@ pub(crate) async fn metric(address: &str, path: &str, name: &str) -> Result<f64>
     Ok(text.lines().find_map(|line| line.strip_prefix(name)).ok_or(name)?.trim().parse()?)
 }
 
-/// The value of a counter for one gRPC method. It is 0 if the page has no line for the method.
+/// The value of a counter for one gRPC method. It is 0 if the scrape has no series for the method.
 pub(crate) async fn method_count(
     address: &str,
     path: &str,

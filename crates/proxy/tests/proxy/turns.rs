@@ -17,7 +17,7 @@ use crate::support::{Result, Setup, eventually, method_count, metric, run, start
 /// Each range has 100 values of this size. The tests ask for more than a connection may queue.
 const VALUE_BYTES: usize = 50_000;
 const RANGES: usize = 12;
-/// So many of them exceed the 32 MiB at which further large ranges wait.
+/// This many ranges exceed the 32 MiB at which further large ranges wait.
 const CLOGGING_RANGES: u64 = 7;
 /// The bytes that may be ahead of a small message: the framed output, the kernel's queues on both
 /// sides, and a few frames.
@@ -114,7 +114,8 @@ impl Connection {
     }
 }
 
-/// How many responses of a method the server whose metrics are at this page has queued.
+/// The number of responses that a server has queued for a method, according to this metrics
+/// endpoint.
 async fn responses((address, path): (&str, &str), method: &str) -> Result<u64> {
     method_count(address, path, "grpc_server_msg_sent_total", method).await
 }
@@ -195,8 +196,8 @@ async fn expect_small_first(
     Ok(())
 }
 
-/// Asks a clogged connection for large ranges and then for small ones. Returns the number of all
-/// its ranges.
+/// Requests large ranges and then small ones on a congested connection. Returns its total number of
+/// ranges.
 async fn small_ranges_overtake_large_ones(setup: &Setup, metrics: (&str, &str)) -> Result<u64> {
     let mut connection = clogged_connection(setup, metrics).await?;
     let mut large = vec![list("many"); 65];

@@ -29,7 +29,7 @@ pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId, 
 /// How long the user of an ID is cached. Simple tokens must be looked up while they are used,
 /// because they expire otherwise.
 const CACHE_TIME: Duration = Duration::from_millis(500);
-/// The most bytes of credentials that all open calls of the member may hold.
+/// The memory limit, in bytes, for the credentials of all in-flight RPCs.
 const BYTES_MAX: usize = 64 << 20;
 
 /// Why the user of a call is not known.
@@ -116,7 +116,7 @@ impl Users {
         self.reader.password_hash(name)
     }
 
-    /// Stores credentials and returns their ID. [`Users::release`] takes it back.
+    /// Stores credentials and returns their ID. [`Users::release`] releases it.
     pub(crate) fn add(&mut self, credentials: Arc<Credentials>) -> CredentialsId {
         let memory = self.state.credentials_memory.reserve(credentials.len(), BYTES_MAX);
         if memory.is_none() {
@@ -237,7 +237,7 @@ impl Users {
         self.is_enabled() && (self.check_admin(id).is_err() || self.check_unchanged(id).is_err())
     }
 
-    /// Rejects a call whose user may not read these keys. What is read then must also pass
+    /// Rejects a call whose user may not read these keys. The completed read must also pass
     /// [`Users::check_unchanged`].
     #[inline]
     pub(crate) fn check_range(
@@ -297,7 +297,7 @@ impl Users {
         if !self.is_enabled() {
             return Ok(());
         }
-        // A signed token names the auth revision at which its user has logged in.
+        // A signed token contains the auth revision at which its user authenticated.
         let revision = self.revision();
         let user = self.user(id)?;
         if user.revision != 0 && user.revision != revision {
@@ -357,7 +357,7 @@ fn look_up_for_step(
     (identity, kept)
 }
 
-/// As [`look_up`], for a token. `revision` is that of users and roles.
+/// As [`look_up`], for a token. `revision` is the auth revision.
 fn look_up_token(
     token: &[u8],
     state: &State,

@@ -124,7 +124,7 @@ impl Gateway {
         Ok(answer)
     }
 
-    /// Makes a `Range` or a `Txn`, which has a permit except while it waits for consensus.
+    /// Executes a `Range` or a `Txn`, which holds a permit except while it waits for consensus.
     async fn call_with_permits(
         &self,
         rpc: Rpc,
@@ -158,7 +158,7 @@ impl Gateway {
         call.pieces().await
     }
 
-    /// The length in bytes that a JSON value may have.
+    /// The maximum length of a JSON value, in bytes.
     pub(crate) fn body_max(&self) -> usize {
         self.limits.max_receive_bytes().saturating_mul(JSON_FACTOR)
     }

@@ -29,11 +29,11 @@ use crate::task::claim::{Claim, Purpose};
 use crate::task::page_part::{HttpResponsePart, PartContent};
 use crate::transport::Remote;
 
-/// With more unsent bytes of a response than this, its task produces no more of it.
+/// The backpressure threshold: a task pauses while its response has more unsent bytes than this.
 const UNSENT_MAX: usize = 64 << 10;
 /// The largest chunk of a response that goes to the connection at once.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
-/// The most response chunks in flight to the reactor.
+/// The maximum number of response chunks in flight to the reactor.
 const PARTS_MAX: usize = 2;
 /// The part of the headers that does not count as an incomplete request. The limit on calls bounds
 /// it.
@@ -67,7 +67,7 @@ struct HttpStream {
     permit: Option<OwnedSemaphorePermit>,
     /// The size of the response, if its permit was returned before its end.
     held_bytes: usize,
-    /// The task needs one permit for each part of the response's body.
+    /// The task needs one permit for each chunk of the response's body.
     part_permits: Arc<Semaphore>,
     /// Permits that the task gets back when there is capacity for more output.
     withheld_permits: usize,

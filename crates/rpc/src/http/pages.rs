@@ -2,7 +2,7 @@
 //! routes to the JSON gateway, depending on the port.
 //!
 //! HTTP/1 requests come from hyper, HTTP/2 requests from the connection's own engine
-//! (`connection::page_streams`).
+//! (`http::page_streams`).
 
 mod access;
 mod admin;
@@ -46,7 +46,8 @@ type HttpResponse = Response<Body>;
 
 /// The maximum size of request headers in bytes, as in Go.
 const HEAD_BYTES_MAX: usize = (1 << 20) + 4096;
-/// The most header fields of a request. Memory for this many is reserved for each request.
+/// The maximum number of header fields in a request. Memory for this many is reserved for each
+/// request.
 // DIFF(etcd): etcd accepts as many as fit into the size limit.
 const FIELDS_MAX: usize = 10_000;
 

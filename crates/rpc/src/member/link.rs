@@ -69,7 +69,7 @@ pub enum WatchInput {
         from: usize,
         /// The length after which a key is cut.
         key_bytes_max: usize,
-        /// Takes the keys, and the position of the next watchers.
+        /// Receives the keys, and the position at which to continue.
         answer: oneshot::Sender<(Vec<Vec<u8>>, Option<usize>)>,
     },
 }

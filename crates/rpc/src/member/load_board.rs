@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 use crate::{Inbox, Limits};
 
-/// A reactor's even share of a limit has this many steps.
+/// The number of reporting steps in a reactor's fair share of a limit.
 const STEPS: usize = 16;
 
-/// What the clients of one or more reactors use.
+/// The resource usage of the clients of one or more reactors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     /// Open HTTP/2 connections.

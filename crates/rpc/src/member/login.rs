@@ -17,7 +17,7 @@ pub(crate) use passwords::{Client as PasswordClient, Passwords};
 const PREFIX_LETTERS: usize = 16;
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-/// The tokens and passwords with which clients log in to this member. All threads share it.
+/// The member's token and password authentication state, shared by all threads.
 pub struct Login {
     provider: Provider,
     /// The simple tokens that are valid on this member.
@@ -82,7 +82,7 @@ impl Login {
         }
     }
 
-    /// Applies the changes of simple tokens that log entries have caused.
+    /// Applies the changes to simple tokens that result from Raft entries.
     pub(crate) fn change_tokens(&self, changes: Vec<auth::TokenChange>) {
         let now = self.begun.elapsed();
         let mut tokens = self.tokens.lock();
@@ -121,7 +121,7 @@ impl Login {
         }
     }
 
-    /// Extends the life of a simple token that is still valid, as any use of it does.
+    /// Refreshes the TTL of a valid simple token, as any use of it does.
     pub(crate) fn renew(&self, token: &[u8]) {
         if let Ok(token) = std::str::from_utf8(token) {
             self.tokens.lock().look_up(token, self.begun.elapsed());
@@ -179,7 +179,7 @@ impl Login {
     }
 }
 
-/// Fills `bytes` with random numbers of the operating system, which cannot be guessed.
+/// Fills `bytes` from the operating system's cryptographically secure random number generator.
 pub(crate) fn random(bytes: &mut [u8]) -> Result<(), api::Error> {
     platform::random(bytes).map_err(|error| {
         tracing::error!(%error, "failed to get random numbers from the system; logins will fail");

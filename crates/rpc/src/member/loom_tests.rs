@@ -24,8 +24,8 @@ use loom::thread;
 use self::inbox::{Inbox, ReactorMessage};
 use self::sync::{AtomicBool, block_on};
 
-/// Runs `test` in each schedule with up to so many preemptions, unless `LOOM_MAX_PREEMPTIONS` has
-/// another number.
+/// Runs `test` in each schedule with up to this many preemptions, unless `LOOM_MAX_PREEMPTIONS`
+/// overrides that.
 fn model(preemptions: usize, test: impl Fn() + Send + Sync + 'static) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound.get_or_insert(preemptions);
@@ -50,7 +50,7 @@ fn start(
     });
 }
 
-/// The iteration of a task that ends when it has got so many messages.
+/// The loop body of a task that exits after receiving this many messages.
 fn receive(mut missing: usize) -> impl FnMut(usize, &Context<'_>) -> Poll<()> {
     move |new, _| {
         missing -= new;
@@ -67,7 +67,7 @@ fn visit_and_push(inbox: &Inbox) {
     push(inbox);
 }
 
-/// Checks two threads that act on the inbox of one task, and send it so many messages in all.
+/// Checks two threads that act on the inbox of one task, and send it this many messages in total.
 fn check_pair(messages: usize, first: fn(&Inbox), second: fn(&Inbox)) {
     model(3, move || {
         let inbox = Arc::new(Inbox::new());

@@ -13,8 +13,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub struct PeerReleases {
     known: RwLock<BTreeMap<u64, PeerRelease>>,
-    /// How many requests have wanted all members to be queried, and for how many of these that is
-    /// done.
+    /// The number of requested refreshes, and the number of those that are complete.
     wanted: AtomicU64,
     given: AtomicU64,
     has_nested_transactions: AtomicBool,
@@ -30,7 +29,7 @@ impl PeerReleases {
         self.known.read().clone()
     }
 
-    /// The ID and the release of a member of etcd that is safe only as long as the cluster does not
+    /// The ID and the release of an etcd member that is safe only as long as the cluster does not
     /// meet `condition`.
     pub(crate) fn first_depending_on(&self, condition: Condition) -> Option<(u64, Version)> {
         self.known.read().iter().find_map(|(id, release)| match *release {

@@ -1,9 +1,9 @@
 //! Bounds the memory of large ranges under a memory limit, from their first key-value pair until
 //! their client has read them.
 //!
-//! Only its response shows the size of a range. So a range takes memory while it is read. If none
-//! is left, the range gives back what it has and only measures the rest. Then it waits until its
-//! whole response fits, and is read again.
+//! The size of a range response is not known in advance, so a range reserves memory while it is
+//! read. If memory runs out, the range releases its reservation and only measures the rest. It then
+//! waits until the whole response fits, and is read again.
 //!
 //! One slow client can hold all of that memory. So paginated and single-key ranges have a spare
 //! budget, which long lists cannot use.
@@ -18,13 +18,14 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
-/// A share grows by this many bytes at a time.
+/// A reservation grows by this many bytes at a time.
 const STEP_BYTES: usize = 128 << 10;
-/// The spare memory is this part of the common one, and a response may take this part of the spare.
+/// The spare budget is the main budget divided by this, and one response may use the same fraction
+/// of the spare budget.
 const SPARE_DIVISOR: usize = 4;
 /// How long a range may wait for memory.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// How often the log says that ranges wait.
+/// The interval between warnings that ranges are waiting for memory.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The status of a range that has waited for [`WAIT_MAX`].
@@ -37,8 +38,7 @@ const NO_MEMORY: Status = Status::fixed(
 /// The memory that all reactors share for the responses of large ranges.
 #[derive(Clone, Debug)]
 pub struct RangeMemory {
-    /// Has a permit for each free byte. Ranges get them in the order in which they have begun to
-    /// wait.
+    /// One permit per free byte. Ranges acquire them in FIFO order.
     free: Arc<Semaphore>,
     bytes: usize,
     /// The same for the spare memory.
@@ -53,7 +53,7 @@ pub(crate) struct RangeReservation {
     permit: OwnedSemaphorePermit,
 }
 
-/// A chunk of a response that frees its part of a share when it is dropped.
+/// A chunk of a response that frees its part of a reservation when it is dropped.
 struct CountedChunk {
     bytes: Bytes,
     #[expect(dead_code, reason = "held only for its `Drop`")]
@@ -67,8 +67,8 @@ impl AsRef<[u8]> for CountedChunk {
 }
 
 impl RangeMemory {
-    /// All long responses together may have `bytes`, but less than 4 GiB. One that is alone may
-    /// have twice as many.
+    /// Limits all large responses together to `bytes`, capped below 4 GiB. A response that is
+    /// served alone may use twice as much.
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
@@ -89,7 +89,7 @@ impl RangeMemory {
         Err(Status::new(Code::ResourceExhausted, text))
     }
 
-    /// A share without memory.
+    /// An empty reservation.
     pub(crate) fn empty_reservation(&self) -> RangeReservation {
         let permit = self.try_take(0).expect("the semaphore is never closed");
         RangeReservation { memory: self.clone(), permit }
@@ -136,8 +136,8 @@ fn permits(bytes: usize) -> u32 {
 }
 
 impl RangeReservation {
-    /// Takes the memory for a response of this size, and returns whether it was free. Small
-    /// responses need none. A share of the spare memory does not grow.
+    /// Reserves memory for a response of this size, and returns whether it was available. Small
+    /// responses need none. A reservation from the spare budget cannot grow.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
         let all = self.memory.bytes;
         let held = self.permit.num_permits();
@@ -151,8 +151,8 @@ impl RangeReservation {
         self.memory.try_take(more).map(|permit| self.permit.merge(permit)).is_some()
     }
 
-    /// Returns a function that passes this share on to the chunks of a response, which have `bytes`
-    /// in all. So the memory becomes free as fast as the client reads.
+    /// Returns a function that distributes this reservation over the chunks of a response, which
+    /// total `bytes`, so that memory is released as the client reads.
     pub(crate) fn spread_over(mut self, mut bytes: usize) -> impl FnMut(Bytes) -> Bytes {
         move |piece| {
             bytes = bytes.saturating_sub(piece.len());

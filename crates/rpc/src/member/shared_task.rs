@@ -111,7 +111,8 @@ impl Place {
         false
     }
 
-    /// Lets the task wait, and wakes its home if it was woken meanwhile. Returns whether it was.
+    /// Parks the task, and wakes its home thread if the task was woken meanwhile. Returns whether
+    /// it was.
     fn put_back(&self, task: Task) -> bool {
         let mut state = self.state.lock();
         if state.has_ended {
@@ -154,7 +155,7 @@ impl Drop for Visit {
     }
 }
 
-/// The home thread's hold on the task, which ends the task if its runtime stops first.
+/// The home thread's guard, which drops the task if its runtime shuts down first.
 struct Home<'a>(&'a Place);
 
 impl Home<'_> {

@@ -10,7 +10,7 @@ use cluster::standby::{Announcement, Denial, Lag, Refusal, Report, Shortage};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// The most requests to `/standby` that wait for the server.
+/// The maximum number of queued requests to `/standby`.
 const CALLS_MAX: usize = 16;
 
 /// A request to `/standby`, with the channel for its response.

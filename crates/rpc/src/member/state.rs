@@ -17,14 +17,14 @@ use crate::member::login::TokenOwner;
 use crate::member::pool::Pool;
 use crate::{DebugPages, Login, PeerReleases, RangeMemory, Standby};
 
-/// Whether the cluster has been able to lose another member since this one started.
+/// Whether, at any time since startup, the cluster could tolerate the loss of another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redundancy {
     /// No probe has requested the check.
     Unasked,
     /// A probe has requested the check, and the member tries to find out.
     Awaited,
-    /// It has.
+    /// The cluster has reached that redundancy.
     Reached,
 }
 
@@ -36,7 +36,7 @@ pub struct State {
     pub cluster_id: u64,
     /// This member's ID.
     pub member_id: u64,
-    /// The version that clients are told, such as `3.7.5`.
+    /// The version reported to clients, such as `3.7.5`.
     pub version: &'static str,
     /// Raft's current term.
     pub term: AtomicU64,
@@ -83,7 +83,7 @@ pub struct State {
     pub range_memory: Option<RangeMemory>,
     /// The bytes of applied values that are not in the database's file yet.
     pub(crate) unwritten_bytes: AtomicUsize,
-    /// For how many nanoseconds apply has worked on entries.
+    /// The total time spent applying entries, in nanoseconds.
     pub(crate) apply_nanos: AtomicU64,
     self_heal: RwLock<Option<heal::Status>>,
     repairs: RwLock<heal::Repairs>,
@@ -164,7 +164,7 @@ impl State {
         self.is_superseded.store(is_superseded, Ordering::Release);
     }
 
-    /// What decides now which calls are served.
+    /// The current gate, which decides which RPCs are served.
     pub(crate) fn gate(&self) -> Gate {
         let standby = self.standby();
         Gate {
@@ -211,7 +211,7 @@ impl State {
         self.unwritten_bytes.swap(bytes, Ordering::Relaxed)
     }
 
-    /// Counts time for which apply has worked on entries. Only the server calls this.
+    /// Records time spent applying entries. Only the server calls this.
     #[doc(hidden)]
     pub fn add_apply_time(&self, took: Duration) {
         self.apply_nanos.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
@@ -237,8 +237,8 @@ impl State {
         }
     }
 
-    /// Checks that a request that another member forwards with this token was made by a user with
-    /// the role root, if authentication is on.
+    /// Checks that the token of a request forwarded by a peer belongs to a user with the root role,
+    /// if authentication is on.
     ///
     /// # Errors
     /// etcd's errors: the token is missing or invalid, or its user does not have the role.
@@ -266,7 +266,7 @@ impl State {
         Arc::clone(&self.cluster.read())
     }
 
-    /// What the other members run.
+    /// The releases that the peers run.
     #[must_use]
     pub fn peer_releases(&self) -> &PeerReleases {
         &self.peer_releases
@@ -297,9 +297,9 @@ impl State {
         self.leader.load(Ordering::Relaxed) != 0
     }
 
-    /// The last committed and the last applied index. Two threads publish them, and the one that
-    /// applies entries may be the first. What is applied is committed, so the first index is never
-    /// below the second.
+    /// The commit index and the applied index. Different threads publish them, and the apply thread
+    /// may be first. Applied entries are committed, so the returned commit index is never below the
+    /// applied index.
     #[must_use]
     pub fn progress(&self) -> (u64, u64) {
         let applied = self.applied.load(Ordering::Relaxed);

@@ -30,7 +30,7 @@ pub(crate) use recorder::KeptMessage;
 pub(super) use recorder::{KeptRequest, Recorder};
 pub(crate) use text::name_text;
 
-/// What the clients of a member do. All reactors share it.
+/// The client activity of a member, shared by all reactors.
 #[derive(Debug)]
 pub struct Activity {
     origin: Instant,
@@ -46,7 +46,7 @@ struct HotSpots {
     slowest: Slowest<Arc<SlowRequest>>,
 }
 
-/// A request as the list of the slowest ones shows it.
+/// An entry in the list of the slowest requests.
 #[derive(Debug, Serialize)]
 pub(crate) struct SlowRequest {
     time: String,

@@ -26,7 +26,7 @@ pub(crate) enum Source {
     Server,
 }
 
-/// How far a call has come.
+/// The progress of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// No handler has accepted its one request yet.
@@ -85,8 +85,8 @@ impl Observer {
         self.versions.count(kind, version)
     }
 
-    /// Takes a message that a client has sent. The keep-alive of a lease and the creation of a
-    /// watcher are recorded at once, because their streams last long.
+    /// Records a message from a client. Lease keep-alives and watcher creations are recorded
+    /// immediately, because their streams are long-lived.
     #[inline]
     pub(crate) fn on_received(
         &mut self,
@@ -119,7 +119,7 @@ impl Observer {
         }
     }
 
-    /// Takes the last message in `response`, which is about to be sent on a client's stream.
+    /// Records the last message in `response`, which is about to be sent on a client's stream.
     #[inline]
     pub(crate) fn on_sent(&mut self, rpc: Rpc, response: &Frame, kept: Option<&mut Kept>) {
         self.counters.sent(rpc);
@@ -136,8 +136,7 @@ impl Observer {
         }
     }
 
-    /// Takes the result for which a call has waited, before its owner does. The call may have
-    /// ended.
+    /// Observes a call's result before its owner receives it. The call may have ended.
     #[inline]
     pub(crate) fn on_result(&mut self, call: CallKey, result: Result<&Frame, &Status>) {
         if let Some(logger) = &mut self.activity.logger {
@@ -146,7 +145,7 @@ impl Observer {
     }
 
     /// Ends a unary call whose response is about to be sent. `request` is only used if the call has
-    /// kept just its place.
+    /// kept just the request's location.
     #[inline]
     pub(crate) fn end_with_response(
         &mut self,

@@ -72,7 +72,7 @@ impl Durations {
         }
     }
 
-    /// Records how long a request took that was served or has failed.
+    /// Records the latency of a successful or failed request.
     pub(super) fn record_request(&mut self, kind: RequestType, success: bool, took: Duration) {
         let vec = &self.requests;
         self.children[kind as usize][usize::from(success)]
@@ -80,14 +80,13 @@ impl Durations {
             .observe(took.as_secs_f64());
     }
 
-    /// Records how long a proposal took that was applied. It counts as a success, whatever its
-    /// result.
+    /// Records the latency of an applied proposal. It counts as a success, whatever its result.
     #[inline]
     pub(super) fn record_applied(&mut self, rpc: Rpc, took: Duration) {
         self.record_proposal(rpc, true, took);
     }
 
-    /// Records how long a proposal took that has got no reply from apply.
+    /// Records the latency of a proposal that got no reply from apply.
     pub(super) fn record_failed(&mut self, rpc: Rpc, took: Duration) {
         self.record_proposal(rpc, false, took);
     }
@@ -99,8 +98,7 @@ impl Durations {
         }
     }
 
-    /// Records a request about users and roles. These are rare, so that the child is looked up each
-    /// time.
+    /// Records an Auth request. These are rare, so the child is looked up each time.
     fn record_auth(&self, rpc: Rpc, success: bool, took: Duration) {
         let method = rpc.method();
         if method.service != "etcdserverpb.Auth" {

@@ -12,17 +12,17 @@ use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
 use crate::transport::Remote;
 
-/// What a call has of its request.
+/// What a call retains of its request.
 #[derive(Debug)]
 pub(crate) enum Kept {
     Request(KeptRequest),
-    /// Its place in the reactor, and its size.
+    /// Its location in the reactor, and its size.
     Place(RequestPlace, usize),
 }
 
-/// Where the reactor has a request while it waits for consensus. The hot spots look at few
-/// requests, so a copy of each would be most of their cost. The owner of the call keeps the place
-/// instead, and gets the request together with the outcome.
+/// The location of a request while it waits for consensus. Hot spot tracking samples few requests,
+/// so copying each would dominate its cost. The call's owner keeps the location instead, and
+/// receives the request together with the outcome.
 #[derive(Debug)]
 pub(crate) enum RequestPlace {
     /// In the log entry of the proposal with this ID.
@@ -33,7 +33,7 @@ pub(crate) enum RequestPlace {
 
 /// The holder of the requests that wait for consensus.
 pub(crate) trait WaitingRequests {
-    /// The request at a place; `None` if it has left.
+    /// The request at a location; `None` if it has been removed.
     fn request_at(&self, place: RequestPlace) -> Option<KeptMessage>;
 }
 
@@ -77,8 +77,8 @@ impl Observer {
         Some(Kept::Request(kept))
     }
 
-    /// Like [`Observer::keep`], for a request that its handler has just made wait. If its place is
-    /// enough, only that is kept.
+    /// Like [`Observer::keep`], for a request that its handler has just queued. Only its location
+    /// is kept if that is sufficient.
     #[inline]
     pub(crate) fn keep_waiting(
         &mut self,

@@ -12,7 +12,7 @@ use super::Observer;
 /// The shortest time between two warnings of a reactor with the same cause.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// When the log has last named each cause.
+/// When each cause was last logged.
 pub(super) type WarnedAt = BTreeMap<&'static str, tokio::time::Instant>;
 
 impl Observer {

@@ -17,14 +17,14 @@ use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
 
-/// How a range or a read-only transaction has come to its end.
+/// How a range or a read-only transaction ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadEnd {
-    /// The reactor has read the store in this iteration, which took so long.
+    /// The reactor read the store in this iteration, which took the given time.
     InTurn(Duration),
     /// A worker thread has read the store. The request may have failed after that.
     OnWorker { took: Duration, is_success: bool },
-    /// Consensus has not given a read index.
+    /// The read index request failed.
     Refused,
     /// The client's deadline has passed while it waited for a read index.
     Expired,
@@ -91,8 +91,8 @@ impl Observer {
         self.traces.add_event(call.key, "Send raft proposal");
     }
 
-    /// Records that a request has asked another part of the member for a change, which goes on if
-    /// the call ends.
+    /// Records that a request has submitted a change to another component. The change proceeds even
+    /// if the call ends.
     #[inline]
     pub(crate) fn on_change_requested(&mut self, call: &CallInfo, users: &mut Users) {
         if let Some(logger) = &mut self.activity.logger {
@@ -100,8 +100,8 @@ impl Observer {
         }
     }
 
-    /// Whether a read whose read index has just come has waited so long that
-    /// [`Observer::on_late_read_index`] should be told.
+    /// Whether a read has waited long enough for its read index that
+    /// [`Observer::on_late_read_index`] should be called.
     #[inline]
     pub(crate) fn has_waited_long(&self, call: &CallInfo) -> bool {
         self.age(call) > LONG_STEP

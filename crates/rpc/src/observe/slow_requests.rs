@@ -1,5 +1,5 @@
-//! Logs slow requests in etcd's words: "request stats" for unary calls, and "apply request took too
-//! long" for reads, which do not pass the apply thread.
+//! Logs slow requests with etcd's messages: "request stats" for unary calls, and "apply request
+//! took too long" for reads, which bypass the apply thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,7 @@ use crate::message::Frame;
 use crate::transport::Remote;
 use crate::{Limits, Metrics, State};
 
-/// What the line "request stats" tells about a request and its response. For most kinds of calls
-/// there is nothing to tell.
+/// The request and response fields of the "request stats" log line. Most methods have none.
 #[derive(Debug)]
 struct RequestStats {
     took: Duration,
@@ -257,7 +256,7 @@ impl SlowRequests {
     }
 }
 
-/// Whether a call that took so long gets the line "request stats".
+/// Whether a call with this latency is logged with "request stats".
 #[inline]
 fn has_stats(took: Duration, limits: &Limits) -> bool {
     took > limits.warning_unary_request_duration || tracing::enabled!(Level::DEBUG)

@@ -1,4 +1,4 @@
-//! Logs etcd's line "trace", which tells in which steps a slow request has spent its time.
+//! Logs etcd's "trace" line, which breaks down the latency of a slow request by step.
 //!
 //! DIFF(etcd): etcd has finer steps inside the store, and traces compactions and rounds of reads,
 //! too. Here the steps are made from the times that are measured for each request anyway. etcd also
@@ -25,8 +25,8 @@ use crate::message::Frame;
 const SLOW: Duration = Duration::from_millis(100);
 /// A step that takes longer is shown. A request has at most three, so a slow one always shows some.
 pub(super) const LONG_STEP: Duration = Duration::from_millis(25);
-/// The most lines of a reactor in a second. With the most reactors that a member has by default,
-/// that stays below the 100 from which on etcd leaves lines out.
+/// The maximum number of lines per reactor per second. With the largest default number of reactors,
+/// the total stays below the 100 at which etcd starts sampling its log.
 const LINES_PER_TICK_MAX: u32 = 6;
 
 // Scripts search for the first two, which are etcd's.
@@ -42,8 +42,7 @@ type Step = (&'static str, Duration);
 /// Writes the lines of one reactor.
 #[derive(Debug, Default)]
 pub(super) struct SlowSteps {
-    /// How old the calls of reads were when their read index came, if that was more than
-    /// [`LONG_STEP`].
+    /// The age of each read when its read index arrived, if that exceeded [`LONG_STEP`].
     agreements: FxHashMap<CallKey, Duration>,
     /// The number of lines since the last tick.
     lines: u32,
@@ -145,7 +144,7 @@ impl SlowSteps {
         }
     }
 
-    /// Divides the time of a read that ends.
+    /// Breaks down the latency of a finished read into steps.
     fn steps_of_read(&mut self, call: CallKey, took: Duration, end: ReadEnd) -> [Step; 3] {
         let agreement = self.agreements.remove(&call).unwrap_or_default();
         let (agreement, in_store) = match end {
@@ -158,7 +157,8 @@ impl SlowSteps {
         [(AGREEMENT, agreement), (WAIT, waited), (READ, in_store)]
     }
 
-    /// Whether a request that took so long gets a line. If so, the line is counted.
+    /// Whether a request with this latency is logged. If so, the line counts towards the rate
+    /// limit.
     fn takes_line(&mut self, took: Duration) -> bool {
         let is_logged = took > SLOW && self.lines < LINES_PER_TICK_MAX;
         self.lines += u32::from(is_logged);

@@ -1,4 +1,4 @@
-//! Distributed tracing: records a span for each sampled call, and one below it for each operation,
+//! Distributed tracing: records a span for each sampled call, and a child span for each operation,
 //! as etcd does.
 //!
 //! Spans are kept beside the calls, not in them, so that a call that is not sampled pays only for
@@ -110,7 +110,7 @@ impl Traces {
         self.export(ended);
     }
 
-    /// Follows the life of watchers. The hub handles requests to create them in order.
+    /// Tracks the lifecycle of watchers. The hub handles create requests in order.
     pub(super) fn on_watch_responses(&mut self, call: CallKey, responses: &[Response]) {
         for Response { watch_id, kind, .. } in responses {
             let Some(CallSpans { operations, watchers, .. }) = self.calls.get_mut(&call) else {

@@ -6,7 +6,7 @@ use prometheus::{IntCounter, IntCounterVec};
 
 use crate::Metrics;
 
-/// The most versions that are counted by name for each kind of request.
+/// The maximum number of distinct version labels per request type.
 // DIFF(etcd): etcd creates a child for every version that clients name.
 const NAMES_MAX: usize = 100;
 

@@ -87,8 +87,8 @@ impl<H: Half> Connection<H> {
         }
         let block = &mut self.inbound.block;
         if block.len() > block_max / 8 {
-            // A buffer that grows exists twice while it is copied, so a large one grows once more
-            // and then never again.
+            // Reallocation briefly doubles a buffer's memory, so a large one grows straight to its
+            // maximum size.
             block.reserve_exact(block_max - block.len());
         }
         block.extend_from_slice(payload);

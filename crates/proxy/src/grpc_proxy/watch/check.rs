@@ -1,12 +1,12 @@
 //! Asks members whether a client may watch a range, and for the revision after which a new watcher
 //! starts.
 //!
-//! The reads are serializable. Go's client creates its watchers one after the other, so a wait for
-//! a read index would add up however many could share it. A member that lags behind would make a
-//! watcher start early, and one that is partitioned does not know that for an election timeout. So
-//! all endpoints are queried, and the highest revision of the first majority counts. The rest is
-//! awaited if that is behind a revision that has passed this proxy, because a watcher must not get
-//! changes that its client knew of before.
+//! The reads are serializable: clientv3 creates watchers sequentially, so read index latency would
+//! accumulate regardless of batching. However, a lagging member would make a watcher start too
+//! early, and a partitioned member does not notice the partition for an election timeout. So the
+//! proxy queries all endpoints, and uses the highest revision of the first majority to respond. If
+//! that is below a revision that the proxy has already seen, it waits for the remaining endpoints,
+//! because a watcher must not receive changes that its client had already observed.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -86,7 +86,7 @@ async fn query_all(
         }
     }
     let newest = answers.iter().flatten().copied().reduce(newer);
-    // A rejection says more than a temporary failure.
+    // A rejection is more informative than a transient failure.
     let failure = answers.into_iter().filter_map(Result::err).min_by_key(is_temporary);
     match (newest, failure) {
         (Some(newest), Some(refusal)) if !is_temporary(&refusal) => {

@@ -67,7 +67,7 @@ impl Cursor {
         &self.inbox.token
     }
 
-    /// Makes the watcher look at its feed.
+    /// Wakes the watcher to poll its feed.
     pub(super) fn wake(&self) {
         if !self.is_queued.replace(true) {
             if self.inbox.is_empty() {
@@ -105,7 +105,8 @@ pub(super) struct Feed {
     pub(super) wanted: Cell<i64>,
     /// Whether there is an older feed of the same range, to which watchers should move.
     pub(super) is_duplicate: Cell<bool>,
-    /// Tells `upstream` that a watcher has come, has read everything, or waits for progress.
+    /// Notifies `upstream` that a watcher has subscribed, has caught up, or is waiting for
+    /// progress.
     pub(super) demand: Notify,
 }
 

@@ -37,7 +37,7 @@ impl Hub {
         }
     }
 
-    /// The number of watchers that cost the members no watch of their own.
+    /// The number of coalesced watchers, which need no upstream watch of their own.
     pub(in crate::grpc_proxy) fn coalesced(&self) -> usize {
         self.feeds.borrow().values().flatten().map(|it| it.feed.cursors.borrow().len() - 1).sum()
     }
@@ -105,7 +105,7 @@ impl Subscription {
         self.replace(self.hub.subscribe(&self.feed.range, cursor, self.feed.header.get()));
     }
 
-    /// Moves to an older feed if one will do, so that all watchers of a range end up at the same.
+    /// Moves to an older feed if possible, so that all watchers of a range converge on one feed.
     pub(super) fn coalesce(&mut self) {
         if let Some(feed) = self.feed.is_duplicate.get().then(|| self.older_feed()).flatten() {
             self.replace(Self::new(&self.hub, feed, Rc::clone(&self.cursor)));

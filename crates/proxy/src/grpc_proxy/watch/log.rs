@@ -7,17 +7,17 @@ use api::mvccpb::{self, event::EventType};
 use bytes::Bytes;
 use prost::Message as _;
 
-/// What a buffer keeps of the events that all watchers have read, for new watchers that start a
-/// little earlier.
+/// The bytes of fully consumed events that a buffer retains, for new watchers that start at a
+/// slightly earlier revision.
 const KEPT_BYTES: usize = 16 << 10;
-/// What a buffer keeps for its slower watchers.
+/// The maximum bytes that a buffer retains for slow watchers.
 const LOG_BYTES_MAX: usize = 4 << 20;
-/// It keeps this many revisions even if they are larger, as etcd's proxy does, because a compaction
-/// ends the watchers whose events must be fetched again.
+/// A buffer retains this many revisions even if they exceed the byte limit, as etcd's proxy does,
+/// because a compaction cancels watchers whose events must be fetched again.
 const REVISIONS_MAX: usize = 1024;
-/// That holds until all buffers together have this size.
+/// Retention by revision count applies only until all buffers together reach this size.
 const PLENTY_BYTES_MAX: usize = 192 << 20;
-/// While all buffers together are larger, each keeps only the events that came last.
+/// While all buffers together exceed this size, each retains only its latest events.
 const ALL_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]

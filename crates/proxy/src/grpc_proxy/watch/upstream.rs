@@ -40,7 +40,7 @@ const PROGRESS_CATCHING_UP: Duration = Duration::from_millis(100);
 /// compacted.
 const PROGRESS_IDLE: Duration = Duration::from_secs(5);
 /// Each request without a response doubles these intervals up to this one, because the member may
-/// only be far away.
+/// just be on a high-latency link.
 const PROGRESS_REPEATED: Duration = Duration::from_secs(1);
 /// The delay between attempts to find a leader while no member has one.
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(500);

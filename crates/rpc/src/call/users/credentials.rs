@@ -20,19 +20,18 @@ pub(crate) enum Credentials {
     Token(Box<[u8]>),
     /// The common name in its verified certificate.
     CommonName(Arc<str>),
-    /// The token of a call whose steps the server makes, and the user whom it has identified in one
-    /// of them.
+    /// The token of an RPC that the server executes as several internal steps, and the user that it
+    /// resolved to in one of them.
     ///
-    /// Such a call can wait for longer than a token lasts, and the server cannot log in again as a
-    /// client would. So the later steps are made for that user, with the permissions that the user
-    /// has by then.
+    /// Such an RPC can outlive its token, and the server cannot reauthenticate as a client would.
+    /// So later steps run as that user, with the user's current permissions.
     // DIFF(etcd): etcd makes every step with the token. A waiter whose token has expired fails, and
     // its key blocks the other waiters.
     Steps { token: Box<[u8]>, user: OnceLock<ProvenUser> },
 }
 
-/// A user who has shown a valid token. That counts until the user is deleted or gets another
-/// password.
+/// A user who has presented a valid token. This remains valid until the user is deleted or the
+/// password changes.
 #[derive(PartialEq, Eq)]
 pub(crate) struct ProvenUser {
     pub(super) name: Arc<str>,
@@ -51,12 +50,12 @@ impl fmt::Debug for Credentials {
 impl Credentials {
     /// The token in the value of a header field.
     pub(crate) fn token(value: &[u8]) -> Arc<Self> {
-        // A longer value cannot be a valid token, so that its end need not be kept.
+        // A longer value cannot be a valid token, so it can be truncated.
         let token = value.get(..TOKEN_BYTES_MAX + 1).unwrap_or(value);
         Arc::new(Self::Token(without_scheme(token).into()))
     }
 
-    /// The credentials for the steps of a call that has these.
+    /// Derives the credentials for an RPC's internal steps.
     pub(crate) fn for_steps(self: Arc<Self>) -> Arc<Self> {
         match &*self {
             Self::Token(token) => {
@@ -66,8 +65,8 @@ impl Credentials {
         }
     }
 
-    /// The credentials for a step that undoes an earlier one. They still count after a change of
-    /// the password.
+    /// The credentials for a step that rolls back an earlier one. They remain valid after a
+    /// password change.
     pub(crate) fn for_undoing(self: Arc<Self>) -> Arc<Self> {
         if let Self::Steps { user, .. } = &*self
             && let Some(user) = user.get()

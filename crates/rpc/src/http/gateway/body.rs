@@ -193,7 +193,7 @@ mod tests {
 
     use super::*;
 
-    /// A list with the key `a`, and then the row `last`, in two chunks.
+    /// A list with the key `a`, and then the key-value pair `last`, in two chunks.
     fn list(last: &'static [u8]) -> Body {
         let output = api::schema::route("/v3/kv/range").expect("a route").output;
         let pieces = [Bytes::from_static(b"\x12\x03\x0a\x01a"), Bytes::from_static(last)];

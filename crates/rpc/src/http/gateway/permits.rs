@@ -47,8 +47,8 @@ impl Permits {
         Admission { permit, is_trial: is_range && !has_proved_large }
     }
 
-    /// A permit for a response that consensus has brought. If none is free, further requests wait
-    /// already.
+    /// A permit for a response that has come back from consensus. If none is free, new requests are
+    /// already throttled.
     pub(super) fn try_ordinary(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.ordinary).try_acquire_owned().ok()
     }

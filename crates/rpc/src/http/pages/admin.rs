@@ -23,8 +23,8 @@ pub(super) struct AccessDecision {
     pub(super) result: Result<(), Error>,
 }
 
-/// Rejects a request whatever its user is: if its port does not have the endpoints, or if a web
-/// page has caused it.
+/// Rejects a request regardless of its user if the port does not serve these endpoints, or if it
+/// originates from a web page.
 pub(super) fn refuse_request(
     shared: &Shared,
     head: &Parts,
@@ -52,8 +52,8 @@ pub(super) fn refuse_caller(
     if let Err(why) = browser::check(head, |name| is_secure || is_own_name(shared, name)) {
         return Some(error(StatusCode::FORBIDDEN, why));
     }
-    // The gateway refuses such a certificate even with a token, and a port for HTTP alone has no
-    // other way to the keys.
+    // The gateway rejects such a certificate even with a token, and an HTTP-only port offers no
+    // other access to keys.
     let is_refused_by_gateway = port == Some(Port::Http)
         && user_name(shared, remote).is_some()
         && shared.state.auth.read().is_enabled();
@@ -124,8 +124,7 @@ fn check_now(shared: &Shared, headers: &http::HeaderMap, remote: &Remote) -> Acc
     };
     let result = identity.clone().and_then(|identity| {
         users.check_admin(Some(&identity))?;
-        // The check of the role accepts a signed token from before the last change of users or
-        // roles. The KV API does not.
+        // The role check accepts a signed token with a stale auth revision. The KV API does not.
         if identity.revision == users.revision() { Ok(()) } else { Err(Error::AuthOldRevision) }
     });
     AccessDecision { user: identity.ok().map(|identity| identity.name), result }

@@ -16,7 +16,7 @@ use crate::observe::activity::name_text;
 use crate::transport::Remote;
 use crate::{Activity, WatchInput};
 
-/// The most prefixes that are counted separately, and the most that the endpoint shows.
+/// The maximum number of prefixes that are counted separately, and that the endpoint reports.
 const PREFIXES_MAX: usize = 10_000;
 const SHOWN_PREFIXES_MAX: usize = 100;
 /// The row of all other prefixes. No prefix looks like this, because each is empty or ends with a
@@ -92,7 +92,8 @@ fn rankings(sketch: &Sketch) -> Value {
     })
 }
 
-/// Queries the watch thread for the keys of all watchers, in steps that hold up no events.
+/// Queries the watch thread for the keys of all watchers, in batches so that event delivery is not
+/// blocked.
 async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
     let mut counts = PrefixCounts::default();
     let mut next = Some(0);
@@ -112,7 +113,7 @@ async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
     Ok(counts)
 }
 
-/// Counts all keys with a lease, in steps that hold up neither apply nor this reactor's clients.
+/// Counts all keys with a lease, in batches that block neither apply nor this reactor's clients.
 async fn count_leases(shared: &Shared) -> PrefixCounts {
     const STEP_KEYS: usize = 1000;
     let mut counts = PrefixCounts::default();

@@ -26,7 +26,7 @@ pub(super) struct Buffers {
     /// The size of the largest header block or message so far. The libraries never shrink their
     /// buffers.
     kept: Claim,
-    /// The responses, as far as the socket has not accepted them.
+    /// The response bytes that are not yet written to the socket.
     pub(super) output: Claim,
     to_reactor: mpsc::UnboundedSender<TaskMessage>,
 }

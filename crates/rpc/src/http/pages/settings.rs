@@ -53,7 +53,7 @@ pub(super) async fn page(
         let body = timeout(shared.limits.request_timeout(), read_body(body)).await;
         let body = body.unwrap_or_else(|_| Err("the body has not arrived in time".to_owned()));
         parsed = body.and_then(|body| parse(&body));
-        // The client may have lost its rights while it held the body back.
+        // The client's permissions may have been revoked while it delayed the body.
         verdict = admin::check(shared, &head.headers, &remote).await;
     }
     let is_root = verdict.user.is_some();
@@ -105,7 +105,8 @@ async fn send_call(queue: &SyncSender<SettingsCall>, call: SettingsCall) -> Sett
     answered.await.ok()
 }
 
-/// Asks an owner that is not told the client's rights, so the paths of TLS files are guarded here.
+/// Sends the request to a settings owner that does not receive the client's permissions, so changes
+/// to TLS file paths are authorised here.
 async fn send_request(queue: &SyncSender<SettingsRequest>, call: SettingsCall) -> SettingsResult {
     let SettingsCall { action, requester, rights, .. } = call;
     if let SettingsAction::Set(values) = &action

@@ -21,8 +21,7 @@ pub struct LoginOptions {
     /// `--auth-token`: `simple`, or `jwt` with its own options, such as
     /// `jwt,pub-key=a.pem,priv-key=b.pem,sign-method=RS256,ttl=5m`.
     pub auth_token: String,
-    /// `--auth-token-ttl`: the time after which a simple token expires that is not used; zero means
-    /// the default.
+    /// `--auth-token-ttl`: the TTL of an unused simple token; zero means the default.
     pub auth_token_ttl: Duration,
     /// `--bcrypt-cost`: the binary logarithm of the work to hash a password.
     pub bcrypt_cost: u32,
@@ -130,7 +129,7 @@ fn signed(options: &BTreeMap<&str, &str>, files: &tls::Options) -> Result<Provid
     let given = |name: &str| options.get(name).copied().filter(|value| !value.is_empty());
     let ttl = match given("ttl").map(gotext::parse_duration) {
         None => SIGNED_TTL,
-        // With a negative time, each token has expired already when it is issued, as in etcd.
+        // With a negative TTL, tokens are already expired when issued, as in etcd.
         Some(Ok(nanos)) => Duration::from_nanos(u64::try_from(nanos).unwrap_or(0)),
         Some(Err(why)) => return Err(refuse(why)),
     };

@@ -19,7 +19,7 @@ use rustc_hash::FxHashMap;
 
 use crate::call::{CallInfo, ConnectionKey, Flow};
 
-/// The most memory of all jobs that wait.
+/// The memory limit for all queued jobs.
 const BYTES_MAX: usize = 32 << 20;
 /// The memory of a job besides its request.
 const JOB_BYTES: usize = 512;
@@ -47,7 +47,7 @@ impl Client {
 }
 
 struct Job {
-    /// Gets an error if the job has lost its place in the queue.
+    /// Called with an error if the job is evicted from the queue.
     run: Box<dyn FnOnce(Result<(), Status>) + Send>,
     bytes: usize,
 }
@@ -146,9 +146,9 @@ impl Passwords {
         Self(shared)
     }
 
-    /// Runs a job that holds `request_bytes` on one of the threads, or refuses it if too many wait.
-    /// A job that later loses its place to another client's is called with the error, on any
-    /// thread.
+    /// Runs a job that holds `request_bytes` on the thread pool, or rejects it if the queue is
+    /// full. A job that is later evicted in favour of another client's is called with the error, on
+    /// any thread.
     pub(crate) fn work(
         &self,
         client: Client,

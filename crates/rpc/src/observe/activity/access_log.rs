@@ -25,8 +25,7 @@ const READS_BYTES_MAX: usize = QUEUE_BYTES_MAX / 2;
 /// The disk has stalled if the writer has made no progress for this long.
 const STALL_TIME: Duration = Duration::from_secs(5);
 
-/// Lines that wait to be written. The writer looks at intervals, so that no request pays for waking
-/// it.
+/// Queued log lines. The writer polls periodically, so that no request pays for waking it.
 #[derive(Debug)]
 pub struct AccessLog {
     queue: Mutex<Queue>,
@@ -57,7 +56,7 @@ pub struct Lines {
     pub dropped: u64,
 }
 
-/// The client or the signal that has requested a change that is not a call: of the settings, or on
+/// The client or signal that requested a change outside gRPC: a settings change, or a request on
 /// the peer port.
 #[derive(Clone, Debug)]
 pub struct Requester {
@@ -138,7 +137,7 @@ impl AccessLog {
         self.budget.lock().charge(account, bytes, Instant::now());
     }
 
-    /// Counts a request that gets no line.
+    /// Counts a request whose log line is suppressed.
     pub(super) fn omit(&self, kind: RequestKind) {
         self.budget.lock().omit(kind);
     }
@@ -149,8 +148,8 @@ impl AccessLog {
         self.take_with_summary(lines, Budget::take_omitted_if_due);
     }
 
-    /// Like [`AccessLog::take`], for the last time. The requests that have got no line are
-    /// summarised at once.
+    /// Like [`AccessLog::take`], for the final flush. Suppressed requests are summarised
+    /// immediately.
     pub fn take_last(&self, lines: &mut Lines) {
         self.take_with_summary(lines, Budget::take_omitted);
     }
@@ -191,7 +190,7 @@ impl AccessLog {
         });
     }
 
-    /// Logs a request to a standby to leave its cluster for the one with this ID.
+    /// Logs a request for a standby to fail over to the cluster with this ID.
     pub(crate) fn record_takeover(&self, requester: &Requester, cluster: u64, status: &Status) {
         self.record("Standby/Takeover", requester, status, Certainty::Known, |line| {
             line.id("cluster", cluster);
@@ -253,7 +252,7 @@ impl AccessLog {
         self.append(&text);
     }
 
-    /// The line that stands in the file for lines that were lost.
+    /// The line that marks a gap of dropped lines in the file.
     #[must_use]
     pub fn gap(dropped: u64) -> String {
         let mut text = String::new();
@@ -264,7 +263,7 @@ impl AccessLog {
     }
 }
 
-/// Writes the line that stands for requests that have got none.
+/// Writes the summary line for suppressed requests.
 fn summarise(Omitted { total, kinds }: Omitted, out: &mut String) {
     let mut line = Line::begin(out, &time_now(), "AccessLog/Omitted");
     line.number("omitted", total);

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use api::Code;
 
-/// The burst size of an account's token bucket, in bytes of log lines.
+/// The burst size of each class's token bucket, in bytes of log lines.
 const BURST_BYTES: u32 = 128 << 10;
 /// The time to refill one byte: 32 bytes per second.
 const BYTE_TIME: Duration = Duration::from_micros(31_250);
-/// The most kinds of requests that a summary tells apart.
+/// The maximum number of request kinds that a summary distinguishes.
 const KINDS_MAX: usize = 16;
-/// The time between two summaries doubles from the first of these to the second while requests are
-/// left out.
+/// While lines are suppressed, the interval between summaries doubles from this minimum up to the
+/// maximum.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
@@ -45,7 +45,7 @@ pub(super) struct RequestKind {
     pub(super) is_outcome_unknown: bool,
 }
 
-/// The requests that have got no line since the last summary.
+/// The requests whose lines were suppressed since the last summary.
 #[derive(Debug, Default)]
 pub(super) struct Omitted {
     pub(super) total: u64,
@@ -78,7 +78,7 @@ impl Budget {
         *full_at = now.max(*full_at) + BYTE_TIME * u32::try_from(bytes).unwrap_or(u32::MAX);
     }
 
-    /// Counts a request that gets no line.
+    /// Counts a request whose log line is suppressed.
     pub(super) fn omit(&mut self, kind: RequestKind) {
         let Omitted { total, kinds } = &mut self.omitted;
         *total += 1;

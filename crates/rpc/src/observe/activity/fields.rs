@@ -113,8 +113,8 @@ pub(super) fn operation_of_entry(entry: &[u8]) -> &[u8] {
     operation.unwrap_or_default()
 }
 
-/// Whether a request changes something. A method that is not listed does, so that a new one is
-/// logged.
+/// Whether a request mutates state. Unlisted methods count as writes, so that new ones are logged
+/// by default.
 pub(super) fn is_write(rpc: Rpc, request: &[u8]) -> bool {
     match rpc {
         Rpc::KvTxn => operations(request).any(|operation| operation.rpc != Rpc::KvRange),
@@ -146,8 +146,8 @@ pub(super) fn is_write(rpc: Rpc, request: &[u8]) -> bool {
     }
 }
 
-/// Whether a request on a stream that has many is recorded: the keep-alive of a lease, or the
-/// creation of a watcher.
+/// Whether a request on a bidirectional stream is recorded: a lease keep-alive, or the creation of
+/// a watcher.
 pub(crate) fn is_recorded_on_stream(rpc: Rpc, request: &[u8]) -> bool {
     const CREATE_REQUEST: u32 = 1;
     match rpc {

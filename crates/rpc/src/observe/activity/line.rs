@@ -20,7 +20,7 @@ use super::text;
 use crate::transport::Remote;
 pub(crate) use operations::Applied;
 
-/// Longer keys and names are cut.
+/// Longer keys and names are truncated.
 const TEXT_BYTES_MAX: usize = 1024;
 /// The same in a brief line.
 const BRIEF_TEXT_BYTES_MAX: usize = 128;
@@ -32,7 +32,7 @@ static ESCAPES: LazyLock<[String; 256]> =
     LazyLock::new(|| std::array::from_fn(|byte| escaped(&[byte as u8])));
 static ESCAPED_ZEROS: LazyLock<String> = LazyLock::new(|| escaped(&[0; TEXT_BYTES_MAX]));
 
-/// Escapes bytes as Go does, and the result as in a string of JSON.
+/// Escapes bytes as Go does, then escapes the result for a JSON string.
 fn escaped(bytes: &[u8]) -> String {
     let quoted = json::to_string(&text::escape(bytes, TEXT_BYTES_MAX), Style::Zap);
     quoted[1..quoted.len() - 1].to_owned()
@@ -44,12 +44,12 @@ fn trailing_zeros(bytes: &[u8]) -> usize {
     8 * words + rest.iter().rev().take_while(|byte| **byte == 0).count()
 }
 
-/// The current time as lines have it.
+/// The current time in the log's format.
 pub(super) fn time_now() -> String {
     gotext::log_time(Timestamp::now(), &TimeZone::UTC)
 }
 
-/// A time as lines have it. Within a second only its fraction is written anew.
+/// A formatted timestamp. Within the same second, only the fraction is reformatted.
 #[derive(Debug, Default)]
 pub(super) struct LogTime {
     second: Option<i64>,
@@ -65,7 +65,7 @@ impl LogTime {
             return;
         }
         self.text.truncate(self.text.len() - "000000Z".len());
-        // The leading 1 makes the number as long as its six digits with their zeros.
+        // The leading 1 zero-pads the number to six digits.
         let micros = 1_000_000 + time.subsec_microsecond().rem_euclid(1_000_000);
         self.text.push_str(&itoa::Buffer::new().format(micros)[1..]);
         self.text.push('Z');
@@ -82,7 +82,7 @@ pub(super) enum Certainty {
     Known,
     /// The write may have run, or may still run.
     Unknown,
-    /// It is known now, but an earlier line has said that it is not.
+    /// The outcome is now known, but an earlier line reported it as unknown.
     KnownLate,
 }
 
@@ -229,8 +229,8 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Adds the length and the hash of a string that was cut, so that it can be told from others
-    /// with the same beginning.
+    /// Adds the length and hash of a truncated string, to distinguish it from others with the same
+    /// prefix.
     #[cold]
     fn add_length_and_hash(&mut self, name: &str, bytes: &[u8]) {
         let _ = write!(self.out, ",\"{name}_bytes\":{}", bytes.len());
@@ -301,7 +301,7 @@ impl<'a> Line<'a> {
         self.out.push_str("\":");
     }
 
-    /// Adds how long the request took and how it has ended.
+    /// Adds the request's latency and status.
     pub(super) fn result(&mut self, took: Duration, status: &Status) {
         self.name("microseconds");
         let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);

@@ -66,10 +66,10 @@ enum Detail {
 /// Why a write is logged although its outcome is unknown.
 #[derive(Clone, Copy)]
 enum LogTrigger {
-    /// It has waited for long, and waits on.
+    /// It is overdue, but still pending.
     Overdue,
-    /// It is about to be forgotten. If it may have run, it gets a line whatever its account has
-    /// left.
+    /// It is about to be discarded. If it may have been applied, it is logged regardless of the
+    /// rate limit.
     LastChance,
 }
 
@@ -78,7 +78,7 @@ enum LogTrigger {
 pub(crate) struct Logger {
     log: Arc<AccessLog>,
     state: Arc<State>,
-    /// The lines of this iteration, and the time that they have.
+    /// The lines of this iteration, and their timestamp.
     lines: String,
     lines_time: LogTime,
     writes: OpenWrites,
@@ -143,7 +143,7 @@ impl Logger {
         self.writes.contains(call)
     }
 
-    /// Holds back the line of an open write whose call has ended, until its outcome comes.
+    /// Defers logging a pending write whose call has ended, until its outcome is known.
     pub(super) fn hold(
         &mut self,
         call: &CallInfo,
@@ -245,7 +245,7 @@ impl Logger {
         self.writes = writes;
     }
 
-    /// Logs all writes whose outcome is still unknown, because the reactor ends.
+    /// Logs all writes whose outcome is still unknown, because the reactor is shutting down.
     pub(crate) fn close(&mut self, now: Instant) {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
@@ -256,7 +256,7 @@ impl Logger {
         self.submit();
     }
 
-    /// Says that the outcome of a write is unknown, and returns whether it has got a line.
+    /// Logs that a write's outcome is unknown. Returns whether a line was written.
     fn log_unknown(&mut self, write: &Abandoned, now: Instant, occasion: LogTrigger) -> bool {
         let Abandoned { call, remote, request, status, .. } = write;
         let took = now.saturating_duration_since(call.begun);
@@ -314,8 +314,8 @@ impl Logger {
         }
     }
 
-    /// Whether authentication is on and the request has no user. A login is not anonymous, because
-    /// it carries a password.
+    /// Whether authentication is on and the request has no user. `Authenticate` is not anonymous,
+    /// because it carries a password.
     fn is_anonymous(&self, LoggedCall { call, request, .. }: LoggedCall<'_>) -> bool {
         request.user.is_none()
             && call.rpc != Rpc::Authenticate

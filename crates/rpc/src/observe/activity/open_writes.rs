@@ -1,8 +1,8 @@
-//! The writes that a reactor has handed to another part of the member, until their outcome comes.
+//! Tracks the writes that a reactor has submitted until their outcome is known.
 //!
-//! A write goes on when its call ends, whether the client has left, has sent garbage after its
-//! request, or has run out of time. The status of such a call says nothing about the write, so the
-//! request is kept here and logged with its outcome.
+//! A write continues after its call ends, whether the client has disconnected, has sent garbage
+//! after its request, or has timed out. The status of such a call says nothing about the write, so
+//! the request is kept here and logged with its outcome.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -16,8 +16,7 @@ use super::KeptRequest;
 use crate::call::{CallInfo, CallKey};
 use crate::transport::Remote;
 
-/// How long, and in how much memory, writes that were logged as unknown still wait for their
-/// outcome.
+/// The time and memory limits for tracking writes whose outcome was logged as unknown.
 const REPORTED_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 const REPORTED_BYTES_MAX: usize = 64 << 20;
 /// The memory of a waiting write besides its request, roughly.

@@ -1,5 +1,5 @@
-//! Tells with two comparisons that a call is not slow. Computing how long each call has taken would
-//! cost more than all other work for a call that is not sampled.
+//! Determines with two comparisons that a call is not slow. Computing how long each call has taken
+//! would cost more than all other work for a call that is not sampled.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// Calls that end in one iteration and have certainly taken less than a limit.
 #[derive(Debug)]
 pub(super) struct QuickCalls {
-    /// When the iteration has begun.
+    /// When the iteration began.
     pub(super) now: Instant,
     earliest_begin: Instant,
     work_limit: Duration,

@@ -20,7 +20,7 @@ use crate::transport::Remote;
 use crate::{Limits, State};
 
 /// A request that is this large with its response, or this slow, is always counted. Sampling could
-/// miss it, and counting is cheap beside it.
+/// miss it, and counting is cheap by comparison.
 const LARGE_BYTES: usize = 16 << 10;
 const LONG_TIME: Duration = Duration::from_millis(250);
 /// Kept requests lie side by side in buffers of this size, so that they share allocations and cache
@@ -70,7 +70,7 @@ impl KeptRequest {
     }
 }
 
-/// The message of a request whose call goes on.
+/// The request message of an in-flight RPC.
 #[derive(Clone, Debug)]
 pub(crate) enum KeptMessage {
     /// A copy without the values; see [`fields::keep`].
@@ -385,8 +385,7 @@ fn cost(rpc: Rpc) -> Cost {
     if matches!(rpc, Rpc::KvRange | Rpc::LeaseKeepAlive) { Cost::Low } else { Cost::High }
 }
 
-/// Whether a call lasts until other clients do something, so that its time says nothing about the
-/// member.
+/// Whether an RPC blocks on other clients, so that its latency says nothing about the member.
 fn waits_for_others(rpc: Rpc) -> bool {
     matches!(rpc, Rpc::Lock | Rpc::ElectionCampaign | Rpc::ElectionObserve | Rpc::HealthWatch)
 }

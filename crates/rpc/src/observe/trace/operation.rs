@@ -9,7 +9,7 @@ use api::request::RangeRequestRef;
 use api::service::Rpc;
 use pb::request_op::Request;
 
-/// The most bytes of a key or an error that a span shows.
+/// The maximum length of a key or an error in a span, in bytes.
 ///
 /// DIFF(etcd): etcd shows whole keys.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -32,7 +32,8 @@ impl Operation {
     }
 }
 
-/// The beginning of the bytes as UTF-8, without which a collector would refuse the whole batch.
+/// Truncates the bytes and converts them to valid UTF-8, because a collector would otherwise reject
+/// the whole batch.
 pub(crate) fn shortened(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..TEXT_BYTES_MAX).unwrap_or(bytes)).into_owned()
 }

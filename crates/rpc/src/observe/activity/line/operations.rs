@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::{Line, text};
 
-/// How many bytes of a line the reads of a transaction may take, and its deletions that found no
-/// key. Further ones are only counted. Operations that have changed a key are always listed.
+/// The byte budget in a line for a transaction's reads and for its deletions that matched no key.
+/// Further ones are only counted. Operations that have changed a key are always listed.
 const READS_BYTES_MAX: usize = 16 << 10;
 const EMPTY_DELETIONS_BYTES_MAX: usize = 64 << 10;
-/// In a line that is this long, further keys are cut earlier.
+/// Once a line reaches this length, further keys are truncated to a shorter limit.
 const LONG_LINE_BYTES: usize = 256 << 10;
 const LONG_LINE_TEXT_BYTES_MAX: usize = 256;
 
