@@ -1,5 +1,5 @@
-//! Embeds the Git commit in the binary. It is here, and not in a crate below, so that a commit
-//! makes Cargo compile this crate alone.
+//! Embeds the Git commit in the binary. This is done in the top-level crate, so that a new commit
+//! rebuilds only that crate.
 
 use std::env;
 use std::path::Path;
@@ -14,13 +14,13 @@ fn main() {
     println!("cargo::rustc-env=GIT_SHA={sha}");
 }
 
-/// The commit that is checked out, if this is a checkout of the project and not an archive that
-/// lies in another one.
+/// The current commit, if this is a checkout of the project and not an archive unpacked inside
+/// another repository.
 fn commit() -> Option<String> {
     let answer = git(&["rev-parse", "--show-prefix", "--short", "HEAD"])?;
     let sha = answer.strip_prefix("crates/etcd/\n")?.trim().to_owned();
-    // It has a line for each change of what is checked out. Cargo would run this script each time
-    // if it were missing.
+    // The reflog changes whenever `HEAD` moves. If it were missing, Cargo would rerun this script
+    // on every build.
     let log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     if Path::new(log.trim()).exists() {
         println!("cargo::rerun-if-changed={}", log.trim());

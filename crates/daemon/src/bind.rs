@@ -18,7 +18,7 @@ const BACKLOG: i32 = i32::MAX;
 /// The timeout of a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why an address can't be bound, in Go's words.
+/// Why an address can't be bound, with Go's error message.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct BindError {

@@ -51,7 +51,7 @@ const BRIEF_FLUSH: Timeouts =
 /// subscriber of its own, nor at exit, when thread-local storage is gone.
 static INSTALLED: OnceLock<Dispatch> = OnceLock::new();
 
-/// Where lines are written, in which format, and from which level on.
+/// The log outputs, format and level.
 #[derive(Debug)]
 pub struct LogOptions {
     /// The least severe level that is written.
@@ -119,7 +119,7 @@ pub fn parse_level(text: &str) -> Option<Level> {
 /// any other way.
 ///
 /// # Errors
-/// If a file can't be opened, or the process has a log already.
+/// If a file can't be opened, or a logger is already installed.
 pub fn init(options: &LogOptions) -> io::Result<()> {
     init_with_journal(options, None)
 }
@@ -138,7 +138,7 @@ pub fn init_with_journal(options: &LogOptions, journal: Option<Journal>) -> io::
     platform::at_exit(flush_at_exit)
 }
 
-/// Waits until all earlier lines are written, if the log is that of [`init`]. It gives up on an
+/// Waits until all earlier lines are written, if [`init`] installed the logger. It gives up on an
 /// output that is blocked for 3 seconds.
 pub fn flush() {
     with_log(|log| log.writers.flush(FLUSH));
@@ -161,31 +161,31 @@ pub fn print_error(text: &str) {
     }
     match Writers::start(&LogOptions::default(), None) {
         Ok(writers) => print(&writers),
-        // No thread can be started, which is probably what the text says.
+        // No thread can be spawned, which is probably the error being reported.
         Err(_) => drop(writeln!(io::stderr(), "{text}")),
     }
 }
 
-/// The counter of lines that were dropped, or that an output has refused. A line counts once for
-/// each output that lacks it. It stays 0 unless the log is that of [`init`].
+/// The counter of lines that were dropped or could not be written, counted once per affected
+/// output. It stays 0 unless [`init`] installed the logger.
 #[must_use]
 pub fn dropped_lines() -> Arc<AtomicU64> {
     with_log(|log| Arc::clone(&log.writers.dropped)).unwrap_or_default()
 }
 
-/// Calls `action` if the log is that of [`init`].
+/// Calls `action` if [`init`] installed the logger.
 fn with_log<T>(action: impl Fn(&Log) -> T) -> Option<T> {
     let call = |log: &Dispatch| log.downcast_ref().map(&action);
     tracing::dispatcher::get_default(call).or_else(|| call(INSTALLED.get()?))
 }
 
-/// The least severe level that is written, if the log is that of [`init`]; otherwise the default.
+/// The current log level if [`init`] installed the logger; otherwise the default.
 #[must_use]
 pub fn level() -> Level {
     with_log(Log::level).unwrap_or(LogOptions::default().level)
 }
 
-/// Changes the least severe level that is written, if the log is that of [`init`].
+/// Sets the log level, if [`init`] installed the logger.
 pub fn set_level(level: Level) {
     with_log(|log| log.set_level(level));
     // Each call site caches whether it is enabled.

@@ -11,7 +11,7 @@ use settings::{Declaration, Given, Kind, Source, Values, table};
 
 pub(crate) use advice::{Place, advice};
 
-/// A setting as the parser of command lines sees it.
+/// Adapts a setting to the command-line parser.
 struct Flag(&'static Declaration);
 
 impl goflag::Flag for Flag {

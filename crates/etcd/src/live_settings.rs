@@ -110,8 +110,8 @@ impl LiveSettings {
         }
     }
 
-    /// Takes the changeable settings from the configuration file, and names the others that differ,
-    /// and unknown keys.
+    /// Applies the changeable settings from the configuration file. Reports other settings that
+    /// differ, and unknown keys.
     fn reload(&mut self, force: bool) -> Result<SettingsReply, SettingsRefusal> {
         let without_file = || "this member was started without --config-file".to_owned();
         let path = self.file.as_ref().ok_or_else(without_file)?;

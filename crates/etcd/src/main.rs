@@ -133,9 +133,9 @@ async fn purge_regularly() {
 /// While it exists, freed memory returns to the system without the usual delay. That lasts until
 /// the member is ready.
 ///
-/// The member's new threads would otherwise take over the buffers in which the key index was
-/// sorted, and keep them however little of them they use. And a member that catches up would hold
-/// the entries of the last seconds, which can be all that it has missed.
+/// Otherwise the member's new threads would reuse the buffers in which the key index was sorted,
+/// and retain them even if mostly unused. A member that is catching up would also retain the last
+/// few seconds of entries, which can be its whole backlog.
 struct ImmediatePurge {
     usual_delay: std::ffi::c_long,
 }
@@ -345,7 +345,7 @@ fn serve(member: Member, events: &Receiver<Event>, purge: ImmediatePurge) -> Exi
 }
 
 fn open_log(program: &str, options: &mut Options) -> io::Result<()> {
-    // Go's variable for logging HTTP/2 frames, with which users see what their clients send.
+    // Go's variable for logging HTTP/2 frames, which lets users see what their clients send.
     options.log.http2_debug = std::env::var("GODEBUG")
         .is_ok_and(|value| value.split(',').any(|word| word == "http2debug=2"));
     let name = program.rsplit('/').next().unwrap_or(program);

@@ -211,7 +211,7 @@ impl Options {
 /// A warning for each setting that has no meaning outside of Go.
 fn without_effect(values: &Values) -> impl Iterator<Item = Note> {
     values.0.iter().filter_map(|given| match given.setting.destination {
-        // DIFF(etcd): etcd has the parts that these flags control.
+        // DIFF(etcd): etcd has the components that these flags control.
         Destination::Nowhere(why) if values.is_changed(given.setting) => {
             Some(Note::Warning(format!("{given} has no effect: {why}")))
         }

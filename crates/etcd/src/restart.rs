@@ -177,7 +177,7 @@ pub(crate) fn guard(options: &mut Options) -> Result<(), String> {
 
 /// Whether a member has run in this directory, and it is the `former` one if that is known.
 fn is_own_directory(path: &Path, former: Option<DirectoryId>, heals: bool) -> bool {
-    // Self-healing creates a directory again that was deleted under the member.
+    // Self-healing recreates a directory that was deleted while the member was running.
     let is_emptied = heals && !path.join("member/snap/db").exists();
     let is_same = |former: DirectoryId| {
         identify(path).is_some_and(|id| id == former || (is_emptied && id.0 == former.0))

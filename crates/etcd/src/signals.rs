@@ -52,7 +52,7 @@ impl ImmediateExit {
         self.is_starting.store(false, Ordering::SeqCst);
     }
 
-    /// Whether no member runs yet.
+    /// Whether the member is still starting.
     pub(crate) fn is_starting(&self) -> bool {
         self.is_starting.load(Ordering::SeqCst)
     }
@@ -69,7 +69,7 @@ impl ImmediateExit {
 /// Installs the handlers for all signals. SIGHUP terminates the process unless it `reloads` its
 /// settings.
 pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
-    // This comes first, so that no signal finds only the handlers below, and is lost.
+    // Registered first, because a signal that reached only the handlers below would be lost.
     let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
     let signals = iterator::Signals::new(awaited)?;
     let is_restarting = Arc::new(AtomicBool::new(false));

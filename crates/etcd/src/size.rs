@@ -3,7 +3,7 @@
 /// Describes the valid sizes, for error messages.
 pub(crate) const EXPECTED: &str = "a whole number of bytes, or a size like 8GiB or 500MB";
 
-/// The bytes of a size with a unit, if they fit into the type of etcd's settings.
+/// Parses a size with a unit into bytes; `None` if it is invalid or overflows an `i64`.
 pub(crate) fn parse(text: &str) -> Option<i64> {
     platform::parse_size(text)?.try_into().ok()
 }

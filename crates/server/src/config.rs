@@ -58,7 +58,7 @@ pub struct Config {
     pub heartbeat_ms: u64,
     /// Election timeout.
     pub election_ms: u64,
-    /// Whether the first election comes earlier once peers are connected.
+    /// Whether to fast-forward the initial election ticks once peers are connected.
     pub initial_election_tick_advance: bool,
     /// Whether Raft's pre-vote is used.
     pub pre_vote: bool,
@@ -83,7 +83,7 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// Whether the member joins an existing cluster.
     pub initial_cluster_existing: bool,
-    /// Whether this member forms a new cluster alone, with the data that it has.
+    /// Whether to force a new single-member cluster from the existing data.
     pub force_new_cluster: bool,
     /// Whether membership changes that would lose quorum are rejected.
     pub strict_reconfig_check: bool,
@@ -101,7 +101,7 @@ pub struct Config {
     pub socket_reuse_address: bool,
     /// Whether several processes may listen on one port (`SO_REUSEPORT`).
     pub socket_reuse_port: bool,
-    /// The origins whose scripts may send HTTP requests; `*` or an empty list allows all.
+    /// The allowed CORS origins; `*` or an empty list allows all.
     pub cors: Vec<String>,
     /// The names of this host that HTTP requests may use; `*` or an empty list allows all.
     pub host_whitelist: Vec<String>,
@@ -121,7 +121,7 @@ pub struct Config {
     pub client_auto_tls: bool,
     /// The validity of self-signed certificates, in years.
     pub self_signed_cert_validity: u32,
-    /// The kind of tokens for users: `simple`, or `jwt` with its options.
+    /// The auth token type: `simple`, or `jwt` with its options.
     pub auth_token: String,
     /// How long a simple token stays valid when it is not used.
     pub auth_token_ttl: Duration,
@@ -132,23 +132,23 @@ pub struct Config {
     pub quota_backend_bytes: i64,
     /// Defragment the backend at startup if that frees this many bytes; 0 means never.
     pub bootstrap_defrag_threshold_bytes: u64,
-    /// Defragment the backend's file whenever this share of it is free; the default is never.
+    /// Defragment the backend whenever this fraction of it is free; the default is never.
     pub auto_defrag_ratio: DefragRatio,
     /// The longest time that a write waits in memory before it is committed to the backend's file.
     /// Zero is the default, and means 100 ms, or up to five seconds while the member gets only a
     /// trickle of small writes.
     pub backend_batch_interval: Duration,
-    /// The most operations that wait in memory before they are committed to the backend's file.
+    /// The maximum number of operations that are buffered before a backend commit.
     pub backend_batch_limit: usize,
     /// Whether the pages of the backend's file are locked in RAM.
     pub memory_mlock: bool,
-    /// Most operations in a transaction.
+    /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
     /// The largest request, in bytes.
     pub max_request_bytes: usize,
-    /// Most streams on one connection.
+    /// The maximum number of concurrent streams per connection.
     pub max_concurrent_streams: u32,
-    /// The least time between keep-alive pings of a client.
+    /// The minimum interval between a client's keep-alive pings.
     pub keepalive_min_time: Duration,
     /// The time between keep-alive pings of the server; zero means none.
     pub keepalive_interval: Duration,
@@ -158,9 +158,9 @@ pub struct Config {
     pub auto_compaction: Option<AutoCompaction>,
     /// The number of revisions deleted in one compaction batch.
     pub compaction_batch_limit: usize,
-    /// Pause between two steps of a compaction.
+    /// The sleep interval between compaction batches.
     pub compaction_sleep_interval: Duration,
-    /// Period of progress notifications of watches that ask for them.
+    /// The interval between watch progress notifications.
     pub watch_progress_notify_interval: Duration,
     /// A unary request that takes longer is logged.
     pub warning_unary_request_duration: Duration,
@@ -174,8 +174,7 @@ pub struct Config {
     pub enable_hot_spots: bool,
     /// The interval of the periodic corruption check; zero disables it.
     pub corrupt_check_time: Duration,
-    /// The time between two comparisons of the hashes that compactions computed, if the gate
-    /// `CompactHashCheck` is on.
+    /// The interval of the compaction hash check, if the `CompactHashCheck` gate is enabled.
     pub compact_hash_check_time: Duration,
     /// `--downgrade-check-time`: how often the leader checks whether a downgrade is complete; never
     /// if 0.

@@ -69,7 +69,7 @@ pub enum LaunchError {
     /// No member of the running cluster responds.
     #[error("cannot fetch cluster info from peer urls: {0}")]
     ClusterUnreachable(String),
-    /// The running cluster has other members than the initial cluster lists.
+    /// The running cluster's membership differs from the initial cluster.
     #[error("error validating peerURLs {0}")]
     OtherMembers(String),
     /// The member with this ID has run before, but its data directory is empty.
@@ -90,7 +90,7 @@ pub enum LaunchError {
         /// Go's error message, which names the address.
         text: String,
     },
-    /// The URLs to listen at contradict each other.
+    /// The listen URLs conflict.
     #[error("{0}")]
     Listen(String),
     /// A certificate, a key or another file for TLS is missing or can't be used.

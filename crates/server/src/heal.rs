@@ -52,8 +52,8 @@ pub(crate) fn launch<T>(
         let admitted = clearance::admit(config, extra, tls, &files, report)?;
         let record = HealRecord::new(files.history().map_err(failed)?, false);
         match start(&admitted, Some(Arc::new(record))) {
-            // The operator has declared the data of a forced start to be the right one, so there is
-            // no other.
+            // With `--force-new-cluster` the operator has declared this data authoritative, so
+            // nothing can replace it.
             Err(error) if is_corruption(&error) && !matches!(admitted, Start::Forced) => {
                 error!(%error, "self-heal: found damaged data at the start");
                 files.record_loss(Loss::Damage, &error.to_string()).map_err(failed)?;

@@ -88,13 +88,13 @@ pub use transport::{TlsFiles, TlsVersion};
 /// The release of etcd with which this server is compatible.
 pub const ETCD_VERSION: &str = api::ETCD_VERSION;
 
-/// [`ETCD_VERSION`] as a number to compare.
+/// [`ETCD_VERSION`] in parsed form, for comparisons.
 pub const VERSION: cluster::Version = cluster::Version::new(3, 7, 5);
 
 /// The default of [`Config::git_sha`], for binaries that do not know the commit that they were
 /// built from.
 pub const GIT_SHA: &str = "quorate";
 
-/// The compiler of this build, like `rust1.90.0`. It stands where etcd's metrics and `--version`
-/// have the version of Go, and has the same form, because tools parse it.
+/// The compiler of this build, like `rust1.90.0`. It replaces the Go version in the metrics and in
+/// `--version`, and has the same form, because tools parse it.
 pub const GO_VERSION: &str = env!("COMPILER");

@@ -43,8 +43,8 @@ pub struct Member {
     start_report: StartReport,
 }
 
-/// What a launch has prepared before it opens the data directory. Self-healing may try several
-/// starts with it.
+/// The state prepared before the data directory is opened. Self-healing may reuse it for several
+/// startup attempts.
 struct Launch<'a> {
     /// The configuration with its defaults filled in.
     config: Config,
@@ -148,14 +148,14 @@ impl Member {
     ) -> Result<Self, LaunchError> {
         let hold = VersionHold::read(&options.extra).map_err(LaunchError::Unsupported)?;
         let mut config = config.clone().with_defaults();
-        // The host's limits can change, and all parts must see the same.
+        // Read once, because the host's limits can change and all components must agree on them.
         let resources = Resources::read();
         config.front_door_threads = options::front_door_threads(&config, resources);
         config.self_heal &= !options.extra.self_heal_dry_run();
         if config.name == cluster::SHADOW_NAME {
-            // DIFF(etcd): a name means nothing to etcd. Without client URLs, no client finds a
-            // member, and no leader promotes it by itself. The flag cannot say that: an empty one
-            // means the default.
+            // DIFF(etcd): etcd gives no member name a special meaning. A member without client URLs
+            // is neither discovered by clients nor promoted automatically. The flag cannot express
+            // that, since an empty value means the default.
             config.advertise_client_urls.clear();
         }
         config.check_join(&options.extra)?;
@@ -298,7 +298,7 @@ impl Member {
         &self.client_addresses
     }
 
-    /// The facts about the member that its threads share, like the leader and the applied index.
+    /// The member's shared state, such as the leader and the applied index.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state

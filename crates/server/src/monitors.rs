@@ -1,5 +1,5 @@
-//! Tasks on the thread `peers` that compare this member with the others at intervals, and act on
-//! what they find.
+//! Background tasks on the `peers` thread that periodically compare this member with its peers and
+//! act on the result.
 
 pub(crate) mod cluster_version;
 pub(crate) mod corruption;

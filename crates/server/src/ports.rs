@@ -1,4 +1,4 @@
-//! All ports of a member, and the acceptor threads that take connections there.
+//! A member's listeners and their acceptor threads.
 
 mod client_ports;
 pub(crate) mod connection_limit;

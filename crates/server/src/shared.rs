@@ -1,5 +1,4 @@
-//! What all threads of a member have in common: their queues, the member's state, and the ways to
-//! start and to fail.
+//! What a member's threads share: queues, state, and helpers for spawning and for fatal errors.
 
 pub(crate) mod applied_index;
 pub(crate) mod failpoint;
@@ -27,7 +26,7 @@ use self::notices::Notices;
 use self::queues::{APPLY_INPUTS_MAX, CONSENSUS_EVENTS_MAX};
 use crate::{Config, ETCD_VERSION, GO_VERSION};
 
-/// What the start functions of all threads get.
+/// The context passed to each thread's `start` function.
 pub(crate) struct Shared<'a> {
     pub(crate) config: &'a Config,
     /// The extra settings at startup.
@@ -40,7 +39,7 @@ pub(crate) struct Shared<'a> {
     pub(crate) notices: Notices,
     /// Set with self-healing, also in a dry run.
     pub(crate) self_heal: Option<Arc<HealRecord>>,
-    /// The queue of consensus.
+    /// The consensus queue.
     pub(crate) consensus: tokio::sync::mpsc::Sender<Event>,
     /// The consensus task. A thread that queues an event may run its next iteration inline.
     pub(crate) consensus_task: SharedTask,

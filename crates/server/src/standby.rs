@@ -34,7 +34,7 @@ use crate::start::systemd_report::StartReport;
 use crate::storage::disk_guard::DiskGuard;
 use crate::{Config, LaunchError};
 
-/// The copy of the database is logged after each so many bytes.
+/// The number of bytes between progress messages while the database is copied.
 const PROGRESS_BYTES: u64 = 256 << 20;
 
 /// The panic payload with which a standby exits after accepting a failover. It next starts in the
@@ -102,7 +102,7 @@ impl Role {
     }
 }
 
-/// The tasks of a standby before their start.
+/// A standby's tasks, before they are spawned.
 pub(crate) struct Tasks {
     pub(crate) role: Arc<Role>,
     calls: mpsc::Receiver<StandbyCall>,

@@ -1,4 +1,4 @@
-//! What a row of the table says about a setting.
+//! The declaration of a setting: one row of the table.
 
 use std::marker::PhantomData;
 use std::ops::Deref;
@@ -32,7 +32,7 @@ impl<T> Deref for Setting<T> {
 /// A setting, for code that treats all of them alike.
 #[derive(Debug)]
 pub struct Declaration {
-    /// The name of the flag, without dashes. No two settings have the same.
+    /// The flag's unique name, without leading dashes.
     pub name: &'static str,
     /// The strings that are valid values.
     pub kind: Kind,
@@ -48,7 +48,8 @@ pub struct Declaration {
     pub sources: Sources,
     /// The section of the configuration file that has the setting, and its key there.
     pub section_key: Option<(FileSection, &'static str)>,
-    /// The field of etcd's Go struct that a file names to give a setting that has no other key.
+    /// The field of etcd's Go struct that serves as the file key, for a setting that has no other
+    /// key.
     pub go_field: Option<&'static str>,
     /// The warning that is logged if the setting is given.
     pub deprecation: Option<&'static str>,
@@ -193,7 +194,7 @@ impl Declaration {
         self.changeable_position.is_some()
     }
 
-    /// Whether the flag is accepted without any meaning.
+    /// Whether the flag is accepted and ignored.
     #[must_use]
     pub fn is_ignored(&self) -> bool {
         self.destination == Destination::Ignored
@@ -212,8 +213,7 @@ impl Declaration {
         self.sources == Sources::All && !needs_section
     }
 
-    /// The key that gives the setting in a configuration file, after the keys of its sections and
-    /// dots.
+    /// The setting's key in a configuration file, as a dotted path.
     #[must_use]
     pub fn file_key(&self) -> Option<String> {
         match (self.section_key, self.go_field) {

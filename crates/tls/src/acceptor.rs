@@ -54,7 +54,7 @@ pub async fn begins_handshake(socket: &impl Socket) -> bool {
 /// Accepts TLS connections from clients. Clones share the files' contents.
 #[derive(Clone)]
 pub struct Acceptor {
-    /// A handshake keeps the value with which it has begun.
+    /// An in-progress handshake keeps the value that it started with.
     shared: Arc<Mutex<Arc<Shared>>>,
     timeout: Duration,
     checks_origin: bool,

@@ -160,8 +160,8 @@ fn too_large(path: &Path, max: u64) -> Error {
 /// The error for a file that should be PEM, if it is in another format that tools often write.
 pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
     match contents {
-        // A sequence of ASN.1, whose first element is a sequence or a number if its length takes
-        // one byte.
+        // An ASN.1 SEQUENCE. With a one-byte length, its first element must be a SEQUENCE or an
+        // INTEGER.
         [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02 | 0x30, ..] => Some(needs_conversion(
             path,
             "tls: the file is binary (DER, PKCS #7 or PKCS #12), not PEM; convert it with `openssl x509 -inform DER -in FILE -out FILE.pem`, \

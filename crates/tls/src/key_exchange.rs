@@ -51,7 +51,7 @@ pub(crate) fn has_any(provider: &CryptoProvider, offered: &[NamedGroup]) -> bool
     })
 }
 
-/// A curve that is kept for a handshake that turns out to be one of TLS 1.2.
+/// A curve that is kept for handshakes that negotiate TLS 1.2.
 #[derive(Debug)]
 struct OnlyTls12(Group);
 

@@ -45,7 +45,7 @@ fn is_labelled_key(block: &Block) -> bool {
     block.label == "PRIVATE KEY" || block.label.ends_with(" PRIVATE KEY")
 }
 
-/// Tries each format, because tools and people give keys the label of another one.
+/// Tries each format, because keys often have the wrong PEM label.
 fn load(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     let formats = [
         PrivateKeyDer::Pkcs8(der.into()),
@@ -55,7 +55,7 @@ fn load(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     formats.iter().find_map(|key| any_supported_type(key).ok())
 }
 
-// DIFF(etcd): etcd uses RSA keys from 1,024 bits on.
+// DIFF(etcd): etcd accepts RSA keys of 1,024 bits or more.
 fn check_size(leaf: &Certificate, cert: &Path) -> Result<(), String> {
     let Some(bits) = leaf.key().rsa_bits() else { return Ok(()) };
     let fault = match bits {

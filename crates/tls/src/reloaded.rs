@@ -34,7 +34,7 @@ pub(crate) struct Sources {
     bytes_max: u64,
 }
 
-/// The value of some files, as of the last time that they were valid.
+/// A value parsed from the last valid version of its files.
 pub(crate) struct Reloaded<T> {
     sources: Sources,
     parse: Parse<T>,
@@ -48,7 +48,7 @@ struct State<T> {
     /// Whether equal stamps mean equal contents.
     is_settled: bool,
     contents: u64,
-    /// How many malformed PEM blocks each file had when it gave the value.
+    /// How many malformed PEM blocks each file had when the value was parsed.
     damaged: Vec<usize>,
 }
 

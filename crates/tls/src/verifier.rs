@@ -13,8 +13,8 @@ use crate::authorities::Authorities;
 use crate::go_errors::{refuse, refuse_client, refuse_server};
 use crate::sessions::{Sessions, seconds};
 
-/// The accepted signatures of handshakes, the preferred one first, with the curve that each implies
-/// in TLS 1.3.
+/// The accepted handshake signature schemes, the preferred one first, with the curve that each
+/// implies in TLS 1.3.
 const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 10] = [
     (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Hash::Sha384), Some(Curve::P384)),
     (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Hash::Sha256), Some(Curve::P256)),
@@ -60,7 +60,7 @@ pub(crate) struct ServerVerifier {
     pub(crate) authorities: Option<Arc<Authorities>>,
     /// The name that the server's certificate must have, whatever host is connected to.
     pub(crate) name: Option<String>,
-    /// A member of etcd also applies these to the peers that it connects to. Only a verified
+    /// An etcd member also applies these to the peers that it connects to. Only a verified
     /// certificate can be on a list.
     pub(crate) allowed: Option<AllowedNames>,
     pub(crate) sessions: Arc<Sessions>,

@@ -178,8 +178,8 @@ impl Connections {
 /// Replaces the connections to a URL at intervals, and removes its pool when that is not used any
 /// more.
 async fn maintain(pools: Weak<Pools>, url: PeerUrl) -> Option<()> {
-    // The time of a replacement does not delay the next, so pools that were made together keep
-    // waking the thread together.
+    // A slow replacement does not delay the next, so pools that were created together keep sharing
+    // wake-ups.
     let mut ticks = interval_at(Instant::now() + REPLACEMENT_INTERVAL, REPLACEMENT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

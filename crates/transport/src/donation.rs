@@ -81,7 +81,7 @@ impl Download {
     /// Requests a member's database.
     ///
     /// # Errors
-    /// If the member gives none within `timeout`.
+    /// If the member does not offer a database within `timeout`.
     pub async fn begin(
         url: PeerUrl,
         tls: Option<&crate::Tls>,

@@ -34,8 +34,8 @@ use crate::{donation, pages, probe, raft_pages, renewals, snapshot, times_to_liv
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves one connection until it ends or the transport stops. While it carries a database, it is
-/// served on the thread `snapshots`. It returns with the next other request, because etcd uses the
-/// same connection for Raft messages.
+/// served on the thread `snapshots`. It moves back with the next request of another kind, because
+/// etcd uses the same connection for Raft messages.
 ///
 /// A request for a stream takes the connection out of hyper permanently. Unless `is_kept` is set,
 /// the connection ends after one request.
@@ -138,7 +138,7 @@ async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
-/// Never returns for a request for a stream that is accepted, but puts that request into `stream`.
+/// For an accepted stream request, this stores the request in `stream` and never returns.
 async fn handle_request(
     shared: &Arc<Shared>,
     request: Request<Incoming>,

@@ -21,11 +21,11 @@ const LOGGED_MAX: usize = 32;
 /// is `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mismatch {
-    /// This cluster has rejected a stream.
+    /// The given cluster rejected a stream.
     Stream { cluster: Option<u64> },
-    /// This cluster has rejected a message or a snapshot.
+    /// The given cluster rejected a message or a snapshot.
     Post { cluster: Option<u64> },
-    /// This member has sent a request that was rejected here.
+    /// The local member rejected a request from the given sender.
     Request { sender: Option<u64> },
 }
 

@@ -1,5 +1,4 @@
-//! One other member: sends each message to it by a stream or by the pipeline, and runs the tasks
-//! that this needs.
+//! A peer: routes each outgoing message to a stream or the pipeline, and runs their tasks.
 
 use std::fmt::Display;
 use std::io;

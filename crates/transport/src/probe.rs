@@ -68,8 +68,7 @@ pub(crate) fn start(shared: &Arc<Shared>, id: u64, urls: &[PeerUrl]) -> Vec<Abor
     tasks
 }
 
-/// The time between two probes: as in etcd, one second less than the read timeout, but never
-/// without a pause.
+/// The time between two probes: as in etcd, one second less than the read timeout, but never zero.
 pub(crate) fn period(config: &Config) -> Duration {
     let second = Duration::from_secs(1);
     config.read_timeout.saturating_sub(second).max(second)

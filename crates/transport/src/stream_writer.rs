@@ -50,7 +50,7 @@ const PART_BYTES: usize = 64 << 10;
 /// An empty queue keeps capacity for this many messages.
 const KEPT_MESSAGES_MAX: usize = 256;
 
-/// A half-closed stream that has taken writes for this long is being read.
+/// A half-closed stream that has accepted writes for this long is assumed to have a reader.
 const DOUBT_TIME: Duration = DEFAULT_IO_TIMEOUT;
 /// The first pause between the link heartbeats that test a half-closed stream.
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -213,7 +213,8 @@ struct State {
 }
 
 impl State {
-    /// For how long it has been in doubt whether the peer reads the stream, if it is.
+    /// How long it has been uncertain whether the peer reads the stream; `None` if there is no
+    /// doubt.
     fn doubted_for(&self) -> Option<Duration> {
         self.half_closed_at.map(|at| at.elapsed()).filter(|time| *time < DOUBT_TIME)
     }
@@ -233,7 +234,7 @@ impl Stream {
         let count = state.messages.len();
         drop(state);
         self.fill(&mut wire, shared, count, |message| message.encoded_len() <= PART_BYTES);
-        // A connection that is full starts the timer of the write timeout, which needs the runtime.
+        // A full send buffer starts the write timeout, which needs the runtime.
         let _runtime = shared.handle.enter();
         // If the caller is a task, tokio's cooperative scheduling budget must not defer the write.
         let write = unconstrained(poll_fn(|cx| {
@@ -248,7 +249,7 @@ impl Stream {
     /// Builds a chunk from the first `count` messages, or as many of them as fit. It ends before a
     /// message that `takes` refuses.
     ///
-    /// The messages were counted before the introduction is read, so none travels with an
+    /// The messages are counted before the introduction is read, so none travels with an
     /// introduction older than itself.
     fn fill(&self, wire: &mut Wire, shared: &Shared, count: usize, takes: fn(&Message) -> bool) {
         for at in 0..count {

@@ -38,8 +38,8 @@ pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-times-to-
 const RECORD_HEADER_BYTES: usize = 6;
 /// The largest response about one lease, which may have all its keys.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
-/// The maximum number of lists of keys of one request that are being read. As many again may wait
-/// for the connection.
+/// The maximum number of key lists that one request reads concurrently. The same number may be
+/// queued for the connection.
 const KEY_LISTS_MAX: usize = 32;
 
 /// The body of a request.

@@ -17,7 +17,7 @@ thread_local! {
 }
 
 impl List {
-    /// Creates a list of the texts of the items.
+    /// Creates a list from the items' `Display` output.
     pub fn new(items: impl IntoIterator<Item: fmt::Display>) -> Self {
         let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
         Self(json::to_string(&items, Style::Zap))

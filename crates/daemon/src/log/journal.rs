@@ -9,7 +9,7 @@ use rustix::net::{SendFlags, SocketAddrUnix};
 
 use super::queue::Line;
 
-/// systemd's journal, as a place for log lines.
+/// systemd's journal as a log output.
 #[derive(Debug)]
 pub struct Journal {
     /// Not connected, so that it keeps working if journald creates its socket anew.
@@ -68,7 +68,7 @@ impl Journal {
         fields.map(encode).concat()
     }
 
-    /// Passes an entry that is too long for a datagram as a sealed file in memory.
+    /// Passes an entry that is too long for a datagram as a sealed memfd.
     #[cfg(target_os = "linux")]
     fn send_as_file(&self, entry: &[u8]) -> io::Result<()> {
         use std::fs::File;

@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-/// While this much text waits, further lines are dropped. It is about 40,000 lines.
+/// The queue's capacity in bytes, about 40,000 lines. Further lines are dropped.
 pub(super) const QUEUE_BYTES_MAX: usize = 8 << 20;
-/// The most text in a batch of several lines. Linux does not mix such a write to a pipe with those
-/// of other writers.
+/// The maximum size of a multi-line batch. On Linux, a pipe write of this size is atomic.
 const BATCH_BYTES_MAX: usize = 4096;
 /// The capacity, in lines, that a queue keeps after a burst.
 const CAPACITY_KEPT: usize = 256;
@@ -23,7 +22,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// A text that is not in the log's format. This adds the line break.
+    /// An unformatted message. This appends the line break.
     pub(super) fn plain(text: &str) -> Arc<Self> {
         Arc::new(Self { text: format!("{text}\n").into(), level: "info", caller: String::new() })
     }
@@ -145,7 +144,7 @@ impl Queue {
         }
     }
 
-    /// Lets the writer end after the last line.
+    /// Lets the writer exit after the last line.
     pub(super) fn close(&self) {
         self.state.lock().is_closed = true;
         self.filled.notify_one();

@@ -100,7 +100,7 @@ impl RotatedFile {
                 Ok(written @ 1..) => rest = &rest[written..],
                 Err(err) if err.kind() == io::ErrorKind::Interrupted => {}
                 failed => {
-                    // A full disk may have taken half a line, which would spoil the next one.
+                    // A full disk may have left a partial line, which would corrupt the next one.
                     let written = (lines.len() - rest.len()) as u64;
                     let len = self.file.metadata()?.len();
                     let _ = self.file.set_len(len.saturating_sub(written));
@@ -134,7 +134,7 @@ impl RotatedFile {
     fn free_backup_path(&self) -> PathBuf {
         let mut now = Timestamp::now();
         let mut backup = backup_path(&self.path, &self.zone, now);
-        // Two files may be full within a millisecond.
+        // Two rotations may happen within a millisecond.
         while backup.exists() {
             now += SignedDuration::from_millis(1);
             backup = backup_path(&self.path, &self.zone, now);
@@ -160,7 +160,7 @@ fn may_rename(path: &Path, target: &Metadata) -> bool {
     let is_standard_stream = || {
         [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().any(|stream| {
             let found = stream.try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
-            // In doubt, the link keeps its name.
+            // If in doubt, the link is not renamed.
             found.ok().is_none_or(|found| is_same_file(&found, target))
         })
     };
@@ -171,7 +171,7 @@ fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
     (a.dev(), a.ino()) == (b.dev(), b.ino())
 }
 
-/// The parts of the names of backups before and after the time.
+/// The prefix and suffix around the timestamp in a backup's name.
 fn name_parts(path: &Path) -> (String, String) {
     let text = |part: Option<&std::ffi::OsStr>| {
         part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default()
@@ -339,7 +339,7 @@ mod tests {
         // The current file has the last line. Its name has no time, and is sorted after the others.
         let texts = dir.texts();
         assert_eq!(texts, ["one\ntwo\n", "three\n", "longer than a file\n", "four\n"], "{names:?}");
-        // When it is opened again, the file is continued.
+        // Reopening the file appends to it.
         drop(file);
         let mut file = RotatedFile::with_max(&path, &rotation, 10).expect("a file");
         file.write(b"five\n").expect("written");

@@ -1,4 +1,4 @@
-//! Makes a log line of each event.
+//! Formats each event as a log line.
 
 use gotext::log_time;
 use gotext::zap::{self, Spacing};

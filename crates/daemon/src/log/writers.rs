@@ -12,12 +12,12 @@ use super::queue::{Line, Queue, Timeouts};
 use super::sink::Sink;
 use super::{Journal, LogOptions, Output, STALL_TIMEOUT};
 
-/// The queues of all outputs. Dropping this lets their threads end.
+/// The queues of all outputs. Dropping this lets their threads exit.
 pub(super) struct Writers {
     /// The queues that get every line.
     outputs: Vec<Arc<Queue>>,
-    /// Standard error has a queue even if it is no output, for plain text and for what other
-    /// outputs refuse.
+    /// Standard error has a queue even if it is not a configured output, for plain text and as the
+    /// fallback for other outputs.
     stderr: Arc<Queue>,
     /// Held while a line is queued, so that lines have the same order everywhere.
     order: Mutex<()>,
@@ -82,8 +82,8 @@ impl Drop for Writers {
     }
 }
 
-/// Starts the thread of an output. That thread also opens it, because a FIFO without a reader
-/// blocks even there. A fatal line that the output refuses goes to `fallback`.
+/// Starts the thread of an output. That thread also opens it, because opening a FIFO without a
+/// reader blocks. A fatal line that cannot be written goes to `fallback`.
 fn start_output(output: Output, queue: Arc<Queue>, fallback: Option<Arc<Queue>>) -> io::Result<()> {
     let (report, opened) = mpsc::channel();
     spawn(move || {

@@ -9,8 +9,8 @@ use super::source::Variables;
 /// The maximum length of a value. Variable expansion could otherwise double it on each line.
 const VALUE_BYTES_MAX: usize = 128 << 10;
 
-/// Adds the assignments in a file to `variables`, and returns warnings. No message has a value,
-/// which may be a password.
+/// Adds the assignments in a file to `variables`, and returns warnings. Messages never include
+/// values, which may be passwords.
 pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String>, String> {
     // The result must apply to what the member really gets, so input that systemd or a shell would
     // misread is not corrected.
@@ -102,7 +102,7 @@ impl<'a> Reader<'a> {
     fn value(&mut self, variables: &Variables) -> Result<String, String> {
         let is_shell = self.is_shell;
         let mut value = String::new();
-        // systemd drops spaces at both ends, and knows quotes only before the first plain
+        // systemd drops spaces at both ends, and recognises quotes only before the first plain
         // character.
         let mut kept = 0;
         let mut has_plain = false;

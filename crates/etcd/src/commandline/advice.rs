@@ -11,13 +11,13 @@ pub(crate) enum Place {
     Flag,
     /// In the environment. The name begins with `ETCD_`.
     Variable,
-    /// In the configuration file. The name follows those of its sections and dots.
+    /// In the configuration file. The name is a dotted path that includes its sections.
     Key,
     /// In a runtime change.
     Change,
 }
 
-/// What has become of a flag.
+/// The replacement for a removed flag.
 #[derive(Clone, Copy)]
 enum Successor {
     /// The feature gate of this name.

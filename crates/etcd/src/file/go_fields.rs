@@ -115,7 +115,7 @@ impl Contents {
         self.set(flag, key, node, text);
     }
 
-    /// The names for a list of numbers of cipher suites. Go skips numbers that it does not know.
+    /// Converts cipher suite IDs to names. Go skips unknown IDs.
     fn suites(&mut self, key: &str, node: &Node) -> Result<Option<String>, String> {
         let wrong = "expected a list of numbers of cipher suites, like [0xc02f]";
         let Value::List(items) = &node.value else { return Err(wrong.to_owned()) };

@@ -76,9 +76,9 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
     Ok(Some(value))
 }
 
-/// Joins the rules of quotas with commas, or with a line break where a comma could pass for part of
-/// a comment or of a number. In `[/a/ keys=1,000 bytes=1GB]` it may really be one, so it stays for
-/// the check of the list.
+/// Joins quota rules with commas, or with a line break where a comma could pass for part of a
+/// comment or of a number. In `[/a/ keys=1,000 bytes=1GB]` the comma may really be a thousands
+/// separator, so it is kept for validation.
 fn join_rules(items: &[Rc<Node>]) -> Option<String> {
     let is_plain = |node: &Node| matches!(node.value, Value::Scalar { is_plain: true, .. });
     let mut text = items.first().map_or(Some(""), |item| scalar(item))?.to_owned();

@@ -21,7 +21,7 @@ const PRECONDITIONS: [&str; 6] = [
     "--discovery-srv=a",
 ];
 
-/// Texts of which at least one is a valid value of the setting, other than its default.
+/// Candidate strings, at least one of which is a valid non-default value of the setting.
 fn candidates(setting: &Declaration) -> &'static [&'static str] {
     match setting.kind {
         Kind::Bool => &["true", "false"],
@@ -43,7 +43,7 @@ fn candidates(setting: &Declaration) -> &'static [&'static str] {
     }
 }
 
-/// All that the program makes of valid values.
+/// Everything that the binary derives from valid values.
 fn outcome(values: &Values) -> Option<String> {
     let converted = convert(values).ok()?;
     Some(format!("{converted:?} {:?}", debug_pages(values)))
@@ -89,7 +89,7 @@ fn each_setting_has_an_effect_unless_it_is_declared_to_have_none() {
     }
 }
 
-/// Of what the program itself reads, a running member can change only the level of the log.
+/// Of the settings that the binary itself reads, only the log level can change at runtime.
 #[test]
 fn a_running_member_takes_over_the_whole_effect_of_each_changeable_setting() {
     for setting in settings::changeable() {
@@ -106,8 +106,8 @@ fn a_running_member_takes_over_the_whole_effect_of_each_changeable_setting() {
 }
 
 /// The compiler does not report a public method that is never called, so this test looks for the
-/// call. The client-facing server and apply get the settings anew after a change; all other parts
-/// of a member see them only at the start.
+/// call. The client-facing server and apply receive the settings again after a change; all other
+/// parts of a member see them only at startup.
 #[test]
 fn each_extra_setting_is_read_where_its_value_arrives() {
     for setting in settings::all() {

@@ -1,4 +1,4 @@
-//! The TLS settings that are more than one field's value.
+//! The TLS settings that do not map directly to one field.
 
 use server::tls::{CipherSuite, Options, Version};
 use settings::types::{Bool, List, Names, Text};

@@ -20,7 +20,7 @@ use crate::frames::{
 use crate::measure::{be_honest, calls, usage, wait_until};
 use crate::processors::Processor;
 
-/// The number of calls that the honest client makes during each attack.
+/// The number of RPCs that the well-behaved client sends during each attack.
 const HONEST_CALLS: usize = 6;
 /// The number of connections that attack at the same time.
 const ATTACKERS: usize = 2;
@@ -41,7 +41,7 @@ const MEMORY_MIB: u64 = 32;
 enum End {
     /// It sends a GOAWAY with this code, and this in its debug data.
     SentAway(u32, &'static str),
-    /// It does not end it. It may reset streams, but only with these codes.
+    /// It keeps the connection open. It may reset streams, but only with these codes.
     Stays(&'static [u32]),
 }
 
@@ -69,7 +69,8 @@ const CALM: u32 = 11;
 const RESETS: End = End::SentAway(CALM, "too many resets");
 const IDLE: End = End::SentAway(CALM, "too many frames that make no progress");
 
-/// Ends the honest client also when a wait fails. The test would otherwise hang instead of failing.
+/// Stops the well-behaved client even if a wait fails. The test would otherwise hang instead of
+/// failing.
 struct SetOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
@@ -78,8 +79,8 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// Runs an attack until the honest client has had its calls and each attacker has done all of it at
-/// least once.
+/// Runs an attack until the well-behaved client has completed its RPCs and each attacker has
+/// finished at least one pass.
 fn withstand(server: &Server, attack: &Attack) {
     let name = attack.name;
     let address = &*server.address;
@@ -156,9 +157,9 @@ fn request_large(stream: u32) -> Vec<u8> {
     [call(stream, "KV/Range"), message(stream, &range(b"large"), END_STREAM)].concat()
 }
 
-/// Starts a server that has rows of 1 MiB whose keys begin with `large`. It is restarted after the
-/// puts: the commit that follows them needs tens of MiB, which would count as the cost of whatever
-/// a test does next.
+/// Starts a server that has values of 1 MiB whose keys begin with `large`. It is restarted after
+/// the puts: the commit that follows them needs tens of MiB, which would count as the cost of
+/// whatever a test does next.
 pub(crate) fn start_with_large_rows(scratch: &Scratch, rows: u64) -> Server {
     let launch = Launch::new(&scratch.data());
     let server = launch.start();
@@ -292,7 +293,8 @@ fn oversized_request_headers() {
     withstand_all(
         "heads",
         &[
-            // As with grpc-go, a head may have 16 MiB, encoded in at most twice as many bytes.
+            // As with grpc-go, a header list may have 16 MiB, encoded in at most twice as many
+            // bytes.
             Attack {
                 memory_mib: 100,
                 ..flood!(
@@ -311,8 +313,8 @@ fn oversized_request_headers() {
                 frame(if turn == 0 { HEADERS } else { CONTINUATION }, 0, 3, &[])
             }),
             flood!("an HPACK bomb", 150, End::Stays(&[PROTOCOL_ERROR, FRAME_SIZE_ERROR]), |turn| {
-                // A value of 4 kB is stored in the table once, and each head refers to it 16,000
-                // times.
+                // A value of 4 kB is stored in the HPACK table once, and each header block refers
+                // to it 16,000 times.
                 let bomb = frame(HEADERS, END_HEADERS, 2 * turn + 3, &[0xbe; 16_000]);
                 if turn > 0 {
                     return bomb;
@@ -369,8 +371,7 @@ fn windows_that_overflow_or_stay_shut() {
                 attacker.flood(4000, |turn| {
                     let stream = 2 * (turn + 100) + 1;
                     let message = message(stream, &range(&[b'k'; 48_000]), 0);
-                    // The same bytes behind the frame's head, in frames of the size that is
-                    // allowed.
+                    // The same payload, split into frames of a permitted size.
                     let parts = message[9..].chunks(16_000);
                     let parts: Vec<_> = parts.map(|part| frame(DATA, 0, stream, part)).collect();
                     [call(stream, "KV/Range"), parts.concat(), reset(stream)].concat()
@@ -618,8 +619,8 @@ fn a_small_answer_does_not_wait_for_a_large_one() {
     server.terminate();
 }
 
-/// The server is stopped while the clients send, so it finds their frames and the end of their
-/// input in one turn.
+/// The server is stopped while the clients send, so it finds their frames and EOF in one event loop
+/// iteration.
 #[test]
 fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
     let scratch = Scratch::new("half-closed");
@@ -647,7 +648,7 @@ fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
 fn a_twentieth_of_a_processor_is_enough() {
     let _processor = Processor::reserve();
     let scratch = Scratch::new("starved");
-    // With so little time, requests may take long.
+    // With so little CPU time, requests may be slow.
     let times = ["--heartbeat-interval", "5000", "--election-timeout", "50000"];
     let server = Launch::new(&scratch.data()).flags(&times).start();
     let calls_done = AtomicUsize::new(0);

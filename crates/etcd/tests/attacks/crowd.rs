@@ -1,4 +1,4 @@
-//! Tests with more connections than a server has descriptors for, and with as many as it has.
+//! Tests with connection counts at and above the server's file descriptor limit.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -29,7 +29,7 @@ const HALF_A_HELLO: [u8; 11] = [22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
 const RESERVED: usize = 330;
 /// Descriptors that this process leaves to other tests.
 const OURS: usize = 500;
-/// The environment variable that gives a part of the crowd its protocol, address and size.
+/// The environment variable that passes a child process its protocol, address and connection count.
 const PART: &str = "QUORATE_CROWD";
 
 /// Raises the limit of descriptors as far as this machine permits, and returns it.
@@ -41,7 +41,7 @@ fn descriptors() -> usize {
     getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize)
 }
 
-/// Opens connections, and sends the beginning of HTTP/2 on each.
+/// Opens connections, and sends the HTTP/2 preface on each.
 fn gather(address: &str, count: usize) -> Vec<TcpStream> {
     gather_saying(&[PREFACE, &settings(&[])].concat(), address, count)
 }
@@ -50,8 +50,8 @@ fn gather_saying(greeting: &[u8], address: &str, count: usize) -> Vec<TcpStream>
     (0..count)
         .map(|_| {
             let mut socket = TcpStream::connect(address).expect("connect");
-            // It is closed with a reset. Otherwise the ports of the whole crowd would stay in use
-            // for another minute.
+            // It is closed with a reset. Otherwise all these ephemeral ports would stay in use for
+            // another minute.
             set_socket_linger(&socket, Some(Duration::ZERO)).expect("TCP");
             socket.write_all(greeting).expect("open");
             socket
@@ -59,13 +59,13 @@ fn gather_saying(greeting: &[u8], address: &str, count: usize) -> Vec<TcpStream>
         .collect()
 }
 
-/// Whether the server has sent its greeting.
+/// Whether the server has sent its connection preface.
 fn is_served(socket: &mut TcpStream, patience: Duration) -> bool {
     socket.set_read_timeout(Some(patience)).expect("a timeout");
     socket.read_exact(&mut [0; 9]).is_ok()
 }
 
-/// A part of the crowd in a process of its own, because both ends of a connection need a
+/// A child process that holds some of the connections, because both ends of a connection need a
 /// descriptor.
 struct Part {
     process: KillOnDrop,
@@ -91,7 +91,7 @@ impl Part {
     }
 }
 
-/// This is the program of each [`Part`]. Run as an ordinary test, it is a small crowd.
+/// The entry point of each [`Part`]. Run as an ordinary test, it opens only a few connections.
 #[test]
 fn a_part_of_the_crowd() {
     if let Ok(part) = std::env::var(PART) {

@@ -105,7 +105,7 @@ pub(crate) fn message(stream: u32, message: &impl Message, flags: u8) -> Vec<u8>
 /// What a server has sent on a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Heard {
-    /// The code and the text of its GOAWAY.
+    /// The error code and debug data of its GOAWAY.
     pub(crate) go_away: Option<(u32, String)>,
     /// The different codes of its RST_STREAM frames.
     pub(crate) resets: Vec<u32>,
@@ -235,7 +235,7 @@ impl Attacker {
         let _ = self.socket.shutdown(Shutdown::Write);
     }
 
-    /// Closes the connection in good order, and returns what the server has sent.
+    /// Closes the connection gracefully, and returns what the server has sent.
     pub(crate) fn leave(mut self) -> Heard {
         if self.listener.is_none() {
             self.listen();

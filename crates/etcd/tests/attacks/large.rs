@@ -17,14 +17,14 @@ use crate::frames::{
 use crate::measure::{be_honest, calls, usage, wait_until};
 use crate::processors::Processor;
 
-/// What an attack has cost while an honest client was served.
+/// What an attack has cost while a well-behaved client was served.
 struct Cost {
     memory_bytes: u64,
     cpu: Duration,
 }
 
-/// Attacks a server while an honest client makes calls, some of them after the attack has built up.
-/// Then the attackers leave, and the server must have released everything.
+/// Attacks a server while a well-behaved client sends RPCs, some of them after the attack has built
+/// up. Then the attackers leave, and the server must have released everything.
 fn beside_the_honest(server: &Server, name: &str, act: impl FnOnce(&str) -> Vec<Attacker>) -> Cost {
     let pid = server.pid();
     let address = &*server.address;

@@ -36,7 +36,7 @@ pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     eventually(what, || is_so().then_some(()));
 }
 
-/// The number of calls that the server has started, and that it has ended.
+/// The numbers of RPCs that the server has started and completed.
 pub(crate) fn calls(server: &Server) -> (f64, f64) {
     let metrics = server.metrics();
     let sum = |name: &str| {
@@ -46,7 +46,7 @@ pub(crate) fn calls(server: &Server) -> (f64, f64) {
     (sum("grpc_server_started_total"), sum("grpc_server_handled_total"))
 }
 
-/// Acts as an honest client: puts and gets, and connects anew after every other turn.
+/// Acts as a well-behaved client: puts and gets, and reconnects after every other iteration.
 pub(crate) fn be_honest(address: &str, calls: &AtomicUsize, is_over: &AtomicBool) {
     let mut client = Client::connect(address);
     for turn in 0.. {

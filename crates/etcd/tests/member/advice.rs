@@ -50,13 +50,14 @@ fn a_founder_with_another_token_is_told_so_once() {
     cluster.start_together([0, 1], |cluster, number| cluster.launch(number, 3, "new"));
     let mut member = wrong.start_waiting();
     member.wait_for(MISMATCH);
-    // Each attempt to be elected takes at least ten refused requests for each stream.
+    // Each election attempt lasts for at least ten rejected requests per stream.
     for _ in 0..2 {
         member.wait_for_text("is starting a new election");
     }
     let end = member.kill();
     assert_advice(&end, MISMATCH, "founded with another --initial-cluster-token");
-    // The three kinds of lines; that about incoming requests is there for each of the two senders.
+    // There are three kinds of lines, and the one about incoming requests appears once for each of
+    // the two senders.
     let all = end.lines.iter().filter(|line| line.contains("cluster ID mismatch")).count();
     assert!(lines(&end, MISMATCH).len() == 1 && all <= 4, "{}", end.log());
 

@@ -152,7 +152,7 @@ fn a_member_that_caught_up_enforces_permissions() {
         let alice = login(server, "alice");
         assert_eq!(server.client().with(&alice).get(b"secret"), Err(denied()));
         server.client().with(&alice).put(b"a", b"v").expect("permitted");
-        // What a snapshot has brought is still there after a crash.
+        // State received in a snapshot survives a crash.
         drop(cluster.take(behind).kill());
         cluster.run(behind, 3);
     }
@@ -197,7 +197,7 @@ fn promotion_requires_root_on_every_member() {
     assert!(promoted.expect("root may").members.iter().all(|member| !member.is_learner));
 }
 
-/// Before release 3.6, an alarm switched off the checks of permissions.
+/// Before etcd 3.6, an alarm disabled permission checks.
 #[test]
 fn an_alarm_does_not_bypass_permissions() {
     let scratch = Scratch::new("alarm-users");

@@ -1,4 +1,4 @@
-//! Tests how a full database frees itself.
+//! Tests automatic space reclamation in a full database.
 
 use api::etcdserverpb as pb;
 use testkit::etcd::{Client, Cluster, Failure, Launch};
@@ -82,7 +82,7 @@ fn a_member_takes_more_writes_than_its_twin_without_the_setting_and_recovers() {
     let (count, failure) = fill_disk(&client);
     assert_eq!((count >= twin_count, failure), (true, no_space()), "{count} {twin_count}");
     server.wait_for_text("the disk is nearly full");
-    // Half of the keys leave no space for a defragmentation, so their pages must do.
+    // With half of the keys left there is no space to defragment, so the freed pages must suffice.
     for number in 0..count / 2 {
         client.delete(number.to_string().as_bytes()).expect("a deletion");
     }

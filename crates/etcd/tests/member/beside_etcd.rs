@@ -1,5 +1,5 @@
-//! Tests of the changes of members and users that this server refuses, because members of etcd
-//! would stop at them or differ.
+//! Tests the membership and RBAC changes that this server rejects because etcd members would crash
+//! or diverge on them.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

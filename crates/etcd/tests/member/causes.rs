@@ -1,4 +1,4 @@
-//! Tests that the log names the cause when a member waits, or a change of the members fails.
+//! Tests that the log names the cause when a member waits, or a membership change fails.
 
 use api::etcdserverpb as pb;
 use testkit::etcd::Cluster;

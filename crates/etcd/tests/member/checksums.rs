@@ -18,7 +18,7 @@ pub(crate) fn value(number: usize) -> Vec<u8> {
     format!("value of {number:02}, ").repeat(60).into_bytes()
 }
 
-/// Starts a member whose file has the keys `00` to `39`, at the revisions 2 to 41.
+/// Starts a member whose database has the keys `00` to `39`, at the revisions 2 to 41.
 fn filled(launch: &Launch) -> Server {
     let server = launch.start();
     fill(&server.client());
@@ -32,7 +32,7 @@ pub(crate) fn fill(client: &Client) {
     }
 }
 
-/// Returns when the file has all rows that the member has applied.
+/// Waits until all applied writes are committed to the backend.
 pub(crate) fn flush(client: &Client) {
     let _: pb::HashResponse = client.call("Maintenance/Hash", &pb::HashRequest {}).expect("a hash");
 }

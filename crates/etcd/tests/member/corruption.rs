@@ -130,8 +130,8 @@ fn the_compaction_hash_check_finds_a_diverged_member() {
     for leads in [false, true] {
         let flags = [COMPACTIONS[0], COMPACTIONS[1], crate::ONE_LEADER];
         let (mut cluster, altered) = altered("corrupt-compaction", &flags, Cluster::follower);
-        // The sound members finish first. With only two hashes there is no majority, and the alarm
-        // names no member.
+        // The healthy members finish first. With only two hashes there is no majority, and the
+        // alarm names no member.
         let request = pb::CompactionRequest { revision: 5, physical: true };
         let leader = cluster.server(cluster.leader()).client();
         let _: pb::CompactionResponse = leader.call("KV/Compact", &request).expect("compacted");

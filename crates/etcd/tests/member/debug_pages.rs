@@ -105,7 +105,7 @@ fn rights_count_as_they_are_when_the_request_is_complete() {
     let jwt =
         format!("--auth-token=jwt,sign-method=HS256,priv-key={}", scratch.join("key").display());
     let server = Launch::new(&scratch.data()).flags(&[&jwt, "--bcrypt-cost=4"]).start();
-    // The member says "100 Continue" when it has checked the head, and waits for the body.
+    // The member sends "100 Continue" when it has checked the headers, and waits for the body.
     let mut early = TcpStream::connect(&server.address).expect("connected");
     let head = format!("Host: etcd\r\nExpect: 100-continue\r\nContent-Length: {}", SET_LEVEL.len());
     let mut exchange = |text: &str, expected: &str| {

@@ -12,7 +12,7 @@ const SIZE: &[u8] = b"/_etcd/registry/t/_config/size";
 const WAITING: &str = "waiting for peers from discovery service";
 const READY: &str = "ready to serve client requests";
 
-/// A member that is not told of the others.
+/// A member without a configured peer list.
 fn member(cluster: &Cluster, number: usize) -> Launch {
     cluster.launch(number, 0, "new")
 }
@@ -73,7 +73,7 @@ fn a_token_admits_as_many_members_as_its_size_says() {
     let cluster = Cluster::start("token", 0, &[]);
     let service = service(&scratch, "2");
     let [first, second, third] = [0, 1, 2].map(|number| candidate(&cluster, number, &service));
-    // A member that is killed while it waits does not take a second place.
+    // A member that is killed while it waits does not register twice.
     first.start_waiting().wait_for(WAITING);
     let mut waiting = first.start_waiting();
     waiting.wait_for(WAITING);

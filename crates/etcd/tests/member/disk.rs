@@ -84,7 +84,7 @@ const LOG_ONLY: &[&str] = &["--backend-batch-interval=1h", "--backend-batch-limi
 enum Verdict {
     /// It serves the store as it was at this revision, and stores further writes.
     Serves(i64),
-    /// It ends, before or while it serves.
+    /// It exits, during startup or while serving.
     Refuses(End),
 }
 
@@ -314,7 +314,7 @@ fn a_cut_database_is_rebuilt_or_refused() {
 }
 
 /// bbolt's pages have no checksums, so corruption inside a value is not noticed. Any corruption
-/// that is noticed must end the member in good order.
+/// that is noticed must make the member exit cleanly.
 #[test]
 fn a_damaged_page_of_the_database_never_crashes_the_member() {
     let scratch = Scratch::new("db-page");
@@ -333,7 +333,7 @@ fn a_damaged_page_of_the_database_never_crashes_the_member() {
     let mut step = 0_u64;
     for &page in &pages {
         for place in 0..6 {
-            // The page's header, the table of rows, and the bytes of a row.
+            // The page header, the element table, and an element's data.
             step = step.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(page + 1);
             let offset = match place {
                 0 => 8,
@@ -485,7 +485,7 @@ fn a_failing_disk_ends_the_member_and_loses_nothing() {
     }
 }
 
-/// Lets the n-th call of a kind fail while a client writes.
+/// Makes the n-th invocation of a system call fail while a client writes.
 fn fail(call: &str, error: &str, when: usize) {
     let scratch = Scratch::new("strace");
     let trace = scratch.join("trace");

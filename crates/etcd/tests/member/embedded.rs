@@ -1,4 +1,4 @@
-//! Tests a member that runs inside this process, as programs embed it.
+//! Tests a member that is embedded in this process.
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;

@@ -43,8 +43,8 @@ pub(crate) fn assert_replaced(cluster: &Cluster, old: u64) {
     assert_eq!(cluster.agree(), KEYS);
 }
 
-/// Checks that a member has taken so many copies of a database, and has its old ID and the others'
-/// keys.
+/// Checks that a member has fetched a database the given number of times, and has its old ID and
+/// the others' keys.
 pub(crate) fn assert_copied(cluster: &Cluster, number: usize, id: u64, copies: u32) {
     let metric = r#"etcd_server_self_heal_repairs_total{kind="database"}"#;
     assert_eq!(cluster.server(number).metrics()[metric], f64::from(copies));
@@ -84,7 +84,7 @@ fn a_damaged_log_is_replaced_and_so_is_a_copy_that_fails_verification() {
     cluster.run(2, 3);
     assert_replaced(&cluster, old);
 
-    // The successor is put back to before its verification, with wrong data.
+    // The successor is reset to its unverified state, with wrong data.
     let successor = cluster.id(2);
     cluster.take(2).terminate();
     alter(&cluster.data(2));

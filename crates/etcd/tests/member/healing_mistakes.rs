@@ -1,5 +1,5 @@
-//! Tests of `--self-heal` under an operator's mistakes. The simulator draws many more; these cover
-//! the server's part.
+//! Tests of `--self-heal` under an operator's mistakes. The simulator generates many more; these
+//! cover the server's part.
 
 use std::fs;
 use std::path::Path;
@@ -41,7 +41,7 @@ fn mount(cluster: &mut Cluster, number: usize) {
     fs::rename(volume(cluster, number), cluster.data(number)).expect("moved");
 }
 
-/// Replaces the first row of a bucket in the database of a stopped member.
+/// Replaces the first record of a bucket in the database of a stopped member.
 fn replace_row(data: &Path, bucket: &[u8], value: &[u8]) {
     let path = data.join("member/snap/db");
     let mut db = bolt::Db::open(OsDisk, &path, bolt::Options::default()).expect("a database");
@@ -98,7 +98,7 @@ fn a_volume_that_returns_heals_again_and_a_removed_member_stays_removed() {
 fn a_volume_that_returns_between_removal_and_addition_heals_too() {
     let mut cluster = filled("heal-vacancy", 3);
     let old = cluster.id(2);
-    // This learner takes the only place, so the others refuse the successor.
+    // This learner fills the only learner slot, so the others reject the successor.
     let add = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
     let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &add);
     unmount(&mut cluster, 2);
@@ -214,7 +214,7 @@ fn a_sound_member_keeps_its_data_and_its_vote_beside_two_with_the_same_damage() 
     (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
     assert_eq!(cluster.agree(), KEYS);
     cluster.take(2).terminate();
-    // This start confirms the data with all keys.
+    // This startup confirms the data with all keys.
     cluster.run(2, 3);
     let id = cluster.id(2);
     eventually("a stored confirmation", || {

@@ -13,7 +13,7 @@ const KEYS: usize = 40;
 const COPIED: &str = "self-heal: a majority confirms the copy, and it has replaced the database";
 const CONFIRMED: &str = "self-heal: a majority confirms this member's data";
 
-/// Three members whose files have 40 keys, and their IDs.
+/// Three members whose databases have 40 keys, and their IDs.
 fn filled(name: &str, flags: &[&'static str]) -> (Cluster, [u64; 3]) {
     let cluster = Cluster::start(name, 3, &[&["--self-heal"], flags].concat());
     fill(&cluster.server(cluster.leader()).client());
@@ -23,8 +23,8 @@ fn filled(name: &str, flags: &[&'static str]) -> (Cluster, [u64; 3]) {
     (cluster, ids)
 }
 
-/// Stops the leader last. Its hand-over would add entries, and a member that has missed them may
-/// need a snapshot, which it does not get during a tie.
+/// Stops the leader last. Its leadership transfer would add entries, and a member that has missed
+/// them may need a snapshot, which it does not get during a tie.
 fn stop_all(cluster: &mut Cluster) {
     let leader = cluster.leader();
     let mut numbers = cluster.running();
@@ -208,7 +208,7 @@ fn in_a_tie_a_voter_that_lags_gets_no_snapshot() {
     assert!(alarm(leader).contains("none has a majority"));
     let mut lagging = cluster.launch(2, 3, "new").start_waiting();
     lagging.wait_for_text("elected leader");
-    // The need for a snapshot is judged by an audit.
+    // A hash check decides whether the snapshot may be sent.
     let disputes = || leader.metrics()[r#"etcd_server_self_heal_audits_total{verdict="disputed"}"#];
     let before = disputes();
     eventually("further audits", || (disputes() >= before + 2.0).then_some(()));

@@ -150,8 +150,7 @@ fn no_thread_has_a_lower_priority() {
     assert_eq!(priorities.len(), 1, "{threads:?}");
 }
 
-/// Every member holds entries back or drops them again and again, because one put fills half of its
-/// backlog.
+/// Every member repeatedly throttles or drops entries, because one put fills half of its backlog.
 #[test]
 fn a_cluster_with_little_memory_keeps_serving_large_puts() {
     let cluster = Cluster::start_with("small-cluster", 3, &[], |launch| {

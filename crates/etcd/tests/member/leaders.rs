@@ -1,4 +1,4 @@
-//! Tests what happens around a leader that is frozen, or that another member outranks.
+//! Tests with a leader that is frozen, or has a lower priority than another member.
 
 use rustix::process::Signal;
 use testkit::etcd::Cluster;

@@ -59,7 +59,7 @@ fn log_level_warnings_compaction_and_quota_change_without_a_restart() {
     assert_eq!(client.status().db_size_quota, 1);
     assert_eq!(server.metrics()["etcd_server_quota_backend_bytes"], 1.0);
     client.put(b"k", b"3").expect_err("no space");
-    // A quota that stays needs no force.
+    // An unchanged quota does not need `force`.
     set(&server, &json!({"log-level": "info", "quota-backend-bytes": "1B"}));
     drop(client);
     assert!(
@@ -228,7 +228,7 @@ fn without_authentication_only_a_reload_changes_the_path_of_a_tls_file() {
         assert_eq!(post(&server, &json!({"reload": true})).0, status, "{crl}");
     }
     assert_eq!(post(&server, &json!({"set": {"client-crl-file": ""}})).0, 403);
-    // A mistyped key does not end the revocations.
+    // A mistyped key does not disable the CRL.
     let text = fs::read_to_string(scratch.join("etcd.yml")).expect("a file");
     fs::write(scratch.join("etcd.yml"), text.replace("crl-file", "crl_file")).expect("a file");
     let (status, why) = post(&server, &json!({"reload": true}));

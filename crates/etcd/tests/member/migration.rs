@@ -1,6 +1,6 @@
-//! Tests that this server takes over data directories and clusters of etcd members.
+//! Tests migration from etcd data directories and clusters.
 //!
-//! The directories are this server's own, with their rows changed to what etcd leaves there.
+//! This server creates the directories, and their records are then changed to match etcd's.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use platform::OsDisk;
 use testkit::etcd::{Failure, Launch, Server};
 use testkit::{End, Scratch, eventually};
 
-/// A change of a row: bucket, key and new value; `None` removes the row.
+/// A change to a record: bucket, key and new value; `None` deletes the record.
 type Row<'a> = (&'a str, &'a str, Option<&'a str>);
 
 const META: &str = "meta";
@@ -55,7 +55,7 @@ fn serves(launch: &Launch) -> Server {
     server
 }
 
-/// Checks that the start is refused and has not changed the directory.
+/// Checks that startup fails and leaves the directory unchanged.
 fn refused(launch: &Launch, data: &Path) -> End {
     let files = ["snap/db", "wal/0000000000000000-0000000000000000.wal"];
     let read = || files.map(|name| fs::read(data.join("member").join(name)).expect("a file"));
@@ -132,7 +132,7 @@ fn the_version_of_a_lone_member_follows_its_server() {
         eventually("another version", || (server.page("/version") == versions).then_some(()));
     };
     let scratch = directory("versions", &[]);
-    // Release 3.5 does not store a version of the storage.
+    // etcd 3.5 does not record a storage version.
     let old = [(META, "storageVersion", None), (CLUSTER, "clusterVersion", Some("3.5.0"))];
     change(&scratch.data(), &old);
     let launch = Launch::new(&scratch.data());

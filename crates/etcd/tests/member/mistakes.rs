@@ -1,5 +1,5 @@
-//! Mistakes that operators make with members. Each is refused in etcd's words, and the other
-//! members go on.
+//! Operator mistakes with membership. Each is rejected with etcd's error message, and the other
+//! members keep running.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -14,7 +14,7 @@ const HOST: [u8; 4] = [192, 0, 2, 1];
 /// Nothing listens at the first server.
 const RESOLV_CONF: &str = "nameserver 127.0.0.52\nnameserver 127.0.0.53\nsearch other.test test\n";
 
-/// Runs a test again, with a network and files for lookups of its own.
+/// Reruns a test with its own network namespace and resolver files.
 fn run_in_namespaces(test: &str) {
     let scratch = Scratch::new("namespaces");
     std::fs::write(scratch.join("resolv.conf"), RESOLV_CONF).expect("written");

@@ -11,7 +11,7 @@ use testkit::{End, Scratch, eventually};
 
 use crate::ONE_LEADER;
 
-/// Warnings that etcd also writes at a normal start, and those that a slow machine causes.
+/// Warnings that etcd also logs during a normal startup, and those that a slow machine causes.
 const USUAL_WARNINGS: [&str; 8] = [
     "Running http and grpc server on single port. This is not recommended for production.",
     "it isn't recommended to use default name, please set a value for --name. Note that etcd might run into issue when multiple members have the same default name",

@@ -37,7 +37,7 @@ fn request(op: OpRef<'_>) -> Vec<u8> {
     InternalRequestRef { id: 5, op: Some(op), ..Default::default() }.encode_to_vec()
 }
 
-/// Both the first start with these entries and a later one must succeed.
+/// Both the first startup with these entries and a later one must succeed.
 #[test]
 fn a_log_with_questions_about_users_is_applied() {
     let scratch = Scratch::new("questions");

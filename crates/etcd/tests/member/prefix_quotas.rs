@@ -1,4 +1,4 @@
-//! Tests quotas by prefix as tenants and operators meet them.
+//! Tests per-prefix quotas from the perspective of tenants and operators.
 
 use api::etcdserverpb as pb;
 use pb::request_op::Request;
@@ -39,7 +39,7 @@ fn a_tenant_is_refused_without_an_alarm_also_after_a_restart() {
     assert_eq!(server.metrics()[r#"etcd_server_prefix_quota_refused_total{prefix="/t/a/"}"#], 2.0);
     client.delete(b"/t/a/1").expect("a deletion");
     client.put(b"/t/a/3", b"v").expect("there is room again");
-    // The warning about the transaction was put off, and must not wait for a further refusal.
+    // The warning about the transaction was deferred, and must not wait for another rejection.
     server.wait_for_text("database space exceeded: a prefix is at its quota");
 }
 

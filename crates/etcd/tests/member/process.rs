@@ -301,7 +301,7 @@ impl Systemd {
 fn systemd_gives_a_start_more_time_and_is_told_when_it_serves_and_when_it_stops() {
     let scratch = Scratch::new("notify");
     Launch::new(&scratch.data()).start().terminate();
-    // The start lasts for as long as the database is locked.
+    // Startup blocks while the database is locked.
     let database = fs::File::open(scratch.join("data/member/snap/db")).expect("open");
     database.lock().expect("lock");
     let (systemd, launch) = Systemd::supervise(&scratch, Launch::new(&scratch.data()));
@@ -342,7 +342,7 @@ fn a_shortened_database_ends_the_member_by_sigbus_after_a_line_in_all_outputs() 
     server.terminate();
     let path = scratch.join("file.log");
     let outputs = format!("--log-outputs=stderr,{}", path.display());
-    // No commit may make the file long again.
+    // No commit may extend the file again.
     let flags = [&outputs, "--enable-log-rotation", "--backend-batch-interval=1h"];
     let server = launch.flags(&flags).under(WITHOUT_CORE).start();
     let mut connection = TcpStream::connect(&server.address).expect("connect");
@@ -351,7 +351,7 @@ fn a_shortened_database_ends_the_member_by_sigbus_after_a_line_in_all_outputs() 
     let body = r#"{"key":"a2V5"}"#;
     let head =
         format!("POST /v3/kv/range HTTP/1.1\r\nHost: etcd\r\nContent-Length: {}", body.len());
-    // This fails if another read has ended the member already.
+    // This fails if another read has already crashed the member.
     let _ = write!(connection, "{head}\r\n\r\n{body}");
     let end = server.wait();
     assert_eq!(end.signal(), Some(Signal::BUS.as_raw()), "{}", end.log());
@@ -441,7 +441,7 @@ fn clients_may_come_through_a_socket_file() {
     assert_eq!(server.address, path.to_str().expect("UTF-8"));
     let answer = page_over_socket(&path, "/health");
     assert!(answer.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{answer}");
-    // The socket file of a server that was killed does not prevent the next start.
+    // The socket file of a server that was killed does not prevent the next startup.
     server.kill();
     assert!(path.exists());
     let server = Launch::new(&scratch.data()).flags(&flags).start();

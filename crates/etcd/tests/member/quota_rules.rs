@@ -1,4 +1,4 @@
-//! Tests that the rules of quotas are read alike, wherever they are given.
+//! Tests that quota rules are parsed identically from every source.
 
 use std::fs;
 

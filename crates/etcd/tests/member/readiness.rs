@@ -1,11 +1,11 @@
-//! When a member calls itself ready.
+//! Tests when a member reports readiness.
 
 use testkit::etcd::Cluster;
 
 #[test]
 fn replaying_an_old_publication_does_not_make_a_member_ready() {
     let mut cluster = Cluster::start("old-publication", 2, &["--backend-batch-interval=1h"]);
-    // This start's publication stays in the WAL alone.
+    // The attributes published by this run are only in the WAL.
     cluster.stop(0);
     cluster.run(0, 2);
     cluster.put(0, "k");

@@ -1,5 +1,4 @@
-//! The restarts that the program makes itself, and starts with `--force-new-cluster` that could not
-//! serve.
+//! Tests automatic restarts, and startups with `--force-new-cluster` that could not serve clients.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

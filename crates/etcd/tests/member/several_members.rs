@@ -1,5 +1,4 @@
-//! Tests with several servers in one cluster: calls through any member, failures, and changes of
-//! the members.
+//! Tests of multi-member clusters: RPCs through any member, failures, and membership changes.
 
 use std::time::Duration;
 
@@ -166,7 +165,7 @@ fn members_come_and_go() {
     names.sort();
     assert_eq!(names.len(), 3);
     assert!(!names.contains(&format!("n{leader}")));
-    // The removed member still has its data, and is told again.
+    // The removed member still has its data, and is notified of its removal again.
     let end = match cluster.launch(leader, 4, "existing").run() {
         Outcome::Ended(end) => end,
         Outcome::Serving(server) => server.wait(),
@@ -294,7 +293,7 @@ fn a_lagging_member_gets_a_snapshot() {
     }
     let end = cluster.take(behind).quit();
     assert!(end.log().contains("applied snapshot"), "{}", end.log());
-    // What a snapshot has brought is still there after a crash.
+    // State received in a snapshot survives a crash.
     cluster.run(behind, 4);
     assert_eq!(cluster.agree(), 101);
 }

@@ -7,8 +7,8 @@ use testkit::etcd::{Launch, Server};
 
 /// Signals that Go programs ignore, by their numbers on Linux.
 const IGNORED: [i32; 14] = [10, 12, 13, 14, 17, 18, 23, 24, 25, 26, 27, 28, 29, 30];
-/// Signals that end Go programs with code 2. Faults (4, 7, 8, 11) end this server by the signal
-/// itself.
+/// Signals that terminate Go programs with code 2. Faults (4, 7, 8, 11) terminate this server by
+/// the signal itself.
 const FATAL: [i32; 5] = [3, 5, 6, 16, 31];
 
 fn named(number: i32) -> Signal {
@@ -85,7 +85,7 @@ fn further_signals_do_not_cut_the_shutdown_short() {
     let scratch = Scratch::new("second-signal");
     for first in [Signal::TERM, Signal::INT] {
         let mut server = Launch::new(&scratch.data()).start();
-        // A client that does not close its stream makes the shutdown last.
+        // A client that does not close its stream prolongs the shutdown.
         let client = server.client();
         let request = pb::LeaseKeepAliveRequest::default();
         let _stream = client.stream("Lease/LeaseKeepAlive", &request);

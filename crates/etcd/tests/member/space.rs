@@ -11,7 +11,7 @@ use testkit::{Scratch, eventually, http, http_with};
 const FINISHED: &str = "finished defragmenting directory";
 
 /// Follows etcd's manual without pauses: compact, defragment, disarm. The compaction request does
-/// not wait until the rows are removed, which takes many steps with pauses between them.
+/// not wait until the revisions are removed, which takes many steps with pauses between them.
 #[test]
 fn compact_defragment_and_disarm_free_a_full_database() {
     let scratch = Scratch::new("space");
@@ -73,7 +73,7 @@ fn a_member_defragments_itself_after_a_compaction() {
     assert_eq!(launch.start().client().all().expect("all keys"), all);
 }
 
-/// A nightly job compacts, and then defragments the members of which little is in use.
+/// A nightly job compacts, and then defragments the members whose databases are mostly free space.
 #[test]
 fn the_size_in_use_falls_with_a_compaction_that_no_write_follows() {
     let scratch = Scratch::new("size-in-use");
@@ -167,8 +167,8 @@ fn fragment(cluster: &Cluster, numbers: &[usize]) {
     }
 }
 
-/// Waits until the writes are in the file. A row that is compacted before its commit takes no
-/// space, and so frees none.
+/// Waits until the writes are committed to the backend. A revision that is compacted before its
+/// commit takes no space, and so frees none.
 fn wait_for_size(client: &Client, bytes: i64) {
     eventually("a large database", || (client.status().db_size >= bytes).then_some(()));
 }
@@ -177,7 +177,7 @@ fn wait_for_size(client: &Client, bytes: i64) {
 /// commit on.
 fn compact_until_defragmented(cluster: &Cluster, numbers: &[usize]) {
     let client = cluster.server(0).client();
-    // The read has this member apply all writes.
+    // The read makes this member apply all writes.
     let revision = eventually("a read", || client.all().ok()).0;
     let compaction = pb::CompactionRequest { revision, physical: true };
     let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
@@ -217,13 +217,13 @@ fn status(client: &Client) -> (pb::ResponseHeader, i64) {
     (status.header.expect("a header"), status.db_size)
 }
 
-/// A member whose disk has so many MiB, of which two WAL segments take 122. `None` if the test must
+/// A member whose disk has `mib` MiB, of which two WAL segments take 122. `None` if the test must
 /// be skipped.
 pub(crate) fn on_small_disk(scratch: &Scratch, mib: u64) -> Option<Launch> {
     with_small_disk(Launch::new(&scratch.data()), &scratch.data(), mib)
 }
 
-/// Gives a member a disk of so many MiB at `folder`. `None` if the test must be skipped.
+/// Gives a member a disk of `mib` MiB at `folder`. `None` if the test must be skipped.
 pub(crate) fn with_small_disk(launch: Launch, folder: &Path, mib: u64) -> Option<Launch> {
     std::fs::create_dir_all(folder).expect("a mount point");
     let data = folder.display().to_string();

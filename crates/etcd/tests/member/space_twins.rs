@@ -1,5 +1,5 @@
-//! Plays stories on small volumes twice: without `--auto-free-retention`, and with it. The setting
-//! must make nothing worse.
+//! Runs each scenario on small volumes twice: without `--auto-free-retention`, and with it. The
+//! setting must make nothing worse.
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
@@ -17,11 +17,11 @@ const ALL: usize = 1000;
 
 #[derive(Clone, Copy)]
 enum Deed {
-    /// The client puts so many values of a MiB through the last member.
+    /// The client puts this many 1 MiB values through the last member.
     Puts(usize),
-    /// Another program takes so many MiB from the first member's volume, or what there is.
+    /// Another application fills up to this many MiB of the first member's volume.
     Fill(usize),
-    /// It gives them back.
+    /// It frees that space.
     Free,
 }
 
@@ -37,7 +37,7 @@ struct Story<'a> {
 struct Run {
     cluster: Cluster,
     client: Client,
-    /// The file of the other program.
+    /// The other application's file.
     other: File,
 }
 
@@ -60,7 +60,7 @@ impl Run {
         Some(Self { client: cluster.server(size - 1).client(), cluster, other })
     }
 
-    /// Follows the story for as long as `put` returns true, and returns whether it has always done
+    /// Runs the scenario for as long as `put` returns true, and returns whether it has always done
     /// so.
     fn follow(&mut self, story: &Story<'_>, put: impl Fn(&Client, &[u8]) -> bool) -> bool {
         let mut keys = (0..story.keys).cycle().map(|number| format!("k{number}"));
@@ -87,8 +87,8 @@ impl Run {
     }
 }
 
-/// Whether a put is taken or refused for lack of space. One that a change of the leader has ended
-/// is repeated.
+/// Whether a put is accepted, rather than rejected for lack of space. It is retried after a leader
+/// change.
 fn is_taken(client: &Client, key: &[u8]) -> bool {
     eventually("an answer to a put", || match client.put(key, &vec![b'v'; MIB]) {
         Ok(_) => Some(true),
@@ -96,7 +96,7 @@ fn is_taken(client: &Client, key: &[u8]) -> bool {
     })
 }
 
-/// Checks that both twins take every put. Returns the one with the setting.
+/// Checks that both runs accept every put. Returns the one with the setting.
 fn both_serve(story: &Story<'_>) -> Option<Run> {
     assert!(Run::start(story, "0")?.follow(story, is_taken), "the twin refuses a put");
     let mut run = Run::start(story, "1s")?;
@@ -104,8 +104,8 @@ fn both_serve(story: &Story<'_>) -> Option<Run> {
     Some(run)
 }
 
-/// Checks that the twin dies, and that the run with the setting serves reads and deletions, and
-/// recovers. Returns that run.
+/// Checks that the run without the setting crashes, and that the run with the setting serves reads
+/// and deletions, and recovers. Returns that run.
 fn only_the_twin_dies(story: &Story<'_>) -> Option<Run> {
     let mut twin = Run::start(story, "0")?;
     twin.follow(story, |client, key| client.put(key, &vec![b'v'; MIB]).is_ok());

@@ -1,5 +1,5 @@
 //! Tests of `--standby` and `etcdctl standby`. `tests/kube` has those with a distant site,
-//! Kubernetes and voters of etcd.
+//! Kubernetes and etcd voters.
 
 mod moving;
 mod serving;
@@ -36,7 +36,7 @@ fn add_learner(cluster: &Cluster, number: usize) -> u64 {
     added.member.expect("the member").id
 }
 
-/// The command line of a standby, which is the same at each start.
+/// The command line of a standby, which is the same at each startup.
 fn standby(cluster: &Cluster, number: usize) -> Launch {
     cluster.launch(number, number + 1, "existing").flags(&["--standby"])
 }

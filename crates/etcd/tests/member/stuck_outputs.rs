@@ -1,4 +1,4 @@
-//! A member starts, serves and ends, although its logs and its service manager take nothing.
+//! A member starts, serves and exits even if its log outputs and its service manager are blocked.
 
 use std::fs::File;
 use std::io::Write as _;

@@ -202,7 +202,7 @@ fn a_partial_success_is_logged_and_not_repeated() {
     let mut server = start(&scratch, &collector.address, "1000000");
     server.client().put(REJECTED, b"v").expect("written");
     server.wait_for("OTLP partial success");
-    // Batches are sent in order, so a repetition would arrive before this span.
+    // Batches are sent in order, so a retry would arrive before this span.
     server.client().delete(b"k").expect("deleted");
     collector.take("delete_range");
     assert_eq!(collector.spans.iter().filter(|span| span.name == "put").count(), 1);

@@ -1,4 +1,4 @@
-//! Puts the member's own values into the commands that its advice names.
+//! Fills in the placeholders of the commands that error advice suggests.
 
 use std::path::{Path, PathBuf};
 

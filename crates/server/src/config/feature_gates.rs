@@ -70,8 +70,7 @@ impl FeatureGates {
         ]
     }
 
-    /// Like [`FeatureGates::list`], followed by the gates that etcd does not have, as far as they
-    /// are on.
+    /// Like [`FeatureGates::list`], followed by the enabled gates that etcd does not have.
     pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
         let own = self.auto_promote_learners.then_some((AUTO_PROMOTE_LEARNERS, "ALPHA", true));
         self.list().into_iter().chain(own)

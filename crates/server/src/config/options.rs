@@ -20,12 +20,12 @@ const BYTES_PER_THREAD: u64 = 128 << 20;
 /// Under a memory limit, one in-flight RPC is allowed per this many bytes. An RPC needs about a
 /// quarter of them.
 const BYTES_PER_CALL: u64 = 4 << 10;
-/// The memory limit divided by this number is [`replica::Options::log_bytes`], and as many bytes of
-/// entries cause a snapshot.
+/// The memory limit divided by this number is [`replica::Options::log_bytes`], which is also the
+/// volume of entries that triggers a snapshot.
 const LOG_PARTS: u64 = 32;
-/// The same without a memory limit, or with a high one.
+/// The cap on that size, which also applies without a memory limit.
 const LOG_BYTES_MAX: usize = 64 << 20;
-/// The most bytes of applied entries that stay in memory for followers that are slightly behind.
+/// The maximum size of the applied entries that are cached for slightly lagging followers.
 const LOG_CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// How many threads serve clients.
@@ -99,7 +99,7 @@ pub(crate) fn replica(
     }
 }
 
-/// The options of the backend. An interval that is given holds for every batch, as in etcd.
+/// The backend options. An explicit batch interval applies to every batch, as in etcd.
 pub(crate) fn backend(config: &Config) -> backend::Options {
     let usual = backend::Options::default();
     let given = Some(config.backend_batch_interval).filter(|interval| !interval.is_zero());
@@ -111,7 +111,8 @@ pub(crate) fn backend(config: &Config) -> backend::Options {
     }
 }
 
-/// The keys that a large deletion removes while requests wait: about a millisecond of work.
+/// The number of keys that a large deletion removes in one blocking step: about a millisecond of
+/// work.
 const DELETION_STEP_KEYS: usize = 1024;
 
 fn learner_space(config: &Config, extra: &ExtraSettings) -> apply::LearnerSpace {

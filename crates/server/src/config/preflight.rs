@@ -53,8 +53,7 @@ impl Config {
         Ok(())
     }
 
-    /// Leaves out the ports for which the member would make a certificate and write it to its
-    /// directory.
+    /// Omits the listeners for which auto TLS would write a certificate to the data directory.
     fn without_auto_tls(mut self) -> Self {
         if self.client_auto_tls && !self.client_tls.has_cert() {
             self.client_auto_tls = false;

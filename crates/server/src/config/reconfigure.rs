@@ -32,13 +32,13 @@ pub struct Reconfigurer {
 }
 
 impl Reconfigurer {
-    /// Takes the changeable settings from `wanted`, and ignores all others. These are the quota,
-    /// the settings of compaction and automatic defragmentation, the durations for warnings,
-    /// [`Config::access_log_reads`], and the paths of the files for TLS. They hold for requests and
+    /// Applies the changeable settings from `wanted`, and ignores all others. These are the quota,
+    /// the settings of compaction and automatic defragmentation, the warning thresholds,
+    /// [`Config::access_log_reads`], and the TLS file paths. They take effect for requests and
     /// handshakes that begin after this call.
     ///
     /// # Errors
-    /// If a file cannot be used or is not a regular file, or TLS or its check of certificates would
+    /// If a file cannot be used or is not a regular file, or TLS or certificate verification would
     /// be turned on or off. Nothing changes then.
     pub fn reconfigure(&mut self, wanted: &Config) -> Result<(), String> {
         self.reconfigure_with(wanted, &self.extra.clone())
@@ -73,8 +73,8 @@ impl Reconfigurer {
         Ok(())
     }
 
-    /// The configuration that [`Reconfigurer::reconfigure`] would make of `wanted`. This reads no
-    /// file and changes nothing.
+    /// The configuration that [`Reconfigurer::reconfigure`] would derive from `wanted`. This reads
+    /// no file and changes nothing.
     ///
     /// # Errors
     /// If the change needs a restart.

@@ -17,8 +17,7 @@ const PROTOCOLS: &[&str] = &["h2", "http/1.1"];
 pub(crate) struct Security {
     /// `None` without a certificate.
     pub(crate) clients: Option<Acceptor>,
-    /// The same for the ports for metrics, where etcd also checks the address from which a client
-    /// connects.
+    /// The same for the metrics ports, where etcd also verifies the client's source address.
     pub(crate) metrics: Option<Acceptor>,
     /// For both directions. Without a certificate, this member can only connect to others.
     pub(crate) peers: Tls,

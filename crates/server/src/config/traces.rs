@@ -13,7 +13,7 @@ pub struct Tracing {
     pub address: String,
     /// The attributes that describe this member, such as `service.name`.
     pub resource: BTreeMap<String, String>,
-    /// How many of a million calls are sampled, of those whose client has not decided it.
+    /// The number of RPCs sampled per million, where the client has made no sampling decision.
     pub samples_per_million: u32,
 }
 

@@ -15,7 +15,7 @@ impl Config {
         }
     }
 
-    /// Makes those of etcd's checks that need nothing but the configuration.
+    /// Runs those of etcd's checks that depend only on the configuration.
     ///
     /// # Errors
     /// etcd's error message, for the log line `failed to verify flags`.

@@ -51,8 +51,7 @@ impl VersionHold {
         if held < VERSION.cluster() { held } else { VERSION }
     }
 
-    /// Whether this member lets a cluster leave the version `current`, although no setting says so
-    /// and it could be pinned.
+    /// Whether the setting is absent although it could pin the cluster at version `current`.
     pub(crate) fn is_missing(self, current: Version) -> bool {
         self.0.is_none() && (Version::STORAGE_MIN..VERSION.cluster()).contains(&current)
     }

@@ -108,7 +108,7 @@ fn remedy(error: &LaunchError) -> String {
     advice.to_owned()
 }
 
-/// The advice for files that cannot start as they are.
+/// The advice for data that needs recovery before the member can start.
 fn recover(first: &str) -> String {
     format!("{first}. {REPLACE}. {RESTORE}")
 }
@@ -187,7 +187,7 @@ pub(super) fn about_initial_cluster(error: &InitialError) -> &'static str {
 }
 
 /// Whether the permissions of a file are the cause. [`ErrorKind::PermissionDenied`] also stands for
-/// `EPERM`, against which another owner does not help.
+/// `EPERM`, which a change of ownership does not fix.
 fn is_access_denied(error: &LaunchError) -> bool {
     os_errors(error).any(|error| Errno::from_io_error(error) == Some(Errno::ACCESS))
 }

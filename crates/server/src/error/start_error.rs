@@ -1,4 +1,4 @@
-//! The error of the entry points that earlier releases have.
+//! The error type of the older entry points, kept for API compatibility.
 //!
 //! Its variants cannot change, and most hold only a message. So its advice and its exit code follow
 //! from that message. The member itself and the `etcd` binary use [`LaunchError`], which has the
@@ -90,14 +90,14 @@ impl From<LaunchError> for StartError {
     }
 }
 
-/// Parts of the texts of [`StartError::Listen`], and the advice for them.
+/// Substrings of the messages of [`StartError::Listen`], and the advice for them.
 const LISTEN: [(&str, &str); 3] = [
     ("bind: address already in use", advice::ADDRESS_IN_USE),
     ("bind: cannot assign requested address", advice::FOREIGN_ADDRESS),
     ("bind: permission denied", advice::FORBIDDEN_ADDRESS),
 ];
 
-/// Parts of the texts of [`StartError::Join`], and the advice for them.
+/// Substrings of the messages of [`StartError::Join`], and the advice for them.
 const JOIN: [(&str, &str); 4] = [
     ("error validating peerURLs", advice::OTHER_MEMBERS),
     ("cannot fetch cluster info from peer urls", advice::CLUSTER_UNREACHABLE),

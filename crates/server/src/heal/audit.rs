@@ -34,7 +34,7 @@ impl HashChecker {
         };
         let mut audit = Audit { is_current, own, ..Audit::default() };
 
-        // All members hash at the same time, so that a compaction seldom comes in between.
+        // All members hash concurrently, so that a compaction rarely intervenes.
         let state = &self.requests.state;
         let question = PeerQuery {
             cluster_id: state.cluster_id,
@@ -89,7 +89,7 @@ impl HashChecker {
                 let querier = self.querier.clone();
                 let url = url.clone();
                 let cluster_id = cluster.id();
-                // As a task, the request ends with the runtime when the member stops.
+                // Spawned as a task, so that runtime shutdown cancels the request.
                 let in_flight = async move { querier.rows(&url, cluster_id, question).await };
                 runtime.block_on(runtime.spawn(in_flight)).ok().flatten()
             };

@@ -30,15 +30,14 @@ use crate::{Config, LaunchError};
 
 /// The pause between two rounds of peer queries.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// The pause is at least this many times as long as the others have hashed their databases for the
-/// last round.
+/// The pause is at least this multiple of the time that peers spent hashing in the last round.
 const PAUSE_PER_HASHING: u32 = 4;
 /// How many incoming peer requests are queued until a round ends. Each peer sends many per second.
 const CALLS_MAX: usize = 256;
 /// The time after which the same line is logged again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Returns how the member starts. Blocks for as long as a start is not safe.
+/// Returns how the member starts. Blocks until it is safe to start.
 pub(super) fn admit(
     config: &Config,
     extra: &ExtraSettings,
@@ -132,7 +131,7 @@ fn precheck(querier: PeerQuerier, files: &Files<OsDisk>) -> Result<bool, LaunchE
     check.finish(&testimonies).map_err(failed)
 }
 
-/// The caller's thread may belong to another runtime, within which no runtime of ours may block.
+/// The calling thread may belong to another runtime, inside which ours must not block.
 fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let result = thread::scope(|scope| scope.spawn(work).join());
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -146,7 +145,7 @@ fn applicant(
     let mut peer_urls: Vec<_> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let mut others: Vec<Member> = Vec::new();
-    // The journal names the members, and a discovery service may be gone long since.
+    // The journal lists the members, and the discovery service may no longer exist.
     if !has_journal || config.discovery.is_none() {
         let (initial, token) = discovery::initial_cluster(config)?;
         if !has_journal {
@@ -248,11 +247,11 @@ impl Rounds<'_> {
                 Step::Wait(obstacle) => {
                     let reason = self.placeholders.fill(&obstacle.to_string());
                     match obstacle {
-                        // A restart would begin the pause anew.
+                        // A restart would reset the backoff.
                         Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
                         _ => report.waiting(&format!("self-heal: {reason}")),
                     }
-                    // The first calls of the others may take a moment.
+                    // The first requests from peers may take a moment to arrive.
                     let is_early = matches!(obstacle, Obstacle::NotCalled | Obstacle::Unasked)
                         && round.elapsed < self.querier.peer_client.timeout;
                     if !is_early && last_line.is_due(&reason) {
@@ -278,7 +277,7 @@ impl Rounds<'_> {
     }
 
     /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction
-    /// seldom comes in between.
+    /// rarely intervenes.
     fn copy(&mut self, url: &str) -> io::Result<Step> {
         self.report.working("self-heal: copying the database of another member");
         let fetching = async {

@@ -14,7 +14,7 @@ use crate::peers::requests::PeerRequests;
 /// serves the database file as it is.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The data of a member at one moment.
+/// A point-in-time view of a member's data.
 pub(crate) struct Data {
     pub(crate) cluster_id: u64,
     pub(crate) rows: backend::Reader,
@@ -41,14 +41,14 @@ impl Donor for Data {
 pub(crate) struct RunningMember(pub(crate) Arc<PeerRequests>);
 
 impl RunningMember {
-    /// Must be called on one of the runtime's threads that may block.
+    /// Must be called on the runtime's blocking thread pool.
     fn committed(&self) -> Data {
         let requests = Arc::clone(&self.0);
         let committing = async move {
             let view = requests.command(apply::Command::View);
             drop(tokio::time::timeout(COMMIT_TIMEOUT, view).await);
         };
-        // As a task, the wait ends with the runtime when the member stops.
+        // Spawned as a task, so that runtime shutdown cancels the wait.
         let runtime = Handle::current();
         let _ = runtime.block_on(runtime.spawn(committing));
         Data { cluster_id: self.cluster_id(), rows: self.0.reader().backend().clone() }

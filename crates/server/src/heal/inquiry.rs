@@ -18,7 +18,7 @@ use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
 
 use crate::peers::pages::{HashRefusal, PeerHttpClient, PeerHttpError, expect_status};
 
-/// The least speed at which a member is expected to hash its database, in bytes per second.
+/// The minimum hashing throughput expected of a member, in bytes per second.
 const HASH_SPEED_MIN: u64 = 20 << 20;
 /// The revision of the first write.
 const FIRST_WRITE: i64 = 2;
@@ -38,7 +38,7 @@ const NOT_A_PEER: &str = "status 404: this is not a peer port. Is it the one for
 pub(super) struct PeerQuery {
     pub(super) cluster_id: u64,
     pub(super) revisions: Vec<i64>,
-    /// The size of the local database, which is all that is known about the size of theirs.
+    /// The size of the local database, as an estimate of the peer's.
     pub(super) database_bytes: u64,
 }
 
@@ -116,7 +116,7 @@ impl PeerQuerier {
         replies
     }
 
-    /// Adds to a round where quorate and standbys run, and the cluster's version.
+    /// Records in `round` which peers run quorate, which are standbys, and the cluster version.
     pub(super) async fn query_releases(&self, urls: BTreeSet<String>, round: &mut Round) {
         let mut in_flight = JoinSet::new();
         for url in urls {
@@ -136,8 +136,8 @@ impl PeerQuerier {
         }
     }
 
-    /// The voters' self-healing reports, by URL. After [`TimeLimits::GRACE`], only those are waited
-    /// for that could keep the member out.
+    /// The voters' self-healing reports, by URL. After [`TimeLimits::GRACE`], this waits only for
+    /// voters that could block the member's admission.
     pub(super) async fn testimonies(
         &self,
         check: &Precheck<'_, OsDisk>,
@@ -200,7 +200,7 @@ impl PeerQuerier {
         })
     }
 
-    /// Finds out whether a member of a cluster that has not served has keys all the same.
+    /// Checks whether a member has keys even though its cluster has never served clients.
     async fn probe_for_keys(&self, url: &str, cluster: Cluster) -> Result<Answer, PeerHttpError> {
         // A member with a large database is slow to hash it, but one without keys responds at once.
         if self.peer_client.hash(url, cluster.id(), FIRST_WRITE).await == Err(HashRefusal::Future) {

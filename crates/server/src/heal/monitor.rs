@@ -129,9 +129,9 @@ struct MonitorThread {
     audits_before_serving: bool,
     /// `--join-incarnation`, if the member has `--join`.
     incarnation: Option<String>,
-    /// Whether another member has said that this one was removed, and no successor is the reason.
+    /// Whether a peer reported this member as removed, for a reason other than its replacement.
     is_refused: bool,
-    /// Whether the log has last said that the journal cannot be written.
+    /// Whether a journal write failure was the last outcome logged.
     has_journal_failed: bool,
     clock: OsClock,
     started: Instant,
@@ -155,8 +155,8 @@ impl MonitorThread {
         }
     }
 
-    /// Stops the member as etcd does, unless it was removed by its own replacement. It then runs on
-    /// data from before that.
+    /// Stops the member as etcd does, unless it was removed by its own replacement. In that case it
+    /// is running on data that predates the replacement.
     async fn on_removed(&mut self) {
         let own = self.hash_checker.requests.state.cluster();
         let mut in_flight = JoinSet::new();
@@ -165,8 +165,8 @@ impl MonitorThread {
             let querier = self.hash_checker.querier.clone();
             let own = own.clone();
             in_flight.spawn(async move {
-                // In this order, the addition of the successor cannot fall between the two
-                // responses unseen.
+                // This order ensures that a successor added between the two responses is not
+                // missed.
                 querier.testimony(&url).await.is_some_and(|it| it.keeps_place_of(&own))
                     || querier
                         .peer_client

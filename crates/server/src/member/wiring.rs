@@ -1,4 +1,5 @@
-//! Gives the restored parts of a member to their threads, and connects the threads with queues.
+//! Distributes a member's restored components to their threads, and connects the threads with
+//! queues.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ type MemberDisk = MeteredDisk<Layered<SystemDisk, DiskGuard>, OsClock>;
 pub(super) struct Parts {
     pub(super) restored: Restored<MemberDisk>,
     pub(super) disks: Disks,
-    /// The queue of consensus.
+    /// The consensus queue.
     pub(super) events: tokio::sync::mpsc::Receiver<Event>,
     /// The queue of the apply thread.
     pub(super) inputs: Receiver<apply::Input>,
@@ -51,7 +52,7 @@ pub(super) struct Parts {
 }
 
 impl Launch<'_> {
-    /// Starts the threads. `ready` learns when the member may serve.
+    /// Starts the threads. `ready` is notified when the member may serve.
     pub(super) fn start_threads(
         &self,
         shared: &Shared<'_>,
@@ -81,8 +82,8 @@ impl Launch<'_> {
         let mut publisher = Publisher::new(shared, if heals { to_monitor } else { admit.clone() });
         publisher.publish_all(&applier);
         if standby.is_some() {
-            // A standby is ready with what an earlier run has published, since it may get no
-            // leader.
+            // A standby may never have a leader, so the attributes published by an earlier run make
+            // it ready.
             publisher.report_ready(&applier);
         }
 
@@ -151,8 +152,8 @@ impl Launch<'_> {
         })
     }
 
-    /// Makes the tasks of a standby. A member that has followed a failover and has no data yet
-    /// learns the others from the plan.
+    /// Creates the tasks of a standby. A member that has followed a failover and has no data yet
+    /// learns its peers from the plan.
     pub(super) fn prepare_standby(
         &self,
         loaded: &mut Loaded<MemberDisk>,

@@ -119,8 +119,8 @@ fn may_change(cluster: &Cluster, highest: Version) -> bool {
     cluster.downgrade().enabled || cluster.version().is_some_and(|it| it < highest)
 }
 
-/// The version that the cluster should have, if that is another one. `versions` has those of all
-/// members, or is empty if one is unknown. The version does not rise above `highest`.
+/// The version that the cluster should have, if it differs from the current one. `versions` has
+/// those of all members, or is empty if one is unknown. The version does not rise above `highest`.
 fn decide(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<Version> {
     let current = cluster.version()?;
     let lowest = versions.iter().min()?.cluster();
@@ -261,7 +261,7 @@ mod tests {
             ("3.6.0", v(6, 0), vec![v(6, 8), v(6, 9)], None, true),
             ("3.6.0", v(7, 0), vec![], None, false),
             ("3.5.0", v(7, 0), vec![v(7, 4)], None, false),
-            // A member of etcd has enabled a downgrade at which 3.5 stops.
+            // An etcd member has enabled a downgrade that makes 3.5 exit.
             ("3.4.0", v(5, 0), vec![v(7, 4), v(5, 37)], None, false),
             // A downgrade from 3.8 to this release.
             ("3.7.0", v(7, 0), vec![v(7, 4), v(7, 1)], None, true),

@@ -28,8 +28,8 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// The longest report that is read.
 const REPORT_BYTES_MAX: usize = 16 << 10;
 
-/// This member's part in sharing the slots. Its task and its endpoint both run on the thread
-/// `peers`.
+/// Coordinates defragmentation slots for this member. Its task and its endpoint both run on the
+/// `peers` thread.
 pub(crate) struct DefragCoordinator {
     slots: Mutex<DefragSlots>,
     state: watch::Receiver<DefragState>,

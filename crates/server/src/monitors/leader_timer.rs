@@ -1,9 +1,9 @@
-//! The timer of a check that only the leader makes.
+//! The timer for periodic checks that only the leader runs.
 //!
-//! Each member has its own timer. If the leader changes often, each timer may always end while
+//! Each member has its own timer. If the leader changes often, each timer may always fire while
 //! another member leads. So after an interval with a leader change, the check stays due until this
 //! member leads, or one leader has lasted for a whole interval.
-// DIFF(etcd): there a follower always drops the check.
+// DIFF(etcd): in etcd, a follower always skips the check.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use std::time::Duration;
 use rpc::State;
 use tokio::time::{Instant, sleep_until};
 
-/// How often a member with a check that is due looks whether it leads.
+/// How often a member with a pending check polls for leadership.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct LeaderTimer {
     interval: Duration,
     /// When the current interval ends.
     ends_at: Instant,
-    /// The term in which it has begun, unless it is the first.
+    /// The term in which the interval began; `None` for the first interval.
     term: Option<u64>,
     is_due: bool,
 }
@@ -42,7 +42,7 @@ impl LeaderTimer {
         if self.is_due { self.ends_at.min(now + POLL_INTERVAL) } else { self.ends_at }
     }
 
-    /// Whether to make the check now.
+    /// Whether to run the check now.
     fn poll(&mut self, now: Instant, term: u64, is_leader: bool) -> bool {
         if now >= self.ends_at {
             self.is_due = is_leader || self.term != Some(term);

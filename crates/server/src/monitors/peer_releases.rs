@@ -26,7 +26,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The retry interval for a connected member that has not responded.
 const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
-/// By ID, what the members run and whether they are standbys.
+/// The release and standby status of each member, by ID.
 type Responses = BTreeMap<u64, (PeerRelease, Contact)>;
 
 /// The metrics about unsafe peers. Until there is one, the member has only etcd's metrics.
@@ -61,10 +61,10 @@ impl Gauges {
 /// Tracks the cluster's use of features that affect which releases are safe.
 #[derive(Default)]
 struct Usage {
-    /// The peer URLs of the learners at the last look.
+    /// The learners' peer URLs at the last check.
     learners: BTreeMap<u64, Vec<String>>,
-    /// The members that have got new peer URLs as learners. A promotion does not end that, since
-    /// old releases refuse it.
+    /// The members whose peer URLs were updated while they were learners. They stay here after a
+    /// promotion, since old releases reject it.
     updated: BTreeSet<u64>,
 }
 
@@ -93,7 +93,7 @@ impl Usage {
 // DIFF(etcd): etcd does not warn of a peer's patch release.
 pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     let state = &requests.state;
-    // For each member that has responded, the start of the connection that it had then.
+    // For each member that has responded, when its connection at that time was established.
     let mut answered = BTreeMap::new();
     let mut usage = Usage::default();
     let mut verdicts: BTreeMap<u64, Verdict> = BTreeMap::new();

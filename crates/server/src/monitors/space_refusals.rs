@@ -17,11 +17,11 @@ use crate::peers::pages::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::peers::waits::{is_connected, while_expected};
 
-/// The shortest time between two searches for the cause.
+/// The minimum interval between searches for the cause.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// The shortest time between two warnings about the same member, or about prefixes.
+/// The minimum interval between warnings about the same member, or about prefixes.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
-/// The most prefixes that a warning names.
+/// The maximum number of prefixes in a warning.
 const PREFIXES_MAX: usize = 5;
 
 /// Why a member has no space.
@@ -111,7 +111,7 @@ fn name_of(requests: &PeerRequests, id: u64) -> String {
 /// Finds the prefixes whose quotas have refused writes.
 #[derive(Default)]
 struct Prefixes {
-    /// The refusals of each prefix at the last search.
+    /// The rejection count of each prefix at the last search.
     counts: BTreeMap<String, u64>,
     /// The prefixes for the next warning.
     unreported: BTreeSet<String>,
@@ -119,8 +119,8 @@ struct Prefixes {
 }
 
 impl Prefixes {
-    /// Waits for the time of a warning that was deferred. With the next refusal, it would look like
-    /// the cause of that one.
+    /// Waits until a deferred warning is due. If it were logged at the next rejection, it would
+    /// appear to explain that one.
     async fn until_warning_is_due(&self) {
         match self.warned_at {
             Some(at) if !self.unreported.is_empty() => sleep_until(at + WARNING_INTERVAL).await,

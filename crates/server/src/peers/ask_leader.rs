@@ -46,7 +46,7 @@ pub(crate) async fn run(
         let now = forwarder.epoch.elapsed();
         forwarder.advance(now);
         let due = forwarder.relay.next_due(now).map(|due| forwarder.epoch + due);
-        // Moving the timer can cost a system call, so one that ends earlier stays as it is.
+        // Resetting the timer can cost a system call, so an earlier deadline is kept.
         if let Some(due) = due.filter(|due| *due < timer.deadline() || timer.is_elapsed()) {
             timer.as_mut().reset(due);
         }
@@ -258,7 +258,7 @@ async fn request_promotion(
     Err(too_late(requests))
 }
 
-/// Waits until another member than `leader` is known to lead.
+/// Waits until a member other than `leader` is known to be the leader.
 async fn until_replaced(leader: u64, requests: &PeerRequests) {
     while [0, leader].contains(&requests.state.leader.load(Ordering::Relaxed)) {
         sleep(CHECK_INTERVAL).await;

@@ -21,7 +21,7 @@ pub(crate) fn change(transport: &Transport, local_id: u64, change: &MembershipCh
     });
 }
 
-/// Adds members that the flags or the running cluster name.
+/// Adds the members listed by the flags or by the running cluster.
 pub(crate) fn add(transport: &Transport, named: &[(u64, Vec<String>)]) {
     named.iter().for_each(|(id, urls)| log_error(transport.add_peer(*id, urls)));
 }

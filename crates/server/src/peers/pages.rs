@@ -52,7 +52,7 @@ pub(crate) enum HashRefusal {
     Failed(String),
 }
 
-/// What a member says about itself on `/version`.
+/// A member's response to `/version`.
 pub(crate) struct VersionResponse {
     pub(crate) status: u16,
     pub(crate) text: String,
@@ -116,8 +116,8 @@ impl PeerHttpClient {
         read_members(self.get(url, PeerPage::Members).await?)
     }
 
-    /// Has a member apply everything that is committed. `/downgrade/enabled` is the only endpoint
-    /// of etcd's peer port that makes a linearizable read.
+    /// Waits until a member has applied all committed entries. `/downgrade/enabled` is the only
+    /// endpoint of etcd's peer port that makes a linearizable read.
     pub(crate) async fn catch_up(&self, url: &str) -> Result<CaughtUp, PeerHttpError> {
         let page = expect_status(self.get(url, PeerPage::DowngradeEnabled).await?, 200)?;
         let is_downgrading = page.body.trim_ascii() == b"true";
@@ -151,8 +151,8 @@ impl PeerHttpClient {
             content: Some(("application/json", content.into())),
             ..self.call(url, PeerPage::HashKv).map_err(|err| failed(&err))?
         };
-        // A hash takes long and is rare. Over a persistent connection, the silence would make the
-        // member compute it twice.
+        // Hashing is slow and rare. On a pooled connection, the delay would trigger a hedged
+        // request, and the member would hash twice.
         let page = call.with_tls(Some(&self.tls)).send().await.map_err(|err| failed(&err))?;
         if page.status == 200 {
             let mut hash = HashKv::from_json(&page.body).map_err(|err| failed(&err))?;

@@ -24,7 +24,7 @@ use crate::shared::Shared;
 /// How often the membership is polled until the promotion is applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Makes the promotions that cannot be forwarded to the leader.
+/// Performs the promotions that cannot be forwarded to the leader.
 pub(crate) struct OwnPromotions {
     requests: Arc<PeerRequests>,
     consensus: mpsc::Sender<Event>,
@@ -45,7 +45,7 @@ impl OwnPromotions {
         }
     }
 
-    /// Makes a learner a voter, and returns all members. The caller must limit the time, because
+    /// Makes a learner a voter, and returns all members. The caller must apply a timeout, because
     /// the proposal may be lost.
     pub(super) async fn promote(&self, id: u64) -> Result<Vec<Member>, Error> {
         let result = self.check_and_propose(id).await;

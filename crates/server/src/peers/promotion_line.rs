@@ -1,4 +1,4 @@
-//! Records a promotion that was requested on the peer port in the access log.
+//! Writes an access log line for each promotion requested on the peer port.
 
 use api::Error;
 use rpc::{AccessLog, Requester};
@@ -6,8 +6,8 @@ use transport::Caller;
 
 use super::requests::PeerRequests;
 
-/// Writes its line when it is dropped, so that a promotion also has one if the member stops while
-/// it is in flight.
+/// Writes its line on drop, so that a promotion is logged even if the member stops while it is in
+/// flight.
 pub(super) struct PromotionLogEntry<'a> {
     /// `None` if the access log is off.
     log: Option<(&'a AccessLog, Requester)>,

@@ -1,4 +1,4 @@
-//! Lets the tasks that talk to other members make requests to the threads of this one.
+//! Lets peer tasks send requests to the local member's threads.
 
 mod leases;
 mod waiting;
@@ -29,9 +29,8 @@ use crate::shared::Shared;
 use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::{LEASE_QUESTIONS_MAX, leader_questions_max};
 
-/// Requests between members: those of this member that go through the Raft log, and those of other
-/// members that this one handles. Each is a task on the thread `peers`, and waits here for the
-/// threads of the member.
+/// Handles this member's internal proposals and incoming peer requests. Each runs as a task on the
+/// `peers` thread, and waits here for the member's other threads.
 pub(crate) struct PeerRequests {
     pub(crate) state: Arc<State>,
     metrics: Arc<Metrics>,
@@ -50,8 +49,8 @@ pub(crate) struct PeerRequests {
     open_lease_requests: Semaphore,
     queued_lease_requests: Semaphore,
     key_lists: Semaphore,
-    /// The members that have responded without `--standby`, each with the start of the connection
-    /// that it had then.
+    /// The members that responded as non-standbys, each with the time at which that connection was
+    /// established.
     pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
 }
 
@@ -141,7 +140,7 @@ impl PeerRequests {
         self.propose(OpRef::Alarm(&request.encode_to_vec()), None);
     }
 
-    /// Waits for a linearizable read, as long as a proposal may take.
+    /// Waits for a linearizable read, up to the proposal timeout.
     pub(crate) async fn linearizable_read(&self) -> Result<(), Error> {
         tokio::time::timeout(self.timeout, self.wait_for_read())
             .await

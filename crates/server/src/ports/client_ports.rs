@@ -1,4 +1,4 @@
-//! The ports for clients: which there are, what they serve, and when they begin to serve.
+//! The client ports: their addresses, their protocols, and when they start serving.
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -21,8 +21,8 @@ use crate::{Config, LaunchError, Url};
 pub(crate) struct ClientPorts {
     /// These are served once the member is ready, and with `--standby` from the start.
     clients: Vec<(Listener, Protocols)>,
-    /// These are served from the start, because probes check here whether the process is alive,
-    /// also while it waits for other members.
+    /// These are served immediately, because liveness probes must succeed even while the member
+    /// waits for its peers.
     metrics: Vec<(Listener, Protocols)>,
 }
 

@@ -21,8 +21,8 @@ const THREAD_FDS: usize = 4;
 /// The connections that are reserved for other members, which need about a dozen each, unless
 /// descriptors are very scarce.
 const PEER_CONNECTIONS_RESERVED: usize = 100;
-/// The most connections to the leader that borrow a descriptor. Each takes memory, and one of the
-/// system's ports.
+/// The maximum number of connections to the leader that borrow a descriptor. Each uses memory and
+/// an ephemeral port.
 const BORROWED_TO_LEADER_MAX: usize = 8192;
 /// The connections that are reserved for the metrics port, so that probes are answered when clients
 /// have used up their own limit.
@@ -33,12 +33,13 @@ const CONNECTIONS_MIN: usize = 60;
 /// How the descriptors for connections are divided, and how many are in use.
 #[derive(Debug, Default)]
 pub(crate) struct Descriptors {
-    /// The most connections of clients. Other connections may borrow three quarters of these.
+    /// The maximum number of client connections. Other connections may borrow three quarters of
+    /// these.
     clients_max: usize,
-    /// The reserve of the peer port for connections that may stay open.
+    /// The descriptors reserved for persistent connections to the peer port.
     kept_reserved: usize,
-    /// Its reserve for those that end after one request or stream. They keep the port moving when
-    /// nothing can be borrowed.
+    /// The descriptors reserved for peer connections that close after one request or stream. They
+    /// guarantee progress when nothing can be borrowed.
     brief_max: usize,
     /// Counts the connections of clients, and those to the metrics port.
     clients: ConnectionPermit,
@@ -62,25 +63,26 @@ impl Descriptors {
         self.kept().saturating_sub(self.kept_reserved) + self.borrowed_to_leader()
     }
 
-    /// How many more can be borrowed; `None` if too many are.
+    /// How many more descriptors can be borrowed; `None` if the limit is exceeded.
     fn spare(&self) -> Option<usize> {
         let for_clients = self.clients.others().max(self.clients_max / 4);
         self.clients_max.checked_sub(for_clients + self.borrowed())
     }
 
-    /// The most requests to the leader that may be in flight beyond [`RESERVED_ATTEMPTS`].
+    /// The maximum number of requests to the leader that may be in flight beyond
+    /// [`RESERVED_ATTEMPTS`].
     pub(crate) fn extra_attempts_max(&self) -> usize {
         (self.borrowed_to_leader() + self.spare().unwrap_or(0)).min(BORROWED_TO_LEADER_MAX)
     }
 }
 
-/// The limit on open connections of one kind of port. Further ones wait in the kernel's queue until
+/// The limit on open connections of one kind of port. Further ones wait in the listen backlog until
 /// one is closed.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimit {
     pub(crate) descriptors: Arc<Descriptors>,
     is_of_peers: bool,
-    /// The most connections, if no others are open.
+    /// The maximum number of connections, if no others are open.
     pub(crate) max: usize,
 }
 
@@ -101,8 +103,8 @@ impl ConnectionLimit {
         if self.is_of_peers { all.peers.clone() } else { all.clients.clone() }
     }
 
-    /// Counts the last connection to the peer port as a brief one, if there is no descriptor that
-    /// it may keep.
+    /// Counts the latest peer connection as short-lived if no descriptor is available for a
+    /// persistent one.
     pub(crate) fn count_if_brief(&self) -> Option<ConnectionPermit> {
         let all = &self.descriptors;
         (all.kept() > all.kept_reserved && all.spare().is_none()).then(|| all.brief.clone())

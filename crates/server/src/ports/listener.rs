@@ -19,8 +19,8 @@ use crate::{LaunchError, Url};
 /// The pause before the next attempt when no connection can be accepted, for example because the
 /// process has run out of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How often a port that is full looks whether a connection has ended. Those of a full peer port
-/// end after one request.
+/// How often a port at its connection limit checks for a free slot. At the limit, peer connections
+/// close after one request.
 const FULL_PAUSE: Duration = Duration::from_millis(5);
 
 /// A bound address.

@@ -1,4 +1,4 @@
-//! The port for other members: its listeners, and the thread that accepts connections there.
+//! The peer port: its listeners and its acceptor thread.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;

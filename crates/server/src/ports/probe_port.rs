@@ -13,7 +13,7 @@ use super::listener::{Listener, Stopper, accept_loop};
 use crate::shared::spawn::{join, start_thread};
 use crate::{Config, LaunchError, Url};
 
-/// How long a connection may be silent.
+/// The idle timeout of a connection.
 const IO_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many requests are handled concurrently, each on a thread.
 const CONNECTIONS_MAX: usize = 16;
@@ -40,7 +40,7 @@ impl ProbePort {
         let acceptor = start_thread("probe-acceptor", move || {
             accept_loop(&listeners, &limit, &stopped, |socket, permit, ()| {
                 let Socket::Tcp(stream) = socket else { return };
-                // If either fails, the probe fails and is repeated.
+                // If either fails, the probe fails and is retried.
                 let _ = start_thread("probe", move || {
                     let _ = respond(&stream);
                     drop(permit);

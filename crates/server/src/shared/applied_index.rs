@@ -1,5 +1,5 @@
-//! Passes the applied index from apply to consensus without waking consensus, unless that waits for
-//! it.
+//! Passes the applied index from apply to consensus, and wakes consensus only if it is waiting for
+//! the index.
 //!
 //! [`replica::lazy`] says when. Each side writes its own variable and then reads the other's, so at
 //! least one of them sees the other.
@@ -16,8 +16,8 @@ pub(crate) struct AppliedIndex {
 }
 
 impl AppliedIndex {
-    /// Publishes an index. Changes of the members up to it must be in the queue of consensus
-    /// already. Returns whether consensus must also be woken with an event.
+    /// Publishes an index. Membership changes up to it must already be in the consensus queue.
+    /// Returns whether consensus must also be woken with an event.
     pub(crate) fn publish(&self, index: u64) -> bool {
         self.index.store(index, Ordering::SeqCst);
         self.is_awaited.load(Ordering::SeqCst)
@@ -28,8 +28,8 @@ impl AppliedIndex {
         self.index.load(Ordering::SeqCst)
     }
 
-    /// Says whether consensus, which knows the index `known`, must be woken by the next one.
-    /// Returns whether it has missed such an index already.
+    /// Sets whether an index beyond `known` must wake consensus. Returns whether consensus has
+    /// already missed such an index.
     pub(crate) fn set_awaited(&self, is_awaited: bool, known: u64) -> bool {
         self.is_awaited.store(is_awaited, Ordering::SeqCst);
         is_awaited && self.get() > known

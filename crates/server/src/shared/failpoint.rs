@@ -1,10 +1,9 @@
-//! The failpoints of the server, at which a build with the feature `failpoints` can be made to
-//! wait, to fail or to exit. They are on the server's threads and in the disk below the storage.
-//! What happens inside the deterministic crates shows there: in the batches that they return, and
-//! in their calls to the disk.
+//! The server's failpoints, which inject delays, errors and exits in a build with the `failpoints`
+//! feature. They sit on the server's threads and in the disk layer. The deterministic crates are
+//! observed from there, through the batches that they return and their disk operations.
 
-/// Reaches the points with these names, and waits there for as long as they say. Does nothing in a
-/// normal build.
+/// Evaluates the named failpoints, and blocks for any configured delay. This is a no-op in a normal
+/// build.
 macro_rules! reach {
     ($($name:ident),+) => {
         $(
@@ -27,7 +26,7 @@ macro_rules! reach_in_task {
 pub(crate) use {reach, reach_in_task};
 
 /// The steps of a compaction that a batch contains. etcd commits after each step. Here a step is
-/// committed with the rest of its batch, so its points are before and after that commit.
+/// committed with the rest of its batch, so its failpoints are before and after that commit.
 #[cfg(feature = "failpoints")]
 #[derive(Debug)]
 pub(crate) struct CompactionSteps {

@@ -8,7 +8,7 @@ use replica::Replica;
 use replica::heal::History;
 use tokio::sync::Notify;
 
-/// The facts that the thread `self-heal` shares with apply, the scrub and the transport.
+/// The state that the `self-heal` thread shares with apply, the scrub and the transport.
 #[derive(Debug)]
 pub(crate) struct HealRecord {
     pub(crate) is_dry_run: bool,

@@ -38,8 +38,8 @@ impl OwnRequestDurations {
         }
     }
 
-    /// Counts requests as failed that were lost, because this member stopped leading or there was
-    /// no leader.
+    /// Counts as failed the requests that were lost because this member lost leadership or there
+    /// was no leader.
     fn count_lost(&mut self) {
         // IDs ascend with time.
         while let Some(oldest) = self.in_flight.first_entry()

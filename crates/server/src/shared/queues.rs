@@ -4,30 +4,30 @@
 //! apply, and consensus waits for no other thread. Apply waits only after a snapshot, for capacity
 //! in the watch thread's queue.
 
-/// Events for consensus. When it is full, the RPC layer returns "too many requests", and the disk
-/// thread waits.
+/// The capacity of the consensus queue. When it is full, the RPC layer returns "too many requests",
+/// and the disk thread waits.
 pub(crate) const CONSENSUS_EVENTS_MAX: usize = 8192;
 
-/// About how many events consensus takes before it performs their effects.
+/// The approximate number of events that consensus handles before it performs their effects.
 pub(crate) const CONSENSUS_BATCH_MAX: usize = 512;
 
-/// Inputs for apply. When it is full, consensus keeps its inputs. A reactor keeps a backlog of
-/// commands, and then responds with "too many requests".
+/// The capacity of the apply queue. When it is full, consensus buffers its inputs. A reactor keeps
+/// a backlog of commands, and then responds with "too many requests".
 pub(crate) const APPLY_INPUTS_MAX: usize = 4096;
 
 /// How many inputs apply takes before it passes its output on.
 pub(crate) const APPLY_BATCH_MAX: usize = 256;
 
-/// Transactions whose long ranges wait for the thread `scans`. When it is full, apply reads the
-/// ranges itself.
+/// The capacity of the `scans` queue, in transactions with long ranges. When it is full, apply
+/// reads the ranges itself.
 pub(crate) const SCANS_MAX: usize = 256;
 
-/// Inputs for the watch hub. When it is full, apply buffers its events, and the RPC layer its
-/// requests.
+/// The capacity of the watch hub's queue. When it is full, apply buffers its events, and the RPC
+/// layer its requests.
 pub(crate) const WATCH_INPUTS_MAX: usize = 1024;
 
-/// The events that apply keeps then. Beyond that they are left out, and the hub reads them from the
-/// store later.
+/// The maximum size of the events that apply buffers. The excess is dropped, and the hub later
+/// reads it from the store.
 pub(crate) const UNSENT_EVENT_BYTES_MAX: usize = 32 << 20;
 
 /// The limit on in-flight requests that this member forwards to the leader, and on those that a

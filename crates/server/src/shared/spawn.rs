@@ -34,6 +34,6 @@ fn build_runtime() -> io::Result<Runtime> {
 }
 
 pub(crate) fn join(thread: JoinHandle<()>) {
-    // A panic ends the process before the thread can be joined.
+    // A panic terminates the process before the thread can be joined.
     let _ = thread.join();
 }

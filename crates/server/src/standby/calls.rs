@@ -20,13 +20,13 @@ use crate::peers::requests::PeerRequests;
 use crate::peers::waits::{hedged_request, is_connected, while_expected};
 use crate::shared::fatal::end_with;
 
-/// The longest that a report waits for its linearizable read, and for members that are not
-/// connected. Both may never respond, and the report must still arrive within the default
+/// The maximum time that a report waits for its linearizable read, and for members that are not
+/// connected. Either may never respond, and the report must still arrive within the default
 /// `--command-timeout` of `etcdctl`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// The time allowed to send the response before restarting. A command that misses it retries.
 const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(200);
-/// The most requests that are worked on at a time.
+/// The maximum number of concurrent requests.
 const RUNNING_MAX: usize = 16;
 
 /// Runs as long as the runtime.

@@ -13,12 +13,12 @@ use tracing::warn;
 use super::Role;
 use crate::peers::requests::PeerRequests;
 
-/// How often the time of a read is written to the disk. After a restart, the lag seems up to this
-/// much greater.
+/// How often the time of the last read is persisted. After a restart, the lag is overestimated by
+/// up to this much.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
-/// The longest pause after a read that has failed. Clients are refused until one succeeds.
+/// The maximum delay before a failed read is retried. Clients are rejected until one succeeds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How often the leader's silence is looked at within its limit.
+/// How many times contact with the leader is checked per timeout period.
 const CHECKS_PER_SILENCE: u32 = 8;
 
 /// Reads at intervals. Runs as long as the runtime.
@@ -38,8 +38,8 @@ pub(super) async fn measure(role: Arc<Role>, requests: Arc<PeerRequests>) {
     }
 }
 
-/// Makes a linearizable read. Returns whether it has succeeded, and the member has started, so that
-/// a client's would succeed, too.
+/// Performs a linearizable read. Returns true if it succeeded and startup is complete, so that a
+/// client's read would succeed too.
 pub(super) async fn read(role: &Role, requests: &PeerRequests) -> bool {
     let begun = role.standby.now();
     let hears_leader = requests.state.has_leader() || role.lookout.lock().is_holding();

@@ -124,7 +124,7 @@ struct Reporter {
     /// The successor that the last warning has named, and the time of that warning.
     logged: Option<(u64, Duration)>,
     stored: Option<Successor>,
-    /// Whether the last attempt to store has failed.
+    /// Whether the last attempt to persist the result failed.
     has_failed: bool,
 }
 

@@ -9,7 +9,7 @@ use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use rpc::{Standby, State};
 
-/// Adds the metrics `etcd_server_standby_*`. They are shown while the member is a learner.
+/// Adds the metrics `etcd_server_standby_*`. They are exported while the member is a learner.
 pub(super) fn show(metrics: &Metrics, state: &Arc<State>, standby: &Arc<Standby>) {
     let gauge = |name: &str, help: &str| {
         Gauge::new(format!("etcd_server_standby_{name}"), help).expect("a fixed description")
@@ -32,7 +32,7 @@ pub(super) fn show(metrics: &Metrics, state: &Arc<State>, standby: &Arc<Standby>
     })]);
 }
 
-/// Computes the lag at each scrape, so that it grows whatever has stopped.
+/// Computes the lag at scrape time, so that it keeps growing no matter which component has stalled.
 struct LagCollector {
     state: Arc<State>,
     standby: Arc<Standby>,

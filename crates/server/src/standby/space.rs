@@ -1,4 +1,4 @@
-//! Says in the log, the metrics and the report when a standby lacks space.
+//! Exposes a standby's lack of space in its log, metrics and status report.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -33,7 +33,7 @@ pub(super) async fn run(
     mut queue: mpsc::Receiver<StandbyCall>,
 ) {
     let state = &requests.state;
-    // A report from before this would make the member seem older than it is.
+    // An earlier report would make the member appear further behind than it is.
     while state.applied.load(Ordering::Relaxed) < committed {
         sleep(POLL_INTERVAL).await;
     }

@@ -13,7 +13,8 @@ use transport::human_size;
 
 use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VERSION};
 
-/// The stage of the removal of etcd's v2 store. Only this one is left, whatever the flag says.
+/// The deprecation stage of etcd's v2 store. This is the only remaining stage, regardless of the
+/// flag.
 const V2_DEPRECATION: &str = "write-only";
 
 /// The names that a data directory may contain. `proxy` belongs to the proxy of etcd 2.
@@ -57,7 +58,7 @@ pub(crate) fn tokens(config: &Config) {
 /// Whether the member warns of etcd's default settings. The shadow of a migration does not, because
 /// `etcdctl` shows its last warnings as the cause of a failure.
 ///
-/// DIFF(etcd): a name means nothing to etcd.
+/// DIFF(etcd): etcd gives no member name a special meaning.
 fn warns_of_defaults(config: &Config) -> bool {
     config.name != cluster::SHADOW_NAME
 }
@@ -69,7 +70,7 @@ pub(crate) fn data_dir(config: &Config) -> bool {
     if config.data_dir.as_os_str().is_empty() {
         warn!("data-dir" = %path, "'data-dir' was empty; using default");
     }
-    // If the directory can't be listed, the start soon fails with the reason.
+    // If the directory can't be listed, startup soon fails with the reason.
     let names = OsDisk.list(&data_dir).unwrap_or_default();
     for name in names.iter().filter(|name| !KNOWN_NAMES.contains(&name.as_str())) {
         warn!(filename = name, "data-dir" = %path, "found invalid file under data directory");
@@ -230,7 +231,7 @@ pub(crate) fn quota(config: &Config) {
     }
 }
 
-/// Logs who starts, and at which addresses, once all listeners are bound and the data directory is
+/// Logs the member's identity and addresses, once all listeners are bound and the data directory is
 /// open.
 pub(crate) fn starting(config: &Config, cluster: &Cluster, member_id: u64) {
     let local_id = hex(member_id);
@@ -255,7 +256,7 @@ pub(crate) fn starting(config: &Config, cluster: &Cluster, member_id: u64) {
     );
 }
 
-/// Logs a step of the stop, with the member's name and addresses.
+/// Logs a shutdown step, with the member's name and addresses.
 pub(crate) fn stop(config: &Config, message: &str) {
     info!(
         name = config.name,

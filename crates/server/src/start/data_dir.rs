@@ -1,4 +1,4 @@
-//! Takes the steps of [`replica::boot`] with the member's settings, and logs them.
+//! Runs the steps of [`replica::boot`] with the member's settings, and logs them.
 
 mod first_start;
 mod lock;

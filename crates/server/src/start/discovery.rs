@@ -1,5 +1,5 @@
 //! Finds the members of the initial cluster if the configuration does not list them. Only the first
-//! start needs this.
+//! startup needs this.
 
 mod dns;
 mod registry;
@@ -9,7 +9,7 @@ use cluster::InitialCluster;
 
 use crate::{Config, Discovery, LaunchError};
 
-/// Returns the first members, and the token that is mixed into their IDs.
+/// Returns the initial members, and the token that is mixed into their IDs.
 pub(crate) fn initial_cluster(config: &Config) -> Result<(InitialCluster, &str), LaunchError> {
     let token = config.initial_cluster_token.as_str();
     Ok(match &config.discovery {

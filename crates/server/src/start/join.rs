@@ -20,7 +20,7 @@ use crate::peers::waits::hedged_request;
 use crate::shared::spawn::block_on;
 use crate::{Config, LaunchError, VERSION};
 
-/// The least time that a member has to return the list of members, which is etcd's.
+/// The minimum timeout for fetching the member list, as in etcd.
 const MEMBERS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// Gets the IDs of the cluster and of this member from the other members, and checks that this
@@ -61,8 +61,7 @@ pub(crate) fn join(
     Ok(Beginning::join(&existing, local))
 }
 
-/// Says in plain words how the members of the running cluster differ from those that the flags
-/// name.
+/// Logs how the running cluster's membership differs from the flags.
 fn log_other_members(config: &Config, existing: &Cluster) {
     let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let theirs: Vec<&String> = existing.members().flat_map(|member| &member.peer_urls).collect();

@@ -1,4 +1,4 @@
-//! Restores the state machine and Raft from what the data directory has.
+//! Restores the state machine and Raft from the data directory.
 
 use std::path::PathBuf;
 

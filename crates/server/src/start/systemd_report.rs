@@ -1,10 +1,10 @@
 //! Reports startup progress to systemd, and extends the start timeout while the member makes
 //! progress.
 //!
-//! systemd stops a service that is not ready after `TimeoutStartSec`. A member would then begin its
-//! replay, its snapshot or its pause anew, and might never get through. Waiting for other members
+//! systemd stops a service that is not ready after `TimeoutStartSec`. A member would then repeat
+//! its WAL replay, snapshot transfer or backoff, and might never finish. Waiting for other members
 //! is different: a restart loses nothing, and `systemctl start` and the boot must not hang for a
-//! quorum that may never come. So waiting does not extend the limit.
+//! quorum that may never come. So waiting does not extend the timeout.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use rpc::State;
 use crate::shared::spawn::{join, start_thread};
 use crate::{Config, LaunchError};
 
-/// The time between two reports. A start that is quicker makes none.
+/// The interval between reports. A faster startup sends none.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A report extends the timeout by as much time as startup has taken, within these bounds. The
 /// lower one leaves a short timeout of the unit in force for a member that had little to do. The
@@ -40,7 +40,7 @@ enum Stage {
     Running(Arc<State>),
 }
 
-/// The reports of one start. The default makes none.
+/// Reports the progress of one startup. The default value reports nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StartReport(Arc<Mutex<Option<ReporterHandle>>>);
 
@@ -51,8 +51,8 @@ struct ReporterHandle {
 }
 
 impl StartReport {
-    /// Begins the reports, if a service manager has started this process.
-    /// `has_status` says that it may still show the status of an earlier start.
+    /// Starts reporting, if a service manager has started this process. `has_status` says that it
+    /// may still show the status of an earlier startup.
     pub(crate) fn begin(config: &Config, has_status: bool) -> Result<Self, LaunchError> {
         let Some(manager) = Manager::find() else { return Ok(Self::default()) };
         let (sender, stages) = mpsc::channel();
@@ -100,8 +100,8 @@ struct Reporter {
 }
 
 impl Reporter {
-    /// A failure to send is not logged here, because the report that the member is ready will meet
-    /// it, too.
+    /// A send failure is not logged here, because the readiness notification will hit the same
+    /// error.
     fn run(mut self, stages: &Receiver<Stage>) {
         let begun = Instant::now();
         let mut stage = Stage::Working("starting".to_owned());
@@ -136,14 +136,14 @@ fn received_bytes(snap_dir: &Path) -> u64 {
 /// Decides what is reported.
 #[derive(Default)]
 struct Messages {
-    /// The largest size that a snapshot has reached, and when. Transfers that keep failing are no
-    /// progress.
+    /// The largest size that a snapshot has reached, and when. Transfers that keep failing do not
+    /// count as progress.
     most_received: u64,
     grown_at: Duration,
 }
 
 impl Messages {
-    /// The message for a start that has taken `elapsed`, and has `received` bytes of a snapshot.
+    /// The message for a startup that has taken `elapsed`, and has `received` bytes of a snapshot.
     fn next(&mut self, stage: &Stage, received: u64, elapsed: Duration) -> String {
         let (status, is_working) = match stage {
             Stage::Working(status) => (status.clone(), true),

@@ -18,7 +18,7 @@ const STEP_BYTES: RangeInclusive<usize> = 128 << 10..=4 << 20;
 const IDLE_TIME: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// When the last commit has ended, and how long a commit takes.
+/// When the last commit finished, and the typical commit latency.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommitTimes {
     last_end: Duration,
@@ -26,7 +26,7 @@ pub(crate) struct CommitTimes {
 }
 
 impl CommitTimes {
-    /// The times after one more commit. The usual time follows quick commits at once and slow ones
+    /// Updates the times after a commit. The latency estimate falls immediately and rises
     /// gradually.
     pub(crate) fn after(before: Option<Self>, begin: Duration, end: Duration) -> Self {
         let most = before.map_or(Duration::MAX, |before| before.usual + before.usual / 4);
@@ -34,8 +34,8 @@ impl CommitTimes {
     }
 }
 
-/// A defragmentation in progress. While clients write, a step takes as long as a commit, which they
-/// wait behind anyway, and the disk is then left to them for as long again.
+/// A defragmentation in progress. Under write load, a step lasts as long as a commit, which clients
+/// wait behind anyway, and is followed by an equally long pause.
 #[derive(Debug)]
 pub(crate) struct Defragmentation {
     pub(crate) begun: Duration,
@@ -48,7 +48,7 @@ pub(crate) struct Defragmentation {
 }
 
 impl Defragmentation {
-    /// Logs the beginning in etcd's words.
+    /// Logs etcd's message for the start of a defragmentation.
     pub(crate) fn begin(before: &bolt::ReadTx, now: Duration) -> Self {
         info!(
             path = %before.path().display(),

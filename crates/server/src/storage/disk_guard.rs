@@ -19,11 +19,11 @@ use replica::boot::Files;
 use replica::{Recourse, Reserve};
 use tracing::warn;
 
-/// The time between two attempts of a write.
+/// The retry interval of a write.
 const PAUSE: Duration = Duration::from_millis(50);
-/// After so many failures the log says that a write waits.
+/// The number of failures after which a blocked write is logged.
 const LOGGED_FAILURES: u32 = 5;
-/// How long the disk counts as full after an attempt of a write.
+/// How long the disk counts as full after a write attempt.
 const FULL_AFTER_WRITE: Duration = Duration::from_secs(1);
 
 /// What apply, the disk thread and the commit thread share about the disks. It does nothing until
@@ -85,7 +85,7 @@ impl DiskGuard {
         self.0.clock.monotonic() < *self.0.full_until.lock()
     }
 
-    /// Takes [`wal::Wal::snapshot_index`].
+    /// Records [`wal::Wal::snapshot_index`].
     pub(crate) fn set_recorded(&self, index: u64) {
         self.0.recorded.store(index, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! A disk with those of etcd's failpoints that lie between two calls of the storage.
+//! A disk layer that implements the etcd failpoints located between two disk operations.
 
 use std::io;
 use std::path::Path;
@@ -19,7 +19,7 @@ pub(crate) struct Failpoints {
     renamed_snapshot_db: Arc<AtomicBool>,
 }
 
-/// The purpose of a file, which determines its points.
+/// The purpose of a file, which determines its failpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     /// A segment of the WAL, or the file that becomes the next one.

@@ -1,8 +1,8 @@
 //! `--memory-mlock`: keeps the pages of the database in RAM, so that a read never waits for the
 //! disk.
 //!
-//! The lock has a map of its own. All maps of a file share its pages, so the storage crates need
-//! not know of it.
+//! The lock has its own memory mapping. All mappings of a file share its pages, so the storage
+//! crates need not know of it.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,8 +13,7 @@ use tracing::warn;
 
 const HINT: &str = "--memory-mlock needs a limit for locked memory above the size of the database (ulimit -l, LimitMEMLOCK), or CAP_IPC_LOCK";
 
-/// Locks the part of the database's file that has pages. The space that is reserved after them is
-/// left out.
+/// Locks the database pages in RAM, excluding the preallocated space after them.
 #[derive(Debug)]
 pub(crate) struct MemoryLock {
     path: PathBuf,
@@ -31,7 +30,7 @@ impl MemoryLock {
         lock
     }
 
-    /// Follows the database, which has grown to `size` or is another file now.
+    /// Updates the lock after the database has grown to `size` or its file was replaced.
     ///
     /// DIFF(etcd): etcd stops if it can't lock the pages.
     pub(crate) fn update(&mut self, size: u64, is_new_file: bool) {
@@ -52,7 +51,8 @@ impl MemoryLock {
             Some(current) if current.0.len() >= size => current,
             outgrown => {
                 let map = OsDisk.open(&self.path, Open::Read)?.map(size.next_power_of_two())?;
-                // The old map goes first, because the limit counts a page once for each map.
+                // The old mapping is dropped first, because the mlock limit counts a page once per
+                // mapping.
                 let locked = outgrown.take().map_or(0, |(_, locked)| locked);
                 map.lock(0..locked)?;
                 outgrown.insert((map, locked))

@@ -14,12 +14,12 @@ use tracing::{debug, warn};
 
 use crate::Config;
 
-/// The shortest time between two records in one file.
+/// The minimum interval between writes to one file.
 pub(crate) const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct ProgressFile {
     path: PathBuf,
-    /// What the file has, for the log.
+    /// A description of the contents, for log messages.
     content: &'static str,
     /// What happens without it.
     consequence: &'static str,

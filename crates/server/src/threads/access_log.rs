@@ -1,5 +1,5 @@
-//! The thread that writes the access log. A log that cannot be written loses lines and says so, and
-//! the member goes on.
+//! The thread that writes the access log. If a write fails, the lines are dropped with a warning,
+//! and the member keeps running.
 
 use std::io;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ impl AccessLogWriter {
     }
 }
 
-/// The file, and what is missing in it.
+/// The file, and the count of dropped lines.
 struct Output<F> {
     file: F,
     /// Lines that were lost since the last one in the file.

@@ -68,8 +68,8 @@ pub(crate) struct Outputs {
     pub(crate) disk_guard: DiskGuard,
 }
 
-/// Starts the thread, whose queue is `inputs`. It ends at [`Input::Stop`], after it has written
-/// what is still in memory into the backend's file.
+/// Starts the thread, whose queue is `inputs`. It exits on [`Input::Stop`], after it has committed
+/// all buffered writes to the backend.
 pub(crate) fn start(
     shared: &Shared<'_>,
     inputs: Receiver<Input>,
@@ -101,7 +101,7 @@ pub(crate) fn start(
     start_thread("apply", move || stage.run(&inputs))
 }
 
-/// The applier, and what connects it with the member.
+/// The applier and its connections to the rest of the member.
 struct ApplyStage {
     applier: Applier,
     intake: Intake,
@@ -117,7 +117,7 @@ struct ApplyStage {
     inboxes: Arc<[Arc<Inbox>]>,
     notices: Notices,
     publisher: Publisher,
-    /// From then on, a tick saves the bytes that count against `written=`.
+    /// The time after which a tick saves the bytes that count against `written=`.
     save_written_at: Duration,
     ages_saved_at: Duration,
     self_heal: Option<Arc<HealRecord>>,
@@ -144,8 +144,8 @@ impl ApplyStage {
         info!("applied-index" = self.applier.applied_index(), "stopped applying");
     }
 
-    /// Handles inputs, and what is due. Returns how long the thread may wait for the next input, or
-    /// `None` after the last one.
+    /// Handles inputs and expired timers. Returns how long the thread may wait for the next input,
+    /// or `None` after the last one.
     fn run_turn(
         &mut self,
         inputs: impl Iterator<Item = Input>,
@@ -295,8 +295,8 @@ impl ApplyStage {
             let _ = self.outputs.commit.send(CommitInput::Install(snapshot));
         }
         if std::mem::take(&mut out.defragment) {
-            // An automatic one does not count: all members would report NOT_SERVING at the same
-            // time.
+            // An automatic defragmentation does not count: all members would report NOT_SERVING at
+            // the same time.
             self.publisher
                 .state
                 .defragmenting
@@ -480,7 +480,7 @@ fn reactor_to_run_inline<'a>(
 /// Passes a frozen batch to the commit thread.
 fn commit(commit: &Sender<CommitInput>, out: &mut Output) {
     if let Some(batch) = out.commit.take() {
-        // etcd adds the applied index here. The batch has it since it was frozen.
+        // etcd adds the applied index here. Our batch has contained it since it was frozen.
         reach!(commitBeforePreCommitHook, commitAfterPreCommitHook);
         let _ = commit.send(CommitInput::Commit(batch));
     }
@@ -509,7 +509,7 @@ fn close(
     }
 }
 
-/// Reaches the failpoints before an input is applied.
+/// Evaluates the failpoints before an input is applied.
 #[cfg(feature = "failpoints")]
 fn reach_input(input: &Input) {
     let Input::Entries(entries) = input else { return };

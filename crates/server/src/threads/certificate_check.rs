@@ -17,7 +17,7 @@ pub(crate) struct CertificateCheck {
 }
 
 impl CertificateCheck {
-    /// Adds the metric of expiry and starts the thread; `None` if the member has no certificates.
+    /// Registers the expiry metric and starts the thread; `None` if the member has no certificates.
     pub(crate) fn start(
         certificates: InUse,
         metrics: &Metrics,

@@ -40,8 +40,8 @@ pub(crate) enum CommitInput {
     RevisionAges(Vec<u8>),
 }
 
-/// Starts the thread. Returns its queue. The thread ends when apply has ended and its last batch is
-/// written.
+/// Starts the thread and returns its queue. The thread exits once apply has exited and its last
+/// batch is written.
 pub(crate) fn start<D: Disk>(
     shared: &Shared<'_>,
     disk: &MeteredDisk<D, OsClock>,
@@ -154,8 +154,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         let clock = &self.clock;
         let yielder = Yielder::default();
         let committed = self.committer.commit_in_steps(batch, |step| match step {
-            // The commits of a compaction follow each other closely, and must not keep a CPU from
-            // requests.
+            // A compaction commits in quick succession, and must not starve requests of CPU.
             CommitStep::RowsRemoved => yielder.yield_if_due(),
             CommitStep::RowsSet => rows_set = clock.monotonic(),
             CommitStep::PagesMerged => merged = clock.monotonic(),
@@ -175,7 +174,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         self.measure(end - begin, merged - rows_set);
         self.commit_times = Some(CommitTimes::after(self.commit_times, begin, end));
         // etcd opens its next transaction here. This thread does so with the next batch, and has
-        // nothing to do between the points.
+        // nothing to do between the failpoints.
         reach!(beforeStartDBTxn, afterStartDBTxn);
         done
     }
@@ -217,8 +216,8 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
                     "incoming-leader-snapshot-term" = incoming.term,
                     "applied snapshot"
                 );
-                // A member that lives on the leader's snapshots takes none of its own, which would
-                // remove these.
+                // A member that keeps receiving snapshots from the leader takes none of its own,
+                // which would otherwise remove these files.
                 if let Err(err) = self.snapshotter.release_dbs(incoming.index) {
                     warn!(error = %err, "failed to remove the databases of earlier snapshots");
                 }

@@ -46,10 +46,10 @@ use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
 
-/// How long after startup connections to peers can bring the first election forward, as in etcd.
+/// How long after startup a peer connection can still fast-forward the election ticks, as in etcd.
 const ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long consensus waits before it offers an input to apply again, if the queue of that is full.
+/// The retry interval when the apply queue is full.
 const APPLY_RETRY: Duration = Duration::from_millis(1);
 
 /// A handle that stops consensus.
@@ -67,7 +67,8 @@ impl ConsensusHandle {
     /// Returns when consensus has ended.
     pub(crate) fn stop(self) {
         let Self { runtime, events, running } = self;
-        // The caller may be a task of another runtime, in which a queue of tokio refuses to block.
+        // The caller may be a task of another runtime, in which a blocking send on a tokio channel
+        // panics.
         runtime.spawn(async move { drop(events.send(Event::Stop).await) });
         let _ = running.into_inner().recv();
     }
@@ -123,8 +124,7 @@ struct Consensus<C> {
     tick: Duration,
     events: tokio::sync::mpsc::Receiver<Event>,
     timer: Timer,
-    /// Messages that follow each other among the effects. They leave together, in one write for
-    /// each stream.
+    /// Consecutive outgoing messages, which are batched into one write per stream.
     messages: Vec<raft::Message>,
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
@@ -142,7 +142,7 @@ struct Consensus<C> {
     promoter: Option<Promoter>,
     /// The number of ticks in an election timeout.
     election_ticks: u32,
-    /// Whether the first election comes earlier once peers are connected.
+    /// Whether to fast-forward the initial election ticks once peers are connected.
     advances: bool,
     state: Arc<State>,
     metrics: Arc<Metrics>,
@@ -197,8 +197,8 @@ impl<C: Clock> Consensus<C> {
             self.replica.flush(&mut effects);
             self.replica.keep_leases(now, &mut effects);
             self.dispatch(&mut effects, &mut observer).await;
-            // The ticks end only after one that has followed the last event, because it publishes
-            // the connections.
+            // Ticking stops only after a tick that follows the last event, because ticks publish
+            // the connection state.
             if now >= tick_at && !had_events && !self.replica.needs_ticks() {
                 next_tick = None;
             }
@@ -208,7 +208,7 @@ impl<C: Clock> Consensus<C> {
         }
     }
 
-    /// Sets the timer to the first thing that is due.
+    /// Sets the timer to the earliest deadline.
     fn set_timer(&mut self, next_tick: Option<Duration>) {
         self.apply.retry();
         let retry = (!self.apply.is_empty()).then(|| self.clock.monotonic() + APPLY_RETRY);
@@ -242,7 +242,7 @@ impl<C: Clock> Consensus<C> {
             Poll::Pending
         })
         .await;
-        // Read before the queue is emptied, so that the batch has the changes of members up to this
+        // Read before the queue is drained, so that the batch has the membership changes up to this
         // index.
         let index = self.applied.get();
         batch.extend(std::iter::from_fn(|| self.events.try_recv().ok()).take(CONSENSUS_BATCH_MAX));
@@ -253,8 +253,8 @@ impl<C: Clock> Consensus<C> {
         }
     }
 
-    /// Brings the first election forward. A restarted member need not wait for a whole election
-    /// timeout, only long enough to hear from a leader.
+    /// Fast-forwards the initial election ticks. A restarted member need not wait for a whole
+    /// election timeout, only long enough to hear from a leader.
     fn advance(&mut self, effects: &mut Vec<Effect>) {
         if self.peers.transport.active_peers() < 2 {
             return;
@@ -330,8 +330,8 @@ impl<C: Clock> Consensus<C> {
         reach_in_task!(raftBeforeAdvance);
     }
 
-    /// Reaches the failpoints before sending. A leader sends while its disk writes, a follower when
-    /// its disk has written.
+    /// Evaluates the failpoints before sending. A leader sends in parallel with its WAL write, and
+    /// a follower after it.
     #[cfg(feature = "failpoints")]
     async fn reach_sends(&mut self, effects: &[Effect]) {
         let has = |what: fn(&Effect) -> bool| effects.iter().any(what);
@@ -350,7 +350,7 @@ impl<C: Clock> Consensus<C> {
     )]
     async fn perform(&mut self, effect: Effect) {
         match effect {
-            // The receiving threads end only after this one. A closed queue means that one of them
+            // The receiving threads exit only after this one. A closed queue means that one of them
             // has failed, and has logged why.
             Effect::Persist(persist) => {
                 // In etcd, consensus itself waits for the disk, so a sleep at this point must delay

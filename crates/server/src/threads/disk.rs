@@ -29,7 +29,7 @@ use crate::storage::metered_disk::{Meter, MeteredDisk, Spent};
 /// An fsync that takes longer is logged as a warning, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 
-/// How often surplus files are removed, as in etcd.
+/// How often old files are purged, as in etcd.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The thread's inputs, which it handles in order.
@@ -41,8 +41,8 @@ pub(crate) enum DiskInput {
     SaveSnapshot { snapshot: raft::Snapshot, keep_from: u64 },
 }
 
-/// Starts the thread. Returns its queue. The thread closes the WAL and ends when consensus has
-/// ended.
+/// Starts the thread and returns its queue. The thread closes the WAL and exits once consensus has
+/// stopped.
 pub(crate) fn start<D: Disk>(
     shared: &Shared<'_>,
     disk: MeteredDisk<D, OsClock>,
@@ -72,7 +72,7 @@ pub(crate) fn start<D: Disk>(
     Ok((queue, start_thread("disk", move || thread.run())?))
 }
 
-/// A snapshot of the member's own whose file has found no space.
+/// A local snapshot that could not be saved for lack of disk space.
 struct PostponedSnapshot {
     snapshot: raft::Snapshot,
     keep_from: u64,
@@ -116,8 +116,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            // All that has arrived during the last fsync shares the next. Consensus bounds its
-            // bytes.
+            // Everything queued during the last fsync shares the next one. Consensus bounds its
+            // size.
             batch.extend(self.inputs.try_iter());
             self.defer_next();
             self.write(&mut batch);
@@ -204,7 +204,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
                 }
                 LogStep::Save { .. } => self.writer.perform(step)?,
                 LogStep::Release(_) => {
-                    // Raft has already taken over the snapshot in memory.
+                    // Raft has already restored the snapshot in memory.
                     reach!(raftBeforeApplySnap, raftAfterApplySnap);
                     self.writer.perform(step)?;
                     reach!(raftAfterWALRelease);

@@ -1,9 +1,9 @@
 //! Checks with loom that no notification from apply is lost while consensus or the watch thread
 //! sleeps.
 //!
-//! The files of these hand-overs are compiled a second time here, where `super::sync` has loom's
-//! types. No timer ever ends. Once the other threads are done, a test closes the queue of the
-//! thread that remains, which therefore ends where it would sleep for good.
+//! The files under test are recompiled here, where `super::sync` provides loom's types. Timers
+//! never fire. Once the other threads are done, a test closes the remaining thread's queue, so that
+//! it exits where it would otherwise sleep forever.
 
 #![expect(clippy::duplicate_mod, reason = "loom must run the product's own source")]
 
@@ -23,8 +23,8 @@ mod sync;
 
 use loom::thread::JoinHandle;
 
-/// Runs `test` in each schedule with up to so many preemptions, unless `LOOM_MAX_PREEMPTIONS` has
-/// another number.
+/// Runs `test` under every schedule with at most `preemptions` preemptions, unless
+/// `LOOM_MAX_PREEMPTIONS` overrides that.
 fn model(preemptions: usize, test: impl Fn() + Copy + Send + Sync + 'static) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound.get_or_insert(preemptions);

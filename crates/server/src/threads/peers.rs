@@ -1,5 +1,5 @@
-//! The thread `peers`: starts the transport and the tasks that talk to other members, and passes
-//! its events on. Consensus runs here, too, if there are any.
+//! The `peers` thread: starts the transport and the peer tasks, and forwards the transport's
+//! events. Consensus also runs here if the member has peers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

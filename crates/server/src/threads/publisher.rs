@@ -1,4 +1,4 @@
-//! Publishes what apply knows, for requests and for the metrics.
+//! Publishes the applied state to request handlers and metrics.
 
 mod compactions;
 mod leases;
@@ -27,7 +27,7 @@ use crate::shared::Shared;
 
 const NOSPACE: i32 = api::etcdserverpb::AlarmType::Nospace as i32;
 
-/// Copies facts from the applier to where other threads read them.
+/// Copies state from the applier to where other threads can read it.
 pub(crate) struct Publisher {
     pub(crate) state: Arc<State>,
     pub(crate) metrics: Arc<Metrics>,
@@ -37,14 +37,14 @@ pub(crate) struct Publisher {
     client_urls: Vec<String>,
     is_standby: bool,
     publish_timeout: Duration,
-    /// When a publication that is still missing is logged next.
+    /// When to warn next that the member's attributes are not published yet.
     warn_at: Duration,
     compactions: CompactionMeter,
     series: MemberSeries,
     space: SpaceMeter,
     defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
     last: Stats,
-    /// The requests that the histogram of apply durations has already.
+    /// The requests already recorded in the apply duration histogram.
     timed: Stats,
 }
 
@@ -79,7 +79,7 @@ impl Publisher {
         self.metrics.server_snapshot_apply_in_progress_total.set(0);
     }
 
-    /// Publishes the settings about space, and what is free on the disk.
+    /// Publishes the space settings and the free disk space.
     pub(crate) fn publish_space(&self, applier: &Applier) {
         self.space.publish(applier);
     }
@@ -204,9 +204,9 @@ impl Publisher {
         let member = cluster.member(cluster.local_id()).filter(|member| member.is_started());
         let has_urls = member.is_some_and(|member| member.client_urls == self.client_urls);
         let is_started = if self.is_standby {
-            // A standby may never get a leader, and a supervisor must not end it before a failover.
-            // So the publication of an earlier process is enough, even with other URLs. The standby
-            // refuses stale reads until it has caught up.
+            // A standby may never get a leader, and a supervisor must not kill it before a
+            // failover. So the publication of an earlier process is enough, even with other URLs.
+            // The standby refuses stale reads until it has caught up.
             has_urls || member.is_some_and(Member::is_published)
         } else {
             has_urls && applier.has_published() && !applier.is_making_room()
@@ -236,12 +236,12 @@ impl Publisher {
                     "standby: --advertise-client-urls has changed; the cluster lists the former URLs until this member reaches a quorum"
                 );
             }
-            // The receiver is gone if the start was given up.
+            // The receiver is gone if startup was aborted.
             let _ = ready.send(true);
         }
     }
 
-    /// Publishes RBAC state, at startup and after a snapshot has replaced them.
+    /// Publishes RBAC state, at startup and after a snapshot has replaced it.
     fn publish_auth(&self, applier: &Applier) {
         self.state.set_auth(applier.auth().clone());
         if applier.auth().is_enabled() {

@@ -16,7 +16,8 @@ use platform::{Call, Clock, Disk, File, Layer, Open, OsClock, OsDisk, OsFile};
 use crate::LaunchError;
 use crate::shared::spawn::start_thread;
 
-/// The most files that wait. Further ones are closed at once, so that their space does not pile up.
+/// The maximum number of queued files. Further ones are closed at once, so that their space does
+/// not pile up.
 const RECLAIM_FILES_MAX: usize = 16;
 /// How much a file is truncated at a time. Smaller steps are worse where the file system discards
 /// freed blocks: a disk can stall for hundreds of milliseconds under thousands of discards.
@@ -34,12 +35,12 @@ pub(crate) struct Reclaimer(SyncSender<OldFile>);
 #[derive(Debug)]
 pub(crate) struct OldFile {
     file: OsFile,
-    /// Keeps the memory map of a database, because removing that takes long, too.
+    /// Holds the database's memory mapping, because unmapping is slow too.
     view: Option<bolt::ReadTx>,
 }
 
-/// Starts the thread. It ends after the last [`Reclaimer`], and need not be awaited: it only has
-/// files without a name.
+/// Starts the thread. It exits when the last [`Reclaimer`] is dropped, and need not be joined,
+/// since it holds only unlinked files.
 pub(crate) fn start(clock: OsClock) -> Result<Reclaimer, LaunchError> {
     let (queue, files) = mpsc::sync_channel(RECLAIM_FILES_MAX);
     start_thread("reclaim", move || {

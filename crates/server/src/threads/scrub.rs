@@ -158,7 +158,7 @@ impl ScrubThread {
             record.mended.fetch_add(mended, Ordering::Relaxed);
             info!(pages = mended, "scrub: wrote damaged pages again from the system's cache");
         }
-        // Its own findings are no reason to hurry.
+        // Corruption that the scrub found itself must not speed it up.
         self.has_met_damage |= found > 0;
         if damaged > 0 && scrubber.damaged_pages() == 0 {
             info!("scrub: the damaged pages are gone");

@@ -22,10 +22,10 @@ use crate::{LaunchError, Tracing};
 use collector::Collector;
 use report::Report;
 
-/// The most spans in one request, and how long a span waits for others.
+/// The maximum number of spans in a batch, and the batch timeout.
 const BATCH_SPANS_MAX: usize = 512;
 const BATCH_DELAY: Duration = Duration::from_secs(1);
-/// How long the last spans may delay the stop of the member.
+/// The timeout for flushing spans at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of the libraries that record etcd's spans. Queries and filters use them.
@@ -76,7 +76,7 @@ async fn run(settings: Tracing, mut queue: mpsc::Receiver<Span>) {
     }
 }
 
-/// Sends a batch until the collector has taken it, or it is given up.
+/// Retries a batch until the collector accepts it or the exporter gives up.
 async fn send(request: &ExportRequest, collector: &mut Collector<'_>, report: &mut Report<'_>) {
     for attempt in 0.. {
         let failure = match collector.export(request).await {

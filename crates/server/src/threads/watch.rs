@@ -1,8 +1,8 @@
 //! The watch thread: passes events and requests to the hub, and the hub's responses to the
 //! reactors.
 //!
-//! Apply notifies a few watchers of a few events itself ([`Watchers`]). All that reads the store or
-//! can take long is done here.
+//! Apply delivers small batches of events inline ([`Watchers`]). Anything that reads the store or
+//! may be slow runs here.
 
 mod stage;
 #[cfg(test)]
@@ -25,8 +25,8 @@ use crate::shared::queues::WATCH_INPUTS_MAX;
 use crate::shared::spawn::start_thread;
 use crate::shared::sync::{self, Mutex};
 
-/// Starts the thread. Returns its queue for the reactors, and apply's way to the hub. The thread
-/// ends when both are gone.
+/// Starts the thread. Returns its queue for the reactors, and apply's handle to the hub. The thread
+/// exits when both are dropped.
 pub(crate) fn start(
     shared: &Shared<'_>,
     hub: Hub,

@@ -118,7 +118,7 @@ fn files_in_other_formats_are_named_with_their_format() {
     }
 }
 
-/// Names that are no DNS names for rustls.
+/// Names that rustls does not accept as DNS names.
 const ODD_NAMES: [&str; 5] = ["node.1", "-node", "node-.test", "localhost:2379", "a+b.sock"];
 
 #[test]

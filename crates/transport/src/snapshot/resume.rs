@@ -68,7 +68,7 @@ struct Slot {
 
 impl Transfer {
     pub(super) fn new(size: u64) -> Self {
-        // Each `RandomState` has other keys, which begin with random numbers from the system.
+        // Each `RandomState` has different keys, seeded by the OS.
         Self { id: RandomState::new().hash_one(size), size }
     }
 

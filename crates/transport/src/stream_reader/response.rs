@@ -134,7 +134,7 @@ struct Input {
     unread: Range<usize>,
     timeout: Duration,
     checks: Grid,
-    /// Reads never move it. It fires at the points of `checks`, when the thread wakes anyway, and
+    /// Reads never reset it. It fires at the points of `checks`, when the thread wakes anyway, and
     /// at the end of the timeout.
     timer: Pin<Box<Sleep>>,
 }

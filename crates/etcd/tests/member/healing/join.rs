@@ -9,12 +9,12 @@ use testkit::{Scratch, eventually};
 
 use super::{KEYS, empty, filled};
 
-/// Starts a member whose flags would also found a cluster of `size`.
+/// Starts a member whose flags would also bootstrap a cluster of `size`.
 fn joining(cluster: &Cluster, number: usize, size: usize, incarnation: &str) -> Launch {
     cluster.launch(number, size, "new").flags(&["--join", "--join-incarnation", incarnation])
 }
 
-/// Removes a running member, and waits for its end.
+/// Removes a running member, and waits for it to exit.
 fn remove(cluster: &mut Cluster, number: usize) {
     let request = pb::MemberRemoveRequest { id: cluster.id(number) };
     let remove = || cluster.server(0).client().call("Cluster/MemberRemove", &request).ok();

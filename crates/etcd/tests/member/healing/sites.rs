@@ -61,7 +61,8 @@ fn an_emptied_standby_returns_only_if_the_other_is_not_in_a_second_cluster() {
     let mut waiting = standby(&cluster, 1).start_waiting();
     waiting.wait_for_text("cannot tell whether it has taken over");
     let alone = ["--self-heal=false", "--initial-cluster", &initial[2]];
-    // A cluster that has not served yet is no rival, so the standby must not ask it before.
+    // A cluster that has not served clients yet does not count as a conflict, so the standby must
+    // not query it until then.
     waiting.send(Signal::STOP);
     let other = cluster.launch(2, 3, "new").flags(&alone).start();
     waiting.send(Signal::CONT);

@@ -6,8 +6,8 @@ use testkit::KillOnDrop;
 
 use super::*;
 
-/// Runs a move, and kills it as soon as it reports a step. Returns whether it has found nothing
-/// left to do.
+/// Runs a planned switchover, and kills it as soon as it reports a step. Returns whether it has
+/// found nothing left to do.
 fn move_one_step(cluster: &Cluster) -> bool {
     let mut command = etcdctl(cluster, 3..6, "standby move --yes");
     let mut child = KillOnDrop(command.stdout(Stdio::piped()).spawn().expect("etcdctl runs"));

@@ -1,4 +1,4 @@
-//! A standby as the endpoint of clients, and as a learner that stays one.
+//! Tests that a standby serves clients and remains a learner.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! A standby without space, or with wrong data, says so and does not stop the voters.
+//! A standby that is out of space or has diverged reports it, and does not stop the voters.
 
 use std::fs::{self, File};
 use std::io;
@@ -68,7 +68,7 @@ fn a_standby_waits_on_a_full_disk_and_then_catches_up() {
     assert_eq!(alarms(&cluster, 0), []);
 }
 
-/// A voter and its standbys, of which the last has other values.
+/// A voter and its standbys, of which the last has diverged.
 fn with_altered_standby(name: &str, standbys: usize) -> Cluster {
     let mut cluster = sites(name, 1, standbys, &[]);
     cluster.agree();

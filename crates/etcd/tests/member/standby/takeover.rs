@@ -183,8 +183,8 @@ fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_takeover() {
     assert_eq!(server.client().with(&login(server, "root")).get(b"first"), Ok(Some("v".into())));
 }
 
-/// Does what a failover of the standbys 1 to 3 does if it is interrupted after these members, of
-/// which the first is the source.
+/// Simulates a failover of standbys 1 to 3 that is interrupted after these members. The first of
+/// them is the source.
 fn begin_takeover(cluster: &Cluster, numbers: &[usize]) {
     let report: Value =
         serde_json::from_str(&cluster.server(numbers[0]).page("/standby")).expect("JSON");
@@ -218,8 +218,8 @@ fn post(address: &str, json: &str) {
     let _ = socket.read_to_end(&mut Vec::new());
 }
 
-/// A failover was interrupted after these members. The primary site is back, and the standby 2 has
-/// a new write of it.
+/// A failover was interrupted after these members. The primary site is back, and standby 2 has
+/// replicated a new write from it.
 fn outdated_takeover(name: &str, numbers: &[usize]) -> Cluster {
     let mut cluster = sites(name, 1, 3, &[]);
     cluster.agree();

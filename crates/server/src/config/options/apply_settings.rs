@@ -13,7 +13,7 @@ pub(crate) fn apply_settings(
     extra: &ExtraSettings,
 ) -> Result<apply::Settings, LaunchError> {
     let auto_free_retention = Some(extra.auto_free_retention()).filter(|time| !time.is_zero());
-    // In a configuration file, a number without a unit is one of nanoseconds.
+    // In a configuration file, a number without a unit means nanoseconds.
     if let Some(time) = auto_free_retention.filter(|time| time.as_secs() == 0) {
         return Err(LaunchError::Unsupported(format!(
             "--auto-free-retention is {time:?}, which would keep no history; give at least 1s with its unit, like 5m, or 0 to turn it off"

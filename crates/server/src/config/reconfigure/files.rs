@@ -25,8 +25,8 @@ impl StartPipes {
         Self(pipes.map(Path::to_owned).collect())
     }
 
-    /// Checks the files that `wanted` names anew, and the others that are loaded again with them.
-    /// `has_client_tls` tells whether a port for clients uses TLS.
+    /// Checks the files whose paths change in `wanted`, and those that are reloaded with them.
+    /// `has_client_tls` is set if a client port uses TLS.
     pub(super) fn check_change(
         &self,
         running: &Config,

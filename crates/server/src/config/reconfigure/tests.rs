@@ -30,7 +30,7 @@ fn with_other_value(setting: &'static Declaration) -> (Config, ExtraSettings) {
     let values =
         Values(vec![Given { setting, text: text.to_owned(), source: Source::CommandLine }]);
     let mut config = Config::from_values(&values).with_defaults();
-    // The program `etcd` fills these fields.
+    // The `etcd` binary sets these fields.
     match setting.destination {
         Destination::Derived("auto_compaction") => {
             config.auto_compaction = Some(AutoCompaction::Periodic(Duration::from_secs(77)));

@@ -1,4 +1,4 @@
-//! The comparison of the hashes that compactions computed.
+//! The compaction hash check.
 
 use cluster::hashes::{majority, tally};
 use cluster::hex;
@@ -11,8 +11,8 @@ use super::hashes::{Peer, PeerHashes, fetch_all, hash_in};
 use super::learners::DifferingLearners;
 use crate::peers::requests::PeerRequests;
 
-/// Compares the hashes that the last compactions computed, the newest first, until a comparison has
-/// a result. `checked` is the revision up to which all members were found to be equal.
+/// Compares the hashes of recent compactions, newest first, until a comparison is conclusive.
+/// `checked` is the revision up to which all members are known to match.
 pub(super) async fn check(
     requests: &PeerRequests,
     learners: &DifferingLearners,

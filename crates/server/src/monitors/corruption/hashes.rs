@@ -25,7 +25,7 @@ pub(super) struct Peer {
 pub(super) struct PeerHashes {
     /// The members that [count](counts).
     pub(super) peers: Vec<Peer>,
-    /// The IDs of those that do not count, and have other data.
+    /// The IDs of the members that do not count, and whose data differs.
     pub(super) differing_learners: Vec<u64>,
 }
 
@@ -73,8 +73,8 @@ pub(super) async fn fetch_all(
             let (answer, known) = tokio::join!(hashing, counts(&member, &peer_client));
             let is_counted = match known {
                 Some(is_counted) => is_counted,
-                // A learner that has sent a hash is ordinary unless it says otherwise. It gets a
-                // second chance, since an alarm stops all writes.
+                // A learner that returned a hash counts unless it reports being a standby. The
+                // query is retried once, since an alarm stops all writes.
                 None if answer.is_ok() => counts(&member, &peer_client).await.unwrap_or(true),
                 None => false,
             };

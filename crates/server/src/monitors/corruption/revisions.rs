@@ -29,7 +29,7 @@ pub(super) async fn check(
 }
 
 /// The member to raise the CORRUPT alarm for: the first whose hash cannot be explained by this
-/// leader's log, which may be the leader itself. `current` is the leader's revision when it
+/// leader's Raft log, which may be the leader itself. `current` is the leader's revision when it
 /// computed the second of its hashes.
 pub(super) fn find_corrupt(
     local_id: u64,

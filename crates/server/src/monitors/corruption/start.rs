@@ -45,7 +45,7 @@ pub(crate) fn check_at_start(
     Ok(())
 }
 
-/// Whether a member has other data at the same revision and the same compact revision.
+/// Whether a member's data differs at the same revision and compact revision.
 pub(super) fn differs(local_id: &str, local: KvHash, peer: &Peer) -> bool {
     let (differs, message) = match &peer.answer {
         Ok(remote) if remote.hash == local.hash => return false,

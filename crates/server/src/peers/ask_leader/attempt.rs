@@ -23,7 +23,7 @@ pub(super) enum Progress {
     End { attempt: u64, end: End },
 }
 
-/// See the module.
+/// Sends one attempt and reports its progress.
 pub(super) struct Sender {
     pub(super) attempt: Attempt,
     pub(super) connections: Connections,
@@ -50,8 +50,8 @@ impl Sender {
         self.attempt.timeout(self.requests.limits)
     }
 
-    /// Handles the requests here, because this member leads. Consensus shares the thread, and would
-    /// wait behind a task for each.
+    /// Handles the requests locally, because this member is the leader. One task per request would
+    /// delay consensus, which shares the thread.
     async fn run_locally(&self) {
         let ask = async |(position, &request)| {
             if let Some(answer) = handle_locally(request, &self.requests).await {
@@ -59,8 +59,8 @@ impl Sender {
             }
         };
         let requests = self.attempt.requests.iter().enumerate();
-        // The size of an attempt bounds the work. Within tokio's budget, each step would poll all
-        // that are left.
+        // The size of an attempt bounds the work. Under tokio's cooperative scheduling budget, each
+        // step would poll all remaining futures.
         unconstrained(requests.map(ask).collect::<FuturesUnordered<_>>().count()).await;
     }
 

@@ -1,5 +1,5 @@
-//! The tasks that wait for a thread of this member, as a client's call does, under a reactor number
-//! of their own.
+//! Tracks the tasks that wait for one of this member's threads. They wait like client RPCs, under a
+//! reserved reactor number.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,8 @@ impl<T> Default for Waiters<T> {
 
 impl<T> Waiters<T> {
     fn add(&mut self, id: u64) -> oneshot::Receiver<T> {
-        // IDs ascend, and each task gives up after a while, so those that have are soon the first.
+        // IDs increase and every task eventually times out, so abandoned entries collect at the
+        // front.
         while let Some(oldest) = self.0.first_entry().filter(|it| it.get().is_closed()) {
             oldest.remove();
         }
@@ -85,7 +86,7 @@ impl<T> Waiters<T> {
         receiver
     }
 
-    /// Ends the wait of a task, if there is one with this ID.
+    /// Sends the response to the task with this ID, if there is one.
     pub(super) fn answer(&mut self, id: u64, answer: T) {
         if let Some(sender) = self.0.remove(&id) {
             // The task may have given up.

@@ -11,11 +11,11 @@ use tracing::{info, warn};
 /// logged, as in etcd.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 const LOCK_TIME_USUAL: Duration = Duration::from_secs(10);
-/// How long a process that is ending may hold the lock without a warning.
+/// How long an exiting process may hold the lock without a warning.
 const LOCK_TIME_QUIET: Duration = Duration::from_secs(1);
 
 /// Opens the database, and waits while another process has it locked, because that process may be
-/// about to end.
+/// about to exit.
 pub(super) fn wait<T>(db: &Path, mut open: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
     let begun = Instant::now();
     let mut has_warned = false;

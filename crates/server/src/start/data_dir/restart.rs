@@ -11,7 +11,7 @@ use super::launch_error;
 use crate::LaunchError;
 use crate::start::version_check;
 
-/// Makes the parts of a member whose WAL has this state.
+/// Builds a member's components from its WAL state.
 pub(super) fn resume<D: Disk>(
     opened: Opened<D>,
     state: State,

@@ -1,4 +1,4 @@
-//! Makes the initial cluster from DNS SRV records.
+//! Builds the initial cluster from DNS SRV records.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -59,7 +59,7 @@ pub(super) struct Registry {
 }
 
 impl Registry {
-    /// Reads the rows. As in etcd, a value without `=` is not a registration.
+    /// Parses the key-value pairs. As in etcd, a value without `=` is not a registration.
     pub(super) fn new(size: Option<&KeyValue>, mut members: Vec<KeyValue>) -> Result<Self, Error> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
         let size = text(&size.ok_or(Error::NoSize)?.value).parse::<NonZeroUsize>();

@@ -82,7 +82,7 @@ struct Candidate<'a> {
     registration: String,
     /// Whether this run has written the value. An earlier one may have used another name.
     has_registered: bool,
-    /// The keys of the initial members that the log has shown.
+    /// The keys of the initial members that have been logged.
     logged: BTreeSet<String>,
 }
 

@@ -23,7 +23,7 @@ fn entry(index: u64) -> Input {
     Input::Entries(vec![Entry { term: 1, index, ..Entry::default() }])
 }
 
-/// More entries than make a snapshot due arrive during each commit.
+/// Enough entries arrive during each commit to trigger another snapshot.
 #[test]
 fn snapshots_are_saved_while_writes_outrun_the_file() {
     for snapshot_count in [0, 10_000] {
@@ -55,7 +55,7 @@ fn snapshots_are_saved_while_writes_outrun_the_file() {
     }
 }
 
-/// The stop has been applied, one batch is on its way, and a snapshot waits for the next one.
+/// Shutdown has begun, one batch is in flight, and a snapshot waits for the next one.
 #[test]
 fn shutdown_completes_with_a_pending_snapshot() {
     let disk = MemDisk::new();

@@ -5,8 +5,8 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 
 use apply::Input;
 
-/// Keeps inputs in order while the queue of apply is full, so that heartbeats and votes go on
-/// during a long entry. Raft limits the bytes of the entries that wait for apply.
+/// Buffers inputs in order while the apply queue is full, so that a slow entry does not block
+/// heartbeats and votes. Raft bounds the size of the unapplied entries.
 #[derive(Debug)]
 pub(super) struct ApplyOutbox {
     queue: SyncSender<Input>,

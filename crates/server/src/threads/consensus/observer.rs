@@ -1,5 +1,4 @@
-//! Logs and measures what consensus does: messages, heartbeats, changes of the leader, reads that
-//! wait.
+//! Logging and metrics for consensus: messages, heartbeats, leader changes and slow reads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

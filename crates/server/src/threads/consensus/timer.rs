@@ -1,6 +1,6 @@
-//! The thread `ticks`, which runs consensus when its time has come and no event has.
+//! The `ticks` thread, which runs consensus when its deadline passes without an event.
 //!
-//! A timer of tokio would wake its thread twice for each tick, and once more whenever a thread that
+//! A tokio timer would wake its thread twice for each tick, and once more whenever a thread that
 //! runs consensus inline sets it.
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -15,7 +15,7 @@ use crate::shared::spawn::start_thread;
 /// Runs consensus at a given time. The thread ends when this is dropped.
 pub(super) struct Timer {
     thread: Sender<Duration>,
-    /// The time that the thread was last told.
+    /// The deadline last sent to the thread.
     due: Option<Duration>,
 }
 
@@ -26,8 +26,8 @@ impl Timer {
         Ok(Self { thread, due: None })
     }
 
-    /// Makes the timer end at `due` at the latest. Moving it wakes the thread, so one that ends
-    /// earlier stays as it is.
+    /// Makes the timer fire no later than `due`. Resetting it wakes the thread, so an earlier
+    /// deadline is kept.
     pub(super) fn set(&mut self, due: Duration) {
         if self.due.is_none_or(|set| due < set) {
             self.due = Some(due);
@@ -35,7 +35,7 @@ impl Timer {
         }
     }
 
-    /// Whether the timer has ended. It is not set afterwards.
+    /// Returns whether the timer has fired, and disarms it if so.
     pub(super) fn take_end(&mut self, now: Duration) -> bool {
         self.due.take_if(|due| *due <= now).is_some()
     }

@@ -1,4 +1,4 @@
-//! Apply publishes its index, and wakes consensus only if that waits for it.
+//! Apply publishes its index, and wakes consensus only if it is waiting for the index.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use super::{model, spawn};
 /// The last index that apply reaches.
 const LAST: u64 = 2;
 
-/// Tells consensus of each index as `ApplyStage::notify_consensus` does. The entry at `change`
-/// changes the members.
+/// Notifies consensus of each index as `ApplyStage::notify_consensus` does. The entry at `change`
+/// is a membership change.
 fn run_apply(applied: &AppliedIndex, queue: &SyncSender<Event>, change: Option<u64>) {
     let mut untold = Untold::new(0);
     let tell = |untold: &mut Untold| {

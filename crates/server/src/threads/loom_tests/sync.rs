@@ -34,7 +34,7 @@ impl<T> Mutex<T> {
 
 /// An atomic that allows only `SeqCst`, with which it behaves like a value under a lock.
 ///
-/// In both hand-overs each side writes one variable and then reads another, which needs that
+/// In both protocols, each side writes one variable and then reads another, which needs that
 /// ordering. Loom's own atomics treat it as `AcqRel`, and would report lost wake-ups that cannot
 /// happen.
 #[derive(Debug, Default)]

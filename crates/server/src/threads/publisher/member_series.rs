@@ -53,7 +53,7 @@ impl MemberSeries {
         }
     }
 
-    /// Exports all active alarms. One that has ended stays at 0 as long as its member has series.
+    /// Exports all active alarms. A disarmed alarm stays at 0 as long as its member has series.
     pub(super) fn set_alarms(&self, metrics: &Metrics, before: &[Alarm], active: &[Alarm]) {
         let gauge = &metrics.debugging_server_alarms;
         for ended in before.iter().filter(|alarm| !active.contains(alarm)) {

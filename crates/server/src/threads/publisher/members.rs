@@ -1,4 +1,4 @@
-//! Logs membership changes, in etcd's words.
+//! Logs membership changes with etcd's messages.
 
 use cluster::{Cluster, Member};
 use daemon::log::List;

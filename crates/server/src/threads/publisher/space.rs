@@ -1,5 +1,5 @@
-//! Reports the prefix quotas, and what a member does to free space, in its log and its metrics.
-//! Without these settings it has neither.
+//! Logging and metrics for prefix quotas and automatic space reclamation. Nothing is reported
+//! unless these are configured.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use prometheus::proto::MetricFamily;
 use tracing::{info, warn};
 use transport::human_size;
 
-/// The most prefixes that one line of the log names.
+/// The maximum number of prefixes in a log line.
 const PREFIXES_MAX: usize = 5;
 
 /// What a scrape reads.

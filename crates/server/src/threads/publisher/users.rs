@@ -1,4 +1,4 @@
-//! Logs changes of users and roles, in etcd's words.
+//! Logs RBAC changes with etcd's messages.
 
 use api::authpb::permission::Type;
 use auth::{LogMessage, ROOT};

@@ -1,4 +1,4 @@
-//! The gRPC connection to a collector of traces, with one call at a time.
+//! The gRPC connection to a trace collector, with one RPC in flight at a time.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -13,14 +13,14 @@ use tokio::net::UnixStream;
 
 use super::retry::Failure;
 
-/// The timeout for connecting and for one call together.
+/// The combined timeout for connecting and one RPC.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// This is shorter, so that a lookup without a response fails with its own error.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(9);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const USER_AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
 
-/// A collector, to which there may be a connection.
+/// A collector and its connection, if one is open.
 pub(super) struct Collector<'a> {
     address: &'a str,
     connection: Option<Connection>,
@@ -31,8 +31,8 @@ impl<'a> Collector<'a> {
         Self { address, connection: None }
     }
 
-    /// Sends a batch, and returns what the collector says about it. After any failure, the next
-    /// call uses a new connection.
+    /// Sends a batch, and returns the collector's response. After any failure, the next RPC uses a
+    /// new connection.
     pub(super) async fn export(
         &mut self,
         request: &ExportRequest,
@@ -52,10 +52,10 @@ impl<'a> Collector<'a> {
         Ok(response.partial_success)
     }
 
-    /// Makes the call on the open connection, or else on a new one.
+    /// Sends the RPC on the open connection, or else on a new one.
     async fn call(&mut self, request: &ExportRequest) -> io::Result<(Connection, (Bytes, End))> {
-        // Nothing reads from an idle connection, so only this call finds out whether the collector
-        // has closed it.
+        // Nothing reads from an idle connection, so only this RPC detects whether the collector has
+        // closed it.
         if let Some(mut connection) = self.connection.take()
             && let Ok((response, end)) = connection.call(request).await
             && !end.is_unsent
@@ -68,7 +68,7 @@ impl<'a> Collector<'a> {
     }
 }
 
-/// The place of a collector.
+/// A collector's address.
 #[derive(Debug, PartialEq, Eq)]
 enum Target<'a> {
     Unix(&'a str),
@@ -105,7 +105,7 @@ impl Connection {
         Ok(Self { socket, grpc: grpc::Connection::new(authority), opened: Instant::now() })
     }
 
-    /// Returns the response, which is empty after an error, and how the call has ended.
+    /// Returns the response, which is empty after an error, and the RPC's status.
     async fn call(&mut self, request: &ExportRequest) -> io::Result<(Bytes, End)> {
         while !self.grpc.is_established() {
             self.exchange().await?;

@@ -9,12 +9,12 @@ use tracing::{info, warn};
 
 use super::retry::Failure;
 
-/// The least time between two lines about partial successes.
+/// The minimum interval between log lines about partial successes.
 const PARTIAL_INTERVAL: Duration = Duration::from_secs(60);
 /// How much of a collector's message is logged.
 const TEXT_CHARS_MAX: usize = 1024;
 
-/// What the log has said about a collector.
+/// Tracks what has been logged about a collector.
 pub(super) struct Report<'a> {
     address: &'a str,
     /// The code of the failure that was logged last, until an export succeeds.
@@ -30,7 +30,7 @@ impl<'a> Report<'a> {
         Self { address, failure: None, partial_at: None, rejected: 0 }
     }
 
-    /// Logs the first failure of a series, and each one with another code than the one before.
+    /// Logs the first failure of a series, and each change of status code.
     pub(super) fn on_failure(&mut self, Failure { status, throttle }: &Failure) {
         if self.failure.replace(status.code) == Some(status.code) {
             return;
@@ -48,8 +48,7 @@ impl<'a> Report<'a> {
         warn!(address, error, hint, "failed to export traces");
     }
 
-    /// Logs the end of a series of failures, and what the collector has said about a batch that it
-    /// has taken.
+    /// Logs recovery from a series of failures, and any partial success.
     pub(super) fn on_success(&mut self, partial: &PartialSuccess, now: Instant) {
         let address = self.address;
         if self.failure.take().is_some() {

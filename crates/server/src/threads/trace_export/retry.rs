@@ -1,8 +1,8 @@
 //! OTLP's rules for a failed export: whether the batch is sent again, and how long the exporter
 //! waits.
 //!
-//! DIFF(etcd): etcd gives a batch up after ten seconds, and then sends the next one even if the
-//! collector has asked for a longer pause.
+//! DIFF(etcd): etcd drops a batch after ten seconds, and then sends the next one even if the
+//! collector has requested a longer backoff.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
@@ -12,13 +12,13 @@ use api::{Code, Status};
 use gotext::base64::{self, Alphabet};
 use prost::Message as _;
 
-/// The least pause before each further attempt to send a batch, in seconds.
+/// The minimum backoff before each retry, in seconds.
 const BACKOFF_SECONDS: [u64; 5] = [1, 2, 4, 8, 16];
 /// The longest backoff that a collector can request. One wrong response must not end tracing until
 /// the member restarts.
 const THROTTLE_MAX: Duration = Duration::from_secs(600);
 
-/// Why a collector has not taken a batch.
+/// Why an export failed.
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) status: Status,
@@ -65,7 +65,7 @@ pub(super) fn after(failure: &Failure, attempt: usize) -> Next {
     use Code::{Aborted, Canceled, DataLoss, DeadlineExceeded, OutOfRange, Unavailable};
     let is_temporary = match failure.status.code {
         Canceled | DeadlineExceeded | Aborted | OutOfRange | Unavailable | DataLoss => true,
-        // Without a `RetryInfo` the batch may be too large, which no pause changes.
+        // Without a `RetryInfo` the batch may be too large, which a retry cannot fix.
         Code::ResourceExhausted => failure.throttle.is_some(),
         _ => false,
     };
@@ -77,7 +77,7 @@ pub(super) fn after(failure: &Failure, attempt: usize) -> Next {
     Next { pause: with_jitter(pause), repeats: backoff.is_some() }
 }
 
-/// Adds up to a fifth at random, so that the members of a cluster do not all return at once.
+/// Adds up to 20 % of jitter, so that the members of a cluster do not all retry at once.
 fn with_jitter(pause: Duration) -> Duration {
     let thousandths = (RandomState::new().hash_one(()) % 200) as u32;
     pause + pause * thousandths / 1000

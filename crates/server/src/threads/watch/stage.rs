@@ -1,4 +1,4 @@
-//! The hub with what connects it to the member, and the loop of its thread.
+//! The watch thread's state and event loop.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,8 +33,8 @@ pub(super) fn run(inputs: &Receiver<WatchInput>, stage: &Mutex<WatchStage>) {
     }
 }
 
-/// The hub, and what connects it with the member. Responses are delivered under its lock, so they
-/// keep their order.
+/// The hub and its connections to the rest of the member. Responses are delivered under its lock,
+/// so they keep their order.
 pub(super) struct WatchStage {
     pub(super) hub: Hub,
     pub(super) responses: Vec<Response>,
@@ -60,7 +60,7 @@ impl WatchStage {
         Self { hub, responses: Vec::new(), taken: 0, clock, state, is_watched, inboxes, metrics }
     }
 
-    /// Handles inputs, and what is due. Returns how long the thread may wait for the next input.
+    /// Handles inputs and expired timers. Returns how long the thread may wait for the next input.
     pub(super) fn run_turn(&mut self, inputs: impl Iterator<Item = WatchInput>) -> Duration {
         for input in inputs {
             let is_of_apply = matches!(input, WatchInput::Events(_) | WatchInput::Restored(_));
@@ -80,7 +80,7 @@ impl WatchStage {
         self.hub.idle_time(self.clock.monotonic())
     }
 
-    /// Passes the responses to the reactors. The work on them has begun at `begun`.
+    /// Passes the responses to the reactors. `begun` is when work on them started.
     pub(super) fn send_responses(&mut self, begun: Duration) {
         if !self.responses.is_empty() {
             let sent = Sent::count(&self.responses);
@@ -90,8 +90,8 @@ impl WatchStage {
         self.publish();
     }
 
-    /// Gives the hub the users if they have changed. Apply publishes such a change before it sends
-    /// later events.
+    /// Updates the hub's RBAC state if it has changed. Apply publishes such a change before it
+    /// sends later events.
     fn refresh_users(&mut self) {
         if self.hub.needs_users() {
             self.pass_users();
@@ -118,8 +118,8 @@ impl WatchStage {
             }
             WatchInput::Commands(commands) => {
                 if !self.is_watched.swap(true, Ordering::SeqCst) {
-                    // Apply has left out events so far. Those after the store's present revision
-                    // will come.
+                    // Apply has dropped events until now. It will send those after the store's
+                    // current revision.
                     self.hub.skip_to_store();
                 }
                 for command in commands {
@@ -173,8 +173,8 @@ impl WatchStage {
     }
 }
 
-/// Reaches the failpoints before a command. An `Ack` lets the hub go on with stalled watchers,
-/// which etcd calls victims.
+/// Evaluates the failpoints before a command. An `Ack` lets the hub resume stalled watchers, which
+/// etcd calls victims.
 #[cfg(feature = "failpoints")]
 fn reach_command(command: &mvcc::watch::Command) {
     match command {
@@ -188,7 +188,8 @@ fn reach_command(command: &mvcc::watch::Command) {
     }
 }
 
-/// Reaches the failpoint before responses are sent. In etcd it does not apply to command responses.
+/// Evaluates the failpoint before responses are sent. In etcd it does not apply to command
+/// responses.
 #[cfg(feature = "failpoints")]
 fn reach_responses(responses: &[Response]) {
     let is_counted = |kind: &Kind| matches!(kind, Kind::Events { .. } | Kind::Progress);

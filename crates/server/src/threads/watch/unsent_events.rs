@@ -14,7 +14,7 @@ use crate::shared::queues::UNSENT_EVENT_BYTES_MAX;
 #[derive(Debug, Default)]
 pub(super) struct UnsentEvents {
     batches: Vec<Arc<EventBatch>>,
-    /// So many of the first batches have met a full queue, and have so many bytes.
+    /// The number and total size of the leading batches that found the queue full.
     counted: usize,
     bytes: usize,
 }

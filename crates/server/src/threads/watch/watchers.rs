@@ -13,11 +13,11 @@ use super::stage::WatchStage;
 use super::sync::{AtomicBool, Mutex, MutexGuard, SyncSender};
 use super::unsent_events::UnsentEvents;
 
-/// Apply notifies the hub itself if the events times the watchers are no more than this. It bounds
-/// the responses.
+/// Apply notifies the hub inline if the number of events times the number of watchers is at most
+/// this. The product bounds the number of responses.
 pub(super) const NOTIFICATIONS_MAX: usize = 4096;
 
-/// Passes apply's events to the hub, in order: directly if that is short, and otherwise through the
+/// Passes apply's events to the hub, in order: inline if that is cheap, and otherwise through the
 /// queue of its thread.
 pub(crate) struct Watchers {
     queue: SyncSender<WatchInput>,
@@ -76,7 +76,7 @@ impl Watchers {
         None
     }
 
-    /// Has the hub look at the users and roles that apply has published.
+    /// Makes the hub reload the RBAC state that apply has published.
     pub(crate) fn on_users_changed(&mut self) {
         wake(&self.queue, &mut self.queued);
     }

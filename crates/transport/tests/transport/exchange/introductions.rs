@@ -1,4 +1,4 @@
-//! A member's introduction arrives ahead of its messages on every way that they can take.
+//! A member's introduction arrives ahead of its messages on every path that they can take.
 
 use std::sync::atomic::Ordering;
 

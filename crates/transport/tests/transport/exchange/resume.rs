@@ -27,7 +27,7 @@ impl SnapshotDb for InMemory {
     }
 }
 
-/// A receiver whose read timeout ends no request.
+/// A receiver whose read timeout is too long to fire.
 fn receiver() -> Node {
     Node::start_with(2, CLUSTER, 2 * LIMIT, MinThroughput::default())
 }
