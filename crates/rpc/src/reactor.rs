@@ -35,15 +35,15 @@ use ready::ReadyList;
 const TICK_SHORT: Duration = Duration::from_millis(100);
 /// How often deadlines are checked while proposals wait for a leader.
 const TICK_LEADERLESS: Duration = Duration::from_millis(10);
-/// How often held writes are looked at. The writes for which they wait may end on another reactor,
-/// which wakes none.
+/// How often held writes are polled. The writes that they wait for may complete on another reactor,
+/// which sends no wake-up.
 const TICK_HELD: Duration = Duration::from_millis(1);
 /// How often deadlines are checked otherwise. Keep-alive and the deadlines of streams are always
 /// checked at this interval.
 const TICK_LONG: Duration = Duration::from_secs(1);
 /// The size of the buffer that all sockets are read into.
 const READ_BYTES: usize = 64 << 10;
-/// The most worker threads for hashes, snapshots and large ranges.
+/// The maximum number of worker threads for hashes, snapshots and large ranges.
 const WORKERS_MAX: usize = 8;
 
 /// One client I/O thread, with its connections and their RPCs.
@@ -78,8 +78,8 @@ impl Reactor {
         Ok(())
     }
 
-    /// Does what [`Self::run`] does, on a runtime of the caller that has one thread, I/O and time.
-    /// One poll is one iteration.
+    /// Like [`Self::run`], on the caller's single-threaded runtime, which must have I/O and timers
+    /// enabled. One poll is one iteration.
     pub async fn serve(self) {
         let mut event_loop = EventLoop::new(self);
         tokio::task::coop::unconstrained(std::future::poll_fn(|cx| event_loop.poll(cx))).await;
@@ -181,8 +181,8 @@ impl EventLoop {
         if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Ends the open calls before the iteration can respond to one, or submit a write that has
-    /// waited for a leader.
+    /// Ends the open calls of a fenced member before the iteration can respond to one, or submit a
+    /// write that was waiting for a leader.
     #[cold]
     fn end_superseded_calls(&mut self) {
         self.end_failed_calls();
@@ -342,7 +342,7 @@ impl EventLoop {
         }
     }
 
-    /// Ends the calls that have failed. Only their failures still have their requests, so nothing
+    /// Ends the failed calls. Their requests are now held only by the failure records, so nothing
     /// else may end them first.
     fn end_failed_calls(&mut self) {
         for Failure { call, status, request } in self.reactor.pending.take_failures() {
@@ -362,8 +362,8 @@ impl EventLoop {
         }
     }
 
-    /// Ends incomplete requests as long as this reactor has the oldest of the member, and then
-    /// wakes the reactor that has.
+    /// Aborts incomplete requests while this reactor holds the member's oldest one, then wakes the
+    /// reactor that holds the next oldest.
     #[cold]
     fn end_oldest_incomplete(&mut self) {
         self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
@@ -384,7 +384,7 @@ impl EventLoop {
         }
     }
 
-    /// Makes sure that there is a next iteration if there is something left to do.
+    /// Schedules another iteration if work remains.
     fn arm_timer(&mut self, cx: &mut Context<'_>) {
         let is_unfinished = !self.ready_connections.is_empty() || !self.dirty.is_empty();
         if is_unfinished || self.reactor.pending.has_failures() {
@@ -410,8 +410,7 @@ impl EventLoop {
         }
     }
 
-    /// Ends the calls that are still open when the reactor ends, so that the access log has their
-    /// writes.
+    /// Ends the calls that are still open at shutdown, so that their writes reach the access log.
     fn abandon_all(&mut self) {
         self.for_all(|_, _| NextAction::Close);
         self.internal_calls.abandon(&mut self.reactor);

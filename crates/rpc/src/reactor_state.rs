@@ -1,5 +1,5 @@
-//! What all calls of one reactor share. Handlers work on it; it knows neither them nor the
-//! connections.
+//! The state shared by all calls of one reactor. Handlers operate on it; it depends on neither
+//! handlers nor connections.
 
 mod load;
 mod pending;
@@ -107,7 +107,7 @@ impl ReactorState {
         self.is_superseded || self.link.state.standby().is_some()
     }
 
-    /// Follows a change of the settings.
+    /// Applies changed settings.
     pub(crate) fn set_limits(&mut self, limits: Arc<Limits>) {
         self.observer.set_limits(Arc::clone(&limits));
         self.link.limits = limits;

@@ -51,8 +51,7 @@ fn refuse_any_learner(reactor: &ReactorState) -> Result<()> {
     if is_learner { Err(Error::NotSupportedForLearner.into()) } else { Ok(()) }
 }
 
-/// Handles the request of an RPC that has only one, if the member serves it and the user may make
-/// it.
+/// Handles a single-request RPC, if the member serves it and the user is authorised.
 pub(crate) fn dispatch(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -201,7 +200,7 @@ pub(crate) fn unary_too_large(error: TooLarge) -> Status {
     )
 }
 
-/// The way that a message of a stream takes, as the server sees it.
+/// The direction of a stream message, from the server's point of view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Direction {
     Receive,
@@ -249,7 +248,7 @@ fn store_error(error: &mvcc::Error) -> Status {
     }
 }
 
-/// The status of a read that has met corruption. Its code makes clients try another member.
+/// The status of a read that encountered corruption. Its code makes clients try another member.
 // DIFF(etcd): etcd cannot detect this, and responds with the corrupted bytes.
 pub(crate) fn damaged() -> Status {
     Status::new(

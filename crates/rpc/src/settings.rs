@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::Requester;
 
-/// A request that has arrived at `/debug/settings`, with what its client may do. Its user was
+/// A request to `/debug/settings`, with its client's permissions. Its user has already been
 /// checked.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -40,8 +40,7 @@ impl SettingsCall {
     }
 }
 
-/// The changes that not every client of `/debug/settings` may make. The default allows none of
-/// them.
+/// Permissions for privileged changes through `/debug/settings`. The default grants none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SettingsRights {
     pub(crate) may_change_tls_paths: bool,
@@ -52,7 +51,7 @@ impl SettingsRights {
     /// Checks that the client may change the setting with this name.
     ///
     /// # Errors
-    /// If it is the path of a TLS file. These paths decide who gets in at other ports, and make the
+    /// If it is the path of a TLS file. These paths control access to other ports, and make the
     /// member read files.
     pub fn check_change(self, name: &str) -> Result<(), SettingsRefusal> {
         if self.may_change_tls_paths || !name.ends_with("-file") {
@@ -107,7 +106,7 @@ impl From<SettingsAnswer> for SettingsReply {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SettingsRefusal {
-    /// The request has a mistake: status 400.
+    /// The request is invalid: status 400.
     Invalid(String),
     /// The client may not make this change: status 403.
     Forbidden(String),
@@ -145,7 +144,7 @@ pub struct SettingsRequest {
 pub enum SettingsAction {
     /// List the settings.
     List,
-    /// Give these flags, named without their dashes, these values: all of them or none.
+    /// Set these flags, named without their dashes, to these values: either all are set or none.
     Set(BTreeMap<String, String>),
     /// Read the configuration file again.
     Reload,
@@ -164,9 +163,9 @@ pub enum SettingsAnswer {
     },
     /// The response to a change.
     Changed {
-        /// The settings that have another value now.
+        /// The settings whose values changed.
         changed: Vec<SettingChange>,
-        /// The settings that have another value in the configuration file, and keep theirs until a
+        /// The settings that differ in the configuration file, but take effect only after a
         /// restart.
         need_restart: Vec<&'static str>,
     },

@@ -36,7 +36,7 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Returns also the reactor's end of the queue.
+    /// Also returns the reactor's end of the queue.
     pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<TaskMessage>) {
         let (to_reactor, messages) = mpsc::unbounded_channel();
         let client = InternalClient::new(to_reactor.clone());
@@ -68,7 +68,7 @@ pub(crate) enum TaskMessage {
     Secured(Transport, Port),
     /// A task that serves an HTTP request over HTTP/2 has made progress.
     HttpResponsePart(ConnectionKey, HttpResponsePart),
-    /// A task holds more or less memory for an HTTP client.
+    /// A task's memory reservation for an HTTP client has changed size.
     Claim(ClaimReport),
 }
 

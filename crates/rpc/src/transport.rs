@@ -213,7 +213,7 @@ impl Transport {
         each!(&mut self.stream, stream => Pin::new(stream).poll_flush(cx))
     }
 
-    /// Ends the output.
+    /// Shuts down the write side.
     pub(crate) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         each!(&mut self.stream, stream => Pin::new(stream).poll_shutdown(cx))
     }

@@ -15,8 +15,8 @@ pub struct DebugPages {
 }
 
 impl DebugPages {
-    /// `--enable-debug-endpoints`: with `false`, both endpoints and `/debug/self-heal` return 404,
-    /// as in etcd.
+    /// `--enable-debug-pages`: with `false`, both endpoints and `/debug/self-heal` return 404, as
+    /// in etcd.
     #[must_use]
     pub fn enabled(self, is_enabled: bool) -> Self {
         Self { is_disabled: !is_enabled, ..self }

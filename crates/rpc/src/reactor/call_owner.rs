@@ -1,4 +1,5 @@
-//! How a call continues, whether a client has made it over HTTP/2 or a task of this reactor.
+//! Drives a call to completion, whether it came from an HTTP/2 client or from a task of this
+//! reactor.
 
 use api::Status;
 use mvcc::watch::Response;
@@ -13,7 +14,7 @@ use crate::task::Job;
 use crate::task::snapshot::SnapshotCursor;
 use crate::transport::Remote;
 
-/// What a call has waited for.
+/// An event that a call was waiting for.
 #[derive(Debug)]
 pub(crate) enum CallEvent<'a> {
     /// The response of another part of the member, as a handler has processed it. The request comes
@@ -148,7 +149,7 @@ pub(crate) trait CallOwner {
         }
     }
 
-    /// Takes the position and the result of a keep-alive, or else the end of a pause, and sends the
+    /// Records a keep-alive's position and result, or resumes a paused stream, and then sends the
     /// responses that are next in order.
     fn continue_keep_alives(
         &mut self,
@@ -177,7 +178,7 @@ pub(crate) trait CallOwner {
         }
     }
 
-    /// Sends what another thread has read of a snapshot.
+    /// Sends the snapshot chunks that a worker thread has read.
     fn on_snapshot(
         &mut self,
         id: Self::Id,

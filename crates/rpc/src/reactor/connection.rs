@@ -21,12 +21,12 @@ pub(crate) use http2::Http2;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The longest first line of an HTTP/1 request in bytes.
 const FIRST_LINE_MAX: usize = 4096;
-/// How long a connection is read after its end. The kernel would drop the last output if the socket
-/// were closed with unread input.
+/// How long input is drained from a closing connection. The kernel would drop the last output if
+/// the socket were closed with unread input.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often one connection is read in one iteration.
+/// The maximum number of reads per connection per iteration.
 const READS_MAX: usize = 16;
-/// How often one connection is written and refilled with output in one iteration.
+/// The maximum number of write-and-refill rounds per connection per iteration.
 const WRITES_MAX: usize = 64;
 /// After this many bytes a connection continues in the next iteration, so that a long response does
 /// not hold up other ones.
@@ -52,8 +52,8 @@ pub(crate) struct Connection {
     pub(crate) waker: Waker,
     transport: Transport,
     pub(crate) port: Port,
-    /// Answers HTTP/2 requests that are not gRPC calls. `None` without TLS, as in etcd, and on
-    /// ports for gRPC only.
+    /// Serves HTTP/2 requests that are not gRPC calls. `None` without TLS, as in etcd, and on ports
+    /// for gRPC only.
     pages: Option<HttpEndpoints>,
     pub(crate) phase: Phase,
     /// Whether this connection is on the reactor's list of connections to write.
@@ -107,7 +107,7 @@ impl Connection {
         Self { key, waker, transport, port, pages, phase, is_dirty: false }
     }
 
-    /// Gives up the connection and returns its socket.
+    /// Consumes the connection and returns its socket.
     pub(crate) fn into_transport(self) -> Transport {
         self.transport
     }
@@ -133,9 +133,8 @@ impl Connection {
             let read = match self.transport.poll_read(&mut cx, buffer) {
                 Poll::Pending => return NextAction::Wait,
                 Poll::Ready(Ok(0)) => {
-                    // A client that has only closed its sending side still reads. It gets what its
-                    // last bytes have caused, such as a GOAWAY, as far as the socket takes it at
-                    // once.
+                    // A half-closed client can still read. Send it any output caused by its last
+                    // bytes, such as a GOAWAY, without blocking.
                     self.write_some(reactor);
                     return NextAction::Close;
                 }

@@ -20,7 +20,8 @@ use crate::task::Job;
 use crate::task::internal_client::{InternalCallCommand, Origin, Pause};
 use crate::transport::Remote;
 
-/// While a task has more response bytes than this to take, its call produces no new responses.
+/// The backpressure threshold: a call produces no new responses while its task has more unconsumed
+/// bytes than this.
 const UNTAKEN_MAX: usize = 64 << 10;
 
 /// The internal calls of one reactor.
@@ -97,7 +98,7 @@ impl InternalCall {
         }
     }
 
-    /// Gives back what a call that has ended holds in the reactor.
+    /// Releases the reactor resources of a finished call.
     fn release(self, reactor: &mut ReactorState) {
         reactor.pending.proposals.withdraw(self.info.key, &reactor.link, &mut reactor.observer);
         reactor.users.release(self.info.credentials);
@@ -329,7 +330,7 @@ impl InternalCalls {
         }
     }
 
-    /// Drops all calls, because the reactor ends.
+    /// Drops all calls, because the reactor is shutting down.
     pub(crate) fn abandon(&mut self, reactor: &mut ReactorState) {
         for key in self.calls.keys().copied().collect::<Vec<_>>() {
             self.forget(key, &CANCELED, reactor);
@@ -370,8 +371,8 @@ impl CallOwner for InternalCalls {
 
     fn finish(&mut self, key: CallKey, mut status: Status, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get(&key) else { return };
-        // Only the gateway's calls have deadlines here. They end with 504 as in etcd, because in
-        // HTTP it is 503 that invites a retry.
+        // Only the gateway's calls have deadlines here. They end with 504 as in etcd, because a 503
+        // would invite a retry.
         if call.info.is_late(reactor.now) && status == Error::Timeout.into() {
             status = Error::ContextDeadlineExceeded.into();
         }

@@ -18,7 +18,7 @@ use crate::task::{TaskMessage, WorkerResult};
 use crate::{LeaderAnswer, ReactorMessage};
 
 impl EventLoop {
-    /// Handles a message of another thread.
+    /// Handles a message from another thread.
     pub(super) fn on_message(&mut self, message: ReactorMessage) {
         match message {
             ReactorMessage::Replies(replies) => self.on_replies(replies),
@@ -134,7 +134,7 @@ impl EventLoop {
         }
     }
 
-    /// Handles the writes again that have waited for earlier writes to their prefixes.
+    /// Retries the writes that were waiting for earlier writes to their prefixes.
     #[cold]
     pub(super) fn resume_held_writes(&mut self) {
         let now = self.reactor.now;
@@ -180,7 +180,7 @@ impl EventLoop {
         self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
     }
 
-    /// Proposes again what a former leader has lost, for the calls that still wait.
+    /// Re-proposes the proposals that a former leader lost, if their calls are still waiting.
     fn on_lost(&mut self, ids: &[u64]) {
         let error = Error::ContextDeadlineExceeded;
         for &id in ids {
@@ -264,7 +264,8 @@ impl EventLoop {
                 service::maintenance::on_defragmented(reactor, result)
             }
             apply::Answer::Leases(ids) => service::lease::on_listed(reactor, &call, ids),
-            // The client has given up, and the access log has its call as one without an effect.
+            // The client has cancelled the call, and the access log has already recorded it as
+            // having no effect.
             apply::Answer::Prepared(_) if !is_open => return,
             apply::Answer::Prepared(draft) => {
                 service::on_prepared(reactor, &call, draft, attachment)
@@ -299,7 +300,7 @@ impl EventLoop {
         self.complete(call.key, result, None);
     }
 
-    /// Handles a message of a task or a worker thread of this reactor.
+    /// Handles a message from a task or a worker thread of this reactor.
     pub(super) fn on_task_message(&mut self, message: TaskMessage) {
         match message {
             TaskMessage::HttpRead(page) => self.reactor.pending.reads.add_http_read(page),
@@ -347,7 +348,7 @@ impl EventLoop {
         self.complete(call.key, result, None);
     }
 
-    /// Makes a response that was written elsewhere the reactor's frame.
+    /// Installs a response that was encoded elsewhere as the reactor's frame.
     fn respond_with(&mut self, frame: Frame) -> Next {
         self.reactor.frame = frame;
         Next::Respond
@@ -355,7 +356,7 @@ impl EventLoop {
 
     /// Continues an RPC with a handler's decision, or with the response that it has waited for.
     /// `request` is the RPC's request if that has just left its
-    /// [place](crate::observe::RequestPlace).
+    /// [location](crate::observe::RequestPlace).
     pub(super) fn complete(
         &mut self,
         call: CallKey,

@@ -66,19 +66,19 @@ impl Load {
         }
     }
 
-    /// The most streams that a connection may have open.
+    /// The maximum number of streams that a connection may have open.
     pub(crate) fn streams_max(&self, limits: &Limits) -> usize {
         let calls = self.calls + self.others.total.calls;
         if calls < limits.calls_max { usize::MAX } else { self.share(limits.calls_max) }
     }
 
-    /// Whether as many bytes wait to be written as the limit allows.
+    /// Whether unwritten bytes have reached their limit.
     pub(crate) fn is_unwritten_too_much(&self, limits: &Limits) -> bool {
         self.unwritten_bytes + self.others.total.unwritten_bytes >= limits.unwritten_bytes_max
     }
 
-    /// The most unwritten bytes with which a connection still gets more: `max`, or its share if
-    /// that is less and memory is short.
+    /// A connection's limit on unwritten bytes: `max`, or, under memory pressure, its fair share if
+    /// that is lower.
     pub(crate) fn unwritten_max(&self, limits: &Limits, max: usize) -> usize {
         if self.is_unwritten_too_much(limits) {
             max.min(self.share(limits.unwritten_bytes_max))
@@ -104,9 +104,9 @@ impl Load {
         self.incomplete_bytes + self.others.total.incomplete_bytes > limits.incomplete_bytes_max
     }
 
-    /// Buffers that connections only keep are spared, because their clients wait for nothing. But
-    /// they get at most half of the limit when memory is short, so that idle connections cannot
-    /// keep all large requests out.
+    /// Buffers that connections merely retain are normally spared, because their clients are not
+    /// waiting for anything. Under memory pressure, however, they are capped at half of the limit,
+    /// so that idle connections cannot starve large requests.
     fn are_buffers_too_much(&self, limits: &Limits) -> bool {
         self.buffer_bytes + self.others.total.buffer_bytes > limits.incomplete_bytes_max / 2
     }
@@ -122,7 +122,7 @@ impl Load {
     }
 
     /// Removes and returns the oldest call of the list of incomplete requests, if these use too
-    /// much memory. Claims that are older are ended first. It is `None` if another reactor has an
+    /// much memory. Older reservations are revoked first. Returns `None` if another reactor has an
     /// older request, or larger buffers; see [`Load::wake_next_to_end`].
     pub(crate) fn next_to_end(&mut self, limits: &Limits) -> Option<CallKey> {
         while self.is_incomplete_too_much(limits) {

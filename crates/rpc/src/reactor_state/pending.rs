@@ -35,7 +35,7 @@ const VISIT_REQUESTS_MAX: usize = 4;
 /// The cause of a refusal by [`Link::send_to_consensus`].
 pub(crate) const CONSENSUS_IS_FULL: &str = "the queue of consensus is full";
 
-/// A call that has stopped waiting with an error, and does not know it yet.
+/// An error that has not been delivered to its call yet.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) call: CallKey,
@@ -60,7 +60,7 @@ pub(crate) struct Pending {
     pub(crate) watches: Watches,
     pub(crate) leader: Leader,
     pub(crate) no_space: NoSpace,
-    /// The streams of keep-alives that go on in the next iteration.
+    /// The keep-alive streams that resume in the next iteration.
     pub(crate) paused: Vec<CallKey>,
     failures: Vec<Failure>,
 }
@@ -124,8 +124,8 @@ impl Pending {
         !self.is_waiting() && !self.commands.is_waiting()
     }
 
-    /// Records whether the leader has changed, and fails the calls that have timed out or have got
-    /// their alarm.
+    /// Records whether the leader has changed, and fails the calls that have timed out or whose
+    /// alarm has been raised.
     pub(crate) fn tick(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
         self.leader.refresh(&link.state, now);
         self.proposals.expire(&self.leader, link, now, observer, &mut self.failures);

@@ -15,9 +15,9 @@ pub(crate) enum RequiredAccess {
     /// The permissions depend on the keys or on the rest of the request. The handler checks them,
     /// or the apply thread when it applies the change. The handler also refuses an invalid token.
     Rights,
-    /// The caller must have logged in.
+    /// The caller must be authenticated.
     User,
-    /// The caller must have the role root.
+    /// The caller must have the root role.
     Root,
 }
 

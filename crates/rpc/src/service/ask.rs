@@ -33,7 +33,7 @@ pub(super) fn propose_with(
         return prepare(reactor, call, op, attachment);
     }
     let user = match attachment {
-        // The entry of a login names no user, because the client has no token yet.
+        // An `Authenticate` entry has no user, because the client has no token yet.
         Attachment::Login(_) => auth::Identity::default(),
         _ => reactor.users.proposer(call.credentials)?,
     };
@@ -114,7 +114,7 @@ pub(super) fn read(reactor: &mut ReactorState, call: &CallInfo, op: ReadOp) -> N
     Next::Wait
 }
 
-/// As [`read`], for an `op` that holds so many bytes of a request.
+/// As [`read`], for an `op` that holds this many bytes of a request.
 pub(super) fn read_holding(
     reactor: &mut ReactorState,
     call: &CallInfo,

@@ -91,7 +91,7 @@ fn check_releases(reactor: &ReactorState) -> Result<()> {
 
 /// Rejects a name that is too long for a new user or role.
 ///
-/// DIFF(etcd): etcd proposes it, and the entry stops every member of etcd.
+/// DIFF(etcd): etcd proposes it, and the entry crashes every etcd member.
 fn check_length(name: &str) -> Result<()> {
     if name.len() <= NAME_BYTES_MAX {
         return Ok(());
@@ -140,9 +140,9 @@ pub(crate) fn change_password(
     })
 }
 
-/// Spells a client's hash so that members of the first build of 0.2.0, which accept other forms of
-/// base64 than etcd, read it as etcd does. Apply still refuses an invalid one, after the checks
-/// that come first in etcd.
+/// Normalises a client's hash so that members running the first build of 0.2.0, which accept
+/// different base64 forms from etcd, decode it as etcd does. Apply still rejects an invalid hash,
+/// after the checks that come first in etcd.
 fn unambiguous(hashed: &str) -> String {
     let Some(hash) = auth::decode_hash(hashed.as_bytes()) else { return "!".to_owned() };
     let mut text = String::new();
@@ -162,8 +162,7 @@ fn hash(
         let text = "bcrypt: password length exceeds 72 bytes";
         return Err(Status::fixed(Code::Unknown, text));
     }
-    // The entry of any other user is refused when it is applied, but then the password was hashed
-    // in vain.
+    // Apply would reject any other user's entry, but only after the work of hashing the password.
     reactor.users.check_admin(call.credentials)?;
     let cost = reactor.link.state.login.bcrypt_cost;
     let mut salt = [0; 16];
@@ -231,7 +230,7 @@ fn refuse(user: &str, error: Error) -> Status {
     error.into()
 }
 
-/// Runs a job on one of the threads for passwords.
+/// Runs a job on the password hashing pool.
 fn work(
     reactor: &ReactorState,
     call: &CallInfo,
@@ -287,8 +286,8 @@ pub(crate) fn on_password(reactor: &mut ReactorState, password: PasswordResult) 
     }
 }
 
-/// Completes a login whose log entry was applied. If users or roles have changed since the password
-/// was checked, it is checked again; else the user gets a token.
+/// Completes an authentication whose Raft entry was applied. If users or roles have changed since
+/// the password was checked, it is checked again; otherwise the user gets a token.
 pub(crate) fn on_authenticated(
     reactor: &mut ReactorState,
     proposed: &mut PendingProposal,

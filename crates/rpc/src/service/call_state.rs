@@ -50,7 +50,7 @@ pub(crate) enum CallState {
 }
 
 impl CallState {
-    /// The state in which a call begins. Calls with many requests are streams from the start.
+    /// The state in which a call begins. Client-streaming RPCs are streams from the start.
     pub(crate) fn new(reactor: &mut ReactorState, call: CallKey, rpc: Rpc) -> Self {
         Self::Stream(match rpc {
             Rpc::Watch => {
@@ -66,7 +66,7 @@ impl CallState {
         })
     }
 
-    /// How far the RPC has come, for the observer.
+    /// The RPC's progress, for the observer.
     #[inline]
     pub(crate) fn stage(&self) -> Stage {
         match self {
@@ -92,7 +92,8 @@ pub(crate) enum CallStream {
 }
 
 impl CallStream {
-    /// Handles a request on a stream that has many. `None` means that this one has no more.
+    /// Handles a request on a client-streaming RPC. Returns `None` if this kind of stream accepts
+    /// no further requests.
     pub(crate) fn on_request(
         &mut self,
         reactor: &mut ReactorState,

@@ -111,8 +111,8 @@ pub(crate) fn member_remove(
     ask::propose_conf_change(reactor, call, change, Attachment::None)
 }
 
-/// Proposes a change. If it is safe only with certain members, this member first finds out which it
-/// has.
+/// Proposes a change. If its safety depends on the membership, this member first catches up on the
+/// current membership.
 fn propose(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -139,8 +139,8 @@ fn await_members(
 }
 
 /// Proposes a change, once this member knows the current members.
-// DIFF(etcd): etcd proposes any learner and any update of one, also if other members apply it
-// differently.
+// DIFF(etcd): etcd proposes any addition or update of a learner, even if other members would apply
+// it differently.
 pub(crate) fn propose_if_safe(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -150,8 +150,8 @@ pub(crate) fn propose_if_safe(
     let state = &reactor.link.state;
     let cluster = state.cluster();
     if state.peer_releases().pending_renewal().is_some() && cluster.needs_releases(&change) {
-        // The responses take about as long as a read, and the members must be current when they
-        // have come.
+        // Querying the peers' releases takes about as long as a read index, and the membership must
+        // be current when their responses arrive.
         return await_members(reactor, call, change, attachment);
     }
     let checked = cluster.check_proposal(&change, &state.peer_releases().known());
@@ -315,7 +315,8 @@ fn check(state: &State, change: &ConfChange) -> std::result::Result<(), Error> {
     })
 }
 
-/// Names the voters that a refused change could not count on. etcd's own line does not.
+/// Logs the unavailable voters that caused a change to be rejected. etcd's own log line does not
+/// name them.
 fn log_missing_voters(cluster: &Cluster, connected: impl Fn(u64) -> Connected) {
     for voter in cluster.voters().filter(|voter| voter.id != cluster.local_id()) {
         let reason = match connected(voter.id) {

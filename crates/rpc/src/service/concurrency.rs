@@ -22,8 +22,8 @@ use crate::task::internal_client::{InternalClient, Origin, Responses};
 /// none.
 const SESSION_TTL: i64 = 60;
 
-/// Makes the calls of which a lock or an election consists. If one fails, the client gets the code
-/// `Unknown`, as in etcd, where the error of the inner client is no longer a gRPC status.
+/// Makes the internal RPCs that implement a lock or an election. If one fails, the client gets the
+/// code `Unknown`, as in etcd, where the error of the inner client is no longer a gRPC status.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
     calls: InternalClient,

@@ -1,4 +1,5 @@
-//! The method `Downgrade`: checks, begins or cancels the move of a cluster to the previous release.
+//! The `Downgrade` RPC: validates, enables or cancels a cluster's downgrade to the previous
+//! release.
 //!
 //! The handler only records the target in the Raft log. The leader's version monitor then lowers
 //! the cluster version, and ends the downgrade when all members run the previous release.

@@ -15,11 +15,11 @@ use crate::call::CallInfo;
 use crate::observe::operation;
 use crate::reactor_state::{PendingCommand, ReactorState, ReadOp};
 
-/// The most in-flight keep-alives of one stream that failed their first check. They wait for apply,
-/// where nothing else bounds their memory. After the first of them this member is up to date, so
-/// later permitted ones pass immediately.
+/// The maximum number of in-flight keep-alives of one stream that failed their first check. They
+/// wait for apply, where nothing else bounds their memory. After the first of them this member is
+/// up to date, so later permitted ones pass immediately.
 const RECHECKS_MAX: usize = 256;
-/// After so many keep-alives a stream pauses until the reactor's next iteration, so that a flood
+/// After this many keep-alives a stream pauses until the reactor's next iteration, so that a flood
 /// leaves CPU time for other clients.
 const REQUESTS_PER_ITERATION_MAX: usize = 256;
 /// The queues of a stream keep capacity for this many keep-alives after a burst.
@@ -28,7 +28,7 @@ const RETAINED_CAPACITY_MAX: usize = 256;
 /// The result of a keep-alive: the TTL in seconds, or `None` if the lease does not exist.
 pub(crate) type Renewed = std::result::Result<Option<i64>, Error>;
 
-/// A keep-alive that has begun, and has no response yet.
+/// An in-flight keep-alive.
 #[derive(Debug)]
 struct PendingKeepAlive {
     id: i64,

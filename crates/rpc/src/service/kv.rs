@@ -93,8 +93,8 @@ fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: Bytes) -> N
     })
 }
 
-/// Reads a range of at least `bytes` again when its connection and the memory have capacity. Only
-/// that reading is recorded.
+/// Retries a range of at least `bytes` once its connection and the memory budget have capacity.
+/// Only the retry is recorded.
 #[cold]
 pub(crate) fn defer_range(
     reactor: &ReactorState,
@@ -134,8 +134,8 @@ fn check_permission_again(
 }
 
 /// Reads a range and writes the response in its frame. A worker thread copies the key-value pairs
-/// of the file, because the reactor would otherwise have to copy all those that the socket does not
-/// take at once.
+/// out of the database file, because the reactor would otherwise have to copy all those that the
+/// socket does not take at once.
 fn read(
     reader: &mvcc::Reader,
     frame: &mut Frame,

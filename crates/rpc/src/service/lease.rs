@@ -55,8 +55,8 @@ pub(crate) fn time_to_live(
     ask::leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys })
 }
 
-/// Continues `LeaseTimeToLive` for a user who may not read all keys, when this member knows those
-/// of the lease.
+/// Continues `LeaseTimeToLive` for a user who may not read all keys, once this member knows the
+/// lease's keys.
 pub(super) fn time_to_live_if_permitted(
     reactor: &mut ReactorState,
     call: &CallInfo,

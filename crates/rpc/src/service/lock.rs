@@ -19,7 +19,7 @@ pub(crate) fn lock(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) 
     }))
 }
 
-/// `Unlock`: deletes the key, without a check that it is that of a lock.
+/// `Unlock`: deletes the key, without checking that it is a lock key.
 pub(crate) fn unlock(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: UnlockRequest = decode_for_voter(reactor, request)?;
     Ok(spawn::unary(reactor, call, |calls, _| async move {

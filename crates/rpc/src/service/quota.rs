@@ -53,7 +53,7 @@ pub(super) fn check_puts(
     Ok(link.reader.admit(puts, pending.held.resumed.take(), sharing, check_write)?)
 }
 
-/// Makes a request wait at its place. Its handler gets it again from there.
+/// Queues a request at its position in the prefix's queue, from which its handler retries it.
 #[cold]
 pub(super) fn hold(
     reactor: &mut ReactorState,

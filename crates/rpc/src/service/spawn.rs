@@ -11,7 +11,7 @@ use crate::reactor_state::ReactorState;
 use crate::task::internal_client::InternalClient;
 use crate::task::{CancelOnDrop, Cancelled, Demand, Job, TaskMessage};
 
-/// The most responses of a stream that a task may produce before the connection takes them.
+/// The maximum number of stream responses that a task may produce ahead of the connection.
 const AHEAD_MAX: usize = 8;
 
 /// Passes the responses of a streaming call from its task to the reactor.

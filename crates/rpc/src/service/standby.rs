@@ -23,7 +23,8 @@ pub(super) fn must_catch_up(reactor: &ReactorState, rpc: Rpc, request: &[u8]) ->
 fn pass_gate(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
     let gate = reactor.link.state.gate();
     let judge = |is_serializable| gate.judge(Need::of(rpc, is_serializable));
-    // As a rule the two agree, and the request need not be decoded twice.
+    // The result rarely depends on whether the request is serializable, so it usually need not be
+    // decoded twice.
     let passage = match judge(false) {
         passage if passage == judge(true) => passage,
         _ => judge(is_serializable(reactor, rpc, request)),

@@ -1,4 +1,4 @@
-//! `etcdserverpb.KV/Txn`: checks of transactions, and transactions that only read.
+//! `etcdserverpb.KV/Txn`: transaction validation, and read-only transactions.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use crate::observe::{ReadEnd, operation};
 use crate::reactor_state::{Attachment, ReactorState, ReadOp};
 use crate::task::{Job, WorkerResult};
 
-/// `Txn`: a transaction that only reads is not proposed to consensus.
+/// `Txn`: a read-only transaction is not proposed to consensus.
 pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let max_ops = reactor.link.limits.max_txn_ops;
     let source = Bytes::copy_from_slice(request);
@@ -82,7 +82,7 @@ pub(super) fn needs_compatibility_checks(
     precautions::is_due_for_txn(txn, is_restricted, version, || may_have_3_7_0(reactor))
 }
 
-/// Whether a member of a cluster at version 3.7 may run etcd 3.7.0. One that is away may return
+/// Whether a member of a cluster at version 3.7 may run etcd 3.7.0. An offline member may rejoin
 /// with that release. It counts only under an alarm, so that other clusters pay nothing.
 fn may_have_3_7_0(reactor: &ReactorState) -> bool {
     let state = &reactor.link.state;
@@ -96,7 +96,7 @@ fn may_have_3_7_0(reactor: &ReactorState) -> bool {
         || (reactor.has_alarm && cluster.members().any(|member| is_away(member.id)))
 }
 
-/// Serves a transaction that only reads, once the state is fresh enough.
+/// Serves a read-only transaction, once the state is fresh enough.
 pub(crate) fn serve_read_only(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -119,8 +119,8 @@ fn read_status(error: Error) -> api::Status {
     if error == Error::Corrupt { super::damaged() } else { error.into() }
 }
 
-/// Runs a long transaction that only reads on another thread. Its outcome does not count as the
-/// memory of ranges.
+/// Runs a large read-only transaction on a worker thread. Its result does not count against the
+/// range memory budget.
 #[cold]
 fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: &pb::TxnRequest) -> Next {
     let reader = reactor.link.reader.clone();
@@ -149,7 +149,7 @@ pub(crate) fn on_worker_result(reactor: &mut ReactorState, worked: WorkerResult)
     end(reactor, &call, &request, read_end, result)
 }
 
-/// Reports the end of a transaction that only reads.
+/// Reports the end of a read-only transaction.
 fn end(
     reactor: &mut ReactorState,
     call: &CallInfo,
@@ -169,7 +169,7 @@ fn end(
     }
 }
 
-/// Writes the response to a transaction that only reads into the reactor's frame.
+/// Writes the response to a read-only transaction into the reactor's frame.
 fn respond(
     reactor: &mut ReactorState,
     call: &CallInfo,

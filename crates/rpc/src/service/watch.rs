@@ -46,7 +46,7 @@ pub(crate) fn request(
     stream: u64,
     request: &[u8],
 ) -> Result<Next> {
-    // A standby that is behind keeps the watchers that it has, so only a new one passes the gate.
+    // A lagging standby keeps its existing watchers, so only new ones are checked against the gate.
     let must_catch_up = reactor.has_gate()
         && is_create(request)
         && standby::must_catch_up(reactor, call.rpc, request)?;
@@ -130,7 +130,7 @@ fn check(
     reactor.users.check_range(call.credentials, key, &create.range_end)
 }
 
-/// Tells the client why it gets no watcher. The stream stays open.
+/// Rejects a watch create request, with the reason. The stream stays open.
 fn refuse(reactor: &mut ReactorState, error: Error) -> Result<Next> {
     let reason = Status::from(error).to_string();
     let message: Message<'_> = Message {

@@ -96,7 +96,8 @@ pub(crate) enum Pause {
     Consensus,
     /// It has its read index, and waits to be resumed.
     ReadReady,
-    /// Its trial has proved it large. It waits to be resumed, and is read again.
+    /// The speculative read exceeded its size limit. The call waits to be resumed, and is then read
+    /// again.
     Large,
 }
 
@@ -122,7 +123,7 @@ impl InternalClient {
         Self { credentials, step_of: Some(call), ..self.clone() }
     }
 
-    /// Returns a client for steps that take back earlier ones of this client; see
+    /// Returns a client for steps that roll back earlier ones of this client; see
     /// [`Credentials::for_undoing`].
     pub(crate) fn for_undoing(&self) -> Self {
         Self { credentials: self.credentials.clone().map(Credentials::for_undoing), ..self.clone() }
@@ -145,8 +146,8 @@ impl InternalClient {
         self.open(origin, Some(request)).pieces().await
     }
 
-    /// Makes a unary call that reads the store only when the task has capacity for the response, as
-    /// it must have now.
+    /// Makes a unary call that reads the store only while the task has capacity for the response.
+    /// The task must have that capacity when it calls this.
     pub(crate) fn pausing(&self, origin: Origin, request: Bytes, is_trial: bool) -> PausingCall {
         let responses = self.open(origin, None);
         let (pauses, reported) = mpsc::unbounded_channel();

@@ -23,7 +23,8 @@ pub(crate) struct Job {
     memory: Option<RangeMemory>,
     /// The size of the request that the job holds.
     pub(crate) request_bytes: usize,
-    /// The size that the response has at least, if it has proved large. A trial is then of no use.
+    /// A lower bound on the response size, if the response is known to be large. A speculative read
+    /// is then pointless.
     pub(crate) proven_bytes: Option<usize>,
 }
 
@@ -145,7 +146,7 @@ impl Demand {
         self.memory.as_ref().map_or(Ok(()), |memory| memory.check(self.bytes.get()))
     }
 
-    /// Computes the response, and passes its memory on to it.
+    /// Computes the response, and attaches the memory reservation to it.
     fn meet(self, compute: impl FnOnce(&mut Frame, &Self) -> Result<(), Status>) -> Outcome {
         let mut frame = Frame::default();
         let result = if self.is_over() { Err(cancelled()) } else { compute(&mut frame, &self) };
@@ -248,7 +249,8 @@ mod tests {
     fn a_trial_is_judged_by_its_whole_message() {
         run(async {
             let (to_reactor, mut worked) = mpsc::unbounded_channel();
-            // The second row is within the limit, but not with its tag, its length and the header.
+            // The second key-value pair is within the limit, but not with its tag, its length and
+            // the header.
             for (spare, is_large) in [(100, false), (0, true)] {
                 let row = vec![0; Account::SMALL_BYTES_MAX - spare];
                 let (_flag, job) = Job::new(

@@ -1,11 +1,11 @@
-//! What a reactor gives to the threads for passwords, and what it gets back.
+//! The messages between a reactor and the password hashing pool.
 
 use api::Status;
 use zeroize::Zeroizing;
 
 use crate::call::CallInfo;
 
-/// A user's attempt to log in.
+/// An authentication attempt.
 pub(crate) struct LoginAttempt {
     pub(crate) name: String,
     pub(crate) password: Zeroizing<String>,
@@ -20,7 +20,7 @@ impl std::fmt::Debug for LoginAttempt {
     }
 }
 
-/// What a thread for passwords has computed for an RPC.
+/// The result of a password hashing job.
 #[derive(Debug)]
 pub(crate) struct PasswordResult {
     pub(crate) call: CallInfo,

@@ -130,8 +130,8 @@ impl Call {
     }
 
     pub(crate) fn send_bytes(&mut self, bytes: Bytes, end: bool) {
-        // An error means that the server has already answered and reset the stream, which the
-        // answer shows.
+        // An error means that the server has already responded and reset the stream, which the
+        // response shows.
         let _ = self.0.send_bytes(bytes, end);
     }
 

@@ -1,5 +1,5 @@
-//! Tests of calls that end while the server works on them, by their deadline or because the client
-//! gives them up. Later results are not sent as responses, and nothing of the calls is left over.
+//! Tests of RPCs that time out or are cancelled while in flight. Late results are not sent, and no
+//! state leaks.
 
 use api::etcdserverpb as pb;
 use api::service::Rpc;

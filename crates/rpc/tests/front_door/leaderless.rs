@@ -20,7 +20,7 @@ const NOT_DONE: &str = "4 context deadline exceeded";
 const UNKNOWN: &str = "14 etcdserver: request timed out";
 const NO_LEADER: &str = "14 etcdserver: no leader";
 
-/// A member whose consensus answers nothing, and which waits for it for no longer than a second.
+/// A member whose consensus never responds, with a request timeout of at most a second.
 fn start(leader: u64) -> Member {
     start_waiting(leader, Duration::from_secs(1))
 }

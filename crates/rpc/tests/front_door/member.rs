@@ -38,7 +38,7 @@ pub(crate) struct Member {
     other_reactors: Vec<Arc<Inbox>>,
 }
 
-/// The member's state, and whether it goes on.
+/// The member's state, and whether it is paused.
 pub(crate) struct Machine {
     inner: Mutex<Inner>,
     resumed: Condvar,
@@ -59,7 +59,7 @@ struct Inner {
     clock: OsClock,
     index: u64,
     is_paused: bool,
-    /// Whether work that applied entries have left for later is not done.
+    /// Whether the deferred work of applied entries is suspended.
     is_idle: bool,
     refusal: Option<Error>,
     /// How many of the next proposals a leader loses.
@@ -376,7 +376,7 @@ impl Machine {
         self.lock().refusal = error;
     }
 
-    /// Makes consensus report so many of the next proposals as lost.
+    /// Makes consensus report this many of the next proposals as lost.
     pub(crate) fn lose(&self, proposals: usize) {
         self.lock().losses = proposals;
     }
@@ -484,7 +484,7 @@ impl Machine {
         self.lock().leader_answer = answer;
     }
 
-    /// Makes the leader wait for so many requests, and answer the last one first.
+    /// Makes the leader wait for this many requests, and respond to the last one first.
     pub(crate) fn reverse_answers(&self, count: usize) {
         self.lock().reversed_answers = count;
     }

@@ -1,4 +1,4 @@
-//! Tests of changes of the members and of the leader, and of requests that are passed on to the
+//! Tests of membership changes, leadership transfers, and requests that are forwarded to the
 //! leader.
 
 use std::sync::atomic::Ordering;

@@ -7,8 +7,8 @@ use crate::client::{Call, Client, PUT, RANGE, frame, get};
 use crate::member::Member;
 
 const MEMORY_BYTES: usize = 4 << 20;
-/// Two ways to store 3 MB, as rows and bytes of a row. A reactor reads few rows itself, and leaves
-/// many to a worker thread.
+/// Two ways to store 3 MB, as the number of key-value pairs and the size of each. A reactor reads a
+/// few pairs itself, and leaves many to a worker thread.
 const SHAPES: [(usize, usize); 2] = [(3, 1_000_000), (1000, 3000)];
 
 async fn put(client: &Client, key: String, bytes: usize) -> i64 {

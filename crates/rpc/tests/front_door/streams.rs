@@ -313,7 +313,7 @@ async fn endless_renewals_are_all_answered() {
     assert_eq!(renewals.next_bytes().await.map_err(|end| end.code), Err(0));
 }
 
-/// The keep-alives are more than the queue to the leader holds.
+/// There are more keep-alives than the queue to the leader can hold.
 #[tokio::test]
 async fn a_burst_of_renewals_overflows_no_queue() {
     const LEASES: i64 = 30_000;

@@ -1,10 +1,10 @@
 //! An HTTP/2 connection with its calls.
 //!
-//! The engine of crate `http2` turns bytes into events (`events`). These open calls and bring
-//! requests, which go to the handlers (`requests`). What the handlers have written is sent at once
-//! or when the call's response comes (`responses`), and on watch streams as the hub produces it
-//! (`watch_streams`). A client that does not read its responses gets no new ones (`back_pressure`).
-//! `closing` ends calls and connections.
+//! The `http2` engine parses bytes into events (`events`), which open calls and deliver requests to
+//! the handlers (`requests`). Responses are sent immediately or when the call's result arrives
+//! (`responses`); watch responses are sent as the hub produces them (`watch_streams`). A client
+//! that does not read its responses gets no new ones (`back_pressure`). `closing` terminates calls
+//! and connections.
 
 mod back_pressure;
 mod call;
@@ -32,7 +32,7 @@ use crate::transport::Remote;
 use call::Call;
 
 /// A stream with more unsent bytes than this gets no new responses, or its further requests are
-/// held back.
+/// throttled.
 const UNSENT_MAX: usize = mvcc::watch::Unsent::STREAM_MAX;
 
 /// The largest header list of a request in bytes, as in grpc-go.
@@ -73,8 +73,8 @@ pub(crate) struct Http2 {
     /// The streams of requests that wait until the client has read enough of the earlier responses,
     /// oldest first.
     queued_calls: VecDeque<StreamId>,
-    /// Range streams that have proved large. They wait for more responses, and must not hold up the
-    /// other requests.
+    /// Range streams that turned out to be large. They wait for more responses to drain, and must
+    /// not block other requests.
     paused_streams: VecDeque<StreamId>,
     /// The streams of jobs that wait for capacity for their responses, or for the end of other
     /// jobs.
@@ -239,9 +239,9 @@ impl Http2 {
         self.last_written = reactor.now;
     }
 
-    /// Whether writing may wait for the next iteration: the only output is ACKs of this iteration's
-    /// PINGs, and a request that came with them is about to be answered, so that one write does for
-    /// both. Must be called once in each iteration.
+    /// Whether the write can be deferred to the next iteration. That is the case if the only output
+    /// is this iteration's PING ACKs and a request that came with them is about to complete, so
+    /// that one write covers both. Must be called once per iteration.
     pub(crate) fn may_write_later(&mut self, reactor: &ReactorState) -> bool {
         let pings = std::mem::take(&mut self.pings_this_iteration);
         let had_request = std::mem::take(&mut self.has_pending_request);

@@ -12,8 +12,8 @@ use crate::task::claim::{ClaimEnd, ClaimReport, Purpose};
 pub(super) struct Counted {
     bytes: usize,
     end: ClaimEnd,
-    /// Tells this use of the reservation from earlier ones, whose places in the list of incomplete
-    /// requests are older.
+    /// Distinguishes this use of the reservation from earlier ones, which have older entries in the
+    /// list of incomplete requests.
     number: u64,
     /// When the reservation began, or last became smaller.
     progress: Instant,
@@ -24,7 +24,7 @@ impl Load {
     pub(crate) fn count_claim(&mut self, report: ClaimReport, now: Instant) {
         let ClaimReport { purpose, bytes, end } = report;
         if end.is_signalled() {
-            // It was taken out of the totals when it was ended.
+            // It was subtracted from the totals when it was revoked.
             return;
         }
         let (claims, total) = match purpose {
@@ -52,7 +52,7 @@ impl Load {
         }
     }
 
-    /// Whether this entry of the list of incomplete requests is still one.
+    /// Whether this entry in the list of incomplete requests is still current.
     pub(super) fn has_request_claim(&self, id: usize, number: u64) -> bool {
         self.request_claims.get(&id).is_some_and(|claim| claim.number == number)
     }
@@ -76,9 +76,8 @@ impl Load {
         Some(())
     }
 
-    /// Ends the responses whose clients have stopped reading, while unwritten responses use too
-    /// much memory and more than an even share of it is for such a client. Called about once a
-    /// second.
+    /// Aborts responses whose clients have stopped reading and hold more than their fair share,
+    /// while unwritten responses exceed their memory limit. Called about once a second.
     pub(crate) fn end_stalled_claims(&mut self, limits: &Limits, now: Instant) {
         if !self.is_unwritten_too_much(limits) {
             return;

@@ -24,8 +24,8 @@ use crate::{AskLeader, LeaderRequest, Link, Token};
 const COMMAND_BACKLOG_MAX: usize = 10_000;
 /// The table of waiting calls keeps capacity for this many after a burst.
 const KEPT_WAITING_MAX: usize = 1024;
-/// The shares of all connections of a reactor are at most this part of the memory from which they
-/// count.
+/// Fair shares are computed for at least this many reactors, which caps the combined share of one
+/// reactor's connections.
 const REACTORS_MIN: usize = 4;
 
 /// An RPC that waits for an [`apply::Answer`] or a [`crate::LeaderAnswer`].
@@ -50,14 +50,14 @@ impl PendingCommand {
     }
 }
 
-/// The commands and requests of a reactor, from their handlers until their responses.
+/// Tracks a reactor's commands and leader requests until their responses arrive.
 #[derive(Debug)]
 pub(crate) struct Commands {
     last_token: Token,
-    /// The commands that the apply thread has not got yet, with their tokens.
+    /// The commands not yet sent to the apply thread, with their tokens.
     unsent: VecDeque<(u64, apply::Command)>,
-    /// The waiting calls, by their tokens. Those that wait for the leader have the reference that
-    /// counts them for the member.
+    /// The waiting calls, by token. Those that wait for the leader hold a reference that counts
+    /// them in the member-wide total.
     waiting: FxHashMap<u64, (PendingCommand, Option<Arc<()>>)>,
     /// The number of open requests to the leader, for each connection that has some. Those of ended
     /// calls count too.

@@ -17,11 +17,11 @@ use crate::call::CallInfo;
 use crate::member::pool::Reservation;
 use crate::observe::Observer;
 
-/// About the memory of a call besides its request.
+/// The approximate memory overhead of a call, excluding its request.
 const CALL_BYTES: usize = 1 << 10;
 
-/// How full the memory for proposals may be when a prefix that has so many bytes waiting adds a
-/// write. A heavy prefix leaves half of it to the others.
+/// The proposal memory limit for a new write to a prefix that already has `waiting` bytes queued. A
+/// busy prefix leaves half of the memory to the others.
 fn memory_max(all: usize, waiting: usize) -> usize {
     all - waiting.saturating_mul(8).min(all / 2)
 }
@@ -35,7 +35,7 @@ struct HeldWrite {
     _memory: Reservation,
 }
 
-/// The writes that wait for one prefix, by the numbers of their places.
+/// The writes that wait for one prefix, by queue position.
 #[derive(Debug)]
 struct Queue {
     writes: VecDeque<HeldWrite>,
@@ -50,12 +50,12 @@ struct Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Held {
     queues: BTreeMap<Arc<[u8]>, Queue>,
-    /// The place of the write that is being handled again, until its handler takes it.
+    /// The queue position of the write that is being retried, until its handler takes it.
     pub(crate) resumed: Option<Place>,
 }
 
 impl Held {
-    /// Makes a write wait at its place.
+    /// Queues a write at its position.
     pub(crate) fn add(
         &mut self,
         call: &CallInfo,
@@ -97,7 +97,8 @@ impl Held {
     /// Removes the first write of a prefix if it is due. Returns its call and its request, and sets
     /// [`Held::resumed`].
     pub(crate) fn resume(&mut self, prefix: &[u8]) -> Option<(CallInfo, Box<[u8]>)> {
-        // The write before may not have taken its place, which would hold up this one.
+        // The previous write's handler may not have taken its queue position, which would block
+        // this write.
         self.resumed = None;
         let queue = self.queues.get_mut(prefix)?;
         if !queue.writes.front()?.place.is_due() {

@@ -9,7 +9,7 @@ use super::Failure;
 use crate::call::{CallInfo, CallKey};
 use crate::{Limits, Link, State};
 
-/// The leader as a tick has last seen it.
+/// The leader as of the last tick.
 #[derive(Debug)]
 pub(crate) struct Leader {
     /// The leader's member ID; 0 while the cluster has no leader.
@@ -51,9 +51,9 @@ impl Leader {
         self.id == 0 && now >= self.since.unwrap_or(self.reactor_begun) + grace
     }
 
-    /// The error for a proposal that consensus has not answered in time, as far as this member can
-    /// tell the reason: the leader was elected while the request waited, or this member has lost
-    /// the connection to the leader, or as the leader the connections to a quorum.
+    /// The error for a proposal that timed out, with the likely cause: a leader election while the
+    /// request waited, a lost connection to the leader, or, on the leader, lost connections to a
+    /// quorum.
     pub(super) fn timeout_error(&self, begun: Instant, link: &Link) -> Error {
         if self.id == 0 {
             return Error::Timeout;

@@ -1,4 +1,4 @@
-//! Holds back the error of a write that exceeds the quota until the alarm NOSPACE is raised.
+//! Delays the error of a write that exceeds the quota until the NOSPACE alarm is raised.
 //! [`AlarmWait`] makes the decisions.
 
 use api::Error;
@@ -10,7 +10,7 @@ use crate::call::CallInfo;
 use crate::observe::KeptMessage;
 use crate::{Link, State};
 
-/// The failures of a reactor that wait for this member's alarm NOSPACE.
+/// The failures of a reactor that wait for this member's NOSPACE alarm.
 #[derive(Debug, Default)]
 pub(crate) struct NoSpace(AlarmWait<Failure, Instant>);
 

@@ -1,6 +1,6 @@
 //! Proposals to consensus, which leave the reactor in one batch at the end of an event loop
-//! iteration, and the calls that wait for their outcome. [`Admission`] decides when a proposal goes
-//! and when it ends; this module encodes, sends and reports.
+//! iteration, and the calls that wait for their outcome. [`Admission`] decides when a proposal is
+//! submitted and when it ends; this module encodes, sends and reports.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ use crate::{Link, RequestIds};
 pub(crate) enum Attachment {
     #[default]
     None,
-    /// The change visits a range of keys, so its connection is charged for its time in apply.
+    /// The change scans a range of keys, so its connection is charged for its time in apply.
     KeyRange,
     /// The same, and the store has many keys in that range.
     LongRange,
@@ -35,11 +35,11 @@ pub(crate) enum Attachment {
     Purge(i64),
     /// The new member, for a `MemberAdd`.
     Member(Box<cluster::Member>),
-    /// The login whose password was checked, for an `Authenticate`.
+    /// The authentication attempt whose password was verified, for an `Authenticate`.
     Login(Box<LoginAttempt>),
     /// The write's reservation in the prefix quotas.
     Claim(Claim),
-    /// The same for a change that visits a range of keys.
+    /// The same for a change that scans a range of keys.
     RangeClaim(Box<(Reach, Claim)>),
     /// The change is proposed inside the transaction of its [`mvcc::quota::PinnedValue`].
     Pinned(Box<Pinned>),
@@ -91,7 +91,7 @@ impl Attachment {
 #[derive(Debug)]
 pub(crate) struct PendingProposal {
     pub(crate) call: CallInfo,
-    /// The data of the log entry, which the log of slow requests shows.
+    /// The Raft entry's data, for logging slow requests.
     pub(crate) data: Bytes,
     pub(crate) attachment: Attachment,
 }
@@ -191,12 +191,12 @@ impl Member for MemberView<'_> {
     }
 }
 
-/// The proposals of a reactor, from their handlers until their replies.
+/// Tracks a reactor's proposals until their replies arrive.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     ids: RequestIds,
     admission: Admission<PendingProposal>,
-    /// How many of the iteration's proposals no call waits for.
+    /// The number of this iteration's proposals that have no waiting call.
     silent: usize,
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
@@ -225,9 +225,9 @@ impl Proposals {
         (self.ids.next_id() & (u64::MAX >> 1)).cast_signed()
     }
 
-    /// The attachment of a change that visits a range. The store is not queried if the connection
-    /// has already sent long ones, because a flood would take much CPU time that way before it is
-    /// refused.
+    /// The attachment of a write that scans a range. The store is not queried if the connection has
+    /// already sent large ranges, because a flood would otherwise use a lot of CPU time before
+    /// being rejected.
     pub(crate) fn range_attachment(
         &self,
         call: &CallInfo,
@@ -240,7 +240,7 @@ impl Proposals {
         }
     }
 
-    /// Proposes a change in the name of `user`. Returns the ID under which the reply arrives.
+    /// Proposes a change on behalf of `user`. Returns the ID under which the reply arrives.
     #[inline]
     pub(crate) fn add(
         &mut self,
@@ -294,7 +294,7 @@ impl Proposals {
         id
     }
 
-    /// Records that a proposal is applied for which no call waits. Returns whether it was pinned.
+    /// Records that a proposal without a waiting call was applied. Returns whether it was pinned.
     pub(crate) fn on_unawaited_reply(&mut self, id: u64) -> bool {
         let was_pinned = self.pinned_doubts.remove(&id);
         self.doubts.on_applied(id);
@@ -342,7 +342,7 @@ impl Proposals {
         self.admission.take(id)
     }
 
-    /// The same for a proposal that is applied, which `took` so long.
+    /// The same for an applied proposal, with its duration in `took`.
     #[inline]
     pub(crate) fn take_applied(
         &mut self,
@@ -374,7 +374,7 @@ impl Proposals {
     ) -> Option<PendingProposal> {
         let ended = self.admission.on_lost(id, is_open, now);
         if ended.is_none() {
-            // The hand-over counts it again.
+            // It is counted again when it is resubmitted.
             link.metrics.server_proposals_pending.dec();
         }
         ended
@@ -520,7 +520,7 @@ impl Proposals {
     }
 }
 
-/// Reports a proposal that consensus has not got, and returns the failure of its call.
+/// Reports a proposal that never reached consensus, and returns the failure of its call.
 fn fail_unsent(
     proposed: PendingProposal,
     error: Error,
@@ -531,7 +531,7 @@ fn fail_unsent(
     proposed.into_failure(error)
 }
 
-/// Reports a proposal that ends because its call has.
+/// Reports a proposal that was withdrawn because its call ended.
 #[cold]
 fn report_withdrawn(ended: Ended<PendingProposal>, link: &Link, observer: &mut Observer) {
     let why = match ended.stage {

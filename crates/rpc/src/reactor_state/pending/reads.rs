@@ -21,10 +21,10 @@ use crate::observe::{KeptMessage, Observer, ReadEnd};
 use crate::task::password::LoginAttempt;
 use crate::{Link, Token};
 
-/// A larger request is counted by itself, so that a refusal hits only its own call. Smaller ones
-/// are counted with their batch.
+/// A larger request is accounted for individually, so that a rejection affects only its own call.
+/// Smaller ones are accounted for with their batch.
 const SMALL_REQUEST_BYTES_MAX: usize = 1 << 10;
-/// The cause of a refusal by either count.
+/// The logged cause when either reservation fails.
 const MEMORY_IS_FULL: &str = "the reads that wait have reached their limit of memory";
 
 /// What to do once a linearizable read may be served.
@@ -49,7 +49,7 @@ pub(crate) enum ReadOp {
     /// Check a user's password.
     Authenticate(Box<LoginAttempt>),
     /// Handle the request in the batch's arena again: this member did not know its token the first
-    /// time, or could not vouch for its users.
+    /// time, or its RBAC state may have been stale.
     Again(Range<usize>),
     /// The same for a request of a watch stream, with the stream's ID at the watch hub.
     WatchAgain(u64, Range<usize>),
@@ -145,7 +145,7 @@ pub(crate) struct ReadBatch {
     memory: Vec<Reservation>,
 }
 
-/// The linearizable reads of a reactor, from their handlers until their read index.
+/// Tracks a reactor's linearizable reads until their read index arrives.
 #[derive(Debug)]
 pub(crate) struct Reads {
     /// The reads of this iteration.
@@ -244,7 +244,8 @@ impl Reads {
         self.batch_id.advance();
         let timeout = link.limits.request_timeout();
         batch.deadline = Some(self.next_deadline(batch.has_leases, timeout, now));
-        // A reactor that has no other reads needs no count, so a lone read pays nothing for it.
+        // A reactor with no other pending reads skips memory accounting, so a single read pays
+        // nothing for it.
         if !self.waiting.is_empty() {
             let max = link.limits.proposal_bytes_max;
             let Some(memory) = link.state.reads_memory.reserve(batch.small_bytes, max) else {
@@ -262,9 +263,9 @@ impl Reads {
         }
     }
 
-    /// When the reads that are sent to consensus now time out. As in etcd, reads that come while
-    /// others wait form the next round, whose time begins when that of the current round is over. A
-    /// batch with reads for leases does not wait for the next round.
+    /// The deadline for reads that are submitted now. As in etcd, reads that arrive while others
+    /// are pending form the next round, whose timeout starts when that of the current round
+    /// expires. A batch with lease reads does not wait for the next round.
     fn next_deadline(&mut self, has_leases: bool, timeout: Duration, now: Instant) -> Instant {
         if self.waiting.is_empty() {
             self.round_end = now + timeout;

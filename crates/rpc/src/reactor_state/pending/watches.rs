@@ -40,7 +40,7 @@ impl Watches {
         }
     }
 
-    /// Lets the acknowledgements go that have waited.
+    /// Flushes the delayed acknowledgements.
     pub(super) fn tick(&mut self) {
         self.commands.tick();
     }

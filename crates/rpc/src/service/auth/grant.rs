@@ -17,7 +17,7 @@ use crate::reactor_state::{ReactorState, ReadOp};
 use crate::service::{Next, Result, ask, decode, decode_for_voter, spawn};
 use crate::task::internal_client::{InternalClient, Origin, is_step};
 
-/// Has a client's grant wait until this member knows the current permissions of the role.
+/// Defers a client's grant until this member knows the role's current permissions.
 pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::AuthRoleGrantPermissionRequest = decode_for_voter(reactor, request)?;
     if is_step(call.key) {
@@ -41,8 +41,8 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
     };
     let request = Bytes::copy_from_slice(request);
     let state = Arc::clone(&reactor.link.state);
-    // The task goes on if the client leaves, so that the role does not stay without any permission
-    // for the range.
+    // The task continues if the client disconnects, so that the role is not left without any
+    // permission for the range.
     Ok(spawn::unary(reactor, call, |calls, _| async move {
         if plan == GrantPlan::WithRevocation {
             // Steps that begin together are proposed in one batch, and as a rule take effect
@@ -50,7 +50,7 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
             let (revoked, granted) =
                 tokio::join!(biased; revoke(&calls, &revocation), grant(&calls, &request));
             let response = revoked.and(granted)?;
-            // A revocation that was lost and proposed again has come after the grant.
+            // A lost and re-proposed revocation was applied after the grant.
             if state.auth.read().has_permission(&name, &perm) {
                 return Ok(response);
             }

@@ -22,7 +22,7 @@ impl PasswordCheck {
         }
     }
 
-    /// Whether this is the user's password. It takes long, so it must not run on a reactor.
+    /// Whether this is the user's password. This is slow, so it must not run on a reactor.
     pub(crate) fn accepts(&self, password: &str) -> bool {
         let (cost, salt) = match &self.known {
             Some(hash) => (hash.get_cost(), hash.get_salt_raw()),

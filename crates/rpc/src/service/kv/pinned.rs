@@ -54,8 +54,8 @@ fn wrap(
     is_equivalent.then(|| wrapper.encode_to_vec())
 }
 
-/// Turns the reply to a wrapper into that to the request in it. Returns false if the request has
-/// not run.
+/// Converts the reply to the wrapper transaction into the reply to the wrapped request. Returns
+/// false if that request was not executed.
 #[cold]
 pub(crate) fn unwrap_reply(reply: &mut apply::Reply) -> bool {
     let outcome = match (&mut reply.result, reply.side_effect.as_deref_mut()) {
@@ -69,7 +69,7 @@ pub(crate) fn unwrap_reply(reply: &mut apply::Reply) -> bool {
     true
 }
 
-/// Handles a request again that has not run. It is not pinned this time, so a value that keeps
+/// Retries a request that was not executed. It is not pinned this time, so a value that keeps
 /// changing cannot starve it.
 pub(crate) fn retry(reactor: &mut ReactorState, proposal: PendingProposal) -> Result<Next> {
     let PendingProposal { call, data, attachment } = proposal;

@@ -17,14 +17,14 @@ use crate::service::{self, CallState, CallStream};
 use crate::task::Job;
 use crate::task::claim::TOO_MANY_INCOMPLETE;
 
-/// The most bytes of incomplete and queued requests that one connection may hold.
+/// The maximum bytes of incomplete and queued requests that one connection may hold.
 const INCOMPLETE_BYTES_MAX: usize = 128 << 20;
 
 /// Once this many response bytes are queued on a connection (not counting one oversized response),
 /// new requests are queued, so that a client that stops reading cannot exhaust memory.
 pub(super) const RESPONSES_MAX: usize = 32 << 20;
 
-/// The most jobs of one connection on worker threads. Their responses count against
+/// The maximum number of jobs per connection on worker threads. Their responses count against
 /// [`RESPONSES_MAX`] only when they are complete, and other connections need workers, too.
 const JOBS_MAX: usize = 4;
 
@@ -85,7 +85,7 @@ impl Http2 {
         self.keep_queued(stream, request, reactor);
     }
 
-    /// Keeps a request in its call, with which it is dropped, and counts its bytes. That may end
+    /// Stores a queued request in its call, and accounts for its memory. Exceeding the limit ends
     /// the call.
     fn keep_queued(
         &mut self,
@@ -277,15 +277,15 @@ impl Http2 {
         }
     }
 
-    /// Updates in the reactor's load how many bytes wait to be written.
+    /// Updates the unwritten byte count in the reactor's load.
     pub(crate) fn count_unwritten(&mut self, reactor: &mut ReactorState) {
         let now = self.engine.unwritten();
         let before = std::mem::replace(&mut self.unwritten_bytes, now);
         reactor.load.unwritten_bytes = reactor.load.unwritten_bytes + now - before;
     }
 
-    /// Whether the client has stopped reading while unwritten responses use too much memory, and
-    /// more than its share of them is for this client.
+    /// Whether the client has stopped reading, and holds more than its fair share while unwritten
+    /// responses exceed their memory limit.
     pub(super) fn is_stalled(&self, reactor: &ReactorState) -> bool {
         let limits = &reactor.link.limits;
         reactor.load.is_unwritten_too_much(limits)

@@ -38,7 +38,8 @@ pub(super) enum QueuedRequest {
     Read(PendingRead, Vec<u8>),
     /// A job, which may wait for the end of other jobs, too.
     Job(Job),
-    /// A `RangeStream` that has proved large. The call's state holds so many bytes of its request.
+    /// A `RangeStream` that turned out to be large, with the number of request bytes that the
+    /// call's state holds.
     Stream(usize),
 }
 

@@ -16,8 +16,8 @@ use crate::reactor_state::ReactorState;
 use crate::service::{CallState, CallStream};
 
 /// A client has one RTT to acknowledge the PING of a graceful shutdown before it gets the final
-/// GOAWAY anyway, within these bounds. DIFF(etcd): there it always has the longer time, so a client
-/// that is not reading holds up each shutdown for that long.
+/// GOAWAY anyway, within these bounds. DIFF(etcd): etcd always waits for the upper bound, so a
+/// client that is not reading delays each shutdown for that long.
 const DRAIN_PING_MIN: Duration = Duration::from_secs(1);
 const DRAIN_PING_MAX: Duration = Duration::from_secs(5);
 

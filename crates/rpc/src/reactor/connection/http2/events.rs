@@ -138,7 +138,7 @@ fn trace_parent(head: &HeaderList) -> Option<Context> {
     })
 }
 
-/// Logs header fields in the words of Go's HTTP/2 library, without secrets.
+/// Logs header fields in the format of Go's HTTP/2 library, without secrets.
 fn log_fields(head: &HeaderList) {
     if !tracing::enabled!(target: HTTP2_FIELDS_TARGET, tracing::Level::TRACE) {
         return;

@@ -143,7 +143,7 @@ impl CallOwner for Http2 {
 
 impl Http2 {
     /// Sends the reactor's frame as the response of a unary call. `request` is only used if the
-    /// call has kept just its place.
+    /// call has kept just the request's location.
     fn respond_to_request(
         &mut self,
         stream: StreamId,
@@ -176,8 +176,9 @@ impl Http2 {
         }
     }
 
-    /// Chooses the account of a large response. Only ranges can be deferred when they prove large,
-    /// so the responses of other calls must hold up those calls.
+    /// Chooses the backpressure class of a large response. Only ranges can be deferred when they
+    /// turn out to be large, so large responses to other RPCs must apply backpressure to those
+    /// RPCs.
     fn on_large_response(&mut self, stream: StreamId, rpc: Rpc, bytes: usize) {
         let is_oversized = bytes > RESPONSES_MAX
             && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0);
@@ -189,7 +190,7 @@ impl Http2 {
         }
     }
 
-    /// Keeps a call's request if the call has kept only its place, which the request has left now.
+    /// Stores the request in a call that had kept only its location, which is no longer valid.
     fn replace_place(&mut self, stream: StreamId, request: &[u8], reactor: &mut ReactorState) {
         if let Some(call) = self.calls.get_mut(&stream)
             && matches!(call.kept, Some(Kept::Place(..)))

@@ -14,8 +14,8 @@ use crate::service::{CallState, CallStream, watch};
 const GATHERED_MAX: usize = 15 << 10;
 
 impl Http2 {
-    /// Sends responses of the watch hub, after those that wait already. What the client has no
-    /// capacity for waits, too.
+    /// Sends the watch hub's responses after those already queued, and queues any that the client
+    /// has no capacity for.
     pub(super) fn send_or_keep_events(
         &mut self,
         stream: StreamId,
@@ -70,8 +70,8 @@ impl Http2 {
         Unsent { stream: self.engine.unsent(stream), connection }
     }
 
-    /// Encodes the waiting responses and then the new ones, and sends them in groups, as far as the
-    /// outbox lets them go.
+    /// Encodes the queued responses and then the new ones, and sends them in batches as far as the
+    /// outbox allows.
     fn send_events(&mut self, stream: StreamId, new: &[Response], reactor: &mut ReactorState) {
         reactor.frame.clear();
         let mut new = new.iter();
