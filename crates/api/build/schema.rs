@@ -1,5 +1,5 @@
-//! Generates `schema_table.rs`: the paths and messages of the JSON gateway, and the message of Raft
-//! log entries, which is written to logs.
+//! Generates `schema_table.rs`: the paths and messages of the JSON gateway, and the message type of
+//! Raft log entries, which is needed for logging them.
 
 use protox::prost_reflect::{
     Cardinality, DescriptorPool, DynamicMessage, EnumDescriptor, FieldDescriptor, Kind,

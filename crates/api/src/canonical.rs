@@ -75,7 +75,7 @@ fn is_canonical(op: OpRef<'_>) -> bool {
     check_message(message, op.message(), DEPTH_MAX).is_some()
 }
 
-/// Whether a put is the most frequent one: a short key and a value, both in the canonical form.
+/// Whether a put has the most common shape: a short key and a value, both in canonical form.
 #[inline]
 fn is_key_and_value(put: &[u8]) -> bool {
     let [0x0a, len @ 1..0x80, rest @ ..] = put else { return false };
@@ -96,7 +96,7 @@ fn check_message(message: &Message, mut rest: &[u8], depth: usize) -> Option<()>
     let mut has_oneof = false;
     while !rest.is_empty() {
         let tag = shortest_varint(&mut rest)?;
-        // A number, or the length of bytes.
+        // An integer, or the length of a length-delimited field.
         let value = shortest_varint(&mut rest)?;
         let field = loop {
             let (field, later) = declared.split_first()?;

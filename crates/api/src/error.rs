@@ -59,7 +59,7 @@ error_table! {
         // Declared with other codes, but sent without a status: see `declared_code`.
         MemberNotEnoughStarted = "etcdserver: re-configuration failed due to not enough started members",
         TooManyRequests = "etcdserver: too many requests",
-        // Never declared for clients; the server lets the raw text through.
+        // Not declared in `rpctypes`; the server passes the raw message through.
         NoPasswordUser = "auth: authentication failed, password was given for no password user",
         VerifyOnly = "auth: token signing attempted with verify-only key",
         NotPrimary = "not a primary lessor",

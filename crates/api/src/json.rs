@@ -28,7 +28,7 @@ const VALUE_DEPTH_MAX: usize = 10_000;
 /// Why JSON input cannot be converted to a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// What is wrong, in Go's words.
+    /// The input is invalid. The message is Go's.
     Invalid(String),
     /// The text ends inside a value.
     UnexpectedEnd,

@@ -14,7 +14,7 @@ pub struct ExportRequest {
     pub resource_spans: Vec<ResourceSpans>,
 }
 
-/// The response to an [`ExportRequest`] that the collector has taken.
+/// The response to an [`ExportRequest`] that the collector has accepted.
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportResponse {
     /// The collector's report on the batch. It is empty if the collector has accepted every span
@@ -157,7 +157,7 @@ pub struct Span {
 impl Span {
     /// The kind of an operation within the process.
     pub const INTERNAL: i32 = 1;
-    /// The kind of a call that the process has served.
+    /// The span kind of an RPC that the process has served.
     pub const SERVER: i32 = 2;
 }
 

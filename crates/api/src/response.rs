@@ -65,7 +65,7 @@ impl Encode for RangeStreamResponseRef<'_> {
 pub struct PutResponseRef<'a> {
     /// The header.
     pub header: Option<ResponseHeader>,
-    /// The encoded `KeyValue` before, if asked for and present.
+    /// The previous `KeyValue`, encoded, if it was requested and exists.
     pub prev_kv: Option<&'a Bytes>,
 }
 
@@ -85,7 +85,7 @@ pub struct DeleteRangeResponseRef<'a> {
     pub header: Option<ResponseHeader>,
     /// How many keys were deleted.
     pub deleted: i64,
-    /// The encoded `KeyValue`s before, if asked for.
+    /// The previous `KeyValue`s, encoded, if they were requested.
     pub prev_kvs: &'a [Bytes],
 }
 
@@ -151,7 +151,7 @@ pub struct EventRef<'a> {
     pub event_type: EventType,
     /// The encoded `KeyValue` after the change.
     pub kv: &'a Bytes,
-    /// The encoded `KeyValue` before the change, if asked for and present.
+    /// The previous `KeyValue`, encoded, if it was requested and exists.
     pub prev_kv: Option<&'a Bytes>,
 }
 
@@ -170,15 +170,15 @@ impl Encode for EventRef<'_> {
 pub struct WatchResponseRef<'a, Events> {
     /// The header.
     pub header: Option<ResponseHeader>,
-    /// The watcher, or -1 for all of the stream.
+    /// The watch ID, or -1 for all watchers on the stream.
     pub watch_id: i64,
     /// Whether this confirms the watcher's creation.
     pub created: bool,
-    /// Whether the watcher has ended.
+    /// Whether the watcher was cancelled.
     pub canceled: bool,
-    /// The compact revision, if that is why it ended.
+    /// The compact revision, if a compaction cancelled the watcher.
     pub compact_revision: i64,
-    /// Why it ended.
+    /// Why the watcher was cancelled.
     pub cancel_reason: &'a str,
     /// Whether more fragments of the same revision follow.
     pub fragment: bool,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::wire::{Encode, Sink, Writer};
 
-/// The shortest run that is kept apart. Shorter ones are copied, which costs less than writing them
+/// The shortest run that is spliced. Shorter ones are copied, which costs less than writing them
 /// separately.
 pub const SPLICE_MIN: usize = 4096;
 
@@ -62,8 +62,8 @@ impl Splices {
         self.bytes += buffer.len() - start;
     }
 
-    /// Returns the buffer from `start` on, with the runs in their places, in pieces. There must be
-    /// no run before `start`.
+    /// Returns the buffer from `start` on as chunks, with the runs spliced in. There must be no run
+    /// before `start`.
     pub fn pieces<'a>(&'a self, buffer: &'a [u8], start: usize) -> impl Iterator<Item = &'a [u8]> {
         let places = std::iter::once(start).chain(self.runs.iter().map(|(place, _)| *place));
         let ends = self.runs.iter().map(|(place, _)| *place).chain([buffer.len()]);

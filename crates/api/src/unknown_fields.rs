@@ -11,11 +11,12 @@ use crate::schema::{INTERNAL_RAFT_REQUEST, Kind};
 
 const VARINT: u64 = 0;
 const BYTES: u64 = 2;
-/// The tag of a number in field 15, which no message of an entry has.
+/// The tag of a varint in field 15, which no message of an entry uses.
 const FILLER: u8 = 15 << 3;
 
-/// The entry with plain fields in place of its unknown ones. They are as long, so the messages
-/// around them need no change. `None` if etcd cannot skip them either, or if there are none.
+/// Returns the entry with filler fields in place of its unknown fields. The fillers have the same
+/// length, so the enclosing messages need no change. `None` if etcd cannot skip the fields either,
+/// or if there are none.
 #[must_use]
 pub fn blank(entry: &[u8]) -> Option<Vec<u8>> {
     let mut blanked = entry.to_vec();

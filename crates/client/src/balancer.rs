@@ -31,20 +31,20 @@ pub(crate) struct Balancer {
     wait: ReconnectWait,
 }
 
-/// The state that the connecting tasks write and calls read. Behind a lock, since both run on any
-/// thread; it is held only briefly.
+/// The state that the connection tasks write and RPCs read. Both run on any thread, so it is behind
+/// a lock, which is held only briefly.
 #[derive(Debug)]
 struct Shared {
     table: Mutex<Table>,
     connectivity: watch::Sender<Connectivity>,
 }
 
-/// What waiting calls are notified of.
+/// The connectivity state that waiting RPCs subscribe to.
 #[derive(Clone, Copy, Debug, Default)]
 struct Connectivity {
     /// How many connections were made so far.
     connections: u64,
-    /// Every endpoint has a server, but none that this client can work with.
+    /// Every endpoint has failed with a permanent error.
     is_refused: bool,
 }
 
@@ -159,7 +159,7 @@ impl Balancer {
         self.shared.connectivity.borrow().connections > 0
     }
 
-    /// Waits until no server can be used by this client, or until `timeout` is over, and returns
+    /// Waits until every endpoint has failed permanently, or until `timeout` expires, and returns
     /// the reason. Never returns if an endpoint was connected before that.
     pub(crate) async fn never_connected(&self, timeout: Duration) -> Unconnected {
         let mut connectivity = self.shared.connectivity.subscribe();

@@ -3,7 +3,7 @@
 //! A read is retried while the cluster is unavailable, and so is an idempotent write. Any other
 //! write is retried only if it is certain that no server has begun to process it.
 //!
-//! When a call times out, the error says why: its [`Progress`] keeps the reason for which the last
+//! When an RPC times out, the error says why: its [`Progress`] keeps the reason for which the last
 //! attempt failed.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,7 +41,7 @@ enum Effect {
     None,
     /// The result is the same, however often the RPC is made.
     Idempotent,
-    /// Each call changes something again.
+    /// The RPC is not idempotent: each attempt takes effect again.
     Repeated,
 }
 
@@ -100,7 +100,7 @@ impl Progress {
         Self { has_effect: method.effect != Effect::None, known: Mutex::default() }
     }
 
-    /// For a change that a task makes, and continues after the caller's timeout.
+    /// The progress of a write that a background task continues after the caller's timeout.
     pub(crate) fn of_task() -> Self {
         let known = Known { is_waiting: true, ..Known::default() };
         Self { has_effect: true, known: Mutex::new(known) }
@@ -132,10 +132,10 @@ impl Progress {
     }
 }
 
-/// The settings that a client handle has for its calls.
+/// The per-RPC options of a client handle.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallOptions {
-    /// For all attempts of an RPC together.
+    /// The timeout for all attempts of an RPC together.
     pub(crate) timeout: Option<Duration>,
     pub(crate) require_leader: bool,
     /// The token of another client, which a relay sends instead of this client's own.
@@ -149,8 +149,8 @@ pub(crate) struct Caller {
     config: Config,
     identity: Arc<Identity>,
     security: Security,
-    /// The failure to connect behind the last call that timed out or found no endpoint. Callers
-    /// that are made from this one share it. Behind a lock, since calls end on any thread.
+    /// The connection error that caused the last RPC to time out or find no endpoint. Callers
+    /// derived from this one share it. It is behind a lock, since RPCs complete on any thread.
     last_connect_error: Arc<Mutex<Option<ConnectError>>>,
 }
 
@@ -315,8 +315,8 @@ impl Caller {
         }
     }
 
-    /// Prepares a failed call for its next attempt: re-authenticates if the token is no longer
-    /// valid, and waits if necessary.
+    /// Prepares a failed RPC for its next attempt: re-authenticates if the token is no longer
+    /// valid, and backs off if necessary.
     ///
     /// # Errors
     /// If the RPC must not be retried, or authentication fails.
@@ -333,8 +333,7 @@ impl Caller {
         progress.known().status = Some(failure.status.clone());
         let error = Error::from(failure);
         progress.on_failure(&error);
-        // Only its owner can replace the token that a relay sends, and learns from the error that
-        // it must.
+        // Only its owner can refresh a relayed token, so the error is passed back to it.
         let is_own_token = options.token.is_none();
         if is_own_token && attempts < self.config.attempts_max && self.wants_login(&error) {
             self.log_in(metadata.token.as_ref()).await?;

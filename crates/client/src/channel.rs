@@ -1,12 +1,12 @@
 //! A connection to an endpoint. No other module knows how gRPC works.
 //!
 //! A connection has a single socket and never reconnects: once it is broken, it stays broken. A
-//! call that fails says whether its request may have reached the server. What to do next is up to
-//! the balancer, which keeps the connections, and to the caller.
+//! failed RPC reports whether its request may have reached the server. What to do next is up to the
+//! balancer, which keeps the connections, and to the caller.
 //!
-//! Calls queue their messages in the state that they share with the connection's task (`driver`),
-//! which owns the socket. The task reads all available data, wakes the calls that this concerns,
-//! and then writes everything that was queued meanwhile together.
+//! RPCs queue their messages in the state that they share with the connection's task (`driver`),
+//! which owns the socket. The task reads all available data, wakes the affected RPCs, and then
+//! writes everything that was queued meanwhile in one batch.
 
 mod driver;
 mod fields;
@@ -63,7 +63,7 @@ impl From<End> for Failure {
     }
 }
 
-/// A connection. It is closed when its last clone is dropped and all calls have ended.
+/// A connection. It is closed when its last clone is dropped and all RPCs have completed.
 #[derive(Clone, Debug)]
 pub(crate) struct Channel {
     handle: Arc<Handle>,
@@ -74,7 +74,7 @@ pub(crate) struct Channel {
 #[derive(Debug)]
 struct Handle(Arc<Shared>);
 
-/// The state that calls share with the connection's task. Behind a lock, since both run on any
+/// The state that RPCs share with the connection's task. Behind a lock, since both run on any
 /// thread. The lock is never held while the socket is read or written.
 #[derive(Debug)]
 struct Shared {
@@ -88,7 +88,7 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     connection: Connection,
-    /// The wakers of calls that wait for a response.
+    /// The wakers of RPCs that wait for a response.
     call_wakers: FxHashMap<CallId, Waker>,
     /// Whether an RPC may be waiting for [`Shared::capacity_freed`].
     is_capacity_awaited: bool,
@@ -124,7 +124,7 @@ impl State {
         }
     }
 
-    /// Wakes a call, which then looks for what has changed.
+    /// Wakes an RPC, so that it polls its state again.
     fn wake_call(&mut self, call: CallId) {
         if let Some(waker) = self.call_wakers.remove(&call) {
             waker.wake();
@@ -265,7 +265,7 @@ async fn pump<Q: Message>(
     while let Some(message) = messages.recv().await {
         let mut state = shared.state();
         state.connection.send(call, &message, false);
-        // The call has failed if the message was too large, and must be notified.
+        // If the message was too large, the RPC has failed and must be woken.
         state.wake_call(call);
         state.wake_task();
     }

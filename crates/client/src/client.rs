@@ -55,7 +55,7 @@ pub struct Client {
 struct Shared {
     caller: Arc<Caller>,
     keep_alives: KeepAlives,
-    /// The bytes of events that the owners of watchers have not taken.
+    /// The total size of the watch events that the application has not read yet.
     unread_bytes: Arc<AtomicUsize>,
     pending_changes: PendingChanges,
     session_keys: SessionKeysByLease,
@@ -124,8 +124,7 @@ impl Client {
         Self { options, ..self.clone() }
     }
 
-    /// Returns a handle whose calls fail at members that have no leader, and whose watches end
-    /// there.
+    /// Returns a handle whose requests and watches fail if the member has no leader.
     #[must_use]
     pub fn with_require_leader(&self) -> Self {
         let options = CallOptions { require_leader: true, ..self.options.clone() };
@@ -329,8 +328,8 @@ impl Client {
         self.order.as_deref()
     }
 
-    /// Records the revision of a response. Returns whether the response may be shown: it must not
-    /// be older than `asked`, the highest revision that was known when the request was sent.
+    /// Records the revision of a response. Returns whether the response may be returned: it must
+    /// not be older than `asked`, the highest revision that was known when the request was sent.
     pub(crate) fn is_in_order(order: &AtomicI64, asked: i64, revision: i64) -> bool {
         order.fetch_max(revision, Ordering::Relaxed);
         revision >= asked

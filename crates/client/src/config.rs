@@ -156,7 +156,7 @@ impl Config {
         self
     }
 
-    /// Sends pings even while no call is in progress. A server may reject that.
+    /// Sends pings even while no RPC is in flight. A server may reject that.
     #[must_use]
     pub fn keep_alive_while_idle(mut self) -> Self {
         self.keep_alive_while_idle = true;
@@ -206,7 +206,7 @@ impl Config {
 
     /// Limits how many large responses are received at a time, so that many concurrent calls need
     /// little memory. This is for proxies: a response of more than 64 KiB takes one more round
-    /// trip, and a stream begins with only 64 KiB in each.
+    /// trip, and a stream initially receives only 64 KiB per round trip.
     #[must_use]
     pub fn pace_responses(mut self) -> Self {
         self.paces_responses = true;

@@ -12,7 +12,7 @@ pub struct ConnectError {
     failure: ConnectFailure,
 }
 
-/// The step at which an connection attempt failed.
+/// The step at which a connection attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectErrorKind {
@@ -27,8 +27,8 @@ pub enum ConnectErrorKind {
     /// The server's first message could not be read. With TLS 1.3, a server rejects a client's
     /// certificate at this step.
     Preface,
-    /// The server closed a connection without TLS before it sent anything. Servers that want TLS do
-    /// that.
+    /// The server closed a plaintext connection before it sent anything, as servers that require
+    /// TLS do.
     ClosedAtOnce,
     /// The server responded with TLS on a plaintext connection.
     WantsTls,
@@ -47,8 +47,8 @@ pub(crate) struct ConnectFailure {
     cause: String,
     #[cfg(feature = "tls")]
     tls: Option<tls::Failure>,
-    /// Whether there is a server that this client can't work with, such as one that wants TLS, so
-    /// that waiting does not help.
+    /// Whether the server is incompatible with this client's configuration, so that retrying does
+    /// not help. For example, it may require TLS.
     is_permanent: bool,
 }
 
@@ -97,8 +97,7 @@ impl ConnectFailure {
             cause: error.to_string(),
             #[cfg(feature = "tls")]
             tls: tls::Failure::of(error),
-            // A broken connection says nothing about the next one. A problem with a certificate
-            // remains.
+            // A broken connection is transient, but a certificate error is permanent.
             is_permanent: matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other),
         }
     }

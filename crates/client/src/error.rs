@@ -35,7 +35,7 @@ pub enum Error {
     #[error("context deadline exceeded{}", after_colon(.connection.as_deref()))]
     DeadlineExceeded {
         /// Why no endpoint is connected, or how the last attempt failed. `None` if the first
-        /// request was sent and not answered.
+        /// request was sent and got no response.
         connection: Option<String>,
     },
     /// The client has reached no endpoint within
@@ -72,7 +72,7 @@ pub enum Error {
         /// The oldest revision that can be watched.
         revision: i64,
     },
-    /// The server ended the watch, for this reason.
+    /// The server cancelled the watch, for this reason.
     #[error("etcdserver: watch canceled: {0}")]
     WatchCanceled(String),
     /// The lease was not renewed in time, and may have expired.

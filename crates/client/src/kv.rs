@@ -67,8 +67,8 @@ impl Client {
         Txn::with_client(self.clone())
     }
 
-    /// Compacts the history: earlier revisions than `revision` can no longer be read or watched.
-    /// With `physical`, the call returns only when their data was removed from the database.
+    /// Compacts the history: revisions before `revision` can no longer be read or watched. With
+    /// `physical`, the call returns only when their data was removed from the database.
     ///
     /// If the future is dropped, the request may or may not take effect.
     ///

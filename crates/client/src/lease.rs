@@ -75,8 +75,7 @@ impl IntoFuture for LeaseGrant {
 impl Client {
     /// Grants a lease with this TTL, in seconds. The server may grant a longer one.
     ///
-    /// If the future is dropped, there may be a lease that no application knows; it expires by
-    /// itself.
+    /// If the future is dropped, an orphaned lease may remain until its TTL expires.
     ///
     /// ```
     /// # async fn example(client: client::Client) -> client::Result<()> {

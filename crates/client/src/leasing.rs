@@ -232,8 +232,7 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 impl Keys {
-    /// Waits before a failed call about a lease is retried. Returns `false` if there is no need to
-    /// repeat it.
+    /// Backs off before a failed lease request is retried. Returns `false` if no retry is needed.
     async fn wait_for_retry(&self) -> bool {
         tokio::time::sleep(cache::RETRY_WAIT).await;
         !self.is_abandoned.load(Ordering::Relaxed)

@@ -106,7 +106,7 @@ impl Caller {
     /// Authenticates if the client has a name and a password, and its token is still `old`.
     ///
     /// # Errors
-    /// If authentication fails. The call that needs it has not taken effect then.
+    /// If authentication fails. The RPC that needed it has then had no effect.
     pub(crate) async fn log_in(&self, old: Option<&Secret>) -> Result<()> {
         let identity = self.identity();
         let asked_after = identity.known().logins;

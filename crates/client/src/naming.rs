@@ -244,8 +244,8 @@ impl State {
     }
 }
 
-// Released applications may rely on these, which the `Client` inside would take away. A panic
-// leaves a client as usable as any of its clones.
+// Existing applications may rely on these auto traits, which the inner `Client` does not implement.
+// A panic leaves a client as usable as any of its clones.
 impl UnwindSafe for EndpointWatcher {}
 impl RefUnwindSafe for EndpointWatcher {}
 

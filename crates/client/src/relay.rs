@@ -1,7 +1,7 @@
-//! Makes calls on behalf of other clients, for proxies.
+//! Forwards RPCs on behalf of other clients, for proxies.
 //!
-//! A [`Relay`] uses the connections of a [`Client`] and its rules for retries, but sends the token
-//! of the client that it stands for. It passes messages on as bytes, without decoding them.
+//! A [`Relay`] uses the connections of a [`Client`] and its retry policy, but sends the token of
+//! the downstream client. It passes messages on as bytes, without decoding them.
 
 #[cfg(feature = "tls")]
 use std::io;
@@ -33,7 +33,7 @@ pub enum Retry {
     IfUnsent,
 }
 
-/// Makes the calls of one other client. Errors are the statuses to pass back to it.
+/// Forwards the RPCs of one downstream client. Errors are the statuses to pass back to it.
 #[derive(Clone, Debug)]
 pub struct Relay(Client);
 
@@ -93,7 +93,7 @@ impl Relay {
     }
 }
 
-/// An open call to a member. It is cancelled when it is dropped.
+/// An open stream to a member. It is cancelled when it is dropped.
 #[derive(Debug)]
 pub struct Stream {
     /// `None` if the method has only one request.

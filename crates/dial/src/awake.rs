@@ -1,8 +1,8 @@
 //! Timeouts that detect an unresponsive peer, and so must not count the time for which this process
 //! was suspended.
 //!
-//! After SIGSTOP or a debugger, timers fire before the runtime has looked at the sockets. A timeout
-//! therefore runs in steps, of which each begins when the process has noticed the end of the last.
+//! After SIGSTOP or a debugger, timers fire before the runtime has polled the sockets. A timeout
+//! therefore runs in steps, each of which begins when the process has noticed the end of the last.
 //! A pause of any length uses up only one of them.
 
 use std::time::Duration;

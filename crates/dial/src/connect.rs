@@ -21,7 +21,7 @@ const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 /// when the first has failed, or after 300 ms.
 ///
 /// # Errors
-/// That of the first address, or one for which [`Error::within`] gives the failed lookup.
+/// The error of the first address, or a lookup error, which [`Error::within`] extracts.
 pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
     connect_from(None, address, limit).await
 }
@@ -107,7 +107,7 @@ async fn in_turn<T, F: Future<Output = io::Result<T>>>(
 }
 
 async fn attempt(source: Option<IpAddr>, mut target: SocketAddr) -> io::Result<TcpStream> {
-    // Other systems take an unspecified address for this machine by themselves.
+    // Other operating systems already treat an unspecified address as the local host.
     if cfg!(windows) && target.ip().is_unspecified() {
         let is_ipv4 = target.is_ipv4();
         target.set_ip(if is_ipv4 {

@@ -118,7 +118,7 @@ fn name_servers(settings: &Settings) -> Vec<NameServerConfig> {
     servers
 }
 
-/// One server after the other, in the given order.
+/// Queries the servers sequentially, in the configured order.
 fn options(settings: &Settings) -> ResolverOpts {
     let mut options = ResolverOpts::default();
     options.ndots = settings.ndots;

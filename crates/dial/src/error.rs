@@ -6,18 +6,18 @@ use std::net::SocketAddr;
 #[cfg(feature = "resolver")]
 use crate::srv::SERVERS_VARIABLE;
 
-/// Why nothing was found.
+/// Why a lookup failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The text is not `host:port`, for the given reason.
+    /// The address is not `host:port`, for the given reason.
     #[error("address {0}: {1}")]
     Address(String, &'static str),
     /// [`SERVERS_VARIABLE`] has this entry, which is not an address.
     #[cfg(feature = "resolver")]
     #[error("{SERVERS_VARIABLE}: {0:?} is not an address like 10.0.0.2 or 127.0.0.1:8600")]
     Server(String),
-    /// The name has no records, or no server answered.
+    /// The name has no records, or no server responded.
     #[error("lookup {name}{}: {reason}", .server.map(|it| format!(" on {it}")).unwrap_or_default())]
     Lookup {
         /// The name that was looked up.
@@ -39,7 +39,7 @@ pub enum Reason {
     /// The name does not exist, or has no records of the type.
     #[error("no such host")]
     NotFound,
-    /// The server answered with an error code, or with a message that is not valid.
+    /// The server responded with an error code, or with a message that is not valid.
     #[error("server misbehaving")]
     Misbehaving,
     /// The server is neither authoritative nor recursive.
@@ -71,7 +71,7 @@ impl Error {
 
 impl From<Error> for io::Error {
     /// The kind is never `ConnectionRefused`, even if a name server refused: callers take that kind
-    /// as proof that the host itself has answered.
+    /// as proof that the host itself has responded.
     fn from(error: Error) -> Self {
         match error {
             Error::Lookup { reason: Reason::Timeout, .. } => {

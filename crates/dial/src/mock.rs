@@ -101,7 +101,8 @@ impl Ports {
         Ok(Self { address, udp: UdpSocket::bind(address)?, tcp })
     }
 
-    /// Sends the messages that `reply` makes of each query and of whether it came over UDP.
+    /// Responds to each query with the messages from `reply`, which gets the query and whether it
+    /// arrived over UDP.
     pub(crate) fn serve(
         self,
         reply: impl Fn(&Message, bool) -> Vec<Vec<u8>> + Send + Sync + 'static,

@@ -1,5 +1,5 @@
-//! Looks for a name in the hosts file, at the name servers and with the C library, in the order
-//! that the machine sets.
+//! Resolves names through the hosts file, DNS and the C library, in the order that the system
+//! configures.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
@@ -20,8 +20,8 @@ static POINTERS: Lookups<(IpAddr, Settings), Result<Vec<RData>, Error>> = Lookup
 /// Limits the threads that wait for the C library, whose calls can't be cancelled.
 static LIBRARY_PERMITS: Semaphore = Semaphore::const_new(16);
 
-/// What a machine offers for lookups. Its files are read for each lookup, so a change has effect at
-/// once.
+/// The system's resolver configuration. Its files are read for each lookup, so changes take effect
+/// immediately.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
     /// The directory of `hosts`, `nsswitch.conf` and `resolv.conf`.
@@ -31,7 +31,7 @@ pub(crate) struct Resolver {
     getaddrinfo: fn(&str) -> io::Result<Vec<SocketAddr>>,
 }
 
-/// A lookup of addresses, with all that its answer depends on.
+/// An address query, with all the inputs that its result depends on.
 #[derive(Clone, Debug)]
 struct Question {
     host: String,
@@ -157,8 +157,8 @@ impl Resolver {
 }
 
 impl Question {
-    /// Takes the first source that knows the host. Of the errors, that of the name servers says the
-    /// most.
+    /// Returns the result of the first source that resolves the host. If all fail, the DNS error is
+    /// the most informative.
     async fn answer(self) -> Result<Vec<SocketAddr>, Error> {
         let Self { host, sources, settings, resolver } = self;
         let mut error = Error::lookup(&host, Reason::NotFound);

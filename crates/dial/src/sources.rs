@@ -1,6 +1,6 @@
 //! Decides where a host name is looked for, and in which order.
 
-/// A place that knows host names.
+/// A source for host name resolution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     /// The hosts file.

@@ -1,7 +1,7 @@
 //! The runtime of gofail: named failpoints in the server, which tests set by environment variables
 //! or over HTTP.
 //!
-//! The server reaches a [`Point`], [`start`] serves the HTTP interface, and [`names`] lists all
+//! A [`Point`] is one failpoint, [`start`] serves the HTTP interface, and [`names`] lists all
 //! failpoints. As in gofail, failpoints are statics that any thread may reach or set. Normal builds
 //! do not include this crate; the feature `failpoints` of the binary adds it. etcd's robustness
 //! suite uses it to drive a server.

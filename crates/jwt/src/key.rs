@@ -129,8 +129,8 @@ pub(crate) enum Signer {
 }
 
 impl Key {
-    // DIFF(etcd): etcd starts with an ECDSA key on another curve than its method's, and with a
-    // short RSA key.
+    // DIFF(etcd): etcd starts even if an ECDSA key is on the wrong curve for its method, or an RSA
+    // key is too short.
     pub(crate) fn new(
         method: Method,
         private_key: Option<&[u8]>,

@@ -51,7 +51,7 @@ pub enum TokenError {
     /// It is signed by a method that this member does not use, or not signed.
     #[error("token is unverifiable: error while executing keyfunc: invalid signing method")]
     Method,
-    /// The signature does not match the text and the key.
+    /// The signature does not match the signed data and the key.
     #[error("token signature is invalid")]
     Signature,
     /// The claims are not JSON in base64.

@@ -41,11 +41,11 @@ const CLUSTER_ID: u64 = 0x1000;
 /// The version that the members send to each other.
 const VERSION: &str = "3.7.5";
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Capacity of the member's queue of proposals, and below that of its queue of events.
+/// The capacities of the member's proposal queue and event queue.
 const PROPOSALS_MAX: usize = 256;
 const EVENTS_MAX: usize = 4096;
 
-/// Writes a line for the operator to the standard error.
+/// Logs a line to standard error.
 #[expect(clippy::print_stderr, reason = "the log of an example")]
 fn log(text: &str) {
     eprintln!("{text}");
@@ -155,7 +155,7 @@ fn runtime() -> Result<Runtime, String> {
     Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())
 }
 
-/// Runs the member on a thread of its own. The receiver gets the reason for its end.
+/// Runs the member on a thread of its own. The receiver gets the reason why it stopped.
 fn start(member: Member, inbox: Inbox) -> Result<oneshot::Receiver<Ended>, String> {
     let (sender, ended) = oneshot::channel();
     let runtime = runtime()?;

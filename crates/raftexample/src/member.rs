@@ -1,5 +1,5 @@
-//! A member of the cluster. It passes the decisions of Raft to the files, the other members and the
-//! store, in the order that Raft requires.
+//! A cluster member. It persists Raft's output, sends it to peers and applies it to the store, in
+//! the order that Raft requires.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ const PROPOSALS_PER_TURN: usize = 256;
 pub(crate) enum Proposal {
     /// An encoded pair to store.
     Pair(Bytes),
-    /// A change of the cluster's members.
+    /// A membership change.
     Change(ConfChange),
 }
 
@@ -180,8 +180,8 @@ impl Member {
                 Event::Unreachable(id) => self.node.report_unreachable(id),
                 Event::Snapshot { to, status } => self.node.report_snapshot(to, status),
                 // The others send nothing more once they have applied the removal, so a member that
-                // is behind never learns that the entry is committed. DIFF(etcd): there, such a
-                // member runs on forever.
+                // is behind never learns that the entry is committed. DIFF(etcd): in etcd's
+                // raftexample, such a member keeps running.
                 Event::Removed => return Err(Ended::Removed),
                 Event::Gone(_) => {}
             }

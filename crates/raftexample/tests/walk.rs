@@ -135,8 +135,8 @@ enum Standing {
     Removed,
 }
 
-/// Asks a member for a stream in the name of `other`. The request names no receiver, so it never
-/// gets one.
+/// Requests a peer stream from a member as `other`. The request names no receiver, so it is always
+/// rejected.
 fn standing(cluster: &Cluster, number: usize, other: usize) -> Standing {
     let address = cluster.host.address(cluster.place(number).peer_port());
     let request = format!("GET /raft/stream/message/{}", other + 1);

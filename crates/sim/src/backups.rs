@@ -12,7 +12,7 @@ use crate::plan::{MS, SECOND};
 use crate::process::{Identity, Process};
 use crate::world::{Action, World};
 
-/// What must happen at least once in many runs.
+/// The events that must occur at least once across many runs.
 pub(crate) const EVENTS: [&str; 3] = [RESTORED, OF_STANDBY, UNDER_QUOTAS];
 const RESTORED: &str = "backup restored";
 const OF_STANDBY: &str = "backup of a standby restored";

@@ -102,7 +102,7 @@ pub struct Clients {
     pub idle_until: u64,
     /// How many values were drawn with the limit for large ones.
     pub large: u64,
-    /// The writes whose clients were told that they have no effect.
+    /// The writes that were reported to their clients as having no effect.
     without_effect: Vec<u64>,
     /// See [`World::check_service_after_loss`].
     unserved: Unserved,
@@ -174,7 +174,7 @@ impl Clients {
         std::mem::swap(&mut self.floor, &mut other.floor);
     }
 
-    /// What the clients expect of a cluster that takes over from the one in focus: the keys of its
+    /// The clients' view of a cluster created by a failover from the one in focus: the keys of its
     /// observer, and the leases that it keeps.
     pub(crate) fn expect_of(
         &self,
@@ -262,14 +262,14 @@ impl World {
         let mut caller = "";
         if self.plan.has_users {
             caller = users::caller(&mut self.clients.rng);
-            // Runs with standbys have few requests, and must get as far as authentication all the
-            // same.
+            // Runs with standbys have few requests, but must still get as far as enabling
+            // authentication.
             let changes = if self.has_standbys() { 200_000 } else { 60_000 };
             if let Some((_, known)) = self.observer.users.last_key_value()
                 && self.clients.rng.chance(changes)
             {
                 op = Op::Users(users::change(known, &mut self.clients.rng));
-                // Such requests of other users are mostly refused.
+                // Such requests are mostly denied for other users.
                 caller = if self.clients.rng.chance(100_000) { caller } else { "root" };
             }
         }
@@ -404,7 +404,7 @@ impl World {
         }
     }
 
-    /// Checks that no write is committed whose client was told otherwise.
+    /// Checks that no write is committed after it was reported as having no effect.
     pub(crate) fn check_refusals(&mut self) {
         let refused = &self.clients.without_effect;
         if let Some(id) = refused.iter().find(|id| self.observer.is_committed(**id)) {

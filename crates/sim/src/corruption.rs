@@ -17,14 +17,14 @@ const META_BYTES: u64 = 2 * 4096;
 /// How many random places are tried to find a byte that is not zero.
 const TRIES: usize = 100;
 
-/// The summary's names for what power failures have taken.
+/// The summary's names for the kinds of data loss in power failures.
 pub const LOSSES: [&str; 4] =
     ["lost unsynced write", "torn write", "reordered write", "lost directory entry"];
 /// The summary's name for the replacement of a member that can't start.
 pub const REPLACED: &str = "damaged member replaced";
 
 impl World {
-    /// Counts what a power failure has taken.
+    /// Counts the data lost in a power failure.
     pub fn count_losses(&mut self, losses: Losses) {
         let Losses { changes, torn, reordered, names } = losses;
         for (name, count) in LOSSES.into_iter().zip([changes, torn, reordered, names]) {
@@ -34,13 +34,13 @@ impl World {
         }
     }
 
-    /// Flips a bit on the disk of a member, which is killed before. Does so only if a majority of
-    /// the voters keeps what it has fsynced, and returns whether it did.
+    /// Kills a member and flips a bit on its disk. Does so only if a majority of the voters keeps
+    /// what it has fsynced, and returns whether it did.
     pub fn corrupt_disk(&mut self, node: usize) -> bool {
         self.can_tolerate_loss(node) && self.flip_bit(node)
     }
 
-    /// Like [`World::corrupt_disk`], whatever the other members have.
+    /// Like [`World::corrupt_disk`], regardless of the state of the other members.
     pub(crate) fn flip_bit(&mut self, node: usize) -> bool {
         let disk = &self.nodes[node].disk;
         let mut places: Vec<_> = disk.files(Path::new("/data/member")).into_iter().collect();
@@ -117,7 +117,7 @@ impl World {
             self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
             return None;
         }
-        // A new leader may not have applied yet that the member was added.
+        // A new leader may not have applied the member's addition yet.
         if !cluster.is_removed(id) || !self.add_member(Change::AddVoter, leader) {
             return None;
         }

@@ -1,5 +1,5 @@
-//! Lists what must happen at least once in a run over many seeds: a fault that never strikes tests
-//! nothing.
+//! Lists the events that must occur at least once across many seeds: a fault that is never injected
+//! tests nothing.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use crate::nemesis::KINDS;
 use crate::run::Options;
 use crate::{backups, healing, housekeeping, mistakes, space, standby};
 
-/// The number of seeds from which on everything must have happened; `None` if the features are not
-/// left to the seeds.
+/// The number of seeds after which every event must have occurred; `None` if the seeds do not
+/// choose the features.
 #[must_use]
 pub fn seeds_needed(options: &Options) -> Option<u64> {
     if options.features.is_some() || options.forced != Features::default() {
@@ -80,7 +80,7 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ceiling {
     pub(crate) name: &'static str,
-    /// The count of the runs that could meet it; `None` for all runs.
+    /// The counter of the runs that could hit it; `None` for all runs.
     pub(crate) among: Option<&'static str>,
     pub(crate) per_thousand: u64,
 }
@@ -107,7 +107,7 @@ pub fn too_frequent(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'s
     let allowed = ceilings().map(|Ceiling { name, among, per_thousand }| {
         let runs = among.and_then(|among| counts.get(among)).unwrap_or(&runs);
         let expected = per_thousand * runs / 1000;
-        // Few runs can be unlucky.
+        // Allow for the variance of small samples.
         (name, expected + 3 * expected.isqrt() + 2)
     });
     allowed.filter(|(name, most)| counts.get(name).is_some_and(|count| count > most)).collect()

@@ -43,8 +43,8 @@ pub struct Case {
 pub struct Look {
     /// Only one image in this many is checked.
     pub stride: u64,
-    /// Pretends that members made each promise this many disk operations too early, so that images
-    /// must fail. This tests the checker.
+    /// Pretends that members sent each acknowledgement this many disk operations too early, so that
+    /// images must fail. This tests the checker.
     pub foresight: u64,
 }
 
@@ -61,7 +61,7 @@ pub struct PowerFailure {
     pub incarnation: usize,
     /// How many disk operations had been done in that incarnation.
     pub moment: usize,
-    /// The number of the way in which unsynced data was kept.
+    /// The index of the variant that decides which unsynced data survives.
     pub way: usize,
 }
 
@@ -131,7 +131,8 @@ impl FromStr for ImageId {
     }
 }
 
-/// The cases, without an end: all histories with the first seed, then all with the next, and so on.
+/// An infinite sequence of cases: all histories with the first seed, then all with the next, and so
+/// on.
 pub fn cases(first_seed: u64) -> impl Iterator<Item = Case> {
     (first_seed..).flat_map(|seed| HISTORIES.iter().map(move |history| Case { history, seed }))
 }
@@ -298,7 +299,7 @@ fn recovery(reference: &Reference, scene: Scene, promise: &Promise) -> (Referenc
     (reference, Incarnation { moments, promises })
 }
 
-/// The reference for a member that has recovered, and all that it has promised by then.
+/// The reference for a member that has recovered, and all that it has acknowledged by then.
 fn resumed(reference: &Reference, mut scene: Scene, promise: &Promise) -> (Reference, Promise) {
     let promise = scene.promises.iter().copied().fold(*promise, Promise::and);
     let Reference { identity, target, settings, log, .. } = reference;
@@ -319,7 +320,7 @@ fn ways(moment: &Moment) -> Vec<Kept> {
 }
 
 impl Incarnation {
-    /// What the member had promised by the time its disk had done `until` operations.
+    /// What the member had acknowledged by the time its disk had done `until` operations.
     fn promise_at(&self, until: u64) -> Promise {
         let made = self.promises.iter().filter(|promise| promise.operations <= until);
         made.copied().reduce(Promise::and).unwrap_or_default()

@@ -13,7 +13,7 @@ pub enum Feature {
     Join,
     /// `--auto-free-retention`: databases and disks fill up.
     AutoFree,
-    /// Tenants meet their quotas by prefix.
+    /// Tenants reach their prefix quotas.
     PrefixQuotas,
     /// `--standby`: an operator performs a planned switchover or a failover to the standby site.
     Standbys,

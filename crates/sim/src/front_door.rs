@@ -127,7 +127,7 @@ impl Member for View<'_> {
     }
 }
 
-/// The writes that a process has taken from its clients.
+/// The client writes that a process has accepted.
 #[derive(Debug, Default)]
 pub struct FrontDoor {
     admission: Admission<Write>,
@@ -182,7 +182,7 @@ impl World {
         self.end_door_turn(node);
     }
 
-    /// An ID for a request of which the ordinary clients know nothing.
+    /// Returns an ID for a request that does not come from the ordinary clients.
     pub(crate) fn next_request_id(&mut self, node: usize) -> u64 {
         self.requests += 1;
         (self.nodes[node].identity.metadata.node_id << 48) | (1 << 40) | self.requests

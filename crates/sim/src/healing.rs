@@ -35,7 +35,7 @@ const HASH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a corrupted member waits for its replacement before it starts on its own data.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What must happen at least once in many runs.
+/// The events that must occur at least once across many runs.
 pub(crate) const EVENTS: [&str; 22] = [
     "member joins",
     "standby healed",
@@ -64,7 +64,7 @@ pub(crate) const EVENTS: [&str; 22] = [
 /// The self-healing of a node.
 #[derive(Debug, Default)]
 pub struct Healer {
-    /// The part that ends with the process.
+    /// The state that is lost when the process exits.
     pub(crate) task: Option<Task>,
     /// The peer queries that the task is waiting for.
     round: Option<Round>,
@@ -74,9 +74,9 @@ pub struct Healer {
     is_log_hit: bool,
     /// The handshake that it last sent before a message.
     pub(crate) introduction: Bytes,
-    /// Whether it has refused a message since its monitor's last turn.
+    /// Whether it has rejected a message since its monitor's last step.
     has_refused: bool,
-    /// Whether the other initial members have stored that it has run.
+    /// Whether the other initial members have persisted that it has run.
     is_established: bool,
     /// Whether its last startup recovery was refused.
     is_refused: bool,
@@ -84,8 +84,8 @@ pub struct Healer {
     is_removed: bool,
     /// What its startup recovery has last waited for.
     obstacle: Option<heal::Obstacle>,
-    /// When it has last made a step towards serving: a pause or a proposal of its startup recovery,
-    /// a start, or a snapshot.
+    /// When it last made progress towards serving: a backoff or a proposal in startup recovery, a
+    /// startup, or a snapshot.
     pub(crate) busy_until: u64,
 }
 
@@ -173,7 +173,7 @@ impl World {
         let others = named.into_iter().filter(|other| *other != home);
         let is_founder = match self.has_operator() {
             true => !self.nodes[node].machine.says_existing,
-            // After a loss, the flags may say either.
+            // After data loss, the initial cluster state may be either `new` or `existing`.
             false => !self.nodes[node].healer.is_hit || self.rng.chance(500_000),
         };
         self.record_startup_recovery(node);
@@ -241,8 +241,7 @@ impl World {
         Ok(())
     }
 
-    /// Does what the server does when its process can't go on. Returns whether the binary restarts
-    /// itself.
+    /// Handles a fatal error as the server does. Returns whether the binary restarts itself.
     pub(crate) fn heal_after_exit(&mut self, node: usize, exit: &Exit) -> bool {
         let files = self.nodes[node].files();
         match exit {

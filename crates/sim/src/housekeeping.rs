@@ -2,8 +2,8 @@
 //! pause, all disks are slow, and the leader changes more often than the retention of automatic
 //! compaction.
 //!
-//! It has a world of its own, because no deadline holds among faults that stop members for any
-//! time.
+//! It runs in a separate simulation, because no deadline holds if faults can stop members
+//! indefinitely.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -28,7 +28,7 @@ use crate::world::World;
 const BY_AGE: &str = "compaction by age on time";
 const BY_NUMBER: &str = "compaction by number on time";
 const LEASES: &str = "lease checkpoints on time";
-/// What must happen in a run over many seeds.
+/// The events that must occur at least once across many seeds.
 pub const EVENTS: [&str; 3] = [BY_AGE, BY_NUMBER, LEASES];
 
 /// Each seed that is a multiple of this runs the scenario.
@@ -47,7 +47,7 @@ const LEASE_TENURE: u64 = 7 * SECOND / 2;
 const LONG_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 1, ttl: 1000 };
 const SHORT_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 2, ttl: 1 };
 
-/// How far the cluster has come.
+/// The cluster's progress at one point in time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     index: u64,
@@ -60,7 +60,7 @@ struct Story {
     /// The time from one leader change to the next.
     tenure: u64,
     put_interval: u64,
-    /// By time.
+    /// Keyed by time.
     progress: BTreeMap<u64, Progress>,
 }
 
@@ -249,7 +249,8 @@ fn expect_reached(duty: &str, reached: u64, due: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the short lease has expired, and that most leaders have taken time off the long one.
+/// Checks that the short lease has expired, and that most leaders have checkpointed a lower TTL for
+/// the long one.
 fn check_leases(world: &mut World, transfers: i64) {
     let lease = world.nodes[0]
         .process

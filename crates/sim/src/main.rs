@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Measures what an hour costs three members that have nothing to do; true if nothing is wrong.
+/// Measures the cost of one idle hour in a three-member cluster. Returns whether the run passed.
 fn quiet_hour(options: &Options) -> bool {
     let mut rng = Rng::new(options.first);
     let plan = Plan::quiet(&mut rng);

@@ -27,9 +27,9 @@ const PROMOTION_TRIES: u64 = 30;
 /// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A new member without a vote.
+    /// Adds a learner.
     AddLearner,
-    /// A new member with a vote.
+    /// Adds a voting member.
     AddVoter,
     /// A learner becomes a voter.
     Promote,

@@ -39,7 +39,7 @@ use crate::world::World;
 const RERUNS: u64 = 8;
 const CONTROL_RERUNS: u64 = 200;
 
-/// What must happen at least once in many runs.
+/// The events that must occur at least once across many runs.
 pub(crate) const EVENTS: [&str; 33] = [
     "one volume late",
     "some volumes late",
@@ -95,8 +95,8 @@ impl Plan {
         plan.watchers = 0;
         plan.drift = 0;
         plan.weights.interval = 3600 * SECOND;
-        // A leader and a follower whose log has gone back exchange appends and rejections as fast
-        // as the network allows.
+        // A leader and a follower whose Raft log was rolled back exchange appends and rejections as
+        // fast as the network allows.
         plan.net.delay = (4 * MS, *rng.pick(&[6 * MS, 20 * MS]));
         plan.net.queue = 8;
         plan.settings.tick = std::time::Duration::from_millis(100);
@@ -163,8 +163,8 @@ pub fn run(seed: u64, options: &Options) -> Report {
 }
 
 impl Trial<'_> {
-    /// Runs the schedule. `luck` chooses all that the schedule leaves open, such as delays and the
-    /// winners of elections.
+    /// Runs the schedule. `luck` seeds everything that the schedule leaves open, such as delays and
+    /// the winners of elections.
     fn play(&self, heals: bool, luck: u64) -> (Report, Outcome) {
         let mut trace = if self.options.keeps_log { Trace::with_log() } else { Trace::default() };
         trace

@@ -81,7 +81,7 @@ pub enum Fault {
     Lull,
     /// One connection breaks for a moment, and loses what is on it.
     Break,
-    /// A member is alive, but connections to it are refused, so the others take it for gone.
+    /// A member is alive, but connections to it are refused, so the others consider it down.
     Refuse,
     /// An entry takes seconds to apply.
     LongApply,
@@ -150,7 +150,7 @@ pub enum FaultEnd {
     Disk(usize),
     /// The power of a member that has just restarted fails.
     Crash(usize),
-    /// A member that has just restarted ends again, and then this many more times.
+    /// A member that has just restarted crashes again, and then this many more times.
     Fall(usize, u64),
     /// The process of a stopping member exits, whether or not it has finished.
     Stopped(usize, u64),
@@ -300,7 +300,7 @@ impl World {
                 let failing = Some((operation, ErrorKind::Other));
                 self.nodes[node].disk.set_failing(failing);
                 if fault == Fault::FailRead && runs {
-                    // Files are read only at a start.
+                    // Files are read only at startup.
                     self.end_and_restart(node, false);
                 }
                 self.schedule_end(FaultEnd::Disk(node));
@@ -363,7 +363,7 @@ impl World {
                 self.report_gone(node);
             }
             Fault::LongApply if runs => {
-                // An entry that is long by its nature is so on all members.
+                // An entry that is inherently slow to apply is slow on all members.
                 let nodes = if self.rng.chance(500_000) { self.running() } else { vec![node] };
                 let time = self.rng.between(SECOND / 2, 6 * SECOND);
                 nodes.into_iter().for_each(|node| self.nodes[node].applying.extra = time);
@@ -375,7 +375,7 @@ impl World {
         true
     }
 
-    /// Ends a process at one of its next disk operations, with or without a power failure.
+    /// Kills a process at one of its next disk operations, with or without a power failure.
     pub(crate) fn end_within(&mut self, node: usize, operations: u64, with_power: bool) {
         let fault = platform::Fault { after: self.rng.below(operations), error: ErrorKind::Other };
         let place = &mut self.nodes[node];
@@ -385,7 +385,8 @@ impl World {
         self.schedule_end(FaultEnd::Disk(node));
     }
 
-    /// Ends a process, starts it again at once as a supervisor does, and repeats this `more` times.
+    /// Kills a process, starts it again at once as a supervisor does, and repeats this `more`
+    /// times.
     fn crash_loop(&mut self, node: usize, more: u64) {
         if self.nodes[node].process.is_some() {
             match self.rng.chance(200_000) {
@@ -403,8 +404,8 @@ impl World {
         }
     }
 
-    /// Breaks a member's connection to its leader or to another member, or the one back, or both.
-    /// Often writes are on it.
+    /// Breaks a member's connection to its leader or another peer, in one or both directions, often
+    /// with writes in flight.
     fn break_connection(&mut self, node: usize) {
         let any =
             (node + self.rng.between(1, self.nodes.len() as u64 - 1) as usize) % self.nodes.len();
@@ -463,7 +464,7 @@ impl World {
         self.trace.log(self.now, || format!("m{node} installs a snapshot during {fault:?}"));
     }
 
-    /// Ends a process, with or without a power failure, and starts the member again later.
+    /// Kills a process, with or without a power failure, and starts the member again later.
     pub fn end_and_restart(&mut self, node: usize, with_power: bool) {
         if with_power {
             self.crash(node)

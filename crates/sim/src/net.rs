@@ -12,7 +12,7 @@ const STRAGGLER_MAX: u64 = 3 * SECOND;
 /// A slow link rejects messages that it can't transmit within this time, just as the transport
 /// gives up a connection that blocks this long.
 const WRITE_TIMEOUT: u64 = 5 * SECOND;
-/// How many messages are kept to be sent once more.
+/// The maximum number of messages kept for replay.
 const KEPT_MAX: usize = 400;
 /// The transfer of a database that takes longer than this counts as slow.
 const SLOW_STREAM: u64 = 3 * SECOND;
@@ -44,10 +44,10 @@ pub struct Envelope {
 struct Link {
     /// Whether all messages are lost.
     is_blocked: bool,
-    /// Whether the same is so because its connection has broken.
+    /// Whether all messages are lost because the connection has broken.
     is_broken: bool,
-    /// Whether the same is so because the link between two sites is down. That outlasts the other
-    /// faults.
+    /// Whether all messages are lost because the link between two sites is down. That outlasts the
+    /// other faults.
     is_severed: bool,
     /// Whether all messages are held back, in `waiting`.
     is_clogged: bool,
@@ -76,8 +76,7 @@ impl Link {
     }
 }
 
-/// A message that is kept to be sent once more: when it was sent, its sender, its receiver, and
-/// itself.
+/// A message kept for replay, preceded by its send time, sender and receiver.
 type Kept = (u64, usize, usize, Box<Envelope>);
 
 /// The links between all members. Members are known by number.
@@ -121,7 +120,7 @@ impl Network {
         self.ways.entry((from, to)).or_default()
     }
 
-    /// Loses all messages from one member to another from now on.
+    /// Drops all messages from one member to another from now on.
     pub fn block(&mut self, from: usize, to: usize) {
         self.way(from, to).is_blocked = true;
     }
@@ -276,7 +275,7 @@ impl Network {
             return;
         }
         if self.kept.len() == KEPT_MAX {
-            // A random one goes, so that some very old ones stay.
+            // Evict a random message, so that some very old ones stay.
             let gone = self.rng.below(KEPT_MAX as u64) as usize;
             self.kept.remove(gone);
         }

@@ -139,7 +139,7 @@ impl Observer {
         }
     }
 
-    /// Records entries that a member takes for committed, and compares them with those of other
+    /// Records entries that a member considers committed, and compares them with those of other
     /// members.
     pub fn on_commit(&mut self, id: u64, entries: &[Entry]) {
         if let Some(last) = entries.last()
@@ -206,7 +206,7 @@ impl Observer {
         self.requests.contains(&id)
     }
 
-    /// Counts a transfer of leadership by the reason in the leader's log. Members log nothing else
+    /// Counts a leadership transfer by the reason that the leader logged. Members log nothing else
     /// here.
     pub fn on_transfer(&mut self, line: &str) {
         self.gave_way += u64::from(line.contains("has stalled"));
@@ -255,8 +255,8 @@ impl Observer {
         }
     }
 
-    /// The observer of a cluster created by a failover from this one, with the data at `index` and
-    /// `revision`, and goes on at `new_revision`.
+    /// The observer of a cluster created by a failover from this one. That cluster starts with the
+    /// data at `index` and `revision`, and continues at `new_revision`.
     #[must_use]
     pub fn successor(&self, index: u64, revision: i64, new_revision: i64) -> Self {
         let mut keys = self.keys.clone();
@@ -283,7 +283,7 @@ impl Observer {
         expected.filter_map(|key| Some((key.to_vec(), self.value_at(key, revision)?.1))).eq(found)
     }
 
-    /// Takes over what `other` knows of the entries up to `index`.
+    /// Copies what `other` knows of the entries up to `index`.
     pub fn learn(&mut self, other: &Self, index: u64) {
         for (at, entry) in other.committed.range(..=index) {
             let known = *self.committed.entry(*at).or_insert(*entry);
@@ -517,8 +517,8 @@ impl Observer {
         }
     }
 
-    /// Records the changes that clients can see while a deletion holds their events back. Those of
-    /// the deletion are what reads no longer find, so the events must confirm that later.
+    /// Records the changes that clients can see while a deletion in progress delays their events.
+    /// The deleted keys are inferred from reads, so the events must confirm them later.
     pub fn on_deleting(&mut self, id: u64, applier: &Applier) {
         let Some((revision, later)) = applier.withheld_events() else { return };
         *self.stepped_deletions.entry(revision).or_default() |= !later.is_empty();
@@ -586,7 +586,7 @@ impl Observer {
     }
 }
 
-/// The keys attached to a lease, if it exists. Searches all rows.
+/// The keys attached to a lease, if it exists. Scans all key-value pairs.
 fn keys_of(applier: &Applier, id: i64) -> Vec<Vec<u8>> {
     let lease = applier.backend().get(Bucket::Lease, &id.to_be_bytes());
     if lease.expect("the backend can be read").is_none() {

@@ -43,7 +43,7 @@ pub(crate) struct Options {
     pub(crate) stops: bool,
     pub(crate) shrinks: bool,
     pub(crate) is_quiet: bool,
-    /// The name of the known bug that was put back.
+    /// The name of the known bug that was reintroduced.
     pub(crate) known_bug: Option<String>,
     pub(crate) run: run::Options,
 }

@@ -240,7 +240,7 @@ impl Plan {
         let mut weights: Vec<u64> = (0..KINDS.len())
             .map(|_| if rng.chance(absent) { 0 } else { rng.between(1, 10) })
             .collect();
-        // Faults that find most when they meet are preferred together.
+        // Prefer faults that find the most bugs in combination.
         let theme = *rng.pick(&THEMES);
         for ((fault, _), weight) in KINDS.iter().zip(&mut weights) {
             if theme.contains(fault) {
@@ -341,8 +341,8 @@ impl Plan {
         }
     }
 
-    /// Adds what follows from the seed without a draw. It leaves the runs of the seeds in
-    /// `known-bugs.txt` as they are.
+    /// Adds the settings that derive from the seed without using the generator, so that the runs of
+    /// the seeds in `known-bugs.txt` do not change.
     #[must_use]
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
         self.settings.small_batches_wait = seed > 100 && seed % 4 == 1;

@@ -119,9 +119,10 @@ pub struct Leadership {
 #[derive(Debug)]
 enum DiskInput {
     Persist(Persist),
-    /// With the index from which the segments stay.
+    /// Includes the index from which WAL segments are retained.
     SaveSnapshot(raft::Snapshot, u64),
-    /// With the follower. The server reads on another thread; here a read waits its turn.
+    /// Includes the follower's ID. The server reads on another thread; here the read is queued with
+    /// the other disk inputs.
     ReadLog(u64, wal::Lookup),
 }
 
@@ -299,8 +300,8 @@ impl Process {
         (!is_same).then(|| format!("{id:x} lists {listed:x?}, but votes {voters:x?} {learners:x?}"))
     }
 
-    /// Queues a tick for the consensus stage, unless that needs none. It also stands for the timer
-    /// of the leases.
+    /// Queues a tick for the consensus stage, unless that needs none. It also serves as the lease
+    /// timer.
     pub fn tick(&mut self, now: Duration) {
         let are_leases_due = self.replica.leases_due().is_some_and(|due| due <= now);
         if self.replica.needs_ticks() || are_leases_due || !self.events.is_empty() {
@@ -327,7 +328,7 @@ impl Process {
                 WatchInput::Restored(reader) => self.hub.handle_restore(reader),
             }
         }
-        // The server only logs the error. The watcher that has met the corruption gets a response.
+        // The server only logs the error. The watcher that hit the corruption gets a response.
         let _ = self.hub.sync(now, &mut responses);
         out.extend(responses.into_iter().map(Output::WatchResponse));
     }

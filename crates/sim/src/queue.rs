@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 /// Pending events. Those due at the same time come out in FIFO order.
 ///
-/// The heap holds small keys, and the things themselves, which are much larger, are never moved.
+/// The heap holds small keys, and the events themselves, which are much larger, are never moved.
 #[derive(Debug)]
 pub struct Queue<T> {
     /// The time, a serial number, and the position in `things`.
@@ -22,7 +22,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Adds something that will happen at a time.
+    /// Schedules an event.
     pub fn add(&mut self, at: u64, thing: T) {
         self.added += 1;
         let place = self.free.pop().unwrap_or(self.things.len());
@@ -33,7 +33,7 @@ impl<T> Queue<T> {
         self.order.push(Reverse((at, self.added, place)));
     }
 
-    /// Takes the next thing and its time, if it happens no later than `end`.
+    /// Pops the next event and its time, if it is due no later than `end`.
     pub fn next_until(&mut self, end: u64) -> Option<(u64, T)> {
         let Reverse((at, _, place)) = *self.order.peek().filter(|Reverse((at, ..))| *at <= end)?;
         self.order.pop();

@@ -18,7 +18,7 @@ const EXTRA_ATTEMPTS_MAX: usize = 1024;
 /// One node in this many renews only one lease for each request when it leads, as etcd does.
 const SINGLE_EVERY: usize = 3;
 
-/// A member's part in the relaying of keep-alives.
+/// A member's state for forwarding keep-alives.
 #[derive(Debug, Default)]
 pub struct Relaying {
     relay: Option<Relay>,
@@ -46,12 +46,12 @@ pub struct Origin {
     attempt: u64,
 }
 
-/// What a process learns about keep-alives.
+/// An input to a process's lease relay.
 #[derive(Debug)]
 pub enum Step {
     /// The timer of its relay is due.
     Wake,
-    /// It is asked about these leases.
+    /// A peer forwards these lease requests.
     Request(Origin, Vec<Request>),
     /// The leader responds: attempt, position, response.
     Answer(u64, usize, LeaseAnswer),

@@ -39,7 +39,7 @@ pub struct Report {
     pub violations: Vec<String>,
     /// A checksum over everything that happened.
     pub trace: u64,
-    /// How many things happened.
+    /// The number of simulation steps.
     pub steps: u64,
     /// Simulated nanoseconds.
     pub time: u64,
@@ -59,9 +59,9 @@ pub struct Report {
     pub counts: BTreeMap<&'static str, u64>,
     /// The numbers of the faults that struck.
     pub faults_injected: Vec<u64>,
-    /// The numbers of the turns at which clients called.
+    /// The numbers of the turns at which clients sent a request.
     pub requests_sent: Vec<u64>,
-    /// What happened, in words, if that was requested.
+    /// The readable trace, if it was requested.
     pub log_lines: Vec<String>,
 }
 
@@ -248,7 +248,7 @@ impl World {
         self.step_until(self.now + PROGRESS_WITHIN, "serve all clients", |world| {
             world.has_served_since(healed)
         });
-        // Among other faults a leader seldom lasts long enough to find itself slow.
+        // With other faults active, a leader seldom lasts long enough to detect that it is slow.
         if let Some(leader) = self.leader()
             && self.plan.work_for > STARVED_FOR
         {
@@ -293,7 +293,7 @@ impl World {
         }
     }
 
-    /// Whether all members run, and each voter has taken a put that began after this time.
+    /// Whether all members run, and each voter has served a put that began after this time.
     pub(crate) fn has_served_since(&self, time: u64) -> bool {
         let members = self.members();
         !members.is_empty()
@@ -437,7 +437,7 @@ impl World {
     }
 
     /// Whether all members have applied everything and have no writes left, watchers have received
-    /// it, and no lease has outlived its time.
+    /// it, and no lease has outlived its TTL.
     pub(crate) fn is_quiet(&self) -> bool {
         let committed = self.observer.committed_index();
         let revision = self.observer.revision();
@@ -460,7 +460,7 @@ impl World {
         ids.filter(|id| !self.observer.revoked.contains_key(id))
     }
 
-    /// Checks that no lease has expired before its time.
+    /// Checks that no lease has expired early.
     fn check_leases(&mut self) {
         let drift = if self.plan.has(Fault::Drift) { CLOCK_DRIFT } else { 0 };
         let slack = 1_000_000 - 2 * self.plan.drift.max(drift);

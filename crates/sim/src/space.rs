@@ -1,10 +1,10 @@
-//! Auto-free and prefix quotas: databases fill up and free themselves, and tenants meet their
-//! quotas, among the other faults.
+//! Auto-free and prefix quotas: databases fill up and reclaim space, and tenants reach their
+//! quotas, while other faults are injected.
 //!
 //! The operator changes settings on some members and not on others, sets quotas below what is
 //! stored, fills disks, and clears alarms too early. When the faults end, the operator corrects the
-//! settings and deletes the tenants' keys, and the alarms must end by themselves. Each fourth seed
-//! with auto-free also runs a scenario on small volumes, with the setting and without it
+//! settings and deletes the tenants' keys, and the alarms must clear automatically. Every fourth
+//! seed with auto-free also runs a scenario on small volumes, with the setting and without it
 //! (`twins.rs`).
 
 mod reports;
@@ -25,7 +25,7 @@ use crate::plan::{MS, Plan, SECOND};
 use crate::rng::Rng;
 use crate::world::{Action, World};
 
-/// What must happen in a run over many seeds.
+/// The events that must occur at least once across many seeds.
 pub const EVENTS: [&str; 20] = [
     "alarm raised",
     "alarm ended by itself",
@@ -55,10 +55,10 @@ const STEP: u64 = 100 * MS;
 /// The shortest retention that the operator sets.
 const RETENTION: u64 = SECOND;
 pub(crate) const QUOTA: u64 = 192 << 10;
-/// A failed defragmentation is repeated after a minute.
+/// A failed defragmentation is retried after a minute.
 pub(crate) const FREED_WITHIN: u64 = 120 * SECOND;
 
-/// Whether a seed runs one of the twins' scenarios.
+/// Whether a seed runs one of the scenarios in `twins.rs`.
 pub(crate) fn has_twin(seed: u64) -> bool {
     seed.is_multiple_of(4)
 }
@@ -152,8 +152,8 @@ impl World {
         self.after(STEP, Action::Space);
     }
 
-    /// Gives a node its settings and the state of its disk. A member of etcd takes none, and has a
-    /// large quota.
+    /// Gives a node its settings and the state of its disk. An etcd member ignores the settings,
+    /// and has a large quota.
     pub(crate) fn set_space(&mut self, node: usize, settings: Settings, looks_full: bool) {
         let place = &mut self.nodes[node];
         if place.runs_etcd {
@@ -174,8 +174,8 @@ impl World {
         leader.is_some_and(|leader| !leader.space_alarms().is_empty())
     }
 
-    /// Checks that the members serve and end their alarms by themselves after the faults, and that
-    /// they have counted the tenants' keys.
+    /// Checks that the members serve and clear their alarms by themselves after the faults, and
+    /// that they have counted the tenants' keys.
     pub(crate) fn await_space(&mut self, healed: u64) {
         if self.space.is_none() {
             return;
@@ -248,7 +248,7 @@ impl Space {
         }
     }
 
-    /// Checks that each revision of the last retention can still be read.
+    /// Checks that each revision within the retention period can still be read.
     fn check_history(&mut self, world: &mut World) {
         if !world.plan.has_exact_retention() {
             return;

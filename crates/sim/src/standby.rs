@@ -27,7 +27,7 @@ use crate::plan::{MS, Plan, SECOND};
 use crate::rng::Rng;
 use crate::world::World;
 
-/// What must happen in a run over many seeds.
+/// The events that must occur at least once across many seeds.
 pub const EVENTS: [&str; 27] = [
     "completed move",
     "interrupted move",
@@ -79,8 +79,8 @@ impl Plan {
         self.large_values = 0;
         self.window = 8 << 10;
         self.lag = self.lag.min(10);
-        // A leader and a learner whose log has gone back exchange appends and rejections as fast as
-        // the network allows.
+        // A leader and a learner whose Raft log was rolled back exchange appends and rejections as
+        // fast as the network allows.
         self.net.delay = (2 * MS, self.net.delay.1.clamp(2 * MS, 20 * MS));
         self.net.stream_byte = self.net.stream_byte.min(1_000);
         if !self.has_tenants() {
@@ -115,9 +115,9 @@ pub(crate) struct Host {
     pub(crate) loss: Option<Loss>,
     /// The plan that its last start has found in the data directory.
     takeover: Option<takeover::Plan>,
-    /// Its response to the last plan, if it has refused that.
+    /// Why it rejected the last plan, if it did.
     refusal: Option<Refusal>,
-    /// The part that ends with the process.
+    /// The state that is lost when the process exits.
     pub(crate) role: Option<Role>,
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct Host {
 pub(crate) enum Loss {
     /// Its disk was wiped.
     Emptied,
-    /// It has got an earlier data directory.
+    /// Its data directory was rolled back.
     Earlier,
     /// It may have skipped the addition of learners.
     Members,
@@ -142,8 +142,8 @@ pub(crate) struct TwoSites {
     told: Option<AnnouncedEndpoints>,
     /// The plans whose source has started in the new cluster.
     bootstrapped: Vec<takeover::Plan>,
-    /// The nodes that have followed a plan or were its source, each after the ID of the new
-    /// cluster.
+    /// The nodes that have followed a plan or were its source, as pairs of the new cluster ID and
+    /// the node.
     moved: BTreeSet<(u64, usize)>,
     /// By cluster and node, the IDs of the voters that a command has removed for good.
     barred: BTreeMap<(u64, usize), u64>,

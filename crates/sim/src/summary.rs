@@ -50,7 +50,7 @@ impl Summary {
         }
     }
 
-    /// Counts each limit that was met too often as a failure.
+    /// Counts each known limitation that was hit too often as a failure.
     pub(crate) fn expect_ceilings(&mut self) {
         for (name, most) in coverage::too_frequent(&self.counts, self.passed + self.failed) {
             println!("more than {most} times: {name}");

@@ -42,7 +42,7 @@ impl Trace {
         self.hash
     }
 
-    /// How many things happened.
+    /// The number of simulation steps.
     #[must_use]
     pub fn steps(&self) -> u64 {
         self.steps

@@ -19,8 +19,8 @@ const CALLERS: [&str; 10] =
 const USERS: [&str; 3] = ["ann", "ben", "cleo"];
 const ROLES: [&str; 3] = ["some", "more", "all"];
 
-/// Begins and ends of permissions, and of the ranges that are checked: the clients' keys, and keys
-/// between and after them.
+/// The start and end keys of permissions, and of the ranges that are checked: the clients' keys,
+/// and keys between and after them.
 const KEYS: [&str; 7] = ["k", "k000", "k001", "k002", "k010", "l", "l0"];
 const ENDS: [&str; 8] = ["", "", "\0", "l", "m", "k001", "k002", "k010"];
 
@@ -143,8 +143,8 @@ pub fn request(change: &Change) -> OpRef<'_> {
 }
 
 impl World {
-    /// Whether a caller may read a range at a member. The member's response must agree with the log
-    /// up to the entry that it has applied last.
+    /// Whether a caller may read a range at a member. The member's response must agree with the
+    /// Raft log up to the entry that it has applied last.
     pub fn may_read(&mut self, node: usize, caller: &str, key: &[u8], range_end: &[u8]) -> bool {
         let Some(process) = &self.nodes[node].process else { return false };
         let Some(users) = self.observer.users_at(process.applier.applied_index()) else {

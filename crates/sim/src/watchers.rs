@@ -89,11 +89,11 @@ pub struct Watchers {
     pub events: u64,
     /// Progress notifications received.
     pub progress: u64,
-    /// How often a watcher went on with a new stream.
+    /// How often a watcher resumed on a new stream.
     pub resumed: u64,
     /// How often a watcher began at an old revision.
     pub from_the_past: u64,
-    /// How often a watcher began at a revision that was yet to come.
+    /// How often a watcher began at a future revision.
     pub of_the_future: u64,
     rng: Rng,
 }
@@ -452,8 +452,8 @@ impl World {
         self.watchers.list[number].heard = Some(revision);
     }
 
-    /// Checks that the previous rows in events are what the keys held. They may be missing after a
-    /// compaction.
+    /// Checks that the previous key-value pairs in events are what the keys held. They may be
+    /// missing after a compaction.
     fn expect_previous(&mut self, number: usize, events: &[Event]) {
         if !self.watchers.list[number].prev_kv {
             return;

@@ -49,7 +49,7 @@ pub enum Action {
     Front(usize, u64),
     /// The timer of a member's RPC layer is due: node, incarnation.
     DoorTick(usize, u64),
-    /// A member learns something about keep-alives: node, incarnation, step.
+    /// A member's lease relay gets an input: node, incarnation, step.
     Relay(usize, u64, Box<relay::Step>),
     /// A member finds that connections to another one are refused: node, incarnation, the other's
     /// ID.
@@ -66,7 +66,7 @@ pub enum Action {
     EndFault(FaultEnd),
     /// A member starts.
     Boot(usize),
-    /// The process of a removed member ends: node, incarnation.
+    /// The process of a removed member exits: node, incarnation.
     Leave(usize, u64),
     /// An operator replaces a member whose disk is corrupted.
     Replace(usize),
@@ -82,7 +82,7 @@ pub enum Action {
     Cut(usize),
     /// The self-healing of a member takes its turn: node, incarnation.
     Heal(usize, u64),
-    /// An act of the schedule is due: its number, and how often it may still be repeated.
+    /// A scheduled action is due: its number, and the remaining retries.
     Scheduled(usize, u64),
     /// A member of a run with standbys checks for a failover, and measures its lag: node,
     /// incarnation.
@@ -131,7 +131,7 @@ pub struct World {
     pub operator: Operator,
     /// What the operator has done and been told, in runs with standbys.
     pub(crate) two_sites: TwoSites,
-    /// The open requests of the client in the twins on small volumes.
+    /// The in-flight requests of the client in the small-volume scenarios.
     pub(crate) calls: PendingRequests,
     /// The tenants and their operator, while they are at work.
     pub(crate) space: Option<Space>,
@@ -153,7 +153,7 @@ pub struct World {
     pub has_rest: bool,
     /// Whether the idle period is in progress.
     pub is_resting: bool,
-    /// Whether there still are faults.
+    /// Whether faults are still being injected.
     pub is_hostile: bool,
     /// The plan's latencies, once the high-latency phase has begun.
     pub distance: Option<Distance>,

@@ -88,7 +88,8 @@ impl Certificate {
         &self.common_name
     }
 
-    /// What messages call it: its common name, or else its organization, or else its serial number.
+    /// The name used in error messages: the common name, or else the organization, or else the
+    /// serial number.
     #[must_use]
     pub fn name(&self) -> String {
         match &self.organization {
@@ -146,7 +147,7 @@ impl Certificate {
         if let SignedWith::Insecure(name) = self.signed_with { Some(name) } else { None }
     }
 
-    /// Whether its issuer has the same name as itself.
+    /// Whether its issuer and subject are the same.
     #[must_use]
     pub fn is_self_issued(&self) -> bool {
         self.issuer == self.subject
@@ -182,7 +183,7 @@ impl Certificate {
     }
 }
 
-/// What is used of a subject.
+/// The subject attributes that are used.
 #[derive(Default)]
 struct Name {
     common_name: String,

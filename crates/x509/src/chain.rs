@@ -28,9 +28,9 @@ pub enum Role<'a> {
 }
 
 impl Roots {
-    /// Verifies what the remote peer has sent in a handshake: its own certificate, and others in
-    /// any order. `now` is in seconds since the Unix epoch. Returns the certificate, and the time
-    /// in which its whole path is valid.
+    /// Verifies the chain that the remote peer presented in a handshake: the leaf, followed by
+    /// intermediates in any order. `now` is in seconds since the Unix epoch. Returns the
+    /// certificate, and the period in which its whole path is valid.
     ///
     /// # Errors
     /// If there is no valid path to a trusted certificate.
@@ -250,7 +250,8 @@ struct Refusals {
 }
 
 impl Refusals {
-    /// The error of a search that has failed. A rejected path says more than a dead end or a limit.
+    /// The error of a search that has failed. A rejected path is more informative than a dead end
+    /// or a limit.
     fn explain(&self, miss: Miss) -> Error {
         let Self { names, usages, policies } = self;
         let usage_text = format!("{usages} candidate chains with incompatible key usage, ");

@@ -11,7 +11,7 @@ pub enum Error {
     /// No trusted certificate has signed it.
     #[error("x509: certificate signed by unknown authority")]
     UnknownAuthority,
-    /// The first certificate with the name of its issuer has not signed it, or cannot have.
+    /// The first candidate issuer did not sign it, or is not allowed to.
     #[error(
         "x509: certificate signed by unknown authority (possibly because of {cause} while trying to \
          verify candidate authority certificate {issuer})",

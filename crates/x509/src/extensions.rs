@@ -18,7 +18,7 @@ const KEY_USAGES: usize = 9;
 /// The bit of the key usage that allows signing certificates.
 const KEY_CERT_SIGN: usize = 5;
 
-/// What the extensions of a certificate say. The default is a certificate without any.
+/// The parsed extensions of a certificate. The default has none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Extensions {
     pub(crate) is_authority: bool,

@@ -12,7 +12,7 @@ impl Certificate {
     /// without brackets.
     ///
     /// # Errors
-    /// Go's message, which says for what it is valid.
+    /// Go's error, which lists the names that the certificate is valid for.
     pub fn verify_host(&self, host: &str) -> Result<(), Error> {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if let Ok(address) = bare.parse::<IpAddr>() {

@@ -152,7 +152,7 @@ fn parse_rsa(parameters: Option<Value<'_>>, bytes: &[u8]) -> Result<Kind, Error>
 }
 
 fn parse_ecdsa(parameters: Option<Value<'_>>, point: Vec<u8>) -> Result<Kind, Error> {
-    /// The first byte of a point with both coordinates.
+    /// The prefix byte of an uncompressed point.
     const UNCOMPRESSED: u8 = 4;
     let name = parameters.and_then(|parameters| parameters.0.decode_as::<Oid<'_>>().ok());
     let name = name.ok_or_else(|| Error::malformed("invalid ECDSA parameters"))?;

@@ -16,7 +16,7 @@ pub(crate) use uri::Uri;
 /// The names of the kinds that Go reads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names {
-    /// The extension as it stands, which tells certificates with the same subject and key apart.
+    /// The raw extension, which distinguishes certificates with the same subject and key.
     pub(crate) encoded: Vec<u8>,
     pub(crate) dns: Vec<String>,
     pub(crate) addresses: Vec<IpAddr>,
@@ -83,7 +83,7 @@ pub(crate) fn address(bytes: &[u8]) -> Result<IpAddr, Error> {
         .map_err(|_| Error::Malformed(format!("cannot parse IP address of length {}", bytes.len())))
 }
 
-/// Whether a name is empty, or has labels of visible characters with one dot between each two.
+/// Whether a name is empty, or consists of labels of visible characters separated by single dots.
 pub(crate) fn is_domain(name: &str) -> bool {
     let is_label = |label: &str| !label.is_empty() && label.bytes().all(|it| it.is_ascii_graphic());
     name.is_empty() || name.split('.').all(is_label)

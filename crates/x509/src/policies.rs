@@ -1,8 +1,8 @@
 //! Certificate policies, by RFC 5280, section 6.1.
 //!
-//! etcd asks for no particular policy. So policies matter only where a CA requires that a path has
-//! one, and of the standard's tree of policies only the lowest level is needed: the path has a
-//! policy if that level is not empty.
+//! etcd requires no particular policy, so policies matter only if a CA requires an explicit one.
+//! Only the deepest level of the RFC's valid policy tree is needed: the path has a policy if that
+//! level is not empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,11 @@ use crate::{Certificate, Error};
 /// The object identifier 2.5.29.32.0, which stands for every policy.
 const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
-/// What a certificate says about policies.
+/// The policy extensions of a certificate.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Policies {
     own: BTreeSet<Vec<u8>>,
-    /// For policies of the issuer, those that stand for them below this certificate.
+    /// The policy mappings, from issuer domain policies to subject domain policies.
     mappings: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     /// After how many further certificates a policy is required.
     require_explicit: Option<u64>,
@@ -64,8 +64,8 @@ fn count(number: i64) -> Option<u64> {
     u64::try_from(number).ok()
 }
 
-/// Whether a path, which begins with the leaf, has a policy or needs none. What the root says does
-/// not count.
+/// Whether a path, which begins with the leaf, has a policy or needs none. The root's policy
+/// extensions are ignored.
 pub(crate) fn are_met(path: &[&Certificate]) -> bool {
     let [leaf, intermediates @ .., _root] = path else { return true };
     // How many more certificates may follow until each restriction applies.
@@ -115,7 +115,7 @@ fn narrow<'a>(
     (!policies.own.is_empty()).then_some(valid)
 }
 
-/// Replaces the valid policies that a certificate maps with those that stand for them.
+/// Applies a certificate's policy mappings to the valid policies.
 fn map<'a>(valid: &mut BTreeSet<&'a [u8]>, policies: &'a Policies) {
     let has_any = valid.contains(ANY);
     let mut new: Vec<&[u8]> = Vec::new();

@@ -11,8 +11,8 @@ pub struct Roots {
     all: Vec<Certificate>,
     /// Indexes into `all`.
     by_subject: BTreeMap<Vec<u8>, Vec<usize>>,
-    /// The bytes of each. Many may have one subject, so `by_subject` is too slow to find a certain
-    /// one.
+    /// The DER encoding of each certificate. Many may share a subject, so `by_subject` is too slow
+    /// for exact lookups.
     encoded: BTreeSet<Vec<u8>>,
 }
 

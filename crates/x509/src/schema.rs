@@ -372,7 +372,7 @@ impl<'a> Choice<'a> for Time<'a> {
     }
 }
 
-/// A value together with its bytes, for what is signed or compared as it stands.
+/// A value with its raw encoding, for data that is signed or compared byte for byte.
 pub(crate) struct Encoded<'a, T> {
     pub(crate) bytes: &'a [u8],
     pub(crate) value: T,

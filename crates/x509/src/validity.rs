@@ -25,7 +25,7 @@ impl Validity {
         Ok(Self { not_before: time(validity.not_before)?, not_after: time(validity.not_after)? })
     }
 
-    /// Whether this second is part of it.
+    /// Whether `now` is within the period.
     #[must_use]
     pub fn contains(self, now: i64) -> bool {
         (self.not_before..=self.not_after).contains(&now)
@@ -40,7 +40,7 @@ impl Validity {
         }
     }
 
-    /// Checks that this second is part of it.
+    /// Checks that `now` is within the period.
     ///
     /// # Errors
     /// Go's error, if it is not.
@@ -48,7 +48,7 @@ impl Validity {
         if self.contains(now) { Ok(()) } else { Err(Error::Expired { now, validity: self }) }
     }
 
-    /// Says why `now` is not part of it, as Go reports it.
+    /// Describes why `now` is outside the period, as Go reports it.
     pub(crate) fn describe_miss(self, now: i64) -> String {
         let (relation, limit) = if now < self.not_before {
             ("before", self.not_before)

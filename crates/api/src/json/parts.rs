@@ -14,7 +14,7 @@ use crate::wire::{DecodeError, Reader};
 #[derive(Debug)]
 pub struct Parts {
     message: &'static Message,
-    /// The bytes that are not converted yet. A field may span pieces.
+    /// The bytes that are not converted yet. A field may span chunks.
     pieces: VecDeque<Bytes>,
     part_bytes: usize,
     progress: Progress,

@@ -1,4 +1,4 @@
-//! Compares the texts with lines of etcd's log.
+//! Compares the output with lines that etcd logs.
 
 use prost::Message as _;
 

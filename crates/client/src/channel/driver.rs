@@ -92,7 +92,8 @@ async fn perform_handshake(
         match received.first_chunk::<FRAME_TYPE_END>() {
             None if received.len() < FRAME_TYPE_END => {}
             Some([_, _, _, SETTINGS]) | None => {}
-            // This may be temporary: a proxy may respond so until its server is available.
+            // This may be transient: a proxy may respond with HTTP/1 until its upstream is
+            // available.
             Some(b"HTTP") => {
                 return Err(ConnectFailure::temporary(
                     NotGrpc,
@@ -268,7 +269,7 @@ impl Driver {
             let Poll::Ready(result) =
                 Pin::new(&mut self.socket).poll_write(context, &self.unwritten)
             else {
-                // Calls and handles can wake the task even while the socket takes no data.
+                // RPCs and handles can wake the task even while the socket is not writable.
                 let mut state = self.shared.state();
                 if state.is_abandoned {
                     return Poll::Ready(ABANDONED.to_owned());
@@ -284,7 +285,7 @@ impl Driver {
         }
     }
 
-    /// Takes over queued output to be written. Pending if the queue is empty, or if other tasks can
+    /// Takes the queued output to be written. Pending if the queue is empty, or if other tasks can
     /// add to it first.
     fn take_output(&mut self, context: &mut Context<'_>) -> Poll<Result<(), String>> {
         let mut state = self.shared.state();
@@ -310,7 +311,7 @@ impl Driver {
         Poll::Ready(Ok(()))
     }
 
-    /// Ends the connection: all calls fail with this reason, and no new ones can begin.
+    /// Closes the connection: all in-flight RPCs fail with this reason, and no new ones can start.
     fn end(&mut self, reason: &str) {
         let mut state = self.shared.state();
         if state.end_reason.is_none() {
@@ -332,7 +333,7 @@ impl Drop for Driver {
     }
 }
 
-/// Passes received data to the calls, and wakes those that wait for it.
+/// Passes received data to the RPCs, and wakes those that wait for it.
 fn receive(shared: &Shared, now_ms: u64, mut input: &[u8]) -> Result<(), String> {
     let mut state = shared.state();
     let result = loop {

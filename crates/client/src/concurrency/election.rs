@@ -186,8 +186,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Follows the election of this name, for an application that is no candidate and so needs no
-    /// session.
+    /// Follows the election of this name, for an application that is not a candidate and so needs
+    /// no session.
     #[must_use]
     pub fn new(client: &Client, prefix: &str) -> Self {
         Self::with_prefix(client, format!("{prefix}/"))

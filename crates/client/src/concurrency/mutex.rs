@@ -94,7 +94,7 @@ impl Mutex {
     async fn enter(&mut self, attempt: &Attempt) -> Result<Entered> {
         let entered = attempt.enter("", &self.prefix).await?;
         if self.revision != entered.created {
-            // The key is another one, so this value has lost the lock that it held.
+            // The key has been recreated, so this value has lost the lock that it held.
             self.revision = 0;
         }
         Ok(entered)

@@ -202,8 +202,8 @@ impl Drop for TakenItem {
     }
 }
 
-/// The items that dropped calls have taken, for calls that wait until those have ended. Behind a
-/// lock, since any task may make calls; it is held only briefly.
+/// Items that cancelled calls have dequeued, kept for the calls that wait behind them. Any task may
+/// dequeue, so they are behind a lock, which is held only briefly.
 #[derive(Debug, Default)]
 struct ReturnedItems(Mutex<ReturnedState>);
 

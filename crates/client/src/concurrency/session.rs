@@ -97,7 +97,7 @@ impl SessionBuilder {
         });
         let keeper = Arc::new(Keeper { task: task.abort_handle(), done, deadline, confirmed });
         let keys = self.client.session_keys().of_lease(lease);
-        // A cluster with a long election timeout grants more than a short TTL that was requested.
+        // A cluster with a long election timeout may grant a longer TTL than was requested.
         let ttl = ttl.unwrap_or(Duration::from_secs(u64::try_from(self.ttl_s).unwrap_or(1)));
         Ok(Session { client: self.client, lease, ttl, keeper, keys })
     }
@@ -113,17 +113,16 @@ impl IntoFuture for SessionBuilder {
 }
 
 impl Client {
-    /// Begins a session.
+    /// Creates a session.
     ///
-    /// If the future is dropped, there may be a lease that no application knows; it expires by
-    /// itself.
+    /// If the future is dropped, an orphaned lease may remain until its TTL expires.
     pub fn session(&self) -> SessionBuilder {
         SessionBuilder { client: self.clone(), ttl_s: DEFAULT_TTL_S, lease: None }
     }
 }
 
 impl Session {
-    /// The client with which the session was begun.
+    /// The client that created the session.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client

@@ -18,7 +18,7 @@ use crate::channel::ResponseStream;
 use crate::error::Error;
 use crate::on_demand_task::OnDemandTask;
 
-/// How long a lease is at least assumed to live until its TTL is known (as in clientv3).
+/// The minimum TTL that is assumed until the real one is known (as in clientv3).
 ///
 /// DIFF(etcd): clientv3 assumes this for leases that it has just granted, too, and ends their
 /// sessions when no member responds for that long.
@@ -194,7 +194,7 @@ impl Leases {
         lease.next_keep_alive = (last_requested + ttl / 3).min(now + left / 3);
         for listener in &lease.listeners {
             listener.deadline.set(lease.deadline);
-            // A listener that has too many unread keep-alives does not get this one.
+            // A listener with too many unread responses does not get this one.
             let _ = listener.responses.try_send(response);
         }
     }
@@ -206,9 +206,9 @@ impl Leases {
         }
     }
 
-    /// Handles an error that a lease can't be renewed, because the user may not write one of its
-    /// keys. The server then ends the whole stream, but the error concerns only the first request
-    /// that it has not answered. Without this lease, the others can be renewed.
+    /// Handles a keep-alive that is denied because the user may not write one of the lease's keys.
+    /// The server then closes the whole stream, but the error applies only to the oldest request in
+    /// flight. Without this lease, the others can be kept alive.
     fn handle_permission_denied(&mut self, error: &Error) {
         let unanswered =
             self.0.iter().filter_map(|(&id, lease)| Some((*lease.unanswered.front()?, id)));

@@ -17,7 +17,7 @@ use crate::op::{GetResponse, is_within};
 /// clientv3).
 const REVOKE_WAIT: Duration = Duration::from_secs(2);
 
-/// The wait before a call about leases is retried.
+/// The backoff before a lease request is retried.
 pub(super) const RETRY_WAIT: Duration = Duration::from_millis(100);
 
 /// The cached keys. Behind a lock, since any task may read and write them; it is held only briefly.
@@ -103,8 +103,8 @@ impl Cache {
         }
     }
 
-    /// Whether a lease may be taken on a key. It may not shortly after another client wanted to
-    /// write it.
+    /// Whether a lease may be acquired on a key. That is not allowed shortly after another client
+    /// has tried to write it.
     pub(super) fn may_acquire(&self, key: &Bytes) -> bool {
         let mut state = self.state();
         let now = Instant::now();

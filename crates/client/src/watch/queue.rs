@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use super::WatchResponse;
 use crate::error::{Error, Result};
 
-/// How many bytes may always wait in a queue.
+/// The number of bytes that a queue may always buffer.
 ///
 /// DIFF(etcd): clientv3 queues all responses, without any limit.
 const QUEUE_BYTES_MAX: usize = 8 << 20;

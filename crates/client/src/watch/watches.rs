@@ -15,7 +15,7 @@ use super::{Command, WatchResponse};
 use crate::error::{Error, Result};
 
 /// The watch ID in responses that concern no single watcher: the watcher could not be created, or
-/// all watchers are meant.
+/// the response is a broadcast.
 const NO_ID: i64 = -1;
 
 /// The watch ID in a request that lets the server choose.
@@ -272,7 +272,7 @@ impl Watches {
         };
         self.by_id.insert(id, entry.queue.key());
         entry.id = Some(id);
-        // kine names no revision here. To resume after revision 0 would replay the whole history.
+        // kine returns no revision here. Resuming after revision 0 would replay the whole history.
         if entry.request.start_revision == 0 && header.revision > 0 {
             // DIFF(etcd): a watch of new events begins after this revision, even if the stream
             // breaks before there were any.

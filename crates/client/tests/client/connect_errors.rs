@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use crate::listener::Listener;
 use crate::support::{SHORT, Wire, alone, eventually, quick, run};
 
-/// Reads until a call has failed because an attempt to connect has. Returns that failure and the
-/// call's text.
+/// Reads until a request fails because of a connection error. Returns that error and the request's
+/// error message.
 async fn failure(config: Config) -> (ConnectError, String) {
     let config = quick(config).first_connection_timeout(Duration::from_millis(20));
     let client = Client::connect(config).await.expect("a client");

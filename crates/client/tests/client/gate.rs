@@ -41,9 +41,9 @@ pub(crate) struct State {
     pub(crate) password: &'static str,
     /// The error for calls with an old token.
     pub(crate) refusal: Error,
-    /// The number of attempts to log in.
+    /// The number of authentication attempts.
     pub(crate) logins: usize,
-    /// The number of refused calls.
+    /// The number of rejected RPCs.
     pub(crate) refused: usize,
     /// The number of the token that is valid.
     token: usize,

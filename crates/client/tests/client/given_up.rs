@@ -296,7 +296,7 @@ fn a_server_that_does_not_read_keeps_no_connection() {
         // SETTINGS with an initial window of 1 GiB, and the same for the connection.
         socket.write_all(&[0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0x40, 0, 0, 0]).await.expect("sent");
         socket.write_all(&[0, 0, 4, 8, 0, 0, 0, 0, 0, 0x40, 0, 0, 0]).await.expect("sent");
-        // The requests are more than the kernel takes, so at some point it takes no more.
+        // The requests exceed the socket buffers, so writes eventually block.
         let mut taken = 0;
         loop {
             for _ in 0..1000 {

@@ -1,4 +1,4 @@
-//! Watchers, keep-alives, observers and reads in parts, used through the trait `Stream`.
+//! Watchers, keep-alives, observers and chunked reads, used through the trait `Stream`.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -106,7 +106,7 @@ fn a_stream_that_is_not_polled_does_not_block_logins() {
         root.user_grant_role("root", "root").await.expect("a role");
         root.auth_enable().await.expect("enable");
         // The client has no token yet. Each observer is left at a later point of the first read and
-        // its login.
+        // its authentication.
         let mut observers = Vec::new();
         for _ in 0..20 {
             observers.push(Observer::new(&client, "job"));

@@ -65,8 +65,8 @@ pub(crate) async fn skip(time: Duration) {
     tokio::time::resume();
 }
 
-/// Repeats a read that times out until an attempt to connect has ended in time, so that the error
-/// has a reason.
+/// Retries a read that times out until a connection attempt fails within the timeout, so that the
+/// error has a reason.
 pub(crate) async fn timeout_with_reason(client: &Client) -> client::Error {
     eventually(async || {
         let error = client.with_timeout(SHORT).get("k").await.expect_err("no server");

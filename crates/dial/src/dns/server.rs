@@ -109,7 +109,7 @@ impl Server {
         if !self.lookup.settings.is_tcp_only {
             let mut answer = self.in_time(self.over_udp(request.clone())).await?;
             // DIFF(etcd): Go gives up on a server that does not understand EDNS. The C libraries
-            // find its names.
+            // can resolve names through it.
             if answer.response_code == ResponseCode::FormErr {
                 request.edns = None;
                 answer = self.in_time(self.over_udp(request.clone())).await?;

@@ -20,7 +20,7 @@ pub(super) fn trim(datagram: &[u8]) -> Option<Vec<u8>> {
             message.add_answer(Record::read(&mut decoder.clone(start)).ok()?);
         }
     }
-    // With any further record, a response without addresses is no lame referral.
+    // A response without addresses is not a lame referral if it has any other record.
     if message.answers.is_empty() && (counts.answers > 0 || counts.additionals > 0) {
         message.edns = Some(Edns::new());
     }

@@ -1,4 +1,4 @@
-//! Lookups on a machine that the tests make up: its files, its name servers and its C library.
+//! Tests lookups against mock configuration files, name servers and a mock C library.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ enum Manner {
     TruncatesWithoutTcp,
     IgnoresUdp,
     RejectsEdns,
-    /// Sends datagrams that are not the response before the response.
+    /// Sends stray datagrams before the response.
     Noisy,
     /// Answers with an alias, which it lists after the records.
     Aliases,

@@ -99,8 +99,8 @@ pub fn is_linearizable(calls: &[Call]) -> Result<bool, TooHard> {
     Search { calls: &calls, visited: BTreeSet::new(), steps: 0 }.run()
 }
 
-/// The shortest part of a history, from its start, that is not linearizable: the operations that
-/// had ended by then, and those that were still open.
+/// The shortest prefix of a history that is not linearizable: the operations that had ended by
+/// then, and those that were still in flight.
 #[must_use]
 pub fn shortest(calls: &[Call]) -> Vec<Call> {
     let mut ends: Vec<u64> = calls.iter().map(|call| call.end).collect();
@@ -244,7 +244,7 @@ mod tests {
 
     /// Parses one operation per line, as `begin end what`: `w3` wrote 3, `r3` read 3, `c3>4`
     /// swapped 3 for 4, `c3!5` found 5 instead of 3, `c3?4` is a swap of unknown outcome, `d3`
-    /// found something else than 3. The value `-` means that the key does not exist, the end `-`
+    /// found a value other than 3. The value `-` means that the key does not exist, the end `-`
     /// that there is no response.
     fn history(text: &str) -> Vec<Call> {
         let value = |text: &str| text.parse().ok();
@@ -294,7 +294,7 @@ mod tests {
             "0 1 w1\n2 3 w-\n4 5 r-\n6 7 c->3\n8 9 r3",
             "0 1 w1\n2 9 w2\n3 4 r1\n5 6 r2\n7 8 r2",
             "0 1 w1\n2 5 w2\n3 4 d1\n6 7 d1",
-            // Only the response "something else than 1" shows that the write took effect.
+            // Only the response "a value other than 1" shows that the write took effect.
             "0 1 w1\n2 - w2\n3 4 d1",
             // Only a swap without a response shows that the write took effect.
             "0 1 w1\n2 - w2\n3 - c2?3\n5 6 r3",

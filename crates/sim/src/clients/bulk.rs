@@ -23,7 +23,7 @@ const RETRY_TICKS: u64 = 5;
 /// The keep-alives in a burst.
 const LOST_KEEP_ALIVES: usize = 8;
 
-/// What the modest client still waits for.
+/// The responses that `MODEST_CLIENT` is still waiting for.
 #[derive(Debug, Default)]
 pub(super) struct Unserved {
     write: bool,

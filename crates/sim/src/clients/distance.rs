@@ -32,7 +32,7 @@ const WORK_TIME: u64 = 300 * MS;
 /// The keep-alives in each tick while the last follower is removed.
 const KEEP_ALIVES_PER_TICK: u64 = 64;
 
-/// How long a member may let each kind of burst wait for the network and the disks.
+/// The latency bound for each kind of burst, given the network and disk delays.
 struct Bounds {
     writes: u64,
     reads: u64,

@@ -30,14 +30,14 @@ pub(super) enum Op {
     Get(u64),
     SerializableGet(u64),
     Delete(u64),
-    /// Deletes the keys from the first on and before the second.
+    /// Deletes the keys in this half-open range.
     DeleteRange(u64, u64),
     Swap(u64, Value, Bytes, u64),
     PutTwo(u64, u64, u64),
     /// Puts a value of this number and size into a key that no client reads.
     PutBulk(u64, u64),
     /// Puts a key, and reads all keys as of a revision, in one transaction. With revision 0 it
-    /// reads what the put has left.
+    /// reads the state after the put.
     PutAndLook(u64, u64, i64),
     /// Puts a key, and then one with a lease that does not exist, in one transaction, which must
     /// fail.

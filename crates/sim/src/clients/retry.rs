@@ -10,8 +10,8 @@ use crate::world::{Action, World};
 
 impl World {
     /// The deadline that a member derives from a request's timeout. It passes before the client
-    /// gives up if the member's clock is fast or leaps. Bulk clients send no timeout, so that they
-    /// meet the member's own.
+    /// gives up if the member's clock is fast or jumps. Bulk clients send no timeout, so that the
+    /// member's own timeout applies.
     pub(super) fn deadline_at_member(&self, pending: &PendingRequest) -> Option<Duration> {
         if pending.client >= BULK_CLIENT {
             return None;

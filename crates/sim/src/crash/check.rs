@@ -27,7 +27,7 @@ pub struct Reference {
     pub observer: Observer,
     /// How often the member has come back from a power failure before.
     pub recoveries: u64,
-    /// The leader's log, unless the member is alone.
+    /// The leader's Raft log; `None` in a single-member cluster.
     pub log: Option<LeaderLog>,
 }
 
@@ -51,7 +51,7 @@ fn failed(what: &str, err: impl std::fmt::Display) -> String {
 }
 
 impl LeaderLog {
-    /// Reads the log of the member in this seat, from its first entry on.
+    /// Reads this member's Raft log from its first entry.
     ///
     /// # Errors
     /// If its log can't be read.
@@ -86,8 +86,8 @@ impl LeaderLog {
 }
 
 impl Reference {
-    /// Starts the member on the disk that a power failure has left, checks it, and lets it go on.
-    /// Returns the scene as it ends. With `record`, the disk keeps all moments of this.
+    /// Starts the member on a crash image, checks it, and lets it make progress. Returns the final
+    /// scene. With `record`, the disk records its state at each operation.
     ///
     /// # Errors
     /// A description of what is wrong.
@@ -99,7 +99,8 @@ impl Reference {
         record: bool,
     ) -> Result<Scene, String> {
         let known = match self.target {
-            // A single member may lose what it had not promised, and write other entries instead.
+            // A single member may lose what it had not acknowledged, and write other entries
+            // instead.
             Target::Alone => promise.applied,
             Target::Follower | Target::Learner => u64::MAX,
         };
@@ -173,8 +174,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Checks that entries which the member has kept without having promised them lead to the same
-    /// state as before.
+    /// Checks that unacknowledged entries that survived lead to the same state as before.
     fn expect_same_states(&self, found: &Observer, from: u64, to: u64) -> Result<(), String> {
         for index in from + 1..=to {
             if found.entry(index).is_none() || found.entry(index) != self.observer.entry(index) {

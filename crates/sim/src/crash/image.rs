@@ -1,4 +1,4 @@
-//! The states in which a power failure may leave what was not fsynced.
+//! The disk images that a power failure can leave, depending on which unsynced operations survive.
 
 use platform::{MemDisk, Moment, Unsynced};
 
@@ -18,11 +18,11 @@ pub enum Kept {
     Nothing,
     /// Everything.
     All,
-    /// Changes of file contents, but none of names (files made, renamed or removed).
+    /// Changes to file contents, but no directory operations (create, rename or remove).
     Contents,
-    /// Changes of names, but none of file contents.
+    /// Directory operations, but no changes to file contents.
     Names,
-    /// Changes of names up to this operation, and all changes of file contents.
+    /// Directory operations up to this one, and all changes to file contents.
     NamesUpTo(u64),
     /// All operations up to this one.
     UpTo(u64),
@@ -32,7 +32,7 @@ pub enum Kept {
     AllBut(u64),
     /// All operations before this one, and some sectors of it.
     Torn(u64, Sectors),
-    /// Random writes and random sectors of them; changes of names up to a random operation.
+    /// Random writes and random sectors of them; directory operations up to a random one.
     Drawn(u64),
     /// Random operations, and random sectors of writes.
     DrawnFreely(u64),

@@ -20,7 +20,7 @@ use crate::process::{Exit, Identity, Output, Process, STAGES, Settings, Stage};
 use crate::rng::Rng;
 use crate::users;
 
-/// The seat of the member whose disk is examined, the target.
+/// The index of the member under test, the target.
 pub const TARGET: usize = 0;
 /// The maximum number of rounds within which all requests must complete.
 const ROUNDS_MAX: usize = 400;
@@ -33,7 +33,7 @@ pub struct Promise {
     pub operations: u64,
     /// The entries up to this index are committed, and on its disk.
     pub applied: u64,
-    /// The leader counts on the log up to this index.
+    /// The Raft log is acknowledged to the leader up to this index.
     pub logged: u64,
     /// The member's term.
     pub term: u64,
@@ -46,7 +46,7 @@ pub struct Promise {
 pub struct Incarnation {
     /// Its disk before each operation, and at the end.
     pub moments: Vec<Moment>,
-    /// What it has promised, in order; the first entry sums up earlier incarnations.
+    /// What it has acknowledged, in order; the first entry sums up earlier incarnations.
     pub promises: Vec<Promise>,
 }
 
@@ -72,7 +72,7 @@ pub struct Scene {
     pub observer: Observer,
     /// The incarnations of the target that have ended.
     pub incarnations: Vec<Incarnation>,
-    /// What the target has promised in its current incarnation.
+    /// What the target has acknowledged in its current incarnation.
     pub promises: Vec<Promise>,
     /// Whether the target is connected with the leader.
     pub is_attached: bool,
@@ -296,7 +296,7 @@ impl Scene {
         Ok(())
     }
 
-    /// The seat that receives the requests of clients.
+    /// The index of the member that receives client requests.
     fn server(&self) -> usize {
         self.seats.len() - 1
     }
@@ -435,7 +435,7 @@ impl Scene {
         self.is_attached && own.is_some() && own < applied(&self.seats[self.server()])
     }
 
-    /// Lets all members finish their work, and 20 milliseconds pass.
+    /// Lets all members finish their work, and advances the clock by 20 milliseconds.
     ///
     /// # Errors
     /// If a member exits.

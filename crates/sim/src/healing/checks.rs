@@ -19,13 +19,14 @@ const HEAL_WITHIN: u64 = 120 * SECOND;
 const TIE_MAX: u64 = 20 * SECOND;
 
 impl World {
-    /// Records that the member of a node has lost its WAL, so that it must never be heard of again.
+    /// Records that the member of a node has lost its WAL, so its ID must never take part in Raft
+    /// again.
     pub(super) fn forget(&mut self, node: usize) {
         self.observer.forgetful.insert(self.nodes[node].identity.metadata.node_id);
         self.nodes[node].healer.is_log_hit = true;
     }
 
-    /// Checks that a member that has itself replaced could not be repaired.
+    /// Checks that a member that requests its own replacement could not have been repaired.
     pub(super) fn expect_lost_log(&mut self, node: usize) {
         let Node { healer, host, incarnation, .. } = &self.nodes[node];
         let is_intact = match self.has_scripted_losses() {
@@ -37,7 +38,7 @@ impl World {
         }
     }
 
-    /// Checks that a member that gives its data up has a reason.
+    /// Checks that a member discards its data only for a valid reason.
     pub(super) fn expect_corruption(&mut self, node: usize, name: &'static str) {
         self.count_fault(name);
         if !self.nodes[node].healer.is_hit {
@@ -159,7 +160,7 @@ impl World {
         leader.is_some_and(|(monitor, _)| monitor.verdict() == Some(Verdict::Disputed))
     }
 
-    /// Why the members need an operator, if they do. A member of etcd shows no history, so it
+    /// Why the members need an operator, if they do. An etcd member reports no history, so it
     /// cannot prove that it has all data of a corrupted member.
     fn known_limit(&self) -> Option<&'static str> {
         let is_unproven = |place: &Node| {
@@ -175,7 +176,7 @@ impl World {
         self.is_tied().then_some(self.tie_limit())
     }
 
-    /// Does what the log advises: empties the corrupted members.
+    /// Wipes the corrupted members, as the log message advises.
     fn wipe_corrupted(&mut self) {
         for node in 0..self.nodes.len() {
             if self.nodes[node].has_silent_corruption() {

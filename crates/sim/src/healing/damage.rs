@@ -14,10 +14,10 @@ use crate::plan::MS;
 use crate::world::{Action, Node, World};
 
 const DATABASE: &str = "/data/member/snap/db";
-/// The key of a row that stands for silent corruption. It changes the hash, no compaction removes
+/// The key of a record that simulates silent corruption. It changes the hash, no compaction removes
 /// it, and no client reads it, so all checks of the clients stay in force.
 const STRAY_KEY: &[u8] = b"!";
-/// The place of that row: revision 1, which never has a change.
+/// The revision of that record: 1, which never has a change.
 const STRAY_REVISION: &[u8] = b"\0\0\0\0\0\0\0\x01_\0\0\0\0\0\0\0\0";
 
 /// Whether a store has silent corruption.
@@ -68,7 +68,7 @@ fn overwrite_page(disk: &MemDisk, choice: u64) -> Result<(), Box<dyn Error>> {
     let free = bolt::free_pages(&tx)?;
     let size = u64::from(tx.page_size());
     let file = disk.open(path, Open::ReadWrite)?;
-    // The continuation of a long page has no header, which would begin with the page's ID.
+    // An overflow page has no header, which would begin with the page ID.
     let has_header = |page: &u64| {
         let mut id = [0; 8];
         file.read_exact_at(&mut id, page * size).is_ok() && id == page.to_le_bytes()
@@ -154,7 +154,7 @@ impl World {
         self.plan.standbys.saturating_sub(usize::from(node >= self.plan.members)) < limit
     }
 
-    /// Ends the process of a node, and gives it a new disk.
+    /// Kills the process of a node, and gives it a new disk.
     pub fn empty_disk(&mut self, node: usize) {
         self.kill(node);
         self.forget(node);
@@ -188,7 +188,7 @@ impl World {
             .unwrap_or(database)
     }
 
-    /// Sometimes lets a donor give a database with a wrong row, or only a part of it.
+    /// Sometimes makes a donor send a database that is truncated or has a corrupted record.
     pub(super) fn maybe_corrupt_copy(&mut self, database: Bytes) -> Bytes {
         match self.rng.below(8) {
             0 if self.is_hostile => with_stray_row(&database).unwrap_or(database),
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// Sometimes ends the process while it puts a copy in the place of its database.
+    /// Sometimes kills the process while it replaces its database with a copy.
     pub(super) fn maybe_interrupt_copy(&mut self, node: usize) {
         if self.is_hostile && self.rng.chance(200_000) {
             self.count_fault("admission interrupted");
@@ -208,7 +208,7 @@ impl World {
         }
     }
 
-    /// Sometimes ends a replacement between two steps, or within the next one.
+    /// Sometimes interrupts a replacement between two steps, or within the next one.
     pub(super) fn maybe_interrupt_recovery(&mut self, node: usize) {
         if self.is_hostile && self.rng.chance(100_000) {
             self.count_fault("admission interrupted");

@@ -31,7 +31,7 @@ impl World {
         self.plan.features.has(Feature::AutoFree)
     }
 
-    /// Counts this run among those that could meet the limits.
+    /// Counts this run among those that could hit the known limitations.
     pub(super) fn count_run_with_losses(&mut self) {
         self.count_fault(if self.has_auto_free() { WITH_AUTO_FREE } else { WITHOUT_AUTO_FREE });
         if self.has_etcd() {

@@ -20,7 +20,7 @@ impl Plan {
         if self.features.has(Feature::Join) {
             self.set_weight(1 + others / 4, adds_learner);
         } else if self.features.has(Feature::EtcdMember) {
-            // A leader of etcd promotes no learner by itself.
+            // An etcd leader does not promote learners automatically.
             self.set_weight(0, adds_learner);
         }
     }

@@ -13,7 +13,7 @@ use super::{Task, url};
 use crate::world::{Node, World};
 
 impl Node {
-    /// The rows that it gives to others.
+    /// A reader for the records that it serves to peers.
     pub(super) fn rows(&self) -> Option<backend::Reader> {
         match &self.healer.task {
             Some(Task::Clearance { clearance, .. }) => clearance.rows(),
@@ -24,7 +24,7 @@ impl Node {
 }
 
 impl World {
-    /// The URLs and the rows of the others that a node reaches.
+    /// The URL and a backend reader of each peer that a node can reach.
     fn donors(&self, node: usize) -> Vec<(String, backend::Reader)> {
         let others = self.reachable(node).into_iter().filter(|other| *other != node);
         others.filter_map(|other| Some((url(other), self.nodes[other].rows()?))).collect()

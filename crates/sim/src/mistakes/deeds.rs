@@ -11,7 +11,7 @@ use crate::healing::has_stray_row;
 use crate::plan::SECOND;
 use crate::world::World;
 
-/// How old the responses may be on which a member acts. It cannot know of a fault that is younger.
+/// The maximum age of the responses on which a member acts. It cannot know of a more recent fault.
 const RESPONSE_AGE_MAX: u64 = 2 * SECOND;
 
 impl World {
@@ -104,7 +104,7 @@ impl World {
         };
         let others = present.iter().filter(votes).count();
         let voters = cluster.voters().count();
-        // A member of another history is in no quorum with them.
+        // A member with a diverged history cannot form a quorum with them.
         if loss == Loss::Damage
             && self.is_voter(node)
             && others <= voters / 2
@@ -214,7 +214,7 @@ impl World {
         place.machine.facts.owed.clear();
     }
 
-    /// Forgets what a power failure has taken because it was never fsynced.
+    /// Forgets the writes that were lost in a power failure because they were never fsynced.
     pub(crate) fn record_power_failure(&mut self, node: usize) {
         let place = &mut self.nodes[node];
         if !place.machine.facts.owed.is_empty() {

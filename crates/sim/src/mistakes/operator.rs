@@ -25,14 +25,14 @@ pub struct Operator {
     /// The databases of the snapshots by number, each with the writes whose values were wrong in
     /// its source.
     backups: BTreeMap<usize, (Vec<u8>, Writes)>,
-    /// The member that each removal was meant for, by the number of the act.
+    /// The target member of each removal, by action number.
     targets: BTreeMap<usize, u64>,
     /// The numbers of the membership changes that have taken effect.
     pub(super) changes: BTreeSet<usize>,
     pub(super) causes: Causes,
     /// What is wrong with the state that a node has served.
     pub(super) unreal: BTreeMap<usize, String>,
-    /// The maximum time that a start takes beyond the usual.
+    /// The maximum additional startup delay.
     pub(super) start_delay: u64,
     /// When the operator next requests a membership change.
     pub(super) busy_until: u64,
@@ -60,7 +60,7 @@ pub struct Machine {
     /// No process starts before this time.
     pub(crate) ready_at: u64,
     pub(super) is_cut: bool,
-    /// When something other than self-healing last took the process away from the others.
+    /// When something other than self-healing last made the process unavailable to its peers.
     pub(super) struck_at: u64,
     /// Whether self-healing has stopped the member or proposed to remove it, and no member votes in
     /// its place yet.
@@ -95,7 +95,7 @@ pub(super) struct VolumeMetadata {
     pub(super) held: Writes,
     /// The writes that were quarantined, as long as no verified successor has them.
     pub(super) owed: Writes,
-    /// The writes that a corrupted page has taken.
+    /// The writes that were lost to page corruption.
     pub(super) erased: Writes,
     /// The writes whose values the hardware has changed, here or where no voter could contradict
     /// them.
@@ -107,7 +107,7 @@ pub(super) struct VolumeMetadata {
 }
 
 impl World {
-    /// Makes a spare node and one for copies, and queues all acts.
+    /// Makes a spare node and one for copies, and queues all actions.
     pub(super) fn prepare_schedule(&mut self) {
         (0..2).for_each(|_| self.add_spare_node());
         self.observer.is_blind = true;
@@ -141,7 +141,7 @@ impl World {
     }
 
     fn carry_out(&mut self, number: usize, act: Act, tries: u64) {
-        // The same act must hit the same write in all runs of a seed.
+        // The same action must hit the same write in all runs of a seed.
         let choice = || member_id(&[], &number.to_string());
         match act {
             Act::Write(wanted) => {
@@ -216,7 +216,7 @@ impl World {
         self.boot_soon(node);
     }
 
-    /// Has the supervisor start a process that the operator or the hardware has ended.
+    /// Has the supervisor restart a process that the operator or a hardware fault has killed.
     fn restart(&mut self, node: usize) {
         let machine = &mut self.nodes[node].machine;
         machine.struck_at = self.now;
@@ -380,7 +380,7 @@ impl World {
             }
             _ => return None,
         };
-        // The last tries only look for the effect.
+        // The last attempts only check whether the change has taken effect.
         if tries > 2 {
             self.propose_change(leader, change_type, id, context);
         }

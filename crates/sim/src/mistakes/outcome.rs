@@ -20,7 +20,7 @@ const SETTLE_IDLE: u64 = 5 * SECOND;
 /// Without a quorum the members get longer, since they return one at a time.
 const SETTLE_WITHOUT_QUORUM: u64 = 10 * SECOND;
 const SETTLE_MAX: u64 = 60 * SECOND;
-/// How long a write may take that tests whether a member serves.
+/// The timeout of a write that probes whether a member serves.
 const PROBE_TIME: u64 = 1000 * MS;
 /// The number of the first such write. Those of a schedule are lower.
 const FIRST_PROBE: u64 = 50_000;
@@ -51,7 +51,7 @@ impl fmt::Display for Harm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
     /// Members wait, and the control run serves only because it has lost acknowledged writes or
-    /// serves a state that never existed. Waiting with the data intact is the better end.
+    /// serves a state that never existed. Waiting with the data intact is the better outcome.
     TwinServesWrongData,
     /// Members wait, and in the control run a wiped member votes under its old ID. That can lose
     /// any acknowledged write, and a wiped member cannot know that it will not.
@@ -63,7 +63,7 @@ pub(super) enum Excuse {
     /// acknowledged the write. If the control run has one left, it was in flight to a member that
     /// had none.
     OperatorDeleted,
-    /// A known limitation. The operator has put a majority back to older data, which it serves,
+    /// A known limitation. The operator has rolled a majority back to older data, which it serves,
     /// while a member with newer data was waiting for its replacement. That member keeps the writes
     /// and raises an alarm. In the control run it may win the election.
     MajorityWentBack,
@@ -76,8 +76,8 @@ pub(super) enum Excuse {
     /// A known limitation. The volume was exchanged between a member's removal and its return, so
     /// it looks like one that the operator has removed.
     JournalLost,
-    /// A removal or an addition was done in the run and in none of its twins, or the reverse. They
-    /// are different clusters.
+    /// A removal or an addition was done in the run and in none of its control runs, or the
+    /// reverse. They are different clusters.
     OtherMembers,
     /// A known limitation. From a stop until the successor's promotion the cluster has one voter
     /// less, and another member was lost for good just then.
@@ -87,13 +87,13 @@ pub(super) enum Excuse {
     /// whereas the control run has never replaced the old one.
     SuccessorDestroyed,
     /// A known limitation. The quorum needs a member that stays out with a restored backup. In the
-    /// twin, a snapshot overwrites that.
+    /// control run, a snapshot overwrites that.
     QuorumWaits,
     /// The control run has the same regression with different random timing, for example with
     /// another election winner.
     Luck,
     /// Most reruns do not have the regression, and no action of this run has violated an invariant.
-    /// There are then too few twins to show that they would never have it.
+    /// There are then too few control runs to show that they would never have it.
     Rare,
 }
 
@@ -121,7 +121,7 @@ impl Excuse {
     }
 }
 
-/// The end of a run.
+/// The outcome of a run.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     pub(super) evidence: Evidence,
@@ -153,7 +153,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// The ways in which this end is worse than another, with details.
+    /// The ways in which this outcome is worse than another, with details.
     pub(super) fn harms_beyond(&self, other: &Self) -> Vec<(Harm, String)> {
         let lost = self.unserved_beyond(other);
         let absent = &other.serving - &self.serving;

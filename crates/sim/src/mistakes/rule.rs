@@ -1,6 +1,6 @@
 //! The safety invariant, which needs neither a control run nor reruns: nothing automatic destroys
-//! an acknowledged write, or serves a state that never existed. Each loss must have been seen to
-//! happen in an act of the operator or the hardware.
+//! an acknowledged write, or serves a state that never existed. Each loss must be attributable to
+//! an observed operator action or hardware fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,14 +20,15 @@ pub(super) struct Causes {
     pub(super) taken: Writes,
     /// Those of which they have left no copy that is known to be committed.
     pub(super) deleted: Writes,
-    /// The last compaction in each image of a disk. Members that go back to earlier images lose it.
+    /// The last compaction in each image of a disk. Members that are rolled back to earlier images
+    /// lose it.
     pub(super) compactions: BTreeSet<i64>,
     /// Whether a member was started with `--force-new-cluster`. From then on there may be two
     /// clusters, and clients may reach only one.
     pub(super) has_forced: bool,
 }
 
-/// What the rule looks at.
+/// The inputs of the invariant check.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) causes: Causes,
@@ -41,7 +42,7 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    /// The ways in which the rule is broken.
+    /// The violations of the invariant.
     pub(super) fn violations(&self) -> Vec<String> {
         let destroyed = &self.destroyed - &self.causes.deleted;
         let unserved = &(&self.unserved - &self.causes.taken) - &self.destroyed;
@@ -61,12 +62,12 @@ impl Evidence {
 }
 
 impl World {
-    /// Executes an act that can cost data, and records which writes it has taken. Those that were
-    /// gone before do not count.
+    /// Executes an action that can lose data, and records which writes it lost. Those that were
+    /// already gone do not count.
     pub(super) fn with_causes(&mut self, act: impl FnOnce(&mut Self)) {
         let taken = self.operator.causes.taken.clone();
         let before = self.committed_anywhere();
-        // A member that ends can forget that a write is committed.
+        // A member that exits can forget that a write is committed.
         let uncommitted = &(&taken - &before) - &self.operator.causes.deleted;
         let stored = &uncommitted - &self.on_no_disk(uncommitted.clone());
         act(self);

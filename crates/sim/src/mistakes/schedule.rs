@@ -7,11 +7,11 @@ use crate::rng::Rng;
 /// The earliest start of a scenario, which leaves time to bootstrap the cluster and to write
 /// something.
 const FIRST_SCENARIO: u64 = 3 * SECOND;
-/// How long clients go on writing after the last act of the operator.
+/// How long clients keep writing after the operator's last action.
 const AFTERMATH: u64 = SECOND;
 
-/// What the operator, a client or the hardware does. An act on a disk restarts the process, unless
-/// the operator has stopped it.
+/// An action of the operator, a client or the hardware. An action on a disk restarts the process,
+/// unless the operator has stopped it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     /// A client writes a new key through this node, or through the next one that serves.
@@ -20,7 +20,7 @@ pub enum Act {
     Compact(usize),
     /// The operator stops the process, and keeps it stopped.
     Stop(usize),
-    /// The operator starts the process. From then on a supervisor restarts it whenever it ends.
+    /// The operator starts the process. From then on a supervisor restarts it whenever it exits.
     Start(usize),
     /// The power fails, and returns at once.
     Crash(usize),
@@ -38,14 +38,13 @@ pub enum Act {
     SayExisting(usize),
     /// The operator takes an image of the machine.
     Image(usize),
-    /// The machine goes back to its image.
+    /// The machine is rolled back to its image.
     RollBack(usize),
     /// The operator saves a snapshot under the second number.
     Backup(usize, usize),
     /// The operator replaces the data directory by a restore of that snapshot.
     Restore(usize, usize),
-    /// The flags contain `--force-new-cluster` from now on, or no longer. A running process keeps
-    /// its own.
+    /// Adds or removes `--force-new-cluster`. A running process keeps its flags.
     Force(usize, bool),
     /// A second process starts with the flags of this node, and with a copy of its data or without.
     Copy(usize, bool),
@@ -57,24 +56,24 @@ pub enum Act {
     Add(usize, bool),
     /// The operator promotes that learner.
     Promote(usize),
-    /// A value changes without a wrong checksum, while the process runs.
+    /// A value is silently corrupted, with a valid checksum, while the process runs.
     DamageValue(usize),
-    /// A page with old rows is zeroed, while the process runs.
+    /// A page with old records is zeroed, while the process runs.
     DamagePage(usize),
 }
 
-/// All acts of a run.
+/// All actions of a run.
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    /// The acts with their times, in order.
+    /// The actions with their times, in order.
     pub acts: Vec<(u64, Act)>,
     /// When the faults end.
     pub end: u64,
-    /// The names of the scenarios that the acts come from.
+    /// The names of the scenarios that the actions come from.
     pub scenarios: Vec<&'static str>,
 }
 
-/// Draws the acts of one scenario, from a time on.
+/// Draws the actions of one scenario, starting at the given time.
 type Scenario = fn(&mut ScheduleBuilder<'_>, u64);
 
 /// The kinds of scenarios, with their weights.
@@ -152,7 +151,7 @@ impl ScheduleBuilder<'_> {
         (group, rest)
     }
 
-    /// Acts on the nodes, all at once or one after the other. Returns the time of the last act.
+    /// Acts on the nodes, all at once or one after the other. Returns the time of the last action.
     fn each(&mut self, mut at: u64, nodes: &[usize], act: impl Fn(usize) -> Act) -> u64 {
         let is_rolling = self.is_heads();
         for (place, node) in nodes.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! How processes start and end in a run with mistakes. The flags and the disk decide under which id
-//! a process runs, and a supervisor starts it again whenever it ends.
+//! Process startup and exit in runs with operator mistakes. The flags and the disk determine the
+//! member ID, and a supervisor restarts the process whenever it exits.
 
 use cluster::{Cluster, Member};
 use known_bugs::known_bug;
@@ -26,8 +26,8 @@ impl World {
         })
     }
 
-    /// Whether the start that is due has `--force-new-cluster`. A program that restarts itself
-    /// drops the flag.
+    /// Whether the next startup has `--force-new-cluster`. A binary that restarts itself drops the
+    /// flag.
     pub(crate) fn take_force_flag(&mut self, node: usize) -> bool {
         let machine = &mut self.nodes[node].machine;
         if known_bug!("heal-repeats-force-new-cluster") && machine.restarts_itself {
@@ -37,7 +37,7 @@ impl World {
         machine.runs_forced
     }
 
-    /// Does what the server does by its flags before it opens its files. Returns whether it forces
+    /// Processes the flags as the server does before it opens its files. Returns whether it forces
     /// a new cluster, or why it exits.
     pub(crate) fn read_flags(&mut self, node: usize, start: &Start) -> Result<bool, Exit> {
         let is_successor = matches!(start, Start::Successor(_));
@@ -79,13 +79,13 @@ impl World {
         Ok(false)
     }
 
-    /// Notes the id under which a process has started.
+    /// Records the ID under which a process has started.
     pub(crate) fn record_start(&mut self, node: usize, is_forced: bool) {
         let place = &mut self.nodes[node];
         let Some(process) = &place.process else { return };
         place.identity.metadata.node_id = process.id;
         place.machine.facts.id = process.id;
-        // What it held at a clearance is either aside by now, or in use again.
+        // The data that it held during startup recovery is now either quarantined or in use again.
         place.machine.facts.held.clear();
         let is_replaced = place.machine.replaced.contains(&process.id);
         if !is_replaced && !place.machine.facts.is_copied {
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    /// Handles a process that ends by itself, although its disk works.
+    /// Handles a process that exits by itself, although its disk works.
     pub(crate) fn supervise(&mut self, node: usize, exit: &Exit) {
         self.nodes[node].machine.struck_at = self.now;
         let restarts_itself = self.heals(node) && self.heal_after_exit(node, exit);
@@ -117,13 +117,13 @@ impl World {
         self.after(delay, Action::Boot(node));
     }
 
-    /// Starts a program again that has replaced itself.
+    /// Restarts a process that re-executes itself for self-healing.
     pub(crate) fn restart_to_heal(&mut self, node: usize) {
         self.nodes[node].machine.restarts_itself = true;
         self.after(100 * MS, Action::Boot(node));
     }
 
-    /// Ends a process that dials a member which knows of its removal. A learner finds out in no
+    /// Stops a process that dials a member which knows of its removal. A learner finds out in no
     /// other way.
     pub(crate) fn dial_peers(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };

@@ -89,8 +89,8 @@ pub(super) fn has_corrupted_page(disk: &MemDisk) -> bool {
 }
 
 /// Changes the value of one write in the database, and returns that write. `choice` is a random
-/// number. The unused end of the page changes so that its checksum stays, which stands for a fault
-/// of the memory before the page was written.
+/// number. The unused end of the page changes so that its checksum stays valid, which simulates
+/// memory corruption before the page was written.
 pub(super) fn corrupt_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> {
     let mut bytes = read(disk, Path::new(DATABASE))?;
     let marks = find_marks(&bytes);

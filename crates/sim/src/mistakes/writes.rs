@@ -1,5 +1,5 @@
 //! The clients of a run with mistakes. Each write has a key of its own and a mark in its value, so
-//! the simulator can tell of any store or file which writes it holds, whatever history it comes
+//! the simulator can determine which writes any store or file holds, whatever history it comes
 //! from.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,8 +104,8 @@ impl Acknowledgements {
         self.acknowledged.contains_key(&write)
     }
 
-    /// Whether a store has an acknowledged write in another place than its client was told, so that
-    /// it mixes two histories.
+    /// Whether a store has an acknowledged write at a different position than was reported to its
+    /// client, so that it mixes two histories.
     pub(super) fn is_mixed(&self, rows: &[Row]) -> bool {
         rows.iter().enumerate().any(|(place, row)| {
             let Some((revision, before)) = self.acknowledged.get(&row.write) else { return false };

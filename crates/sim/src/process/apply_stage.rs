@@ -41,7 +41,7 @@ impl Process {
         self.apply_admitted(now, &mut output, observer);
         self.dispatch(output, out, observer)?;
         if !self.intake.is_empty() && self.applier.is_busy() {
-            // A compaction for which entries wait makes no pauses.
+            // A compaction that blocks entries does not pause between batches.
             return Ok(Duration::from_millis(1));
         }
         let busy = self.applier.is_busy() || self.applier.is_deleting() || !self.untold.is_empty();
@@ -102,7 +102,7 @@ impl Process {
         }
         match input {
             Input::Entries(entries) => {
-                // Entries are applied in parts that end where states are compared.
+                // Entries are applied in batches that end where states are compared.
                 let mut rest = entries;
                 while !rest.is_empty() {
                     let later = rest.split_off(observer.until_check(&rest));
@@ -180,7 +180,7 @@ impl Process {
     }
 }
 
-/// Whether `output` has anything that a tick can bring.
+/// Whether `output` has anything that a tick can produce.
 fn has_work_of_tick(output: &apply::Output) -> bool {
     output.commit.is_some()
         || output.snapshot.is_some()

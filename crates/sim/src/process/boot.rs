@@ -48,7 +48,7 @@ pub struct Settings {
     pub hands_over_when_slow: bool,
     /// Entries between snapshots.
     pub snapshot_count: u64,
-    /// Entries that stay in the log before a snapshot, for followers that lag.
+    /// Entries that stay in the Raft log before a snapshot, for followers that lag.
     pub catchup_entries: u64,
     /// See [`replica::Options::cache_bytes`].
     pub cache_bytes: usize,
@@ -66,19 +66,19 @@ pub struct Settings {
     pub small_batches_wait: bool,
     /// The number of writes that fills a batch.
     pub batch_limit: usize,
-    /// The number of rows in one step of a compaction.
+    /// The number of records in one compaction batch.
     pub compaction_batch_limit: usize,
     /// How many WAL segments and snapshots are kept.
     pub keep_files: usize,
-    /// Whether the remaining time of leases is replicated.
+    /// Whether the remaining TTL of leases is checkpointed.
     pub lease_checkpoint: bool,
     /// Responses that a watch stream may have in flight.
     pub watch_outstanding: usize,
-    /// The maximum number of bytes that the database may have.
+    /// The backend quota in bytes.
     pub quota: Option<u64>,
     /// The settings of one member about space, which replace `quota` and `compaction_batch_limit`.
     pub space: Option<apply::Settings>,
-    /// What one member does about a lack of space while it has no vote.
+    /// How a learner handles running out of space.
     pub learner_space: apply::LearnerSpace,
     /// See [`apply::Options::deletion_step_keys`].
     pub deletion_step_keys: Option<NonZeroUsize>,
@@ -218,7 +218,7 @@ pub(super) fn files_on<D>(disk: D) -> Files<D> {
     Files { disk, member_dir: "/data/member".into(), wal_dir: "/data/member/wal".into() }
 }
 
-/// Takes the steps of [`boot`]. The identity stands for the flags.
+/// Runs the steps of [`boot`], with the identity in place of the flags.
 fn load(
     start: &Start,
     files: &Files<GuardedDisk>,

@@ -10,19 +10,19 @@ use replica::invariants::{Directory, Finding, check_directory, check_rows_from};
 use super::Process;
 use crate::observer::Observer;
 
-/// The rows of a database that were checked already. Reading all rows after each commit would
-/// nearly double the time of a run.
+/// The database records that were already checked. Reading all records after each commit would
+/// nearly double the run time.
 #[derive(Debug, Default)]
 pub(super) struct CheckedRows {
-    /// The last key of bucket `key`. A commit adds rows only after it.
+    /// The last key of bucket `key`. A commit adds records only after it.
     last_revision: Vec<u8>,
     /// A checksum of each other bucket.
     checksums: [u32; Bucket::COUNT],
 }
 
 impl CheckedRows {
-    /// Checks the rows that are new. Corrupted pages are the simulator's own doing, and the member
-    /// has to find them by itself.
+    /// Checks the new records. Corrupted pages were injected by the simulator, and the member has
+    /// to detect them itself.
     pub(super) fn check(&mut self, file: &bolt::ReadTx) -> Vec<Finding> {
         let knew_of_corruption = file.has_met_damage();
         let before = std::mem::replace(self, Self::of(file).unwrap_or_default());
@@ -55,8 +55,7 @@ impl CheckedRows {
     }
 }
 
-/// Checks the files that a start finds. It reads a copy, because the disk counts the reads that
-/// fail.
+/// Checks the files at startup. It reads a copy, because the disk counts the reads that fail.
 pub(super) fn in_directory(disk: &MemDisk, snap_dir: &Path, wal_dir: &Path) -> Vec<Finding> {
     let disk = &disk.crashed_with(Survival::All, |_| 0);
     let Ok(file) = bolt::open_read_only(disk, &snap_dir.join("db")) else { return Vec::new() };

@@ -24,7 +24,7 @@ const LOAN_BYTES: u64 = 4096;
 
 pub(super) type GuardedDisk = Layered<MemDisk, Guard>;
 
-/// Stands for the server's `DiskGuard`. It is empty until the setting is turned on.
+/// Simulates the server's `DiskGuard`. It is empty until the setting is turned on.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Guard(Arc<Mutex<Option<State>>>);
 
@@ -137,8 +137,8 @@ impl Process {
         self.waiting_writes.iter().any(|write| write.stage == stage)
     }
 
-    /// Whether the database of a snapshot is refused for its size. Without the setting, the full
-    /// disk is left to end the process.
+    /// Whether a snapshot's database is rejected because of its size. Without the setting, the disk
+    /// fills up and the process exits.
     pub(crate) fn refuses_database(&self, bytes: usize) -> bool {
         self.guard.lock().is_some() && !self.has_free_space(bytes as u64)
     }
@@ -204,8 +204,8 @@ impl Process {
     pub(super) fn measure_disk(&self, now: Duration) -> Option<DiskSpace> {
         let mut state = self.guard.lock();
         let state = state.as_mut()?;
-        // Only this measurement sees the pretence, so that it does not disturb failovers and
-        // repairs.
+        // Only this measurement sees the disk as full, so that failovers and repairs are not
+        // affected.
         if self.looks_full {
             self.disk.show_capacity(Some(0));
         }
@@ -223,7 +223,7 @@ impl Process {
         self.inputs.push_back(Input::OtherDisks(answers));
     }
 
-    /// What the other members are told; `None` if this one takes no part.
+    /// The report for the other members; `None` if this one does not participate.
     pub(crate) fn slot_report(&mut self, now: Duration) -> Option<SlotReport> {
         self.update_slots(now);
         self.slots.report(now)

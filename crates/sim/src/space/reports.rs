@@ -8,7 +8,7 @@ use cluster::{Cluster, Member};
 use crate::world::World;
 
 impl World {
-    /// Brings a member that is short of disk space the reports of the other voters.
+    /// Delivers the other voters' reports to a member that is low on disk space.
     pub(crate) fn query_free_space(&mut self, node: usize) {
         let now = self.clock(node);
         let process = self.nodes[node].process.as_ref();
@@ -21,7 +21,7 @@ impl World {
         }
     }
 
-    /// Does one round of each member's task that takes slots.
+    /// Runs one iteration of each member's defragmentation slot task.
     pub(super) fn take_slots(&mut self) {
         for node in self.running() {
             let now = self.clock(node);

@@ -1,4 +1,4 @@
-//! Tenants that write below `t/`, and a plain model of what their quotas must count and refuse.
+//! Tenants that write below `t/`, and a reference model of what their quotas must count and reject.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +79,7 @@ fn reader_of(world: &World, node: usize) -> Option<Reader> {
     world.nodes[node].process.as_ref().map(|process| process.reader.clone())
 }
 
-/// Returns whether the member has taken the request.
+/// Returns whether the member has admitted the request.
 fn send(world: &mut World, node: usize, op: OpRef<'_>, claim: Option<Claim>) -> bool {
     let id = world.next_request_id(node);
     world.pass_gate(node, Need::of(Rpc::KvTxn, false)) == Passage::Now
@@ -101,7 +101,7 @@ fn put_of(key: &str, value: &Bytes) -> pb::PutRequest {
     pb::PutRequest { key: key.to_owned().into(), value: value.clone(), ..Default::default() }
 }
 
-/// Whether an enforced limit is reached, and whether one of bytes is exceeded by a tenth.
+/// Whether an enforced limit is reached, and whether a byte limit is exceeded by a tenth.
 fn fullness(usage: &Usage) -> (bool, bool) {
     let limits = usage.limits;
     let has_bytes = |tenths: u64| {

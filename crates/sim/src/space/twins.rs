@@ -1,9 +1,9 @@
 //! Runs one scenario on small volumes twice: without `--auto-free-retention`, and with it. The
 //! setting must make nothing worse.
 //!
-//! Where the control run without it serves to the end, the run with it rejects no write.
-//! In any case that run keeps a quorum for reads and deletions, unless another application has
-//! taken a disk's last bytes, and it recovers when there is free space.
+//! If the control run serves to the end, the run with the setting must reject no write. In any case
+//! that run keeps a quorum for reads and deletions, unless another application has taken a disk's
+//! last bytes, and it recovers when there is free space.
 
 mod client;
 mod story;
@@ -164,7 +164,7 @@ impl Run<'_> {
         }
     }
 
-    /// Reports that the members do `what`, unless all is right.
+    /// Reports the violation `what` unless `is_right`.
     fn require(&mut self, is_right: bool, what: &str) {
         if is_right || !self.is_sound() {
             return;
@@ -175,7 +175,7 @@ impl Run<'_> {
         self.world.observer.violation(what);
     }
 
-    /// Goes on until a condition holds. Otherwise the members do `what`.
+    /// Runs until a condition holds, or else reports the violation `what`.
     fn insist(&mut self, what: &str, is_so: impl Fn(&mut Self) -> bool) {
         let end = self.world.now + FREED_WITHIN;
         while self.is_sound() && !is_so(self) {
@@ -184,8 +184,8 @@ impl Run<'_> {
         }
     }
 
-    /// Runs the control run. A member that has kept disk space from the other application does not
-    /// count, because its scenario was another one.
+    /// Executes the control run. A member that has kept disk space from the other application does
+    /// not count, because that changes the scenario.
     fn serves_to_the_end(&mut self, scenario: &Story) -> bool {
         if self.follow(&scenario.deeds, false) > 0 || self.follow(&scenario.spare, false) > 0 {
             return false;
@@ -263,7 +263,7 @@ impl Run<'_> {
     }
 
     /// Frees space, at first only by deletions and then by larger limits, and checks that all
-    /// alarms end.
+    /// alarms clear.
     fn recover(&mut self, has_refused: bool) {
         self.disks.iter_mut().for_each(|disk| disk.taken = 0);
         if has_refused && self.delete_all() == RequestOutcome::Done {

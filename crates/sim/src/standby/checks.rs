@@ -52,7 +52,7 @@ impl World {
     }
 
     /// Whether a node is neither in the cluster that the clients were last told to use, nor in one
-    /// that takes over from that.
+    /// created by a failover from it.
     fn is_astray(&self, node: usize) -> bool {
         let own = self.cluster_of(node);
         let told = self.two_sites.told.as_ref();
@@ -145,7 +145,7 @@ impl World {
         });
     }
 
-    /// Checks that an endpoint of the clients which has lost its disk starts in no other cluster.
+    /// Checks that a client endpoint that has lost its disk does not start in another cluster.
     pub(super) fn check_return(&mut self, node: usize) {
         let is_told = self.two_sites.told.as_ref().is_some_and(|it| it.endpoints.contains(&node));
         let is_wrong =
@@ -201,8 +201,8 @@ impl World {
         });
     }
 
-    /// Checks that a command has named all that is lost if the member with this report accepts the
-    /// plan.
+    /// Checks that a command has reported all data that is lost if the member with this report
+    /// accepts the plan.
     pub(super) fn check_offer(&mut self, plan: &Plan, report: &Report, named: &[takeover::Loss]) {
         use takeover::Loss::{After, Answers, LeftOut, Newer};
         let kept = plan.kept_revision;
@@ -252,8 +252,7 @@ impl World {
         }
     }
 
-    /// Counts a rejection. One that advises to abandon a cluster must be right that this has never
-    /// served.
+    /// Counts a rejection. If it advises abandoning a cluster, that cluster must never have served.
     pub(super) fn note_refusal(&mut self, who: &str, refusal: &Refusal) {
         self.trace.log(self.now, || format!("{who} refuses: {refusal}"));
         self.count_fault(match refusal {

@@ -45,7 +45,7 @@ impl Command {
 }
 
 impl World {
-    /// Lets a moment pass, and more until a condition holds or `limit` has passed.
+    /// Advances time briefly, and then until a condition holds or `limit` has passed.
     pub(super) fn wait_for(&mut self, limit: u64, is_so: impl Fn(&Self) -> bool) {
         let end = self.now + limit;
         self.run_until(self.now + 20 * MS);
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    /// Has the members at these nodes read, and waits for the results.
+    /// Runs a linearizable read on each of these nodes, and waits for the results.
     fn read_at(&mut self, nodes: Vec<usize>) -> Vec<Read> {
         let reads: Vec<Read> = nodes.into_iter().map(|node| self.begin_read(node)).collect();
         self.wait_for(READ_TIME, |world| reads.iter().all(|read| world.has_ended(read)));
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Runs `standby move` for at most so many steps. Returns whether it is complete.
+    /// Runs `standby move` for at most this many steps. Returns whether it is complete.
     pub(super) fn run_move(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
         self.trace.log(self.now, || format!("COMMAND move with {flags:?}"));
         self.advance_move(flags, steps).inspect_err(|refusal| self.note_refusal("move", refusal))
@@ -220,7 +220,7 @@ impl World {
                 }
             }
             relocation::Step::Promote(seat) => {
-                // A voter that goes back to an earlier log breaks the assumptions of Raft.
+                // Rolling back a voter's Raft log violates the assumptions of Raft.
                 self.nodes[home(seat)].host.earlier.take_if(|(id, _)| *id == seat.id);
                 self.propose_change(
                     leader,
@@ -244,7 +244,7 @@ impl World {
         self.nodes.iter().position(|node| node.identity.metadata.node_id == id)
     }
 
-    /// Runs `standby takeover` for at most so many steps. Returns whether it is complete.
+    /// Runs `standby takeover` for at most this many steps. Returns whether it is complete.
     pub(super) fn run_takeover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
         let mut command = Command::new(flags);
         (0..steps)

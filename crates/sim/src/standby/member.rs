@@ -31,23 +31,23 @@ const NOTE_TOKEN: u64 = 2;
 #[derive(Debug)]
 pub(crate) struct Role {
     pub(super) lookout: Lookout,
-    /// The successor that its data directory has.
+    /// The successor cluster that is recorded in its data directory.
     stored: Option<Successor>,
     is_superseded: bool,
     /// Set with `--standby`.
     pub(super) lag: Option<Lag>,
     pub(super) launched: Duration,
     pub(super) launched_at: u64,
-    /// The last entry that the stored log has as committed.
+    /// The commit index in the WAL.
     committed: u64,
     pub(super) has_started: bool,
-    /// When the last read began that has succeeded.
+    /// The start time of the last successful read.
     read_at: Option<Duration>,
     read_due: Duration,
     /// The turns since the last message in which it was a standby, and its consensus stage was
     /// idle.
     pub(super) silent_turns: u64,
-    /// The plan that it is busy with.
+    /// The failover plan that it is processing.
     pub(super) offer: Option<(Plan, Decision)>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Read {
 }
 
 impl Role {
-    /// Whether the member has applied its stored log, and is in its own list.
+    /// Whether the member has replayed its WAL, and is in its own member list.
     pub(super) fn has_data(&self, process: &Process) -> bool {
         process.applier.applied_index() >= self.committed
             && process.applier.cluster().member(process.id).is_some()
@@ -81,7 +81,7 @@ impl Node {
         self.host.role.as_mut().zip(self.process.as_deref_mut())
     }
 
-    /// Whether its member runs, and knows of a cluster that has taken over from its own.
+    /// Whether its member runs, and knows of a failover from its cluster.
     pub(crate) fn knows_successor(&self) -> bool {
         self.role().is_some_and(|(role, _)| role.lookout.successor_id().is_some())
     }
@@ -309,7 +309,7 @@ impl World {
         }
     }
 
-    /// What decides which requests a member serves; `None` in runs without standbys.
+    /// The gate that decides which requests a member serves; `None` in runs without standbys.
     pub(crate) fn gate(&self, node: usize) -> Option<Gate> {
         let (role, process) = self.nodes[node].role()?;
         Some(Gate {
@@ -322,7 +322,7 @@ impl World {
         })
     }
 
-    /// Decides about a request, and checks the decision.
+    /// Passes a request through the gate, and checks the decision.
     pub(crate) fn pass_gate(&mut self, node: usize, need: Need) -> Passage {
         let Some(gate) = self.gate(node) else { return Passage::Now };
         let passage = gate.judge(need);

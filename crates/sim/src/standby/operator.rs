@@ -114,7 +114,7 @@ impl Run<'_> {
         self.world.run_until(self.world.now + 600 * MS);
     }
 
-    /// Lets the faults begin again, once the databases have what was done without them.
+    /// Resumes fault injection once the databases have persisted the changes made in the meantime.
     pub(super) fn resume_faults(&mut self) {
         let world = &mut *self.world;
         world.run_until(world.now + 300 * MS);
@@ -125,8 +125,8 @@ impl Run<'_> {
         world.after(world.plan.weights.interval / 2, Action::Fault);
     }
 
-    /// Removes the members that are stopped, or have lost data and do not recover. Adds those of
-    /// them anew that are endpoints.
+    /// Removes the members that are stopped, or have lost data and do not recover. Re-adds those
+    /// that are endpoints.
     pub(super) fn enlist(&mut self) {
         self.world.stop_strays();
         self.world.wait_for(RECOVERY_TIMEOUT, |world| {

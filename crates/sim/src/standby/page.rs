@@ -11,7 +11,8 @@ use crate::plan::MS;
 use crate::process::Exit;
 use crate::world::{Action, World};
 
-/// The number of disk operations among which a failover may be interrupted. It has about as many.
+/// The number of disk operations within which a failover may be interrupted. A failover performs
+/// about this many.
 const TAKEOVER_OPERATIONS: u64 = 80;
 
 /// A report that waits for its read.
@@ -21,7 +22,7 @@ pub(super) struct PendingReport {
     report: Box<Report>,
 }
 
-/// How far a member has come with a plan.
+/// A member's progress with a failover plan.
 #[derive(Debug)]
 pub(super) enum Decision {
     Asking(PendingReport),

@@ -1,5 +1,4 @@
-//! What the flags and the data directory of a node decide at the start of its process, and at its
-//! end.
+//! How the flags and the data directory of a node affect the startup and exit of its process.
 
 use replica::boot::accepts_learners;
 use replica::heal::Start;
@@ -18,7 +17,7 @@ impl World {
         self.nodes[node].host.max_learners.unwrap_or(self.plan.settings.max_learners)
     }
 
-    /// Executes a failover that the member has accepted. Every start begins with this.
+    /// Executes a failover that the member has accepted. Every startup begins with this.
     pub(crate) fn complete_takeover(&mut self, node: usize) -> Result<(), Exit> {
         if self.has_standbys() {
             let segment_bytes = self.plan.settings.segment_bytes;
@@ -29,8 +28,8 @@ impl World {
         Ok(())
     }
 
-    /// Gives a standby without a WAL the IDs that the first response to `--initial-cluster` has, as
-    /// the server's `join` does.
+    /// Gives a standby without a WAL the IDs from the first peer in `--initial-cluster` that
+    /// responds, as the server's `join` does.
     pub(crate) fn fetch_ids(&mut self, node: usize, start: &Start) -> Result<(), Exit> {
         let place = &self.nodes[node];
         let Some(named) = &place.machine.initial_nodes else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! What happens to the two sites. Each part begins among faults and mistakes, and is finished
-//! without them.
+//! The disaster recovery scenarios. Each phase begins with faults and operator mistakes, and is
+//! completed without them.
 
 use std::ops::Range;
 
@@ -325,7 +325,7 @@ impl Run<'_> {
     }
 
     /// Runs `standby lost` at an old member that was started with `--force-new-cluster`, and then
-    /// empties it. The flag starts another history, so the old cluster is not checked any further.
+    /// wipes it. The flag starts another history, so the old cluster is not checked any further.
     fn force_old_member(&mut self) {
         self.end_faults();
         let world = &mut *self.world;

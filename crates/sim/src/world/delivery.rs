@@ -83,7 +83,7 @@ impl World {
         self.after(time, Action::Streamed(number));
     }
 
-    /// Breaks off the transfers of snapshots to a member and from it, or all of them.
+    /// Aborts the snapshot transfers to and from a member, or all transfers.
     pub fn break_streams(&mut self, of: Option<usize>) {
         let hit = |stream: &SnapshotTransfer| {
             of.is_none_or(|node| stream.from == node || stream.to == node)
@@ -118,7 +118,7 @@ impl World {
         }
     }
 
-    /// Lets most of the other members find soon that connections to a member are refused.
+    /// Lets most of the other members soon detect that connections to a member are refused.
     pub(crate) fn report_gone(&mut self, gone: usize) {
         let id = self.nodes[gone].identity.metadata.node_id;
         for node in self.running() {
@@ -186,7 +186,7 @@ impl World {
             .is_some_and(|it| it.id != message.to || it.applier.cluster().is_removed(message.from))
     }
 
-    /// Ends the sender if the receiver knows that it was removed. Returns whether it did.
+    /// Stops the sender if the receiver knows that it was removed. Returns whether it did.
     fn notify_if_removed(&mut self, from: usize, to: usize) -> bool {
         let tells = self.knows_as_removed(to, from) && self.nodes[from].process.is_some();
         if tells {

@@ -220,7 +220,7 @@ impl World {
                 self.after_step(node, out, result);
             }
             Err(exit) => {
-                // With standbys, a start may be refused until the operator adds the member anew.
+                // With standbys, startup may be refused until the operator re-adds the member.
                 let counts = self.plan.standbys == 0 || !matches!(exit, Exit::Refused(_));
                 place.failed_boots += u64::from(counts);
                 self.repair_disk_after_kill(node);

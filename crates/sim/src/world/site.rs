@@ -42,7 +42,7 @@ pub struct Node {
     pub disk: MemDisk,
     /// The process, if it runs.
     pub process: Option<Box<Process>>,
-    /// The writes that the process has taken from its clients.
+    /// The client writes that the process has accepted.
     pub door: FrontDoor,
     /// The keep-alives that its process relays.
     pub relaying: Relaying,
@@ -80,13 +80,13 @@ pub struct Node {
     pub healer: Healer,
     /// Its flags and volumes, in runs with mistakes.
     pub machine: Machine,
-    /// What it has besides those in runs with standbys.
+    /// Its additional state in runs with standbys.
     pub(crate) host: Host,
     /// The settings about space with which its process starts.
     pub(crate) space: Option<apply::Settings>,
     /// Whether its disk shows no free space, but still takes writes.
     pub(crate) looks_full: bool,
-    /// Whether its member stands for one of etcd, and so has none of our features.
+    /// Whether it simulates an etcd member, and so has none of our features.
     pub(crate) runs_etcd: bool,
     /// The backup that is being saved from its process.
     pub(crate) backup: Option<Backup>,
@@ -99,8 +99,8 @@ pub struct Node {
     /// How many starts have failed in a row.
     pub(super) failed_boots: u64,
     /// How many disk operations had failed when the process started. If others have failed since,
-    /// they may be why it ends, even much later: a failed defragmentation is reported to the
-    /// client, and ends the process only at the next commit.
+    /// they may be why it exits, even much later: a failed defragmentation is reported to the
+    /// client, and is fatal only at the next commit.
     pub(super) failures_before: u64,
 }
 

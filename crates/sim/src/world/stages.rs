@@ -1,4 +1,4 @@
-//! When the stages of a member run, by which clock, and what happens with their output.
+//! Schedules the stages of a member, simulates its clock, and routes their output.
 
 use std::time::Duration;
 
@@ -45,8 +45,8 @@ impl World {
         self.set_clock(node, self.plan.drift, 0);
     }
 
-    /// Lets a member's clock jump forward by `leap`, and draws a new speed, which is wrong by up to
-    /// `drift` in a million. Clocks never go back, because members use the system's monotonic
+    /// Lets a member's clock jump forward by `leap`, and draws a new speed, which is off by up to
+    /// `drift` parts per million. Clocks never go back, because members use the system's monotonic
     /// clock.
     pub fn set_clock(&mut self, node: usize, drift: u64, leap: u64) {
         let now = self.clock(node).as_nanos() as u64 + leap;

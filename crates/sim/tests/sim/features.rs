@@ -1,4 +1,4 @@
-//! Runs some seeds in which the features meet.
+//! Runs some seeds that combine features.
 
 use sim::features::{Feature, Features};
 use sim::run;

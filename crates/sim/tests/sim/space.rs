@@ -1,4 +1,4 @@
-//! Runs some seeds in which databases fill up and tenants meet their quotas.
+//! Runs some seeds in which databases fill up and tenants reach their quotas.
 
 use sim::run;
 

@@ -1,4 +1,4 @@
-//! Chains and revocation lists that are made to cost much, or are malformed.
+//! Chains and CRLs that are malformed, or crafted to be expensive to verify.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -60,8 +60,7 @@ fn issuers_in_a_circle_end_the_search() {
     let root = Holder::new("root", Vec::new());
     let leaf = Holder::new("leaf", Vec::new());
     for (count, expected) in [(2, "signed by unknown authority"), (5, "the chain is too long")] {
-        // Each has signed each other one, which gives a number of paths that grows like a
-        // factorial.
+        // All CAs cross-sign each other, so the number of paths grows factorially.
         let all: Vec<_> = (0..count).map(|at| Holder::new(&at.to_string(), Vec::new())).collect();
         let mut chain = vec![all[0].sign(&leaf)];
         chain.extend(all.iter().flat_map(|one| all.iter().map(|other| one.sign(other))));

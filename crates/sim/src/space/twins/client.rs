@@ -1,5 +1,5 @@
-//! The one client of the twins. It waits for each response, and turns to another member if none
-//! comes.
+//! The single client of both runs. It waits for each response, and tries another member after a
+//! timeout.
 
 use std::collections::BTreeMap;
 

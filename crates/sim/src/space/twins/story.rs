@@ -1,5 +1,5 @@
-//! What both twins go through: their volumes and their quota, a client's puts, and another
-//! application that fills and frees disks in turns.
+//! The scenario that both runs share: the volumes and the quota, a client's puts, and another
+//! application that alternately fills and frees disks.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use replica::admission::WINDOW;
 use crate::plan::{Plan, SECOND};
 use crate::rng::Rng;
 
-/// The size of a segment, from which all limits for the free space follow. The values are in about
-/// the proportion to it that the largest requests are in production.
+/// The WAL segment size, from which all free space thresholds derive. Values are about as large
+/// relative to it as the largest requests are in production.
 pub(super) const SEGMENT: u64 = 256 << 10;
 const VALUE_BYTES_MAX: u64 = 8000;
 /// The puts end before the only voter would stop for other files alone, which it does after 15
 /// seconds although its control run goes on.
 const PUTS_MAX: u64 = 280;
-/// The control run must serve so many more puts. The runs commit at other moments, so their files
-/// differ by a few pages.
+/// The control run must serve this many additional puts. The runs commit at different times, so
+/// their files differ by a few pages.
 const SPARE_PUTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,8 @@ pub(super) struct Volume {
 pub(super) enum Operation {
     /// The client puts the key with this number, and a value of this size.
     Put(u64, u64),
-    /// The other application wants so many bytes at this node, and takes what there is.
+    /// The other application tries to allocate this many bytes on this node, and takes what is
+    /// available.
     Fill(usize, u64),
     /// It removes its files there.
     Free(usize),
