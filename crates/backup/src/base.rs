@@ -61,8 +61,8 @@ pub(crate) async fn reject(store: &Store, id: TimelineId, mark: Mark, reason: &s
     store.put(&id.path(Name::Rejected(mark)), &reason.to_owned()).await
 }
 
-/// Fills a file with the newest intact base of a target. Returns its time, and the revisions that
-/// remain to be applied.
+/// Downloads the newest intact base snapshot for a target into a file. Returns its timestamp, and
+/// the revisions that remain to be applied.
 pub(crate) async fn download_for<'a>(
     store: &'a Store,
     target: &Target<'a>,

@@ -24,7 +24,7 @@ impl Catalog {
         Ok(Self { timelines })
     }
 
-    /// Also returns the timelines of which a prune has left only its marker.
+    /// Also returns the fully pruned timelines, of which only the prune marker remains.
     pub(crate) async fn load_all(store: &Store, number: Option<u64>) -> Result<Vec<Timeline>> {
         let mut timelines = Vec::new();
         for id in timeline_ids(store).await? {

@@ -51,7 +51,7 @@ pub enum Discontinuity {
     /// A revision does not fit into an object.
     #[error("a revision is too large for a segment")]
     RevisionTooLarge,
-    /// The timeline has ended before its first base was stored.
+    /// The timeline ended before its first base snapshot was stored.
     #[error("the previous timeline has no base")]
     NoBase,
     /// The store has lost an object that the end of the timeline needs. The string describes the

@@ -24,7 +24,7 @@ const LABEL_CHARS: usize = 16;
 /// Each recipient adds up to 1.6 kB to each segment.
 const RECIPIENTS_MAX: usize = 32;
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
-/// The length of the part of a hidden fingerprint that identifies which recipients have hidden it.
+/// The length of the field in a hidden fingerprint that identifies the set of recipients.
 const SECRET_ID_BYTES: usize = 8;
 
 /// The public keys for writing and the private keys for reading. Without any, a store is only
@@ -147,7 +147,7 @@ impl Encryption {
         ))
     }
 
-    /// Prepares the description of a base for the store, where it is readable without a key.
+    /// Prepares the metadata of a base snapshot for the store, where it is readable without a key.
     pub(crate) fn describe(&self, base: Base) -> Base {
         Base { fingerprint: self.hide(&base.fingerprint), recipients: self.labels(), ..base }
     }
@@ -167,8 +167,8 @@ impl Encryption {
         [shape, &sha256([secret])[..SECRET_ID_BYTES], &keyed[..]].concat()
     }
 
-    /// Whether a stored fingerprint is that of these changes. After a change of the recipients,
-    /// only the shape counts.
+    /// Whether a stored fingerprint matches these changes. If the recipients have changed, only the
+    /// shape is compared.
     pub(crate) fn recognizes(&self, stored: &[u8], changes: &[Change]) -> bool {
         let actual = fingerprint(changes);
         let Some((digest, shape)) = actual.split_at_checked(DIGEST_BYTES) else {

@@ -189,7 +189,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
     }
 }
 
-/// Returns what has ended the session; `None` for `stop`.
+/// Returns the error that ended the session, or `None` if `stop` completed.
 async fn run_session<'a>(
     context: Context<'a>,
     Start { member, mut feed, timeline, head, is_same_log }: Start,

@@ -145,8 +145,8 @@ pub(crate) struct Head {
     pub(crate) upkeep: Upkeep,
 }
 
-/// Where the next backup process continues to prune and merge. An earlier release drops it, which
-/// costs one complete pass.
+/// Where the next backup process resumes pruning and merging. Earlier releases drop this field,
+/// which costs one full pass.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Upkeep {
     /// Before this revision, only daily bases are left.
@@ -155,7 +155,7 @@ pub(crate) struct Upkeep {
     /// Before this revision, no segments are left to merge.
     #[prost(int64, tag = "2")]
     pub(crate) merged_to: i64,
-    /// The two ages of the process's retention, in seconds.
+    /// The two durations of the process's retention policy, in seconds.
     #[prost(uint64, optional, tag = "3")]
     pub(crate) keep: Option<u64>,
     #[prost(uint64, optional, tag = "4")]

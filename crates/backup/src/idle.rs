@@ -80,8 +80,8 @@ impl Timeline {
         self.presence().map_or(0, promised).max(self.end().until)
     }
 
-    /// A mark for a time in the current idle period. A restore must not lack changes, so the backup
-    /// process must be seen to run.
+    /// A mark for a time in the current idle period. A restore must not miss changes, so the backup
+    /// process must be verifiably running.
     pub(crate) fn presumed_mark(&self, time: Nanos) -> Option<Mark> {
         let end = self.end();
         let until = self.presumed_until();

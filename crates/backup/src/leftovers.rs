@@ -10,7 +10,7 @@ pub(crate) async fn remove(store: &Store, id: TimelineId) -> Result {
     let timeline = Timeline::load_head(store, id).await?;
     let Some(head) = &timeline.head else { return Ok(()) };
     // The head names each base that was completed since this one, even if the store has lost its
-    // description.
+    // metadata.
     let since = head.bases.iter().rev().nth(1).copied();
     let since = since.or(head.bases.first().copied()).unwrap_or_default();
     let span = Span::new(Kind::Part, since.revision..=timeline.revision_max());

@@ -9,7 +9,7 @@ use crate::discontinuity::is_reason_a_fork;
 use crate::{Catalog, Timeline};
 
 impl Timeline {
-    /// Whether a prune has passed over this timeline before, and has left at most daily bases.
+    /// Whether this timeline was already pruned down to at most its daily base snapshots.
     fn is_remnant(&self) -> bool {
         let is_pruned = self.pruned > 0 && self.end().revision <= self.pruned;
         self.head.is_none() && (is_pruned || !self.has_data)

@@ -38,7 +38,7 @@ enum Content {
     File(Slot),
 }
 
-/// Entries in the order of their names. Pages that the work directory cannot take stay in memory.
+/// Entries sorted by name. Pages that cannot be spilled to the work directory stay in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     scratch: Arc<Scratch>,
@@ -217,8 +217,8 @@ impl Slot {
     }
 }
 
-/// Makes a [`Listing`] of entries in any order, by an external merge sort. A name that comes twice
-/// is kept once.
+/// Builds a [`Listing`] from unordered entries with an external merge sort, removing duplicate
+/// names.
 pub(crate) struct Sorter {
     scratch: Arc<Scratch>,
     unsorted: Vec<Entry>,

@@ -51,13 +51,13 @@ pub(crate) fn open(location: &Path, options: &StoreOptions) -> Result<Clients> {
         Some(("file", path)) => open_directory(path.as_ref(), options),
         Some(_) => Err("name a directory, or s3://BUCKET/PREFIX".into()),
         None => {
-            // A backup that has gone to such a directory stays readable.
+            // A backup that was already written to such a directory stays readable.
             let is_mistake = if location.is_dir() {
                 options.create && has_scheme(&text)
             } else {
                 looks_remote(&text)
             };
-            // A prefix is a drive or a network share of Windows.
+            // A prefix component is a Windows drive or network share.
             let first = location.components().next();
             if is_mistake && !matches!(first, Some(Component::CurDir | Component::Prefix(_))) {
                 return Err("this looks like a remote location, but would be a local directory. Write \
@@ -96,7 +96,7 @@ pub(crate) fn endpoint_variable() -> Option<&'static str> {
     names.find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }
 
-/// Refuses to begin a store in a directory that has another purpose.
+/// Refuses to create a store in a directory that is used for something else.
 fn check_place(path: &Path) -> Result<()> {
     let is_store = |dir: &Path| {
         let mut entries = dir.read_dir().into_iter().flatten().flatten();
@@ -283,7 +283,7 @@ fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Resul
     let Some(text) = chosen_endpoint(flag, variables)?.or(in_china.as_ref()) else {
         return Ok(None);
     };
-    // Errors have the URL, and a request cannot have both a password and a signature.
+    // Error messages include the URL, and a request cannot carry both a password and a signature.
     if text.contains('@') {
         return Err("the endpoint has a user or a password. Leave that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".into());
     }
@@ -297,8 +297,8 @@ fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Resul
     }
     let path = url.path().trim_matches('/');
     let is_virtual = is_on(variables, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST");
-    // Some services are mounted at `/s3` or at a longer path. Others take the first name for the
-    // bucket.
+    // Some services are mounted at `/s3` or at a longer path. Others treat the first path segment
+    // as the bucket.
     if !path.is_empty() && (is_virtual || (path != "s3" && !path.contains('/'))) {
         return Err(format!(
             "the server would take the path of the endpoint {text:?} for a bucket or prefix. Leave it out"

@@ -21,7 +21,7 @@ use crate::revisions::READ_AHEAD;
 use crate::store::Span;
 use crate::{Catalog, Encryption, Nanos, Result, Store, Timeline, TimelineId};
 
-/// The usual age at which segments are merged.
+/// The default age at which segments are merged.
 pub const MERGE_AFTER: Duration = Duration::from_secs(3600);
 /// The largest stored size of a merged segment. It bounds the memory of a merge.
 const STORED_BYTES_MAX: u64 = 4 << 20;
@@ -214,8 +214,8 @@ struct Merger<'a> {
 }
 
 impl Merger<'_> {
-    /// Writes a run as one segment, or as several where a segment is lost, the keys change, or the
-    /// content is too large.
+    /// Writes a run as one segment, or as several where a segment is lost, the encryption keys
+    /// change, or the content is too large.
     async fn merge_run(&mut self, run: &[Extent], progress: &mut Progress) -> Result {
         let store = self.store;
         let id = self.id;
@@ -269,7 +269,8 @@ impl Merger<'_> {
         let id = self.id;
         let Some(object) = read(store, id, cover).await? else { return Ok(()) };
         let ends = Vec::from_iter(object.blocks.iter().map(|block| block.last_revision));
-        // A segment that a backup process wrote twice may have other keys, and is not a copy.
+        // A segment that a backup process wrote twice may use different encryption keys, and is
+        // then not a copy.
         let is_copied = |extent: &&Extent| {
             let is_smaller =
                 (extent.first, extent.last.revision) != (cover.first, cover.last.revision);

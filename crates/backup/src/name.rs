@@ -76,7 +76,8 @@ pub(crate) enum Name {
     BaseList(Mark),
     /// In the first format, holds the revision up to which segments were removed on purpose.
     Pruned,
-    /// Names that revision. The highest counts, so a slow prune cannot undo the marker of another.
+    /// Encodes that revision in its name. The highest one wins, so a slow prune cannot undo
+    /// another's marker.
     PrunedTo(i64),
 }
 
@@ -187,7 +188,7 @@ impl Name {
         Self::parse(path.split_once('/')?.1)
     }
 
-    /// Whether this only records how far a prune has got.
+    /// Whether this object only records pruning progress.
     pub(crate) fn is_marker(self) -> bool {
         matches!(self, Self::Pruned | Self::PrunedTo(_))
     }

@@ -113,7 +113,8 @@ pub struct PrefixRestore<'a> {
     options: &'a PrefixOptions<'a>,
     cluster: Cluster,
     wanted: BTreeMap<Bytes, KeyValue>,
-    /// The flags that name the point. A time such as `10m ago` would name another in the next run.
+    /// The flags that identify the recovery point. A relative time such as `10m ago` would resolve
+    /// differently in the next run.
     point: String,
 }
 

@@ -31,7 +31,8 @@ const DAY: Nanos = 24 * 3600 * 1_000_000_000;
 /// If a store has had no write for longer than this, its backup process has stopped, or the clock
 /// is wrong.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// How often a prune starts over because another has removed a base that it wanted to keep.
+/// The maximum number of attempts when a concurrent prune removes a base snapshot that this one
+/// planned to keep.
 const ATTEMPTS_MAX: usize = 3;
 
 /// What a prune keeps.
@@ -113,7 +114,7 @@ fn unreadable(error: &Error) -> Error {
     Error::Refused(format!("nothing was removed, since the base to keep is unreadable: {error}"))
 }
 
-/// The time from which ages count: `now`, unless that is far beyond the end of the backup.
+/// The time from which ages are measured: `now`, unless that is far beyond the end of the backup.
 fn trusted_time(timelines: &[Timeline], now: Nanos) -> Nanos {
     let marks = timelines.iter().flat_map(Timeline::marks);
     let end = marks.map(|mark| mark.reached.max(mark.until)).max();

@@ -30,7 +30,7 @@ pub async fn rebuild(store: &Store, target: &Target<'_>, path: &Path) -> Result<
     Ok(base_time)
 }
 
-/// The same in a file that is open. `path` only names it in errors.
+/// Rebuilds the database in an open file. `path` is used only in error messages.
 pub(crate) async fn rebuild_in(
     store: &Store,
     target: &Target<'_>,
@@ -63,7 +63,7 @@ fn append(database: &mut Db<OsDisk>, segment: &Segment) -> Result {
     Ok(tx.commit()?)
 }
 
-/// The lease and its TTL for each existing key that was put with one after the base.
+/// The lease ID and TTL of each live key that was put with a lease after the base snapshot.
 #[derive(Default)]
 struct Leases(HashMap<Vec<u8>, (i64, i64)>);
 

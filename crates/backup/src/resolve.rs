@@ -76,7 +76,7 @@ pub async fn resolve<'a>(
             (timeline, bounds.choose(tolerance)?)
         }
     };
-    // A later base may have the same revision, but other users and roles.
+    // A later base snapshot may have the same revision, but different RBAC state.
     let is_later = |base: &Base| matches!(point, Point::Time(time) if base.mark.reached > time);
     let bases = Vec::from_iter(timeline.bases_for(revision).filter(|base| !is_later(base)));
     if bases.is_empty() {
@@ -198,7 +198,7 @@ fn nearest_marks(timeline: &Timeline, time: Nanos) -> Result<Vec<Mark>> {
     Ok([low, latest].into_iter().chain(high).collect())
 }
 
-/// The revisions between which the cluster was at a time.
+/// Lower and upper bounds on the cluster's revision at a given time.
 #[derive(Debug)]
 struct Bounds {
     time: Nanos,
@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     fn a_time_never_includes_later_changes_and_is_refused_if_in_doubt() {
-        // The backup process was away from 40 to 100, while revisions 7 to 9 were made.
+        // The backup process was down from 40 to 100, while revisions 7 to 9 were committed.
         let marks = [(5, 10, 20), (6, 23, 40), (7, 100, 40), (9, 100, 120)]
             .map(|(revision, reached, until)| Mark { revision, reached, until });
         let at = |time| {

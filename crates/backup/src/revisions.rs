@@ -145,7 +145,7 @@ async fn list_segments(
     Ok(segments_in(&store.list_twice(id).await?))
 }
 
-/// Reads the revisions of a segment, also if a merge has moved them into another since the listing.
+/// Reads the revisions of a segment, even if a merge has moved them into another since the listing.
 pub(crate) async fn read_segment(store: &Store, id: TimelineId, extent: Extent) -> Result<Segment> {
     let mut source = extent;
     let mut tried = Vec::new();

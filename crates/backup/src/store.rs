@@ -356,7 +356,7 @@ impl Store {
     }
 }
 
-/// Records a write at its end. One that fails or is cancelled may have taken place, too.
+/// Records a write when it finishes. A failed or cancelled write may still have taken effect.
 struct WriteGuard<'a> {
     store: &'a Store,
     name: &'a str,

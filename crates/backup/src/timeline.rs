@@ -32,7 +32,7 @@ pub struct Timeline {
     pub(crate) has_data: bool,
     /// The unbroken runs of segments, oldest first.
     pub(crate) runs: Vec<Extent>,
-    /// The bases that have a description, even if they are incomplete.
+    /// The base snapshots that have a metadata object, even if they are incomplete.
     pub(crate) described: BTreeSet<Mark>,
     pub(crate) rejected: BTreeSet<Mark>,
     /// The bases that were moved out of the head.

@@ -13,8 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::report::{Record, Report, Watch};
 use crate::session::Failure;
 
-/// Number of records among which the clients are distributed, so that they rarely wait for each
-/// other's locks.
+/// The number of shards over which the clients' measurements are spread, to reduce lock contention.
 const SHARDS: usize = 16;
 
 /// The number of requests, and their rate.
@@ -51,7 +50,7 @@ impl Pace {
     }
 }
 
-/// Measurements to which many tasks add.
+/// Measurements shared between tasks.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared(Arc<[Mutex<Record>]>);
 

@@ -5,7 +5,7 @@
 //! checked.
 //!
 //! Differences from etcd's tool: latencies are kept in a histogram instead of a list, `--json`
-//! prints the report for programs, the report includes the CPU time of the tool itself, and with
+//! prints a machine-readable report, the report includes the CPU time of the tool itself, and with
 //! `--rate` a request is measured from the time it was due.
 
 mod command;

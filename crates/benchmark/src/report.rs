@@ -20,7 +20,7 @@ pub(crate) struct Record {
     /// The exact sum of the latencies; those in the histogram are rounded.
     sum: u64,
     errors: BTreeMap<String, u64>,
-    /// The latencies by second since 1970, if they are requested.
+    /// The latencies grouped by Unix time in seconds, if requested.
     seconds: Option<BTreeMap<u64, Second>>,
 }
 

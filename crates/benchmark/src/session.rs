@@ -83,7 +83,7 @@ impl Session {
         self.input.bool("sample")
     }
 
-    /// Whether `--consistency` asks for serializable reads. Also prints this, as etcd's tool does.
+    /// Whether `--consistency` selects serializable reads. Also prints this, as etcd's tool does.
     pub(crate) fn is_serializable(&self) -> Result<bool, Failure> {
         let (serializable, name) = match self.input.text("consistency").as_str() {
             "l" => (false, "linearizable"),
@@ -116,7 +116,7 @@ impl Session {
         Ok(config)
     }
 
-    /// The TLS options; `None` if no flag asks for TLS.
+    /// The TLS options; `None` if no flag enables TLS.
     fn tls(&self) -> Option<Tls> {
         let [cert, key, cacert] = ["cert", "key", "cacert"].map(|name| self.input.text(name));
         let skips = self.input.bool("insecure-skip-tls-verify");
@@ -133,7 +133,7 @@ impl Session {
         Some(if skips { tls.skip_verification() } else { tls })
     }
 
-    /// The name and password of `--user`. If the password is missing, the user is asked for it
+    /// The name and password of `--user`. If the password is missing, the user is prompted for it
     /// once.
     fn user(&self) -> Result<Option<(String, String)>, Failure> {
         let user = self.input.text("user");
@@ -154,7 +154,7 @@ impl Session {
         Ok((!name.is_empty() && !password.is_empty()).then_some((name, password)))
     }
 
-    /// Makes `count` connections, to the endpoints round robin or all to the leader.
+    /// Opens `count` connections, either round robin over the endpoints or all to the leader.
     pub(crate) async fn connections(&self, count: u64) -> Result<Vec<Client>, Failure> {
         let endpoints = self.input.list("endpoints");
         if endpoints.is_empty() {

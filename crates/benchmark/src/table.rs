@@ -1,4 +1,4 @@
-//! The commands and flags, with etcd's names, defaults and texts.
+//! The commands and flags, with etcd's names, defaults and help text.
 
 use cobra::{Command, Flag, Kind, Program};
 
@@ -148,7 +148,7 @@ During the test, each watcher watches (--total/--watchers) keys
 Each key is watched by (--total/--watched-key-total) watchers.
 ";
 
-/// The program with all its commands.
+/// The root command, with all its subcommands.
 pub(crate) const PROGRAM: Program<Action> = Program {
     root: Command {
         long: "benchmark is a low-level benchmark tool for etcd3.

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use server::{Config, Member, Url};
 
-/// A running member, and its folder, which is removed at the end.
+/// A running member, and its directory, which is removed at the end.
 struct Bench {
     folder: PathBuf,
     member: Option<Member>,

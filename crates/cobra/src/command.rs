@@ -27,7 +27,7 @@ pub enum Arguments {
 pub struct Command<A: 'static> {
     /// The name, followed by the arguments as shown in the usage.
     pub usage: &'static str,
-    /// A description of one line.
+    /// A one-line description.
     pub short: &'static str,
     /// The beginning of the help text; if empty, `short` is used.
     pub long: &'static str,
@@ -203,7 +203,7 @@ pub struct Text {
 }
 
 impl Text {
-    /// The refusal of a word that is no subcommand of `parent`.
+    /// The error for a word that is not a subcommand of `parent`.
     fn unknown_command(why: String, parent: &str) -> Self {
         let stderr = format!("Error: {why}\nRun '{parent} --help' for usage.\n");
         Self { stderr, code: 1, error: Some(why), ..Self::default() }
@@ -393,7 +393,7 @@ impl<A: Copy> Program<A> {
     /// their input.
     ///
     /// # Errors
-    /// In pflag's words.
+    /// Returns pflag's error message.
     pub fn parse(
         &self,
         command: &Command<A>,

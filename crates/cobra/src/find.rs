@@ -146,7 +146,7 @@ fn child<'p, A: Copy>(node: &'p Node<A>, word: &[u8]) -> Option<&'p Node<A>> {
     }
 }
 
-/// The word that stands where a subcommand is needed and names none.
+/// The word in the subcommand position, if it matches no subcommand.
 pub(crate) fn unknown_subcommand<'f, A: Copy>(found: &'f Found<'_, A>) -> Option<&'f [u8]> {
     if found.last().command.action.is_some() {
         return None;
@@ -176,7 +176,7 @@ fn suggestions<A: Copy>(root: &Node<A>, typed: &str) -> String {
     if lines.is_empty() { lines } else { format!("\n\nDid you mean this?\n{lines}") }
 }
 
-/// The names of the subcommands that cobra takes for similar to `typed`.
+/// The names of the subcommands that cobra considers similar to `typed`.
 fn similar<A: Copy>(parent: &Node<A>, typed: &str) -> impl Iterator<Item = &'static str> {
     let typed = typed.to_lowercase();
     let available = parent.children.iter().filter(|child| child.is_available());

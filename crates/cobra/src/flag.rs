@@ -152,7 +152,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// Parses a value; the error is the reason in Go's words.
+    /// Parses a value. Errors use Go's messages.
     fn read(kind: Kind, bytes: &[u8]) -> Result<Self, String> {
         let text = String::from_utf8_lossy(bytes);
         let text = text.as_ref();
@@ -270,7 +270,7 @@ pub struct Input {
     pub args: Vec<Vec<u8>>,
 }
 
-/// Why a command line is rejected, in pflag's words.
+/// Why a command line is rejected, as pflag's error message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlagError(pub String);
 
@@ -396,10 +396,10 @@ impl Input {
         Ok(())
     }
 
-    /// Sets a flag, which the command line has not set, to the text of its environment variable.
+    /// Sets a flag that is absent from the command line to the value of its environment variable.
     ///
     /// # Errors
-    /// If the text is not a valid value; the flag keeps its value.
+    /// If the string is not a valid value; the flag keeps its value.
     pub fn set_from_environment(&mut self, name: &str, text: &[u8]) -> Result<(), FlagError> {
         let index = self.slots.iter().position(|slot| slot.flag.name == name);
         self.set(index.unwrap_or_else(|| panic!("no flag --{name} here")), text)

@@ -4,7 +4,7 @@
 
 use crate::go;
 
-/// The error about an unknown flag, up to its name.
+/// The prefix of the error message for an unknown flag.
 pub const UNDEFINED: &str = "flag provided but not defined: -";
 
 /// A flag of the program.
@@ -13,7 +13,7 @@ pub trait Flag {
     fn name(&self) -> &'static str;
     /// Whether the flag can be given without a value, which then means `true`.
     fn is_bool(&self) -> bool;
-    /// Checks that the text is a valid value.
+    /// Checks that the string is a valid value.
     ///
     /// # Errors
     /// Go's reason, such as `parse error`.
@@ -23,7 +23,7 @@ pub trait Flag {
 /// The flags and arguments of a command line.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
-    /// The flags in the order given, each with the text of its value.
+    /// The flags in the order given, each with its unparsed value.
     pub values: Vec<(&'static str, String)>,
     /// The arguments after the flags.
     pub rest: Vec<String>,
@@ -51,7 +51,7 @@ pub enum UsageError {
 /// its name.
 ///
 /// # Errors
-/// In Go's words.
+/// Returns Go's error message.
 pub fn parse<F: Flag>(
     arguments: &[String],
     find: impl Fn(&str) -> Option<F>,

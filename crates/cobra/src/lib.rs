@@ -1,5 +1,5 @@
-//! A parser for command lines that behaves like two libraries of Go: cobra, which etcd's tools use,
-//! and flag, which its server uses.
+//! A command-line parser that behaves like two Go libraries: cobra, which etcd's tools use, and
+//! flag, which its server uses.
 //!
 //! Commands and flags are constants: [`Program`], [`Command`] and [`Flag`]. [`Program::interpret`]
 //! takes text and returns an [`Outcome`], which is text to print or an action. The crate itself
@@ -13,8 +13,8 @@
 //! and after the commands, and the usage goes to standard error after an error, but to standard
 //! output on request.
 //!
-//! Values are read with the crate `gotext`, which is also here as [`go`]; [`goflag`] parses command
-//! lines like Go's `flag`.
+//! Values are read with the crate `gotext`, which is re-exported as [`go`]; [`goflag`] parses
+//! command lines like Go's `flag`.
 //!
 //! Not included: features that etcd's tools do not use, such as hooks and aliases.
 

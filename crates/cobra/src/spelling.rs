@@ -2,12 +2,12 @@
 
 /// The maximum edit distance at which a name is still suggested.
 const MISTAKES_MAX: usize = 3;
-/// A name may have one mistake for each so many bytes. With more, short names would resemble each
+/// One edit is allowed per this many bytes of a name. With more edits, short names would match each
 /// other.
 const BYTES_PER_MISTAKE: usize = 4;
 
-/// The candidate whose name is closest to `typed`, if it is close enough to be meant. Of equally
-/// close ones, it is the first.
+/// The candidate whose name is closest to `typed`, if it is close enough to be a likely typo. Ties
+/// go to the first.
 pub fn closest<N: AsRef<str>, T>(
     typed: &str,
     candidates: impl IntoIterator<Item = (N, T)>,
@@ -15,7 +15,7 @@ pub fn closest<N: AsRef<str>, T>(
     let limit = (typed.len() / BYTES_PER_MISTAKE).min(MISTAKES_MAX);
     let rate = |(name, candidate): (N, T)| {
         let name = name.as_ref();
-        // This spares comparing a long text byte by byte.
+        // This avoids computing the edit distance for a long string.
         if name.len().abs_diff(typed.len()) > limit {
             return None;
         }

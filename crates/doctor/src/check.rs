@@ -5,7 +5,7 @@
 pub enum Check {
     /// Each member responds at the URLs that it advertises.
     Reachability,
-    /// Each member has a leader, and can confirm a read with it.
+    /// Each member has a leader, and can serve a linearizable read.
     Quorum,
     /// The members agree on the membership, and the cluster size is sensible.
     Members,

@@ -1,4 +1,4 @@
-//! What was observed of a cluster, without conclusions.
+//! The raw observations of a cluster, before any check is run.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(crate) struct ClusterState {
     pub(crate) members: Result<Vec<Member>, Failure>,
     pub(crate) hashes: Hashes,
     pub(crate) ports: Vec<Port>,
-    /// A message about each member that has keys of the v2 API.
+    /// A message for each member that has v2 keys.
     pub(crate) v2_keys: Vec<String>,
     /// The result of [`crate::ask_for_users`].
     pub(crate) users: Result<Option<Condition>, String>,
@@ -54,8 +54,8 @@ pub(crate) struct Endpoint {
 pub(crate) const LAG_SECONDS: &str = "etcd_server_standby_lag_seconds";
 pub(crate) const LAG_BOUND: &str = "etcd_server_standby_max_staleness_seconds";
 
-/// Whether the member with these metrics has learned that another cluster has taken over from its
-/// own.
+/// Whether these metrics show that the member has learned of a failover from its cluster to
+/// another.
 pub(crate) fn knows_successor(metrics: &Readings) -> bool {
     metrics.number("etcd_server_standby_successor_known") == Some(1)
 }
@@ -72,7 +72,7 @@ pub fn parse_alarm(error: &str) -> Option<(&str, u64)> {
     Some((kind.strip_prefix("alarm:")?, id))
 }
 
-/// The cluster and the member that a status names as its sender.
+/// The cluster ID and member ID in the header of a status response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster_id: u64,

@@ -19,8 +19,8 @@ use crate::facts::{
     ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, knows_successor,
 };
 
-/// The most members and URLs of each that are contacted, so that a list cannot cause any number of
-/// connections.
+/// The maximum number of members, and of URLs per member, that are contacted. This bounds the
+/// connections that a member list can cause.
 const MEMBERS_MAX: usize = 64;
 const URLS_MAX: usize = 8;
 
@@ -126,7 +126,7 @@ async fn endpoint(
     }
 }
 
-/// The list of the voter that has applied the most.
+/// The member list of the voter with the highest applied index.
 async fn newest_list(
     client: &Client,
     statuses: &Statuses,

@@ -1,4 +1,4 @@
-//! Evaluates the collected facts. Each check is a function that records its results in a
+//! Evaluates the collected cluster state. Each check is a function that records its results in a
 //! [`CheckResults`].
 
 mod availability;
@@ -23,7 +23,7 @@ use crate::facts::{ClusterState, Member, Observation};
 use crate::{Check, Options, Report};
 use sheet::CheckResults;
 
-/// `now` is in seconds since 1970.
+/// `now` is a Unix time in seconds.
 pub(crate) fn run_checks(facts: &ClusterState, options: &Options, now: i64) -> Report {
     let cluster = Cluster::new(facts, options, now);
     let mut report = Report::default();
@@ -63,7 +63,7 @@ fn function(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
     }
 }
 
-/// No check passes while a member is missing from it.
+/// A check cannot pass unless it covers every member.
 fn record_missing_members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     if let Err(failure) = &cluster.facts.members {
         results.fail(&failure.text);
@@ -77,7 +77,7 @@ fn record_missing_members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
 }
 
-/// The facts, arranged for the checks.
+/// The cluster state, arranged for the checks.
 struct Cluster<'a> {
     facts: &'a ClusterState,
     options: &'a Options,
@@ -105,7 +105,7 @@ impl<'a> Cluster<'a> {
         member.map_or_else(|| format!("{id:x}"), Member::name)
     }
 
-    /// The voter that has applied the most.
+    /// The voter with the highest applied index.
     fn newest(&self) -> Option<ObservedMember<'a>> {
         let voters = self.seen.iter().filter(|seen| !seen.member.entry.is_learner);
         voters.max_by_key(|seen| seen.last.status.raft_applied_index).copied()
@@ -123,9 +123,9 @@ impl<'a> Cluster<'a> {
         other.map_or_else(|| self.command(words), |seen| seen.command(words))
     }
 
-    /// The steps that give a member the data of the others. There are none among different
-    /// releases: then the others may all have applied a write wrongly, and this member may have the
-    /// only good copy.
+    /// The steps that replace a member's data with that of the others. None are suggested in a
+    /// mixed-version cluster, where the others may all have applied a write wrongly and this member
+    /// may have the only good copy.
     fn replacement(&self, member: &Member) -> Vec<String> {
         let own = self.seen.iter().find(|seen| seen.member.entry.id == member.entry.id);
         let save = own.map(|seen| seen.command(&format!("snapshot save {:x}.db", member.entry.id)));
@@ -175,8 +175,8 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// An `etcdctl` command for these endpoints. It has variables instead of global flags, because
-/// `etcdctl` rejects a flag whose variable the operator has exported.
+/// An `etcdctl` command for these endpoints. It uses environment variables instead of global flags,
+/// because `etcdctl` rejects a flag whose variable the operator has exported.
 #[must_use]
 pub fn command_at(endpoints: &str, variables: &[String], words: &str) -> String {
     let mut variables = variables.to_vec();

@@ -13,7 +13,7 @@ use crate::facts::{Identity, parse_alarm};
 use crate::gather;
 use crate::text::{prefix_usage, size};
 
-/// The most members, and the most prefixes of each member, that are named.
+/// The maximum number of members, and of prefixes per member, that are reported.
 const NAMED_MAX: usize = 7;
 /// From this percentage of its quota on, a database may have no space for a write.
 const FULL_PERCENT: i64 = 95;
@@ -74,11 +74,11 @@ pub fn alarm_cause(
     }
 }
 
-/// Names the prefixes whose quotas refuse writes at the member `name`.
+/// Names the prefixes whose quotas reject writes at the member `name`.
 fn prefix_causes(name: &str, metrics: &Readings) -> Vec<String> {
     let mut prefixes = Quotas::read(metrics.samples()).unwrap_or_default().prefixes;
     prefixes.retain(|quota| quota.enforced && quota.refused > 0);
-    // A prefix below its limits can refuse a large transaction, but more likely it was full
+    // A prefix below its limits can reject a large transaction, but more likely it was full
     // earlier.
     if prefixes.iter().any(|quota| quota.percent() >= 100) {
         prefixes.retain(|quota| quota.percent() >= 100);

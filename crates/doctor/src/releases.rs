@@ -18,8 +18,8 @@ const STOP_ALL: &str =
 /// of its members. No line is escaped.
 #[derive(Debug, Default)]
 pub struct Releases {
-    /// A line for each release that is rejected, and after it one for each of its old rules that
-    /// can show.
+    /// A line for each rejected release, followed by one for each of its old behaviours that can
+    /// affect this cluster.
     pub refused: Vec<String>,
     /// Remedies for a rejected release, other than an upgrade.
     pub alternatives: Vec<&'static str>,
@@ -84,7 +84,7 @@ impl Releases {
     }
 }
 
-/// What comes before the first release of a minor version, such as `3.6.0-rc.1`, may have any rule.
+/// A pre-release of a minor version, such as `3.6.0-rc.1`, may have any behaviour.
 fn parse(release: &str) -> Option<Version> {
     Version::parse(release).filter(|version| version.patch > 0 || !release.contains('-'))
 }
@@ -109,7 +109,7 @@ pub async fn ask_for_users(voter: &Client, releases: &[&str]) -> Result<Option<C
 }
 
 /// Whether the auth status request is needed. Fails if it is, and a member may run etcd 3.4, which
-/// would stop at its entry.
+/// would crash on applying its Raft entry.
 fn may_query_auth(releases: &[&str]) -> Result<bool, String> {
     let matters = |release: &&str| {
         parse(release).is_some_and(|version| Verdict::depends_on(version, Condition::Users))

@@ -1,4 +1,4 @@
-//! The forms in which findings show strings, members, sizes and times.
+//! Formats strings, members, sizes and times for findings.
 
 use client::cluster::Member;
 use metrics::quotas::PrefixQuota;
@@ -21,7 +21,8 @@ pub fn comment(text: &str) -> String {
     }
 }
 
-/// What Raft needs of a member. Two lists of members agree if they have the same lines.
+/// The fields of a member that matter to Raft, on one line. Two member lists agree if their lines
+/// are equal.
 #[must_use]
 pub fn member_line(member: &Member) -> String {
     let role = if member.is_learner { "learner" } else { "voter" };
@@ -34,7 +35,7 @@ pub(crate) fn size(bytes: i64) -> String {
     gotext::size(bytes.max(0).unsigned_abs())
 }
 
-/// A number of seconds in the largest unit that gives at least two.
+/// Formats a duration in seconds, using the largest unit in which it is at least two.
 pub(crate) fn span(seconds: i64) -> String {
     let units = [(DAY, "days"), (HOUR, "hours"), (MINUTE, "minutes")];
     match units.into_iter().find(|(unit, _)| seconds >= 2 * unit) {
@@ -43,7 +44,7 @@ pub(crate) fn span(seconds: i64) -> String {
     }
 }
 
-/// A number of seconds since 1970 as a time in UTC.
+/// Formats a Unix time in UTC.
 pub(crate) fn date(seconds: i64) -> String {
     jiff::Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |it| it.to_string())
 }

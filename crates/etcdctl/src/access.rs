@@ -16,7 +16,7 @@ pub(crate) enum Credentials {
     Token(String),
 }
 
-/// The settings for access to a cluster.
+/// The credentials and TLS options for a cluster.
 #[derive(Clone)]
 pub(crate) struct SecurityConfig {
     pub(crate) credentials: Credentials,
@@ -45,7 +45,7 @@ impl Target {
 }
 
 impl SecurityConfig {
-    /// Access without credentials and TLS.
+    /// No credentials and no TLS.
     pub(crate) const NONE: Self = Self { credentials: Credentials::Anonymous, tls: None };
 
     /// Reads the flags, and prompts for the password if they do not contain it.
@@ -82,7 +82,7 @@ impl SecurityConfig {
         }
     }
 
-    /// Whether the client has a token that does not name its user, as a simple token does not.
+    /// Whether the client has a token that does not contain a user name, such as a simple token.
     pub(crate) fn has_nameless_token(&self) -> bool {
         matches!(self.credentials, Credentials::Token(_)) && self.user_name().is_none()
     }
@@ -227,8 +227,7 @@ mod tests {
 
     #[test]
     fn a_login_or_a_token_names_the_user() {
-        // The middle parts of the tokens are {"exp":1,"username":"bob"}, {"username":7} and
-        // ["bob"].
+        // The payloads of the tokens are {"exp":1,"username":"bob"}, {"username":7} and ["bob"].
         for (flags, expected) in [
             ("--user=ann:a:b", Some("ann")),
             ("--user=ann:x --password=y", Some("ann:x")),

@@ -1,7 +1,7 @@
 //! Makes suggested commands target the same cluster as the command that prints them.
 //!
-//! They get variables instead of global flags, because `etcdctl` rejects a flag whose variable is
-//! exported.
+//! They use environment variables instead of global flags, because `etcdctl` rejects a flag whose
+//! variable is exported.
 
 use std::env;
 
@@ -26,7 +26,7 @@ pub(crate) fn access_variables(input: &Input) -> Vec<String> {
     variables
 }
 
-/// Gives the connection flags of this command line to each `etcdctl` command between backticks.
+/// Adds the connection flags of this command line to each `etcdctl` command between backticks.
 pub(crate) fn complete(input: &Input, advice: &str) -> String {
     let mut words = assignments(input, &ENDPOINT_FLAGS);
     words.extend(assignments(input, &ACCESS_FLAGS));

@@ -8,7 +8,7 @@ use crate::exit::Exit;
 use crate::log::authority;
 use crate::printable::{escape, shorten};
 
-/// The most columns of an explanation, which may quote a server.
+/// The maximum width of an explanation, which may quote a server.
 const EXPLANATION_COLUMNS_MAX: usize = 600;
 
 /// An HTTP endpoint that upstream etcd does not have.

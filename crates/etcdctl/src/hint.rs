@@ -38,14 +38,14 @@ const NO_RESPONSE: [&str; 4] = ["deadline exceeded", "connection", "Unavailable"
 /// What a probe has found at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProbeResult {
-    /// A server that wants TLS.
+    /// A server that requires TLS.
     Tls,
-    /// A member's port for clients, without TLS.
+    /// A member's client port, without TLS.
     ClientPort,
-    /// A member's port for peers, without TLS.
+    /// A member's peer port, without TLS.
     PeerPort,
     WebServer,
-    /// A port that takes connections and sends nothing that is known.
+    /// A port that accepts connections, but sends no recognisable response.
     NoResponse,
 }
 
@@ -166,7 +166,7 @@ async fn get(address: &str, path: &str, limit: Duration) -> io::Result<Option<Ve
     Ok((ended.is_ok() || !bytes.is_empty()).then_some(bytes))
 }
 
-/// Determines the kind of server from its response to a request for the versions.
+/// Determines the kind of server from its response to a `/version` request.
 fn classify(response: &[u8]) -> ProbeResult {
     /// The first byte of a TLS alert record.
     const TLS_ALERT: u8 = 21;
@@ -225,7 +225,7 @@ mod tests {
         [Peer { endpoint: endpoint.to_owned(), speaks_tls: false }]
     }
 
-    /// The failure of a client at a server whose certificate it does not trust.
+    /// The connection error for an untrusted server certificate.
     #[tokio::main(flavor = "current_thread")]
     async fn distrust() -> ConnectError {
         let scratch = testkit::Scratch::new("hint");

@@ -140,7 +140,7 @@ fn message(error: &Error) -> String {
     }
 }
 
-/// Why a connection failed, in the words of Go's libraries; `None` if they are not known.
+/// The message that Go's libraries give for a connection failure; `None` if it is not known.
 fn connection_error(
     kind: ConnectErrorKind,
     network: &str,

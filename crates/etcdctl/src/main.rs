@@ -8,9 +8,9 @@
 //! flags and arguments, calls the server through `client`, and passes the result as an
 //! [`answer::CommandOutput`] to one of five printers.
 //!
-//! etcd's commands print etcd's bytes, also on a terminal, where scripts read them under
-//! `kubectl exec -t`. Only the [`progress`] of a slow command is added. Colours and hints are for
-//! our own commands.
+//! The upstream commands print byte-identical output even on a terminal, where scripts read it
+//! under `kubectl exec -t`. Only the [`progress`] of a slow command is added. Colours and hints are
+//! for our own commands.
 
 mod access;
 mod advice;

@@ -14,7 +14,7 @@ use crate::printer::Format;
 use crate::session::Session;
 use crate::terminal::{Paint, Style};
 
-/// The most columns of a table's cell. The other formats show a longer value in full.
+/// The maximum width of a table cell. The other formats show a longer value in full.
 const CELL_COLUMNS_MAX: usize = 200;
 
 /// The response of one endpoint.
@@ -25,7 +25,7 @@ pub(crate) struct MemberResponse<T> {
     pub(crate) page: T,
 }
 
-/// The responses of the endpoints that gave one, and how the command ends.
+/// The responses received, and the command's exit status.
 pub(crate) type Responses<T> = (Vec<MemberResponse<T>>, Result<(), Exit>);
 
 /// A fact about an endpoint, as the simple format and the table show it.
@@ -76,8 +76,8 @@ pub(crate) fn query_each<T: DeserializeOwned>(
     Ok((answers, result))
 }
 
-/// The text of `answers` in JSON, or of `rows` in the other formats. The first column of `header`
-/// is the endpoint.
+/// Formats the responses as JSON, or `rows` in the other formats. The first column of `header` is
+/// the endpoint.
 pub(crate) fn print(
     answers: &[impl Serialize],
     header: &[&str],

@@ -37,7 +37,7 @@ pub(crate) struct Session {
     reason: RefCell<String>,
     /// The most recently created client. It records why its RPCs failed to connect.
     last_client: RefCell<Option<Client>>,
-    /// The last such cause of the clients before it.
+    /// The last connection error of the earlier clients.
     earlier_connect_error: RefCell<Option<ConnectError>>,
     runtime: Runtime,
 }
@@ -230,7 +230,7 @@ impl Session {
         self.connect_as(endpoints, &self.access)
     }
 
-    /// Like [`Self::connect`], with other access settings.
+    /// Like [`Self::connect`], with different credentials and TLS options.
     pub(crate) fn connect_as(
         &self,
         endpoints: &[String],
@@ -317,7 +317,7 @@ impl Session {
         }
     }
 
-    /// Runs a future to its end.
+    /// Runs a future to completion.
     pub(crate) fn wait<F: IntoFuture>(&self, work: F) -> F::Output {
         self.runtime.block_on(async { work.await })
     }

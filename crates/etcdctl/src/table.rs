@@ -73,7 +73,7 @@ pub(crate) const GLOBAL: &[Flag] = &[
 ];
 
 /// The commands, in the order of the help text. Each has a row: usage, description and function,
-/// then what is special.
+/// followed by any options.
 #[rustfmt::skip]
 const COMMANDS: &[Command<Action>] = &[
     command("get [options] <key> [range_end]", "Gets the key or a range of keys", kv::get).flags(kv::GET).group(KV),

@@ -28,8 +28,8 @@ pub(crate) fn db_path(data_dir: &Path) -> PathBuf {
     snap_dir(data_dir).join("db")
 }
 
-/// Warns if a new database has not got the owner of the old one. The warning calls the new one
-/// `file`.
+/// Warns if a new database could not be given the owner of the old one. `file` names the new
+/// database in the warning.
 pub(crate) fn warn_of_lost_owner(kept: io::Result<()>, file: &str) {
     let Err(error) = kept else { return };
     let message = "failed to keep the owner of the database; check that the member can open";
@@ -84,13 +84,13 @@ fn expect_regular_file(path: &Path) -> Result {
     Ok(())
 }
 
-/// Opens any bbolt file as single pages, without changing it.
+/// Opens any bbolt file read-only, for raw page access.
 pub(crate) fn open_raw(path: &Path, timeout: LockTimeout) -> Result<RawFile> {
     expect_regular_file(path)?;
     timeout.retry(|| Ok(RawFile::open(&OsDisk, path)?))
 }
 
-/// Waits until no member uses a database, and returns a file that keeps members out. Returns `None`
+/// Waits until no member uses a database, and returns a handle that holds its lock. Returns `None`
 /// for a missing or corrupted one.
 pub(crate) fn lock(path: &Path, timeout: LockTimeout) -> Result<Option<RawFile>> {
     if !path.is_file() {

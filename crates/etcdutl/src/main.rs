@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         Outcome::Print(text) => {
             output::stdout(text.stdout.as_bytes());
             output::stderr(&text.stderr);
-            // the upstream tool repeats the error after the usage.
+            // The upstream tool repeats the error after the usage.
             text.error.map_or(text.code, |error| failure::Failure::new(error).report())
         }
     };

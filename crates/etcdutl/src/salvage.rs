@@ -69,7 +69,7 @@ impl Schema for Etcd {
     }
 }
 
-/// Finds what can be kept of a etcd database.
+/// Determines what can be salvaged from an etcd database.
 pub(crate) fn plan(file: &RawFile) -> Salvage<'_> {
     progress::step("finding the rows that can be kept", || Salvage::plan(file, &Etcd))
 }

@@ -7,7 +7,7 @@ use crate::quote;
 /// `time.ParseDuration`.
 ///
 /// # Errors
-/// In Go's words.
+/// Returns Go's error message.
 pub fn parse_duration(text: &str) -> Result<i64, String> {
     let fail = |what: &str| format!("time: {what} duration {}", quote(text.as_bytes()));
     let invalid = || fail("invalid");
@@ -94,7 +94,7 @@ pub fn duration(nanos: i64) -> String {
     format!("{sign}{text}")
 }
 
-/// `time.Duration.String` for a duration of Rust's.
+/// `time.Duration.String` for a Rust `Duration`.
 #[must_use]
 pub fn std_duration(value: Duration) -> String {
     duration(i64::try_from(value.as_nanos()).unwrap_or(i64::MAX))

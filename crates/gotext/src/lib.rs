@@ -1,9 +1,9 @@
 //! Reads and writes text as Go's standard library does.
 //!
-//! etcd's flags, logs, errors and files show Go's formats, and programs depend on them. This crate
-//! has the formats that differ from Rust's: a duration is `1m30s`, `%q` escapes a string in its own
-//! way, `encoding/json` escapes `<`, and `encoding/base64` ignores line ends. Each module names the
-//! function of Go that it equals.
+//! etcd's flags, logs, errors and files use Go's formats, and applications depend on them. This
+//! crate has the formats that differ from Rust's: a duration is `1m30s`, `%q` escapes a string in
+//! its own way, `encoding/json` escapes `<`, and `encoding/base64` ignores line ends. Each module
+//! names the Go function that it matches.
 //!
 //! For times, Go's `time.RFC3339Nano` is what [`jiff::Timestamp`] reads and writes itself.
 

@@ -1,4 +1,4 @@
-//! Numbers as `strconv` reads them, and with it the packages that parse flags.
+//! Parses numbers as Go's `strconv` does, and hence as its flag packages do.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ pub struct NumberError {
 }
 
 impl NumberError {
-    /// Whether the text is a number, but out of range.
+    /// Whether the string is a number, but out of range.
     #[must_use]
     pub fn is_range(&self) -> bool {
         self.what == RANGE
@@ -32,10 +32,10 @@ impl std::error::Error for NumberError {}
 const SYNTAX: &str = "invalid syntax";
 const RANGE: &str = "value out of range";
 
-/// `strconv.ParseInt` for 64 bits. With base 0, the text's prefix determines the base.
+/// `strconv.ParseInt` for 64 bits. With base 0, the string's prefix determines the base.
 ///
 /// # Errors
-/// If the text is not a number in this base, or does not fit into an `i64`.
+/// If the string is not a number in this base, or does not fit into an `i64`.
 pub fn parse_int(text: &str, base: u32) -> Result<i64, NumberError> {
     let fail = |what| NumberError { function: "ParseInt", text: text.to_owned(), what };
     let (is_negative, digits) = match text.strip_prefix('-') {
@@ -50,7 +50,7 @@ pub fn parse_int(text: &str, base: u32) -> Result<i64, NumberError> {
 /// `strconv.ParseUint` for 64 bits.
 ///
 /// # Errors
-/// If the text is not a number in this base, or does not fit into a `u64`.
+/// If the string is not a number in this base, or does not fit into a `u64`.
 pub fn parse_uint(text: &str, base: u32) -> Result<u64, NumberError> {
     magnitude(text, base).map_err(|what| NumberError {
         function: "ParseUint",
@@ -62,7 +62,7 @@ pub fn parse_uint(text: &str, base: u32) -> Result<u64, NumberError> {
 /// `strconv.ParseBool`.
 ///
 /// # Errors
-/// If the text is not one of Go's twelve words.
+/// If the string is not one of the twelve spellings that Go accepts.
 pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -74,7 +74,7 @@ pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
 /// `strconv.ParseFloat`, for decimal numbers.
 ///
 /// # Errors
-/// If the text is not a decimal number.
+/// If the string is not a decimal number.
 pub fn parse_float(text: &str) -> Result<f64, NumberError> {
     text.parse().map_err(|_| NumberError {
         function: "ParseFloat",

@@ -14,9 +14,9 @@ pub struct Line<'a> {
     pub time: String,
     /// The name of the logger, if it has one.
     pub logger: Option<&'a str>,
-    /// The place in the source, as `folder/file:line`.
+    /// The source location, as `dir/file:line`.
     pub caller: &'a str,
-    /// What has happened.
+    /// The log message.
     pub message: &'a str,
     /// The details, in the order in which they are written.
     pub fields: Vec<Field<'a>>,

@@ -1,11 +1,11 @@
 //! Writes commands that an operator can paste into a POSIX shell.
 //!
 //! [`word`] and [`path`] quote a value. [`Placeholders`] completes advice whose author does not
-//! know the values, such as a constant or the text of an error in a lower crate.
+//! know the values, such as a constant or an error message in a lower-level crate.
 
 use std::path::Path;
 
-/// The text as one word for a shell.
+/// Quotes a string as one shell word.
 #[must_use]
 pub fn word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
@@ -15,7 +15,7 @@ pub fn word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// The path as one word for a shell, which no command takes for a flag.
+/// Quotes a path as one shell word that cannot be mistaken for a flag.
 #[must_use]
 pub fn path(path: &Path) -> String {
     let text = path.to_string_lossy();
@@ -40,8 +40,8 @@ impl Placeholders {
         self
     }
 
-    /// Puts the values into the commands of `advice`, which stand between backticks. Unknown
-    /// placeholders stay.
+    /// Substitutes the values into the backtick-quoted commands in `advice`. Unknown placeholders
+    /// are left unchanged.
     #[must_use]
     pub fn fill(&self, advice: &str) -> String {
         let mut parts: Vec<String> = advice.split('`').map(str::to_owned).collect();

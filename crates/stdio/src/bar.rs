@@ -38,7 +38,7 @@ impl Progress {
         self.done.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Runs `work` to its end, and redraws the bar meanwhile.
+    /// Runs `work` to completion, and redraws the bar meanwhile.
     pub async fn until<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         let mut meter = None;

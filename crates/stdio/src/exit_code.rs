@@ -1,6 +1,6 @@
 //! The exit codes of etcd's tools.
 
-/// A call has failed, or another error without a code of its own.
+/// A failed RPC, or any other error without a code of its own.
 pub const ERROR: u8 = 1;
 /// No connection can be made.
 pub const BAD_CONNECTION: u8 = 2;

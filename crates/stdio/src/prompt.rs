@@ -1,7 +1,7 @@
-//! Asks for a password at the terminal, without showing what is typed.
+//! Prompts for a password on the terminal, with echo disabled.
 //!
-//! [`ask`] blocks its thread until the user has answered, and always switches the terminal's echo
-//! on again.
+//! [`ask`] blocks its thread until the user has entered a line, and always restores the terminal's
+//! echo.
 
 #[cfg(unix)]
 mod unix;
@@ -30,7 +30,7 @@ enum Key {
 /// show the line while it is typed. Surrounding whitespace is removed, as in etcd's tools.
 ///
 /// # Errors
-/// If reading or writing fails. The kind is [`ErrorKind::Interrupted`] if the user gave up with
+/// If reading or writing fails. The kind is [`ErrorKind::Interrupted`] if the user cancelled with
 /// Ctrl-C; etcd's tools then exit with code 255.
 pub fn ask(prompt: &str) -> io::Result<String> {
     // Not `io::stdin`, which reads ahead: the input after this line must remain for the next
@@ -47,7 +47,7 @@ fn ask_at(input: &File, output: &mut impl Write, prompt: &str) -> io::Result<Str
     Ok(line?.trim().to_owned())
 }
 
-/// Reads byte by byte to the end of the line. `meaning` tells which key another byte stands for.
+/// Reads byte by byte to the end of the line. `meaning` maps every other byte to a key.
 fn read_line(input: impl Read, meaning: impl Fn(u8) -> Key) -> io::Result<String> {
     #[expect(clippy::unbuffered_bytes, reason = "nothing after the line may be read")]
     let bytes = input.bytes();

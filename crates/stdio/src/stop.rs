@@ -11,8 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 #[cfg(windows)]
 use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
 
-/// Whether no [`Stop`] has been made yet. Like the handlers of signals, this belongs to the whole
-/// process.
+/// Whether no [`Stop`] has been created yet. Like signal handlers, this is process-wide.
 #[cfg(unix)]
 static IS_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
@@ -23,8 +22,9 @@ pub fn is_first_process() -> bool {
     std::process::id() == 1
 }
 
-/// Lets Ctrl-C and SIGTERM end PID 1 in a container, until a [`Stop`] catches them. The kernel ends
-/// any other process by itself. The exit code is 128 plus the signal's number.
+/// Makes PID 1 in a container exit on Ctrl-C and SIGTERM, until a [`Stop`] catches them. Any other
+/// process is terminated by the signal's default action. The exit code is 128 plus the signal
+/// number.
 pub fn end_first_process_on_signal() {
     #[cfg(unix)]
     if is_first_process() {
@@ -46,7 +46,7 @@ pub struct Stop(
 );
 
 impl Stop {
-    /// Begins to catch the requests. Must be called inside a runtime.
+    /// Installs the signal handlers. Must be called inside a runtime.
     pub fn new() -> io::Result<Self> {
         #[cfg(unix)]
         let requests = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
@@ -62,7 +62,7 @@ impl Stop {
         Ok(Self(requests))
     }
 
-    /// Waits for the next request.
+    /// Waits for the next signal.
     pub async fn wait(&mut self) {
         let Self(requests) = self;
         #[cfg(unix)]

@@ -12,7 +12,7 @@ pub fn is_flag(arguments: &[Vec<u8>]) -> bool {
     matches!(arguments, [only] if only == b"--version")
 }
 
-/// Answers `--version`.
+/// Prints the output of `--version`.
 pub fn print_for_flag(etcd_lines: &str) {
     output::line(&format!("{etcd_lines}\n{OWN_LINE}"));
 }

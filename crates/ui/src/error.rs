@@ -63,8 +63,8 @@ impl Error {
         error
     }
 
-    /// Like [`Error::of_write`], but asks the members for the cause if the write has found no
-    /// space.
+    /// Like [`Error::of_write`], but queries the members for the cause if the write failed for lack
+    /// of space.
     pub(crate) async fn of_put(client: &client::Client, error: client::Error) -> Self {
         let lacks_space = error.is(EtcdError::NoSpace);
         let mut error = Self::of_write(error);
@@ -93,7 +93,7 @@ impl Error {
 
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Self {
-        // A server gives the reason for refusing a watch only as text.
+        // The server reports why it rejected a watch only as a string.
         let is_denied_watch = matches!(&error, client::Error::WatchCanceled(reason) if reason.contains("permission denied"));
         match error.code() {
             _ if error.is(EtcdError::Compacted) => {

@@ -24,7 +24,7 @@ pub(crate) use plan::Plan;
 pub(crate) use plans::{ApplyRequest, Plans};
 pub(crate) use preview::preview;
 
-/// The most keys that a preview or an outcome names in one list.
+/// The maximum number of keys that a preview or an outcome names in one list.
 const NAMED_MAX: usize = 50;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 

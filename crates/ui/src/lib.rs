@@ -38,8 +38,8 @@ pub struct Options {
     pub port: u16,
     /// Whether the web UI may change keys, revoke leases, compact, defragment and disarm.
     pub write: bool,
-    /// Whether it may also change users and roles. This is apart from `write`, because a new user
-    /// outlasts the web UI's token.
+    /// Whether it may also change users and roles. This is separate from `write`, because a new
+    /// user outlasts the web UI's token.
     pub manage_users: bool,
     /// The user of the client's password, token or certificate. With it, the web UI can list the
     /// keys of a user who may read only some.
@@ -69,7 +69,7 @@ impl Server {
     /// Binds the port and generates the token.
     ///
     /// # Errors
-    /// The port is in use, or the system has no random numbers.
+    /// If the port is in use, or the system's random number generator fails.
     pub async fn bind(client: Client, options: Options) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await?;
         let guard = Guard::new(listener.local_addr()?.port())?;

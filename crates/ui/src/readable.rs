@@ -11,9 +11,9 @@ use std::fmt::Write as _;
 use granit_parser::{Event, Options, Parser};
 use serde::{Deserialize, Serialize};
 
-/// The most bytes of readable text.
+/// The maximum size of the rendered text.
 const CONTENT_BYTES_MAX: usize = 256 << 10;
-/// The bytes at the start of a text that decide whether it is YAML.
+/// How many leading bytes are examined to detect YAML.
 const YAML_BYTES_MAX: usize = 32 << 10;
 const YAML_DEPTH_MAX: usize = 64;
 
@@ -84,19 +84,20 @@ pub(crate) fn render(value: &[u8]) -> Readable {
     Readable { kind, content, cut, source, kubernetes, hidden: None }
 }
 
-/// The bytes as text, if they are UTF-8 with no other control characters than logs have.
+/// The bytes as a string, if they are UTF-8 with no control characters other than those common in
+/// logs.
 fn as_text(bytes: &[u8]) -> Option<&str> {
     let is_text = |byte: &u8| *byte >= b' ' || matches!(byte, b'\t' | b'\n' | b'\r' | 0x1b);
     if bytes.iter().all(is_text) { str::from_utf8(bytes).ok() } else { None }
 }
 
-/// The longest start of `text` that has at most `bytes` bytes.
+/// The longest prefix of `text` that has at most `bytes` bytes.
 fn head(text: &str, bytes: usize) -> &str {
     (0..=bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
-/// Whether a text is a mapping or a sequence in YAML. Without a line break, `error: no space` is
-/// taken for prose.
+/// Whether a string is a mapping or a sequence in YAML. Without a line break, `error: no space` is
+/// treated as prose.
 fn is_yaml(text: &str) -> bool {
     let start = head(text, YAML_BYTES_MAX);
     let Some(last_break) = start.rfind('\n') else { return false };

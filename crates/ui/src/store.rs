@@ -57,8 +57,7 @@ impl Store {
         Ok(get.revision(revision).count_only().await?)
     }
 
-    /// The parts of `span` that the user's roles allow to read, in order. It is an error if there
-    /// are none.
+    /// The parts of `span` that the user has permission to read, in order. Fails if there are none.
     pub(crate) async fn readable(&self, span: &Span) -> Result<Vec<Span>> {
         let Some(user) = &self.user else {
             return Err(Code::Denied.because(

@@ -20,12 +20,12 @@ use crate::http::Sink;
 use crate::store::{Fields, Scan, Span, Store};
 use crate::wire::{Base64, Key};
 
-/// The most levels of folders that are told apart.
+/// The maximum folder depth that is reported.
 pub const DEPTH_MAX: usize = 16;
-/// The most rows of a ranking.
+/// The maximum number of rows in a ranking.
 pub const ROWS_MAX: usize = 1000;
 
-/// The rows of a ranking, unless the web UI asks for another number.
+/// The default number of rows in a ranking.
 const ROWS: usize = 20;
 
 /// What to measure.
@@ -82,7 +82,7 @@ pub struct File {
     pub size: u64,
     /// Servers before 3.6 do not report their quota.
     pub quota: Option<u64>,
-    /// The bytes of free pages, which a defragmentation gives back.
+    /// The size of the free pages, which defragmentation reclaims.
     pub free: u64,
     /// The bytes in use that current keys do not account for: their history, the file's structure,
     /// leases and users. It is known only if all keys were read.
@@ -102,7 +102,7 @@ pub struct Usage {
     /// `None` if no member has reported its status.
     pub file: Option<File>,
     /// The fullest per-prefix quotas that concern these keys; `None` if the member has none, or
-    /// does not give its metrics.
+    /// does not serve metrics.
     pub quotas: Option<Quotas>,
     /// The folders and keys with the most bytes.
     pub by_bytes: Vec<Row>,
@@ -113,7 +113,7 @@ pub struct Usage {
 }
 
 /// Measures the keys with a prefix. `timeout` and `user` are those of [`Options`](crate::Options).
-/// `progress` receives the number of keys that were read, and the number of all.
+/// `progress` receives the number of keys that were read, and the total.
 ///
 /// # Errors
 /// A message for the user, if the cluster does not respond, denies access to the keys, or compacts
@@ -167,7 +167,7 @@ async fn read(
         counted => (vec![all], false, counted?),
     };
     progress(0, count);
-    // The file is measured before the scan, so that it is as old as the revision.
+    // The database file is measured before the scan, so that its size corresponds to the revision.
     let file = file(store).await;
     let quotas = quotas(store, &spans, request.rows).await;
 
@@ -203,7 +203,7 @@ async fn count(store: &Store, spans: &[Span]) -> Result<(i64, u64)> {
     Ok((revision, keys))
 }
 
-/// Asks all endpoints, and returns the first success.
+/// Queries all endpoints, and returns the first success.
 async fn first_answer<T, E, F>(store: &Store, ask: impl Fn(String) -> F) -> Option<T>
 where
     F: Future<Output = Result<T, E>>,
@@ -215,7 +215,7 @@ where
     Some(select_ok(calls).await.ok()?.0)
 }
 
-/// The file of the member that responds first.
+/// The database file of the member that responds first.
 async fn file(store: &Store) -> Option<File> {
     let ask = |endpoint: String| async move {
         store.client.status(&endpoint).await.map(|status| (endpoint, status))

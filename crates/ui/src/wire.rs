@@ -1,4 +1,4 @@
-//! The forms that keys, bytes and IDs have in JSON.
+//! The JSON encodings of keys, bytes and IDs.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use data_encoding::BASE64;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// The most bytes of a key that its display text shows.
+/// The maximum number of bytes of a key that are displayed.
 const SHOWN_BYTES_MAX: usize = 1024;
 
 /// Bytes, serialised as base64.

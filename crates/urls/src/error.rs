@@ -1,4 +1,4 @@
-//! The error of lists of URLs, which is also that of the initial members of a cluster.
+//! The error type for URL lists and for the initial cluster configuration.
 
 /// Why an initial cluster cannot be used. The messages are etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -6,7 +6,7 @@ pub enum InitialError {
     /// A member has no URL.
     #[error("no valid URLs given")]
     NoUrls,
-    /// A URL is not valid; the text is that of [`Url::parse`](crate::Url::parse).
+    /// A URL is not valid; the message is that of [`Url::parse`](crate::Url::parse).
     #[error("{0}")]
     Url(String),
     /// This member is not in the list.
@@ -56,7 +56,7 @@ pub enum InitialError {
     /// A member would get the ID 0, which Raft uses for "none".
     #[error("cannot use 0 as member id")]
     NoId,
-    /// The running cluster has another number of members.
+    /// The running cluster has a different number of members.
     #[error("member count is unequal")]
     UnequalCount,
     /// A member of the running cluster is not in the list.

@@ -1,7 +1,7 @@
 //! The type of all URLs in flags, configuration files, members and requests.
 //!
-//! URLs are parsed and written exactly like in Go's `net/url`, with etcd's checks, because all
-//! members of a cluster store them, hash them into IDs and compare them as text.
+//! URLs are parsed and written exactly as in Go's `net/url`, with etcd's checks, because all
+//! members of a cluster store them, hash them into IDs and compare them as strings.
 
 // Only the types of addresses are needed, not sockets.
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -344,7 +344,7 @@ fn escape(bytes: &[u8], part: Part) -> String {
     text
 }
 
-/// Decodes the escapes in a text.
+/// Decodes the percent escapes in a string.
 fn decode(text: &str, part: Part) -> Result<String, String> {
     String::from_utf8(decode_bytes(text, part)?).map_err(|_| format!("{text:?} is not UTF-8"))
 }

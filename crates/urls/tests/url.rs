@@ -1,8 +1,8 @@
-//! URLs, with a table of what `types.NewURLs` of etcd 3.7.4 returns for each text.
+//! URLs, with a table of what `types.NewURLs` of etcd 3.7.4 returns for each input.
 
 use urls::Url;
 
-/// Texts, and the URL with its address or the error that etcd makes of each.
+/// Inputs, each with etcd's result: the URL and its address, or the error.
 #[rustfmt::skip]
 const READ: &[(&str, &str)] = &[
     ("http://127.0.0.1:2379", "http://127.0.0.1:2379 -> 127.0.0.1:2379"),

@@ -27,7 +27,8 @@ use crate::{ClusterHash, Error, Result};
 const PAUSE_PER_COST: u32 = 1000;
 /// The same multiple after a check in which no member returned a hash, such as during an election.
 const RETRY_PER_COST: u32 = 10;
-/// How many hashes the head holds. Earlier points have those of their bases.
+/// The maximum number of hashes in the head. Earlier recovery points rely on the hashes of their
+/// base snapshots.
 const HASHES_MAX: usize = 12;
 /// Apart from the newest, the hashes in the head are at least this far apart.
 const SPACING: Duration = Duration::from_secs(2 * 3600);
@@ -61,7 +62,7 @@ impl<'a> HashChecker<'a> {
         let options = self.context.options;
         let Some(pause_max) = options.hash_interval else { return std::future::pending().await };
         let pause_min = options.flush_interval.saturating_mul(2);
-        // A new source is compared soon, but the start of a session postpones nothing.
+        // A new source member is checked soon, but a new session never postpones a scheduled check.
         let soon = Instant::now() + pause_min.min(pause_max);
         let mut due = self.past.hash_check_due.get().map_or(soon, |due| due.min(soon));
         loop {
@@ -76,7 +77,8 @@ impl<'a> HashChecker<'a> {
             let pause = pause_min.max(begun.elapsed().saturating_mul(factor));
             due = Instant::now() + pause.min(pause_max);
             if let Some(hash) = hash {
-                // Until then, a restore of the cluster could give this revision other changes.
+                // Until the revision is stored, a restored cluster could reuse its number for
+                // different changes.
                 let caught_up = self.stored.wait_for(|stored| stored.revision >= hash.revision);
                 caught_up.await.map(drop).expect("the recorder outlives this loop");
                 self.record(hash).await;

@@ -73,7 +73,8 @@ impl<'a, 'session> Bases<'a, 'session> {
     ) -> Self {
         let newest = timeline.bases.pop();
         let due_at_bytes = newest.as_ref().map_or(0, |base| {
-            // Earlier releases have not counted, so the compressed sizes are a lower bound.
+            // Earlier releases did not record this count, so the compressed sizes serve as a lower
+            // bound.
             let later = timeline
                 .objects
                 .entries(Kind::Segment.first_name(base.mark.revision.saturating_add(1)));
@@ -134,7 +135,7 @@ impl<'a, 'session> Bases<'a, 'session> {
                         continue;
                     }
                 };
-                // The session may end before the description is written.
+                // The session may end before the metadata is written.
                 *transfer = std::future::ready(Ok(transferred.clone())).boxed_local();
                 self.add(transferred.base).await?;
                 *pending = None;
@@ -171,7 +172,7 @@ impl<'a, 'session> Bases<'a, 'session> {
         self.due_at_bytes = due_at_bytes(&base);
         self.marks.send_modify(|marks| {
             marks.push(base.mark);
-            // The last session may have written the description just before its end.
+            // The previous session may have written the metadata just before it ended.
             marks.dedup();
         });
         self.context.status.record_base(&base);

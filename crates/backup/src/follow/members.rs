@@ -49,7 +49,7 @@ impl Member {
         Ok(Self { endpoint: endpoint.clone(), client, probe })
     }
 
-    /// Returns two bounds of the cluster's [surplus](crate::lineage). It is at least the first from
+    /// Returns two bounds on the cluster's [surplus](crate::lineage). It is at least the first from
     /// now on, and was at most the second when the backup process connected.
     pub(super) async fn surplus(&self) -> Result<RangeInclusive<i64>> {
         let status = Box::pin(self.client.status(&self.endpoint.name)).await?;
@@ -74,7 +74,7 @@ pub(super) enum Responded {
     All,
 }
 
-/// As [`survey`], which waits only for most endpoints.
+/// Like [`survey`], but the caller chooses which endpoints to wait for.
 pub(super) async fn survey_until(
     options: &FollowOptions,
     clusters: &[u64],
@@ -140,8 +140,8 @@ fn other_cluster(member: &Member, expected: u64) -> Error {
     ))
 }
 
-/// Adds members that the endpoints lead to on further connections, as a load balancer does. Returns
-/// the number of voters in the cluster.
+/// Discovers members behind load balancers by opening additional connections. Returns the number of
+/// voters in the cluster.
 pub(super) async fn discover(options: &FollowOptions, members: &mut Vec<Member>) -> usize {
     let Some(first) = members.first() else { return 0 };
     let Ok(list) = first.client.member_list_serializable().await else { return members.len() };

@@ -11,9 +11,9 @@ use super::start::SessionHistory;
 use crate::name::Name;
 use crate::{Base, Result, Store, Timeline, TimelineId, base};
 
-/// The flush intervals between two listings while the cluster changes.
+/// The number of flush intervals between listings while the cluster receives writes.
 const FLUSHES_MIN: u32 = 60;
-/// The most flush intervals between two listings while it is idle.
+/// The maximum number of flush intervals between listings while the cluster is idle.
 const FLUSHES_MAX: u32 = 360;
 
 #[derive(Default)]
@@ -83,9 +83,9 @@ async fn inspect(
     Ok(None)
 }
 
-/// Checks the parts of a base that this process has neither written nor checked, for about a flush
-/// interval. So a large base on a slow store delays no other, and a new session continues the
-/// check.
+/// Verifies the parts of a base snapshot that this process has neither written nor checked. Each
+/// call runs for about one flush interval, so that a large snapshot on a slow store does not delay
+/// the next one. A new session resumes the check.
 async fn check_parts(
     Context { options, writer, .. }: Context<'_>,
     past: &SessionHistory,

@@ -19,7 +19,7 @@ use crate::format::fingerprint;
 use crate::progress::Progress;
 use crate::{Base, Mark, Result, now, resident};
 
-/// Returns a verified database and its description. `member` has only one endpoint.
+/// Returns a verified database and its metadata. `member` has only one endpoint.
 pub(super) async fn fetch(member: &Client, cluster: u64, work_dir: &Path) -> Result<(File, Base)> {
     let file = base::scratch_file(work_dir)?;
     // The member has applied what these two RPCs report, so the snapshot includes it.

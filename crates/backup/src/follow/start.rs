@@ -38,14 +38,14 @@ pub(super) struct SessionHistory {
     pub(super) needs_base: Cell<Option<&'static str>>,
     /// The last part of a base that this process has written, or whose checksum it has checked.
     pub(super) checked_part: Cell<Option<Name>>,
-    /// When the next comparison of the members is due.
+    /// When the next hash check is due.
     pub(super) hash_check_due: Cell<Option<Instant>>,
     /// The routes that sessions were tried on, the most recent last.
     tried: RefCell<Vec<Route>>,
     stalls: Cell<u32>,
 }
 
-/// A member, and the endpoint that has led to it.
+/// A member, and the endpoint through which it was reached.
 #[derive(PartialEq, Eq)]
 struct Route {
     member: u64,
@@ -188,7 +188,7 @@ impl Start {
         let surplus = member.surplus().await?;
         let has_surplus = timeline.head.as_ref().is_some_and(|head| head.surplus.is_some());
         let is_same_log = has_surplus && !timeline.has_other_log(*surplus.end());
-        // The first base may take longer than a session or a process lasts.
+        // Storing the first base snapshot may outlast a session, or even the process.
         let awaits_base = is_same_log && timeline.bases.is_empty() && timeline.problems.is_empty();
         let (mut head, fingerprint) = head_of(writer.store, &timeline, awaits_base).await?;
         let last =
@@ -287,8 +287,8 @@ async fn check_takeover(
     Ok(())
 }
 
-/// A head that names this backup process. Without it, a second backup process would take the store
-/// for unattended until the first flush.
+/// A head that names this backup process. Without it, a second backup process would consider the
+/// store unowned until the first flush.
 fn with_presence(head: &Head, options: &FollowOptions) -> Head {
     Head { presence: Some(Presence::of_this_process(options.flush_interval)), ..head.clone() }
 }
@@ -384,7 +384,7 @@ async fn feed_after(
                     return Ok(feed);
                 }
                 Ok(_) => return Err(Discontinuity::OtherChanges(revision).into()),
-                // The cluster has all that the backup lacks.
+                // The cluster still has every revision that the backup lacks.
                 Err(_) if is_same_log && feed.has_lost_only_one() => {
                     past.needs_base
                         .set(Some("the last revision is compacted, and could not be compared"));

@@ -41,7 +41,7 @@ struct State {
     pruned_at: Nanos,
     /// Why no session runs.
     interruption: Option<String>,
-    /// Why the last write has failed, until one succeeds.
+    /// Why the last write failed. A successful write clears it.
     failed_write: Option<String>,
     is_other_cluster: bool,
 }

@@ -1,7 +1,7 @@
 //! Finds a member with a good snapshot, and uploads that as the parts of a base.
 //!
-//! A transfer is suspended between sessions. So it lists nothing, which could keep the index of a
-//! directory locked.
+//! A transfer is suspended between sessions. It must therefore not list the store, since a
+//! suspended listing could hold the lock on a directory index.
 
 use std::cell::Cell;
 use std::fs::File;

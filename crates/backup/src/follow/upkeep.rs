@@ -22,9 +22,9 @@ use crate::prune::expire;
 use crate::time::{SteadyClock, before};
 use crate::{Merged, Result, Timeline, TimelineId, now};
 
-/// The longest time from the start of a run to that of the next.
+/// The maximum interval between the starts of two runs.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
-/// How many runs there are in the time for which data is kept, or left unmerged.
+/// The number of runs per retention window or merge age.
 const RUNS_PER_AGE: u32 = 4;
 
 pub(super) async fn run(context: Context<'_>) -> Infallible {
@@ -43,7 +43,7 @@ async fn next_run(
     let period = ages.map(|age| age / RUNS_PER_AGE).fold(PERIOD_MAX, Duration::min);
     sleep_until(*due).await;
     loop {
-        // The recorder reports a store that fails, or has another owner.
+        // The recorder reports store failures and loss of ownership.
         if let Some(id) = status.healthy_timeline()
             && writer.check_owner().await.is_ok()
         {

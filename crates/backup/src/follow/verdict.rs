@@ -10,15 +10,15 @@ use super::{FollowOptions, snapshot};
 use crate::{ClusterHash, Result, hash, resident};
 
 pub(super) enum SnapshotCheck {
-    /// More members have the snapshot's hash than another.
+    /// More members match the snapshot's hash than contradict it.
     Confirmed(ClusterHash),
-    /// At least as many members have another hash.
+    /// At least as many members contradict the snapshot's hash as match it.
     Contradicted {
         hashes: String,
         /// Whether no other hash has a majority either.
         is_tie: bool,
     },
-    /// Too few members gave a hash that can be compared, mostly because of a compaction in between.
+    /// Too few members returned a comparable hash, usually because of a concurrent compaction.
     Unknown,
 }
 

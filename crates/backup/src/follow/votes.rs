@@ -63,7 +63,7 @@ impl Votes {
                 hash.revision == revision && hash.compact_revision.max(0) >= compact_min
             };
             let mut answer = request_hash(member, revision).await;
-            // A member that has repeated the hash of a compaction may still stand at that revision.
+            // A member that returned the cached hash of a compaction may still be at that revision.
             if answer.as_ref().is_ok_and(|(_, hash)| !is_usable(hash)) {
                 answer = request_hash(member, NEWEST).await;
             }
@@ -80,7 +80,7 @@ impl Votes {
         votes
     }
 
-    /// The distinct hashes with the numbers of their members, the most frequent first.
+    /// The distinct hashes with their member counts, most frequent first.
     pub(super) fn tally(&self) -> Vec<ClusterHash> {
         let count = |(hash, ids): (Hash, Vec<u64>)| ClusterHash {
             revision: hash.revision,

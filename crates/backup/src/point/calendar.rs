@@ -94,8 +94,8 @@ struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Reads a local time of ISO 8601, which the name of a zone may follow. A date alone stands for
-    /// its midnight.
+    /// Parses an ISO 8601 local time, optionally followed by a zone name. A date alone means
+    /// midnight.
     fn of_iso(words: &'a [String]) -> Option<Self> {
         let (local, zone) = match words.split_last()? {
             (last, rest) if is_zone_name(last) => (rest.join(" "), Some(Zone::Name(last))),

@@ -47,8 +47,8 @@ impl<'a> Differences<'a> {
         }
     }
 
-    /// Returns `None` if there is nothing to do. Removes an ended lease from `wanted` if the
-    /// options ask for that.
+    /// Returns `None` if there is nothing to do. Removes an expired or revoked lease from `wanted`
+    /// if the options require it.
     async fn decide(
         &self,
         live: Option<&KeyValue>,

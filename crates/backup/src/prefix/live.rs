@@ -30,7 +30,7 @@ pub(super) struct Cluster {
     /// Whether the backup is of this cluster. In another, the same lease ID may belong to another
     /// owner.
     is_origin: bool,
-    /// The keys with the prefix, as etcd's requests name them.
+    /// The key range of the prefix, as etcd's API encodes it.
     range: Range<Vec<u8>>,
     /// Whether each lease that was looked up exists.
     leases: RefCell<HashMap<i64, bool>>,
@@ -38,7 +38,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn connect(options: &PrefixOptions<'_>, origin: u64) -> Result<Self> {
-        // The client's default for requests is too small for a server with a raised
+        // The client's default request size limit is too small for a server with a raised
         // `--max-request-bytes`.
         let config = || options.client.clone();
         let client = Client::connect(config().send_bytes_max(RECEIVE_BYTES_MAX)).await?;

@@ -41,7 +41,7 @@ pub(super) struct Writer<'a, F> {
     attempts: u32,
     /// Whether a transaction was rejected for lack of space.
     lacks_space: bool,
-    /// The changes that need more space, since then.
+    /// The changes postponed since then, because they need more space.
     postponed: Vec<Difference>,
 }
 
@@ -71,7 +71,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
             }
         }
         self.flush().await?;
-        // A full prefix takes no new keys, but lets existing ones grow within its margin.
+        // A prefix at its quota rejects new keys, but lets existing ones grow within its margin.
         self.postponed.sort_by_key(|difference| difference.live.is_some());
         self.queue = std::mem::take(&mut self.postponed).into();
         self.flush().await
@@ -103,8 +103,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         self.queue.iter().take(self.operations_max).enumerate().take_while(fits).count()
     }
 
-    /// Sends one transaction, and removes the keys from the queue that have their wanted state
-    /// afterwards.
+    /// Sends one transaction, and dequeues the keys that are in their desired state afterwards.
     async fn write_next(&mut self) -> Result {
         let count = self.fitting();
         let error = match self.send(count).await {
@@ -198,8 +197,8 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
                 conflict.get_or_insert(difference.key);
             }
         }
-        // A transaction is atomic. If an unanswered one has written some keys, the others were
-        // deleted after it.
+        // A transaction is atomic. If an attempt whose response was lost wrote some keys, the
+        // others were deleted after it.
         if self.attempts > 0 && unchanged.len() < count {
             conflict = conflict.or_else(|| unchanged.first().map(|it| it.key.clone()));
         }

@@ -24,7 +24,7 @@ const INDEXES_MAX: usize = 2;
 const CHANGES_MAX: usize = 8192;
 /// How many temporary files are remembered for removal.
 const TEMPORARY_FILES_MAX: usize = 4096;
-/// The age from which a temporary file belongs to no write that is still running.
+/// The age after which a temporary file is considered abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl Directory {
         let names =
             Vec::from_iter(names.take_while(|it| span.is_none_or(|span| span.contains(*it))));
         let last = if names.len() == page.len() { names.last().copied() } else { None };
-        // `verify` adds these beside a backup process, and removes nothing.
+        // `verify` adds these concurrently with a backup process, and removes nothing.
         let rejections = names.iter().filter_map(|name| match name {
             Name::Base(mark) => Some(Name::Rejected(*mark)),
             _ => None,

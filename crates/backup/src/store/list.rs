@@ -16,7 +16,7 @@ use crate::{Nanos, Result, TimelineId};
 const PAGE_KEYS_MIN: usize = 16;
 const PAGE_KEYS_MAX: usize = 1000;
 
-/// What lists the objects of a store.
+/// The backend that lists the objects of a store.
 #[derive(Debug)]
 pub(crate) enum Lister {
     Directory(Arc<Directory>),
@@ -63,8 +63,8 @@ impl Span {
             && self.until.is_none_or(|until| name.mark().reached <= until)
     }
 
-    /// The digits of its first revision, unless later ones have more. Their names would then not
-    /// sort as their numbers.
+    /// The digits of the span's first revision, unless later revisions have more digits. Their
+    /// names would then not sort numerically.
     fn first_digits(&self) -> Option<String> {
         let first = format!("{:012}", self.revisions.start());
         (first.len() == format!("{:012}", self.revisions.end()).len()).then_some(first)

@@ -15,19 +15,19 @@ use crate::object::OBJECT_BYTES_MIN;
 use crate::store::Span;
 use crate::{Base, Error, Mark, Result, Store, Timeline, TimelineId};
 
-/// How often a timeline is listed while its problems keep changing.
+/// The maximum number of times a timeline is listed while its problems keep changing.
 const LISTINGS_MAX: usize = 8;
-/// How many descriptions of bases are requested at a time.
+/// How many base snapshot metadata objects are fetched concurrently.
 const DESCRIPTIONS_AHEAD: usize = 8;
-/// How many revisions before a base the search for the segment that continues it begins, attempt by
-/// attempt.
+/// How many revisions before a base snapshot each successive attempt starts to search for the
+/// segment that continues it.
 const LOOK_BACKS: [i64; 6] = [16, 128, 1 << 10, 1 << 13, 1 << 16, 1 << 20];
 /// The head is written after each segment, so it never lags by this many revisions.
 const HEAD_LAG_MAX: i64 = 1 << 24;
 
 impl Timeline {
     /// A listing is not atomic, and may miss both what a merge or prune removes and what it writes
-    /// in its place. So a problem counts only if two listings in a record show it.
+    /// in its place. So a problem counts only if two consecutive listings show it.
     pub(crate) async fn load(store: &Store, id: TimelineId) -> Result<Self> {
         let mut previous = Vec::new();
         for _ in 0..LISTINGS_MAX {
@@ -47,8 +47,8 @@ impl Timeline {
         Err(Error::Store { action: format!("list {id}"), reason })
     }
 
-    /// Loads the newest base and what follows it. Only if neither that nor the one before restores
-    /// the end, it loads everything.
+    /// Loads the newest base snapshot and what follows it. Falls back to loading everything if
+    /// neither it nor the previous one can restore the last revision.
     pub(crate) async fn load_recent(store: &Store, id: TimelineId) -> Result<Self> {
         let head = Self::load_head(store, id).await?;
         let last = head.revision_max();
@@ -181,7 +181,7 @@ impl Timeline {
         self.unless_lost(store.get(&self.id.path(name)).await)
     }
 
-    /// Accepts that an object is absent. Corruption is noted as a problem.
+    /// Tolerates a missing object. Corruption is recorded as a problem.
     fn unless_lost<T>(&mut self, read: Result<T>) -> Result<Option<T>> {
         match read {
             Err(Error::Missing(_)) => {}

@@ -15,8 +15,8 @@ use crate::{ClusterHash, Error, Nanos, Result, Store, Target, format_time, resid
 pub struct Restored {
     /// The time of the base that was used.
     pub base: Nanos,
-    /// The recorded hashes that the restored data has, oldest first. It is empty if none could be
-    /// compared.
+    /// The recorded hashes that the restored data matches, oldest first. It is empty if none could
+    /// be compared.
     pub matched: Vec<ClusterHash>,
 }
 

@@ -38,7 +38,7 @@ pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Compacts periodically, if the flags ask for it. The future ends only with an error.
+/// Compacts periodically, if the flags enable it. The future completes only with an error.
 fn compact(
     session: &Session,
     client: Option<&Client>,

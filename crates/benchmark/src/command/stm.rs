@@ -13,7 +13,7 @@ use crate::session::{self, Failure};
 const LOCK: &str = "stmlock";
 const KEY_SIZE: usize = 16;
 
-/// A client's way to take the lock.
+/// How a client acquires the lock.
 #[derive(Debug)]
 enum Lock {
     Client(concurrency::Mutex),

@@ -45,10 +45,11 @@ pub(super) async fn gather(given: &[String], members: &[Member], options: &Optio
     join_all(urls.into_iter().map(port)).await
 }
 
-/// The common name in the certificate that the port at an `https` URL shows. It is not verified.
+/// The common name in the certificate that the listener at an `https` URL presents. It is not
+/// verified.
 ///
 /// # Errors
-/// If the port shows none within `limit`.
+/// If the listener presents no certificate within `limit`.
 pub async fn common_name_at(url: &str, limit: Duration) -> io::Result<String> {
     let chain = tokio::time::timeout(limit, chain(url, limit)).await??;
     Ok(chain.into_iter().next().map(|it| it.common_name).unwrap_or_default())

@@ -49,8 +49,8 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
 }
 
 /// Whether a response shows that the revision `asked` is compacted, which a status does not report.
-/// A member then returns an error, or repeats the hash from before its compaction. After a restart
-/// it has forgotten that one, and its new hash is not comparable with it.
+/// A member then returns an error, or returns the cached hash from before its compaction. After a
+/// restart that cached hash is lost, and its new hash is not comparable with it.
 fn shows_compacted(response: &client::Result<Hash>, asked: i64) -> bool {
     match response {
         Ok(hash) => revision_to_ask(asked, hash.compact_revision) != asked,
@@ -59,7 +59,7 @@ fn shows_compacted(response: &client::Result<Hash>, asked: i64) -> bool {
 }
 
 /// Whether a learner serves reads from its own data, and has `revision`. One that lags must not
-/// hold back the comparison of the voters.
+/// delay the comparison of the voters.
 fn is_current_standby(seen: &Observation, revision: i64) -> bool {
     let Ok(metrics) = &seen.last.metrics else { return false };
     let Some(lag) = metrics.value(LAG_SECONDS) else { return false };

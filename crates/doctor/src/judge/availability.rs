@@ -4,7 +4,7 @@ use super::{CheckResults, Cluster, ObservedMember, command_at, standby};
 use crate::Severity::{Critical, Warning};
 use crate::facts::{Failure, Member};
 
-/// The percentages of its limit at which a member has too many open descriptors.
+/// The thresholds for open file descriptors, as percentages of the limit.
 const DESCRIPTORS_WARNING: i64 = 80;
 const DESCRIPTORS_CRITICAL: i64 = 95;
 

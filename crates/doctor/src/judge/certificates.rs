@@ -1,4 +1,4 @@
-//! When certificates expire.
+//! Certificate expiry checks.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ type Uses = BTreeMap<(i64, String), Use>;
 /// Where a certificate was seen.
 #[derive(Default)]
 struct Use {
-    /// Known only if a port shows it.
+    /// Known only if a listener presents the certificate.
     not_before: Option<i64>,
     /// Whether it is a member's leaf certificate. Others may be left over in a CA bundle after
     /// rotation.
@@ -56,7 +56,7 @@ pub(super) fn of_peers(cluster: &Cluster<'_>, results: &mut CheckResults) {
     check_validity(uses, cluster.now, results);
 }
 
-/// The certificates that the ports of one kind show.
+/// The certificates that the client or peer listeners present.
 fn shown(cluster: &Cluster<'_>, is_for_peers: bool, results: &mut CheckResults) -> Uses {
     let mut uses = Uses::new();
     for port in cluster.facts.ports.iter().filter(|port| port.is_for_peers == is_for_peers) {

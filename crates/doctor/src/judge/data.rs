@@ -9,7 +9,7 @@ use crate::Severity::{Critical, Warning};
 use crate::alarm_cause;
 use crate::facts::{Hashes, parse_alarm};
 
-/// The error in a status that the check of the quorum reports.
+/// The status error that the quorum check reports.
 const NO_LEADER: &str = "etcdserver: no leader";
 const CORRUPTED_PAGES: &str = "etcd_server_scrub_damaged_pages";
 const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member, choose the right one, and restore it with etcdutl snapshot restore.";
@@ -67,8 +67,8 @@ fn no_space_cause(cluster: &Cluster<'_>, id: u64) -> Option<String> {
     Some(alarm_cause(&seen.name(), Some(&seen.last.status), seen.last.metrics.as_ref().ok()))
 }
 
-/// Reports what a member's scrub has found, and takes the member's `errors` as further evidence. A
-/// member of etcd has no scrub.
+/// Reports what a member's scrub has found, and takes the member's `errors` as further evidence.
+/// Upstream etcd has no scrub.
 fn corrupted_pages(
     cluster: &Cluster<'_>,
     seen: ObservedMember<'_>,

@@ -7,7 +7,7 @@ use super::{CheckResults, Cluster, ObservedMember};
 use crate::Severity::{Critical, Info, Warning};
 use crate::text::{prefix_usage, size, span};
 
-/// The percentage of a limit from which a prefix is named.
+/// The percentage of its limit at which a prefix is reported.
 const NEAR: u64 = 80;
 const PREFIXES_MAX: usize = 10;
 
@@ -56,7 +56,7 @@ fn prefixes(pages: &[(ObservedMember<'_>, &Readings)], results: &mut CheckResult
     }
 }
 
-/// The seconds of `--auto-free-retention`, if it is on.
+/// The value of `--auto-free-retention` in seconds, if it is enabled.
 pub(super) fn retention(metrics: &Readings) -> Option<i64> {
     metrics.number("etcd_server_auto_free_retention_seconds")
 }

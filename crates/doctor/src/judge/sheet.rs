@@ -46,7 +46,8 @@ impl CheckResults {
         self.fail(&format!("{}: {reason}", member.name()));
     }
 
-    /// Records that the check was left out, or does not apply. After a failure, that is not known.
+    /// Records that the check was skipped, or does not apply. This is ignored after a failure,
+    /// since it is then unknown whether the check applies.
     pub(super) fn skip(&mut self, reason: &str) {
         if self.not_checked.iter().all(|note| note.skipped) {
             self.note(reason, true);

@@ -16,8 +16,8 @@ const QUOTA_CRITICAL: i64 = 95;
 /// Less growth during the observation is noise: the bytes in use vary by some pages with each
 /// commit.
 const GROWTH_BYTES_MIN: i64 = 1 << 20;
-/// The forecast warns if the quota is this near. With compactions, a database grows and shrinks in
-/// turn, so growth counts only if the next one may come too late.
+/// The forecast warns if the quota will be reached within this time. With compaction, usage rises
+/// and falls periodically, so growth counts only if the next compaction may come too late.
 const HORIZON: i64 = DAY;
 const HORIZON_WITH_COMPACTIONS: i64 = 15 * MINUTE;
 
@@ -30,7 +30,7 @@ const DISK_SPACE_MIN: i64 = 48_000_000;
 
 /// A shorter history is not worth a compaction.
 const HISTORY_MIN: i64 = 10_000;
-/// Compactions have stopped if there was none for so long.
+/// Compaction is considered stalled if none has run for this long.
 const COMPACTION_AGE_MAX: i64 = 7 * DAY;
 /// The revisions that a suggested compaction keeps, for watchers that are a little behind.
 const KEPT_REVISIONS: i64 = 1000;
@@ -114,8 +114,8 @@ pub(super) fn disk(seen: ObservedMember<'_>, results: &mut CheckResults) {
     }
 }
 
-/// The whole remedy for NOSPACE of these members, if one of them has a full disk. It does not
-/// disarm: writes would take the last free space, and the alarm would return.
+/// The complete remedy for these members' NOSPACE alarm, if one of them has a full disk. It does
+/// not disarm the alarm: writes would use up the remaining free space, and raise it again.
 pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Option<Vec<String>> {
     let mut steps = Vec::new();
     let mut can_compaction_help = false;
@@ -140,8 +140,8 @@ pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Opti
     Some(steps)
 }
 
-/// The steps before NOSPACE of these members can be cleared. Members that free space have none left
-/// to gain for one that is down.
+/// The steps to take before these members' NOSPACE alarm can be disarmed. If all reachable members
+/// already free space automatically, manual steps cannot help a member that is down.
 pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
     // The ID 0 stands for the whole cluster.
     let has_left = |id: &u64| *id != 0 && cluster.members.iter().all(|it| it.entry.id != *id);

@@ -6,7 +6,7 @@ use super::{CheckResults, Cluster, ObservedMember, standby};
 use crate::Severity::{self, Critical, Info, Warning};
 use crate::text::{HOUR, span};
 
-/// A histogram of a disk's operations. The bounds are those of its buckets, in seconds.
+/// A disk latency histogram. The thresholds are bucket bounds, in seconds.
 struct Operation {
     histogram: &'static str,
     name: &'static str,
@@ -32,7 +32,7 @@ const STALLED: f64 = 1.024;
 const SLOW_OPERATIONS_MIN: u64 = 5;
 
 const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
-/// The bucket nearest to the default interval of heartbeats. A link is slow if more than one in ten
+/// The bucket nearest to the default heartbeat interval. A link is slow if more than one in ten
 /// probes take longer.
 const SLOW_ROUND_TRIP: f64 = 0.1024;
 

@@ -22,7 +22,7 @@ fn histogram(name: &str, label: &str, [low, high]: [f64; 2], slow: u64, all: u64
         .concat()
 }
 
-/// The page of a healthy member, after `lines`, which take precedence.
+/// The metrics of a healthy member, after `lines`, which take precedence.
 fn page(lines: &str) -> Result<Readings, Failure> {
     let round_trips = (1..=3).map(|id| {
         let name = "etcd_network_peer_round_trip_time_seconds";

@@ -44,7 +44,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
     let Some(metrics) = newest.metrics(results) else { return };
     let Some(version) = metrics.texts("etcd_cluster_version", "cluster_version").next() else {
-        // If etcd 3.5 or 3.6 has joined by a snapshot, it lacks this metric until it restarts. It
+        // If etcd 3.5 or 3.6 joined from a snapshot, it lacks this metric until it restarts. It
         // cannot pin the cluster version.
         if metrics.is_quorate() != Some(false) {
             results.fail_for(newest.member, "it reports no version of the cluster");
@@ -63,7 +63,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
 }
 
-/// Checks the members' releases by what the cluster is seen to do.
+/// Checks the members' releases against the features that the cluster is seen to use.
 fn safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut met = Vec::new();
     match &cluster.facts.users {
@@ -111,7 +111,7 @@ fn safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
 }
 
-/// The first two numbers of a version.
+/// The major and minor version.
 fn minor(version: &str) -> Option<(u64, u64)> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
     numbers.next()?.zip(numbers.next()?)

@@ -98,8 +98,8 @@ async fn set_permissions(client: &Client, role: &str, wanted: &[Permission]) -> 
     let present = client.role_get(role).await?.perm;
     let present: Vec<Permission> = present.into_iter().map(Permission::from).collect();
     let range = |it: &Permission| KeyRange::range(it.key.clone(), it.end.clone());
-    // A grant replaces the access to the same keys. Grants come first, so that clients never lack a
-    // permission that stays.
+    // A grant replaces the permission on the same key range. Grants precede revocations, so that
+    // clients never temporarily lose a permission that is kept.
     let missing: Vec<_> = wanted.iter().filter(|it| !present.contains(it)).collect();
     for permission in &missing {
         client.role_grant_permission(role, range(permission), permission.access).await?;

@@ -1,4 +1,4 @@
-//! Describes how a child process has failed, in Go's words.
+//! Describes the failure of a child process with Go's error messages.
 
 use std::io;
 use std::process::ExitStatus;

@@ -64,7 +64,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     show(session, &report, &view::verdict(&report))
 }
 
-/// Monitoring must not take a failure of the command for a finding.
+/// Monitoring must not mistake a failure of the command for a finding.
 fn unknown(exit: Exit) -> Exit {
     Exit { code: UNKNOWN, ..exit }
 }

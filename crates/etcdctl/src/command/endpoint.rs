@@ -18,7 +18,8 @@ pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     if session.input.bool("cluster") {
         Ok(cluster::members(session)?.1.into_iter().flat_map(|member| member.client_urls).collect())
     } else if !session.input.text("discovery-srv").is_empty() {
-        // DIFF(etcd): upstream etcdctl looks up the records, and then uses `--endpoints` anyway.
+        // DIFF(etcd): upstream etcdctl looks up the SRV records, and then uses `--endpoints`
+        // anyway.
         Ok(session.endpoints().to_vec())
     } else {
         Ok(session.input.list("endpoints").to_vec())

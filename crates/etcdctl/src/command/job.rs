@@ -55,7 +55,7 @@ impl Job<'_> {
         failure(self.program, status.unwrap_or_else(|error| Err(error.into())))
     }
 
-    /// Runs the job as long as the session is certain to live.
+    /// Runs the job for as long as the session's lease is guaranteed to be valid.
     ///
     /// # Errors
     /// If the lease was lost or about to expire. The lock must not be released then, since a

@@ -112,7 +112,7 @@ fn report_failure(client: &Client, error: Error, part: &str, has_begun: bool) ->
     Exit::new(INTERRUPTED, why)
 }
 
-/// The error message, with the system's reason in Go's words.
+/// The error message, with OS errors formatted as in Go.
 fn reason(error: Error) -> String {
     let (action, error) = match error {
         Error::Io { action, error } => (action, error),

@@ -32,7 +32,8 @@ const YES: Flag = Flag::switch("yes", "do not ask for confirmation");
 const WAIT: Flag = Flag::new("wait", Kind::Duration, "5m0s", "timeout for each step");
 const WITHOUT: Flag = Flag::new("without", Kind::List, "[]", "names or IDs of standbys to exclude");
 
-/// Follows advice to give more endpoints. A flag is rejected while its variable is exported.
+/// Appended to advice to pass more endpoints, because a flag is rejected while its environment
+/// variable is set.
 const ENDPOINTS_VARIABLE: &str =
     "If ETCDCTL_ENDPOINTS is exported, change that variable instead of giving --endpoints";
 
@@ -56,7 +57,7 @@ fn failure(why: impl Display) -> Exit {
     Exit::new(ERROR, why).printable()
 }
 
-/// The failure of a command that has not acted.
+/// The error for a command that has changed nothing.
 fn unchanged(why: impl Display) -> Exit {
     failure(format!("{why}. This command has changed nothing"))
 }
@@ -91,7 +92,7 @@ impl Progress {
     }
 
     /// Prompts the operator to confirm what was printed, unless `--yes` is given. Returns whether
-    /// it has prompted, which may have taken any time.
+    /// it has prompted, which may have taken arbitrarily long.
     fn confirm(&mut self, session: &Session) -> Result<bool, Exit> {
         if session.input.bool("yes") {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! The simple format: lines for people, and for scripts that split them.
+//! The simple format: human-readable lines, which scripts also parse.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! The terminals of Linux and macOS.
+//! Terminal handling on Linux and macOS.
 
 use std::io::{self, IsTerminal, Read};
 
@@ -15,8 +15,7 @@ pub(super) fn size() -> Option<(u16, u16)> {
     tcgetwinsize(io::stdout()).ok().map(|size| (size.ws_col, size.ws_row))
 }
 
-/// While this exists, keys are received one by one and not shown. Those that send signals still do
-/// so.
+/// While this guard exists, input is unbuffered and not echoed. Keys that send signals still do so.
 #[derive(Debug)]
 pub(super) struct SingleKeys {
     before: Termios,

@@ -1,4 +1,4 @@
-//! The console of Windows.
+//! Console handling on Windows.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! How the commands that etcd does not have are listed and suggested, and how they end after a
-//! wrong command line.
+//! How the commands that etcd does not have are listed and suggested, and their exit codes for an
+//! invalid command line.
 
 use crate::mock::etcdctl;
 

@@ -51,7 +51,7 @@ fn a_silent_name_server_does_not_outlast_the_time_limits() {
         .args(["get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "-d", "a.test"])
         .output()
         .expect("etcdctl runs");
-    // After the resolver's own limit, the error would name the server.
+    // After the resolver's own timeout, the error would name the server.
     let [secure, plain] =
         ["-ssl", ""].map(|ssl| format!("lookup _etcd-client{ssl}._tcp.a.test: i/o timeout"));
     let expected = format!("Error: dns lookup errors: {secure} and {plain}\n");

@@ -122,7 +122,7 @@ fn no_process_of_a_job_is_left_whichever_process_is_killed() {
 #[test]
 fn a_job_that_exits_keeps_its_exit_code_and_its_daemon() {
     let cluster = Cluster::start("lock-daemon", 1, &embedded::config());
-    // The daemon speaks when the supervisor is gone.
+    // The daemon prints a line once the supervisor has exited.
     let daemon = "(while kill -0 $PPID 2>/dev/null; do sleep 0.1; done; echo alive)";
     let job = format!("{STARTED}; {daemon} & exit 7");
     let end = Holder::start(&cluster.endpoint(0), &["a", "--ttl=600"], &job).finish();

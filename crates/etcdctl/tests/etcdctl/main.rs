@@ -1,5 +1,5 @@
-//! Tests of the `etcdctl` binary, most of them without a member. Servers with prepared responses
-//! stand in for a member's HTTP pages.
+//! Tests of the `etcdctl` binary, most of them without a member. Servers with canned responses
+//! stand in for a member's HTTP endpoints.
 
 mod commands;
 mod completion;

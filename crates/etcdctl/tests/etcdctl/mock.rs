@@ -80,7 +80,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Checks that the output has nothing of [`HOSTILE`] but its escaped form.
+    /// Checks that the output contains [`HOSTILE`] only in escaped form.
     pub(crate) fn assert_harmless(&self) {
         let output = format!("{}{}", self.stdout, self.stderr);
         let is_ours = |c: char| matches!(c, '\n' | ' '..='~' | 'µ' | '…' | '─'..='┼');

@@ -130,7 +130,7 @@ impl<'a> Session<'a> {
         if matches!(point, Point::Latest | Point::Now) {
             warn_of_abandoned(catalog);
         }
-        // A tolerance that the user has set also holds for `now`.
+        // An explicit tolerance also applies to `now`.
         let is_strict = point == Point::Now && self.input.changed("tolerance");
         let point = if is_strict { Point::Time(backup::now()) } else { point };
         self.wait(backup::resolve(&self.store, catalog, point, age(self.input, "tolerance")?))

@@ -12,7 +12,7 @@ use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::{log, progress};
 
-/// The most bytes of records in one transaction of the copy.
+/// The maximum number of bytes copied in one transaction.
 const TX_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) fn run(input: &Input) -> Result {
@@ -43,8 +43,8 @@ fn defragment(path: &Path, timeout: LockTimeout) -> Result {
     log::info("defragmenting", &describe(size_before));
     let rewrite = if platform::is_unix() { replace_while_open } else { replace_after_closing };
     let (size, _lock) = progress::step("rewriting the database", || rewrite(database))?;
-    // DIFF(etcd): the upstream tool leaves the new file to its caller, so a member can't open it
-    // after `sudo etcdutl defrag`.
+    // DIFF(etcd): the upstream tool leaves the new file owned by the invoking user, so a member
+    // can't open it after `sudo etcdutl defrag`.
     database::warn_of_lost_owner(platform::keep_owner(path, &old), "it");
     let mut fields = describe(size);
     let change = size.cast_signed() - size_before.cast_signed();
@@ -64,7 +64,7 @@ fn replace_while_open(mut database: Database) -> Result<(u64, Option<Database>)>
 /// closed, Windows rejects the replacement.
 fn replace_after_closing(database: Database) -> Result<(u64, Option<Database>)> {
     let path = database.committer.view().path().to_owned();
-    // A member removes what a crash has left under such a name.
+    // A member removes files with such a name that a crash has left behind.
     let temporary = path.with_file_name("db.tmp.0");
     let _ = fs::remove_file(&temporary);
     let replace = || {

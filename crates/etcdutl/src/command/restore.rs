@@ -80,7 +80,7 @@ impl Restore {
         warn_of_nospace(&database);
         founding::prepare_database(&cluster, &mut database.backend)?;
         database.commit()?;
-        // The state before belongs to another cluster, and does not fit the new WAL.
+        // The previous commit belongs to another cluster, and does not match the new WAL.
         database.committer.repeat_commit()?;
         // The WAL is written last. A member rejects a database without one, so it never serves an
         // interrupted restore.
@@ -162,7 +162,7 @@ fn bump_revision(database: &mut Database, amount: u64) -> Result {
 fn log_member(cluster: &Cluster, member: &Member) {
     let fields = [
         ("cluster-id", cluster::hex(cluster.id()).into()),
-        // the upstream tool logs 0 here, since it is not a member itself.
+        // The upstream tool logs 0 here, since it is not a member itself.
         ("local-member-id", "0".into()),
         ("added-peer-id", member.id_text().into()),
         ("added-peer-peer-urls", member.peer_urls.clone().into()),

@@ -1,5 +1,5 @@
-//! The command `verify`: finds corrupted pages, and whatever else etcd would stop on. It prints the
-//! commands that repair the file.
+//! The command `verify`: finds corrupted pages, and anything else that is fatal to etcd. It prints
+//! the commands that repair the file.
 
 mod commands;
 mod contents;

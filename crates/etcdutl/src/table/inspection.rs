@@ -1,5 +1,5 @@
 //! The commands for inspection and repair, with the names, flags and defaults of etcd's and bbolt's
-//! programs.
+//! tools.
 
 use cobra::Arguments::{AtLeast, Between, Exactly, One};
 use cobra::{Arguments, Command, Flag, Input, Kind};

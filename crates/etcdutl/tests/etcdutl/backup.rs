@@ -1,5 +1,5 @@
 //! Tests of `etcdutl backup` with a running member. `cargo xtask conformance backup` adds times,
-//! restarts and Go's etcd.
+//! restarts and upstream etcd.
 
 mod age;
 mod faults;
@@ -35,7 +35,7 @@ fn a_restore_has_the_hash_and_the_leases_of_the_cluster() {
             .then(Delete::new("k"))
             .then(Put::new("a", "1").lease(lease))
             .await?;
-        // The follower gets these in fragments.
+        // The backup process receives these in fragments.
         for number in 0..3 {
             let put = |half| Put::new(format!("big/{number}/{half}"), vec![number; 450_000]);
             client.txn().then(put(1)).then(put(0)).await?;

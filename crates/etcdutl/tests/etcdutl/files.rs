@@ -301,7 +301,7 @@ fn no_damage_makes_a_command_crash() {
     for round in 0..60 {
         let mut bytes = intact.clone();
         for _ in 0..3 {
-            // The start of a page has its header, and the positions and lengths of its rows.
+            // The start of a page has its header, and the positions and lengths of its elements.
             let span = if random.bool() { 32 } else { 400 };
             bytes[random.usize(..intact.len() / PAGE_BYTES) * PAGE_BYTES + random.usize(..span)] =
                 random.u8(..);

@@ -1,4 +1,4 @@
-//! Reads a hidden line from a terminal of Unix.
+//! Reads a line from a Unix terminal without echo.
 
 use std::fs::File;
 use std::io;
@@ -24,8 +24,8 @@ pub(super) fn unbuffered_stdin() -> io::Result<File> {
 pub(super) fn read_hidden(terminal: &File) -> io::Result<String> {
     let shown = tcgetattr(terminal)?;
     let mut hidden = shown.clone();
-    // Read single keys, including those that end the program, so that the terminal's settings can
-    // be restored first.
+    // Read single keys, including those that terminate the process, so that the terminal's settings
+    // can be restored first.
     hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
     tcsetattr(terminal, OptionalActions::Drain, &hidden)?;
     let line = read_line(terminal, |byte| {

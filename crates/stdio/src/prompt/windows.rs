@@ -1,4 +1,4 @@
-//! Reads a hidden line from the console of Windows, which reports keys without showing them.
+//! Reads a line from the Windows console, which reports keys without echoing them.
 
 use std::io;
 

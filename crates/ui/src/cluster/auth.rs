@@ -14,7 +14,7 @@ use crate::store::Store;
 use crate::wire::{Base64, Key};
 pub(crate) use change::change_auth;
 
-/// The most users, and the most roles, that are listed.
+/// The maximum number of users, and of roles, that are listed.
 const NAMES_MAX: usize = 1000;
 /// The name of the user, and of the role, that may do everything.
 const ROOT: &str = "root";

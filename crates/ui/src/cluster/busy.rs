@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::overview::{Member, Overview};
 use crate::store::Store;
 
-/// The most characters of a member's refusal that are shown.
+/// The maximum number of characters shown of a member's error response.
 const REFUSAL_CHARS_MAX: usize = 300;
 
 pub(crate) async fn busy(store: &Store, overview: &Overview) -> Value {

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use serde::Serialize;
 
-/// The least time between two samples that are kept, and the most samples: an hour of them.
+/// The minimum interval between retained samples, and their maximum number, which covers an hour.
 const SAMPLE_SECONDS: i64 = 6;
 const SAMPLES_MAX: usize = 600;
-/// The least time that a forecast is based on.
+/// The minimum observation time for a forecast.
 const OBSERVED_SECONDS_MIN: i64 = 18;
 
 #[derive(Clone, Copy, Debug, Serialize)]

@@ -22,8 +22,8 @@ use calls::Calls;
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Publishes an overview every two seconds, until the future is dropped. `timeout` is that of the
-/// client's calls.
+/// Publishes an overview every two seconds, until the future is dropped. `timeout` is the client's
+/// RPC timeout.
 pub(crate) async fn sample(
     client: &Client,
     timeout: Duration,

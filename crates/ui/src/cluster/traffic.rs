@@ -35,7 +35,7 @@ pub(crate) struct Traffic {
     points: VecDeque<Point>,
     /// Why the last point lacks a member that is running.
     error: Option<String>,
-    /// The members whose metrics were last those of quorate.
+    /// The members whose latest metrics identify them as quorate.
     quorate: Vec<Id>,
 }
 
@@ -50,7 +50,7 @@ struct Point {
     sync_seconds: Option<f64>,
 }
 
-/// The increase in a second, by the name of the counter.
+/// The per-second rates, by counter name.
 type Rates = BTreeMap<&'static str, f64>;
 
 /// Adds a point after each interval, until the future is dropped.

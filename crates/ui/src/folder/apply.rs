@@ -56,7 +56,7 @@ impl From<Error> for Stop {
     }
 }
 
-/// How far a job has come.
+/// A job's progress.
 #[derive(Debug, Default)]
 struct Reached {
     done: u64,

@@ -13,7 +13,7 @@ use crate::http::Sink;
 use crate::store::{Fields, Scan, Span, Store};
 use crate::wire::{Base64, Id};
 
-/// The bytes that are collected before they are sent.
+/// The number of bytes buffered before a chunk is sent.
 const PIECE_BYTES: usize = 2 << 20;
 
 #[derive(Debug, Deserialize)]

@@ -65,7 +65,7 @@ pub(super) async fn commit(
     Ok(Commit::Changed(changed(plan, batch, on_conflict, response.responses)))
 }
 
-/// The keys that made a transaction fail, from the reads of its other branch.
+/// The keys that made a transaction fail, from the reads of its failure branch.
 fn changed(
     plan: &Plan,
     batch: &Batch,

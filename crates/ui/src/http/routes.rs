@@ -39,7 +39,7 @@ const WRITING: [&str; 9] = [
     "change-auth",
 ];
 
-/// What the requests share.
+/// State shared by all requests.
 pub(crate) struct App {
     pub(super) guard: Guard,
     pub(crate) plans: Plans,

@@ -1,4 +1,4 @@
-//! Streams the changes of keys to the web UI, collected so that a busy cluster does not flood it.
+//! Streams key changes to the web UI, coalesced so that a busy cluster does not flood it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

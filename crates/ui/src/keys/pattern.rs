@@ -5,10 +5,10 @@ use memchr::memmem::Finder;
 use crate::error::{Code, Result};
 use crate::wire::Base64;
 
-/// The most bytes that a pattern has, with one between any two parts.
+/// The maximum size of a pattern in bytes, counting one separator between parts.
 const BYTES_MAX: usize = 1024;
 
-/// Parts that must occur one after the other. The case of ASCII letters does not count.
+/// Substrings that must occur in order. Matching is ASCII case-insensitive.
 pub(super) struct Pattern(Vec<Finder<'static>>);
 
 impl Pattern {

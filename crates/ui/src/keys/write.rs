@@ -50,7 +50,7 @@ pub(crate) async fn put(store: &Store, request: PutRequest) -> Result<Value> {
         Err(error) => return Err(error.into()),
     };
     let result = commit(store, key, mod_revision, put.lease(lease).into()).await;
-    // A write that was not answered may have attached the key. Its lease stays, and expires by
+    // A write that got no response may have attached the key. Its lease stays, and expires by
     // itself.
     if result.as_ref().is_err_and(|error| error.code != Code::Unavailable) {
         let _ = store.client.lease_revoke(lease).await;

@@ -13,7 +13,7 @@ use super::{CONTENT_BYTES_MAX, TypeMeta, as_text};
 const MAGIC: &[u8] = b"k8s\0";
 /// Messages that are nested deeper are shown as bytes.
 const DEPTH_MAX: usize = 24;
-/// The most bytes of `apiVersion` and `kind`.
+/// The maximum length of `apiVersion` and `kind`.
 const TYPE_BYTES_MAX: usize = 512;
 
 /// Returns the object's type and text; `None` if the value is not in Kubernetes' envelope.
@@ -171,7 +171,7 @@ fn is_unset(fields: &[Field<'_>], shape: Shape) -> bool {
     }
 }
 
-/// The text of a message that YAML has as one word.
+/// Renders a message that YAML represents as a single scalar.
 fn as_word(message: &Message<'_>, shape: Shape) -> Option<String> {
     match shape {
         Shape::Time => Some(timestamp(message)?.to_string()),

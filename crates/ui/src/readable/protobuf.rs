@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 
-/// Bytes with more fields than this are not taken for a message, which bounds the memory.
+/// Input with more fields than this is not treated as a message, which bounds memory use.
 const FIELDS_MAX: usize = 100_000;
 
 #[derive(Clone, Copy, Debug)]

@@ -1,5 +1,5 @@
-//! The names of the most read fields of Kubernetes' objects, by their numbers in its
-//! `generated.proto` files.
+//! The names of commonly read fields of Kubernetes objects, by their field numbers in
+//! `generated.proto`.
 //!
 //! Kubernetes never gives a number another meaning within a version of its API, so the table cannot
 //! go out of date. A field that it lacks is shown by its number.
@@ -22,9 +22,9 @@ pub(super) enum Shape {
     /// A boolean that is left out if it is false.
     Flag,
     Time,
-    /// An amount such as `500m`: a message with the text in field 1.
+    /// A quantity such as `500m`: a message with the string in field 1.
     Quantity,
-    /// A message with a number in field 2 or, if field 1 is 1, a text in field 3.
+    /// A message with a number in field 2 or, if field 1 is 1, a string in field 3.
     IntOrText,
     /// A map whose keys are strings.
     Map(&'static Self),

@@ -1,12 +1,12 @@
 //! Decides whether a value may be a secret of a known kind, which the web UI shows only on request.
 //!
 //! The text is searched word by word, whatever its syntax, so that one format inside another hides
-//! nothing. In doubt it is a secret. This guards against onlookers and shared screens. It is not a
-//! permission: the token allows reading every value.
+//! nothing. When in doubt, a value is treated as a secret. This guards against onlookers and shared
+//! screens. It is not access control: the token allows reading every value.
 
 use super::{Kind, Readable};
 
-/// The parts of names that announce a secret. Names are compared in lower case, with only their
+/// Substrings of names that indicate a secret. Names are compared in lower case, with only their
 /// letters.
 const PARTS: [&str; 8] = [
     "password",
@@ -18,7 +18,7 @@ const PARTS: [&str; 8] = [
     "privatekey",
     "accesskey",
 ];
-/// The same for the ends of names, with or without a plural s.
+/// Name suffixes that indicate a secret, with or without a plural s.
 const ENDS: [&str; 8] = [
     "token",
     "pwd",
@@ -29,7 +29,7 @@ const ENDS: [&str; 8] = [
     "signingkey",
     "masterkey",
 ];
-/// The ends of names that only say where a secret is.
+/// Name suffixes that indicate only a reference to a secret.
 const REFERENCES: [&str; 6] = ["name", "ref", "file", "path", "dir", "type"];
 /// The fields in which Kubernetes' own kinds refer to secrets.
 const KUBERNETES_REFERENCES: [&str; 4] =
@@ -81,7 +81,7 @@ fn is_in_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || "_-.".contains(c)
 }
 
-/// The words of a text, each with the text after it.
+/// The words of a string, each with the remainder after it.
 fn words(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
     std::iter::from_fn(move || {
         let start = &rest[rest.find(is_in_word)?..];
@@ -108,7 +108,8 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
         }
         let is_set = || {
             let next = || words(rest).next().map(|(next, _)| next);
-            // A variable of a container has its name in one field, and its value in another.
+            // A container's environment variable has its name in one field, and its value in
+            // another.
             let is_variable = previous == "name" && (third == "value" || next() == Some("value"));
             let is_reference = is_built_in && KUBERNETES_REFERENCES.contains(&&*letters(word));
             is_variable
@@ -133,13 +134,13 @@ fn assigned<'a>(word: &str, rest: &'a str) -> Option<&'a str> {
     (!value.is_empty()).then_some(value)
 }
 
-/// Whether a text begins with this value, and not with a longer one.
+/// Whether a string begins with this value, and not with a longer one.
 fn is_whole(text: &str, value: &str) -> bool {
     text.strip_prefix(value)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with([',', '}', ']', '\r', '\n']))
 }
 
-/// Whether a text begins with a field of YAML.
+/// Whether a string begins with a YAML field.
 fn is_field(text: &str) -> bool {
     text.trim_start_matches(is_in_word).starts_with(':')
 }

@@ -1,4 +1,5 @@
-//! Guesses a near end for a scan's next `Range`. A bad guess costs time, but never loses a key.
+//! Guesses a nearby range end for a scan's next `Range`. A bad guess costs time, but never loses a
+//! key.
 //!
 //! After the folders `d08/` and `d09/`, the ends are `d0;` (the next name in the series), `d1` (the
 //! rest of `d0`), `d2` (the start of the next series), and then the end of `d`.

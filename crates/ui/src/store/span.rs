@@ -34,7 +34,7 @@ impl Span {
         [key, &[0]].concat().into()
     }
 
-    /// The end, as requests name it.
+    /// The end, encoded as a request's `range_end`.
     pub(crate) fn range_end(&self) -> Bytes {
         self.end.clone().unwrap_or(ZERO)
     }

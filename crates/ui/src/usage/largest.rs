@@ -27,7 +27,7 @@ pub(super) struct Largest {
     prefix_len: usize,
     depth: usize,
     last_key: Vec<u8>,
-    /// The folders around the last key, from the outermost.
+    /// The folders that contain the last key, outermost first.
     open: Vec<Folder>,
     total: Sums,
     rankings: [Ranking; 3],
@@ -120,7 +120,7 @@ enum Kind {
 struct Ranking {
     figure: fn(Sums) -> u64,
     rows_max: usize,
-    /// The largest first. At equal statistics, a folder comes before its contents.
+    /// The largest first. On a tie, a folder comes before its contents.
     rows: BTreeMap<(Reverse<u64>, Bytes, Kind), Sums>,
 }
 

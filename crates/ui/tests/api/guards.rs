@@ -1,4 +1,4 @@
-//! What the server refuses: foreign requests, writes without `--write`, and requests beyond its
+//! What the server rejects: foreign requests, writes without `--write`, and requests beyond its
 //! limits.
 
 use hyper::Method;

@@ -1,4 +1,4 @@
-//! The API of the page, against members in this process.
+//! Tests the web UI's API against in-process members.
 
 mod cluster;
 mod folders;

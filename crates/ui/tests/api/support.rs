@@ -1,4 +1,4 @@
-//! Members in this process, the page's server in front of them, and requests to it.
+//! In-process members, the web UI server in front of them, and requests to it.
 
 use bytes::Bytes;
 use client::{Client, Config, Put};
@@ -18,7 +18,7 @@ pub(crate) async fn connect(cluster: &Cluster) -> Client {
     Client::connect(Config::new(cluster.endpoints())).await.expect("a client")
 }
 
-/// A page that may write, and a client of the same cluster.
+/// A web UI with writes enabled, and a client of the same cluster.
 pub(crate) async fn open_page(cluster: &Cluster) -> (Page, Client) {
     let client = connect(cluster).await;
     (Page::start(&client, options()).await, client)
@@ -70,7 +70,7 @@ pub(crate) async fn revision(client: &Client) -> i64 {
     client.get("any").await.expect("a range").header.expect("a header").revision
 }
 
-/// A running server of the page.
+/// A running web UI server.
 pub(crate) struct Page {
     pub(crate) host: String,
     pub(crate) token: String,
@@ -86,7 +86,7 @@ impl Page {
         Self { host: host.to_owned(), token: token.to_owned() }
     }
 
-    /// A request as the page sends it.
+    /// A request as the web UI sends it.
     pub(crate) fn request(&self, route: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
         let request = Request::post(format!("/api/{route}"))
             .header("host", &self.host)

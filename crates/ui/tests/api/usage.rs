@@ -21,7 +21,7 @@ fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
         assert_eq!(each(&usage["by_writes"], "writes"), json!([24, 10]));
         assert!(usage["file"]["history_and_overhead"].is_null(), "{usage}");
 
-        // The file follows the writes with a delay.
+        // The database file lags behind the writes.
         let file_where = async |part: &str, is_wanted: fn(u64) -> bool| {
             eventually(async || {
                 let usage = page.call("usage", json!({ "prefix": "" })).await;

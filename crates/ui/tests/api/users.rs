@@ -1,4 +1,4 @@
-//! Changes of users and roles: what they do, who may make them, and which are refused.
+//! RBAC changes: what they do, who may make them, and which are rejected.
 
 use client::{Client, Config, EtcdError};
 use serde_json::{Value, json};
@@ -16,8 +16,8 @@ async fn log_in(cluster: &Cluster, user: &str, password: &str) -> client::Result
     Ok(client)
 }
 
-/// Turns authentication on, with the users root and admin, who have the role root, and returns a
-/// page of admin.
+/// Enables authentication with the users root and admin, who both have the root role. Returns a web
+/// UI authenticated as admin.
 async fn open_as_admin(cluster: &Cluster) -> Page {
     let client = connect(cluster).await;
     let page = Page::start(&client, managing(None)).await;

@@ -25,7 +25,7 @@ pub(super) struct User {
     pub(super) roles: Vec<String>,
 }
 
-/// The access to a range of keys, which is written as the server stores it.
+/// A permission on a key range, encoded as the server stores it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Permission {
     pub(super) access: PermissionType,

@@ -28,7 +28,7 @@ impl Schedule {
         self.last_moment().saturating_sub(self.grace())
     }
 
-    /// When to kill a job that has got SIGTERM at this time.
+    /// When to kill a job that received SIGTERM at this time.
     #[cfg(unix)]
     pub(super) fn kill_at(self, terminated_at: Duration) -> Duration {
         self.last_moment().min(terminated_at + self.grace())

@@ -110,8 +110,8 @@ impl Supervisor {
         let outcome =
             status.map_or(Outcome::Ended, |status| Outcome::Finished(failure(program, Ok(status))));
         if status.is_some_and(|status| status.code().is_some()) {
-            // A job that exits may have started a daemon on purpose. That stays if etcdctl is still
-            // there, and dismisses this process.
+            // A job that exits may have started a daemon on purpose. The daemon survives if etcdctl
+            // is still running, because etcdctl then kills this process.
             self.link.send(&outcome).await;
             while self.wait_for_exit().await.is_some() {}
             self.tree.end(self.schedule);

@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use super::schedule::Schedule;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How long SIGKILL is repeated. It cannot end another user's process, or one that hangs in the
+/// How long SIGKILL is retried. It cannot kill another user's process, or one that hangs in the
 /// kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -40,7 +40,7 @@ pub(super) async fn run(
         };
         schedule.expiry = expiry;
     };
-    // The supervisor is dismissed before the socket closes, which it would take for a crash of
+    // The supervisor is killed before the socket closes, which it would mistake for a crash of
     // etcdctl. Both calls fail only if it is gone.
     let _ = supervisor.kill();
     let _ = supervisor.wait();

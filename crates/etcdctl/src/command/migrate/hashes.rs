@@ -12,7 +12,8 @@ use super::POLL_PAUSE;
 
 /// The timeout of one hash, for which a member reads its whole database.
 pub(super) const HASH_TIMEOUT: Duration = Duration::from_secs(120);
-/// How often a comparison is made before compactions are reported as the obstacle.
+/// The maximum number of comparisons before concurrent compactions are reported as the cause of
+/// failure.
 const ATTEMPTS_MAX: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

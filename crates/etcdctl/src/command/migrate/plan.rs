@@ -66,7 +66,7 @@ struct Plan {
     /// The name of the member to replace now; `None` if a check has failed or all are done.
     next: Option<String>,
     advice: String,
-    /// Whether all checks pass, or all but that of the releases, which waiting does not change.
+    /// Whether all checks pass, apart from the release check, whose result a retry cannot change.
     #[serde(skip)]
     is_settled: bool,
 }
@@ -252,7 +252,7 @@ async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
         None => return Err(unknown("they are not those of a member")),
     };
     let version = match version_in(&readings, "etcd_cluster_version") {
-        // If etcd 3.5 or 3.6 has joined by a snapshot, it lacks this metric until it restarts.
+        // If etcd 3.5 or 3.6 joined from a snapshot, it lacks this metric until it restarts.
         None => node.cluster_version().await,
         known => known,
     };

@@ -2,8 +2,8 @@
 //! members, and removes it.
 //!
 //! The order of the steps leaves nothing unrecorded when the command is killed: the [`folder`] with
-//! its record comes first, then the [`learner`], then the [`server`]. At the end the learner goes
-//! first, and the directory last.
+//! its record comes first, then the [`learner`], then the [`server`]. At the end the learner is
+//! removed first, and the directory last.
 
 mod callers;
 mod folder;
@@ -101,7 +101,7 @@ fn shadow(session: &mut Session) -> Result<(), Exit> {
     )))
 }
 
-/// How a shadow without an error has ended.
+/// How a shadow run ended, if there was no error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Finished,
@@ -123,8 +123,7 @@ async fn try_out(
     let callers_flag = callers::flag(&roster.members, options, session.timeout()).await?;
     let login = Login::choose(client, session.access()).await?;
     let without_hashes = survey::too_large_to_hash(session, &voters);
-    // While the port is taken, no other server can be the one that a learner with this URL was
-    // added for.
+    // While this process holds the port, a learner with this URL cannot belong to another server.
     let address = options.listen_url.address();
     let port = TcpListener::bind(address).map_err(|error| {
         failure(format!("cannot listen on {address}: {error}; choose another --peer-url"))
@@ -206,7 +205,7 @@ fn refuse_other_shadow(members: &[Member]) -> Result<(), Exit> {
     }
 }
 
-/// Connects to all voters. A cluster that is in trouble gets no further load.
+/// Connects to all voters, so that no load is added to an unhealthy cluster.
 async fn reach_voters(
     session: &Session,
     client: &Client,

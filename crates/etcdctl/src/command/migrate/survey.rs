@@ -34,8 +34,8 @@ pub(crate) struct Node {
     pub(super) member: Member,
     /// Its status when it was reached.
     pub(super) status: StatusResponse,
-    /// Connected to this member alone, unless it is a learner. A learner of etcd does not let users
-    /// authenticate.
+    /// Connected to this member alone, unless it is a learner. An etcd learner does not serve
+    /// authentication.
     pub(crate) client: Client,
     endpoint: String,
     metrics_url: String,
@@ -243,8 +243,8 @@ async fn log_in(session: &Session, endpoint: &str) -> Result<Client, String> {
     Ok(client.with_timeout(session.timeout()))
 }
 
-/// What the cluster is seen to do, as far as that matters for the members' releases, and for one
-/// that is `planned`.
+/// The observed conditions that affect the safety of the members' releases, and of the `planned`
+/// one.
 pub(super) async fn conditions(
     nodes: &[&Node],
     planned: Option<Version>,
@@ -265,7 +265,7 @@ pub(super) async fn conditions(
     Ok(met)
 }
 
-/// Why hashes are left out, if a database is larger than `--max-hash-bytes`.
+/// Why the hash comparison is skipped, if a database is larger than `--max-hash-bytes`.
 pub(super) fn too_large_to_hash(session: &Session, nodes: &[Node]) -> Option<String> {
     let limit = session.input.uint("max-hash-bytes");
     let largest = nodes.iter().map(|node| node.status.db_size_in_use.unsigned_abs()).max()?;

@@ -33,8 +33,8 @@ pub(super) enum Step {
     Remove { seat: usize, leader: usize },
 }
 
-/// A member's name. One that has not started has none, but its pod's name begins the host of its
-/// peer URL.
+/// A member's name. An unstarted member has none, but the host of its peer URL begins with its pod
+/// name.
 fn pod_name(member: &Member) -> &str {
     let host = || member.peer_urls.first()?.split_once("://")?.1.split(['.', ':']).next();
     if member.name.is_empty() { host().unwrap_or_default() } else { &member.name }
@@ -46,8 +46,8 @@ fn split_name(name: &str) -> (&str, Option<usize>) {
     (stem, digits.parse::<usize>().ok().filter(|it| it.to_string() == digits))
 }
 
-/// Whether these pods, each as `NAME` or `NAME=URL`, are known to stay. Kubernetes passes on the
-/// name of a variable that it cannot fill in, so any other value means that they are not known.
+/// Whether these pods, each as `NAME` or `NAME=URL`, are known to stay. Kubernetes leaves an
+/// unresolved variable reference unexpanded, so any other value means that they are not known.
 pub(super) fn all_stay(pods: &[String], count: usize) -> bool {
     let ordinal = |pod: &String| split_name(pod.split('=').next()?).1;
     !pods.is_empty() && pods.iter().all(|pod| ordinal(pod).is_some_and(|it| it < count))

@@ -64,7 +64,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     });
     verdict.doubts.iter().for_each(|doubt| note(&format!("Warning: {doubt}")));
     note("Changes of leases, users and roles have no revision, so this command does not list them");
-    // An empty list with a success would say that nothing is lost.
+    // An empty list with exit code 0 would imply that nothing was lost.
     if last <= kept && verdict.is_suspect() {
         return Err(failure("it is not known which writes are lost; the lines above say why"));
     }

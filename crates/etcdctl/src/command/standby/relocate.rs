@@ -112,8 +112,8 @@ fn explain(refusal: &Refusal, logs_in: bool) -> String {
     }
 }
 
-/// The voter whose data the others must have: one that leaves, if any responds. A follower comes
-/// first, because etcd applies no writes while it computes a hash.
+/// The reference voter for the hash comparison: a departing one, if any responds. A follower is
+/// preferred, because etcd applies no writes while it computes a hash.
 fn reference(plan: &Move, view: &View) -> u64 {
     let current = view.current.iter().map(|listing| listing.id);
     let leaving = current.filter(|id| plan.leaving.iter().any(|seat| seat.id == *id));

@@ -33,7 +33,7 @@ pub(super) struct Site<'a> {
     pub(super) session: &'a Session,
     /// It does not authenticate, since that needs a quorum.
     pub(super) client: Client,
-    /// The name and the password, which go with each request instead.
+    /// The user name and password, which are sent with each request instead.
     login: Value,
 }
 
@@ -91,7 +91,7 @@ impl<'a> Site<'a> {
         join_all(self.session.endpoints().iter().map(query)).await
     }
 
-    /// The ages in the round are those of the present moment.
+    /// The ages in the result are relative to the current time.
     fn round(&self, reports: Vec<Result<(ReportPage, Instant), String>>) -> Round {
         let mut round = Round::default();
         for (endpoint, result) in self.session.endpoints().iter().cloned().zip(reports) {
@@ -113,7 +113,7 @@ impl<'a> Site<'a> {
     }
 
     async fn hear(&self, url: String, limit: Duration) -> Option<Heard> {
-        // Unlike an RPC, this ends immediately if there is no connection.
+        // Unlike an RPC, this fails immediately if there is no connection.
         if let Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) =
             self.client.with_timeout(limit).http(&url, "/version", None).await
         {
@@ -128,7 +128,7 @@ impl<'a> Site<'a> {
         Some(Heard { url, member_id, cluster_id: header.map(|it| it.cluster_id) })
     }
 
-    /// Gives a plan to a member, and returns its decision. After an error the member may have
+    /// Submits a plan to a member, and returns its decision. After an error the member may have
     /// accepted it.
     pub(super) fn offer(&self, endpoint: &str, plan: &Plan) -> Result<Result<(), Refusal>, String> {
         self.session.wait(self.post(endpoint, json!({ "takeover": plan })))

@@ -25,10 +25,10 @@ const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
 /// The length of a member's rankings. Below that rank, a merged ranking would have gaps.
 const RANKS: usize = 20;
 
-/// The most rows in the report's other lists.
+/// The maximum number of rows in the report's other lists.
 const ROWS_MAX: usize = 1000;
 
-/// Sums over a member's window of time.
+/// Totals over a member's time window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
 struct Load {
     requests: u64,

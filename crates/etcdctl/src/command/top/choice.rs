@@ -77,7 +77,7 @@ impl Choice {
         Ok(Self { screen, sort })
     }
 
-    /// Follows a key that the user has pressed.
+    /// Handles a key press.
     pub(super) fn press(&mut self, key: u8) {
         let find = |names: &[&str]| names.iter().position(|name| name.starts_with(char::from(key)));
         if let Some(at) = find(Screen::NAMES) {

@@ -12,7 +12,7 @@ use super::{Member, Sample, busy};
 /// A source of samples. The first one is taken immediately.
 pub(super) struct Feed {
     samples: mpsc::Receiver<Sample>,
-    /// Holds the task, and ends it when the feed is dropped.
+    /// Holds the task, and aborts it when the feed is dropped.
     task: JoinSet<()>,
 }
 

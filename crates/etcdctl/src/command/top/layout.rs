@@ -7,8 +7,8 @@ use crate::terminal::{Paint, Style};
 /// Stands for a value that is not known.
 pub(super) const UNKNOWN: &str = "-";
 
-/// The most columns of a cell. A member cuts a key after 256 bytes, each of which takes at most
-/// four.
+/// The maximum width of a cell. A member truncates a key to 256 bytes, each of which takes at most
+/// four columns.
 const CELL_COLUMNS_MAX: usize = 2100;
 
 /// A column of names is not made narrower than this. No title of such a column is wider.
@@ -114,14 +114,14 @@ fn widths(rows: &[Vec<Cell>]) -> Vec<usize> {
     (0..columns).map(widest).collect()
 }
 
-/// The widths with which a table fits into `max_width`: the widest column of names gives way first.
+/// The widths with which a table fits into `max_width`: the widest column of names shrinks first.
 fn narrowed(rows: &[Vec<Cell>], max_width: usize) -> Vec<usize> {
     let mut widths = widths(rows);
     let cells = rows.last().into_iter().flatten().enumerate();
     let names: Vec<usize> =
         cells.filter(|(_, cell)| cell.kind == Kind::Name).map(|(column, _)| column).collect();
     for _ in max_width..total_width(&widths) {
-        // Of equally wide columns, the last one, which has the key, gives way last.
+        // Of equally wide columns, the last one, which has the key, shrinks last.
         let widest = names.iter().copied().rev().max_by_key(|&column| widths[column]);
         match widest {
             Some(column) if widths[column] > NAME_COLUMNS_MIN => widths[column] -= 1,

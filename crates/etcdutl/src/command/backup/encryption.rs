@@ -1,4 +1,4 @@
-//! Reads the flags for the keys of a store.
+//! Reads the flags for a store's encryption keys.
 
 use backup::Encryption;
 use cobra::Input;
@@ -6,7 +6,7 @@ use cobra::Input;
 use super::invalid;
 use crate::failure::Result;
 
-/// Only the backup process, which `is_writer` stands for, has flags for public keys.
+/// Only the backup process (`is_writer`) has flags for public keys.
 pub(super) fn from_flags(input: &Input, is_writer: bool) -> Result<Encryption> {
     let mut encryption = Encryption::default();
     for_each(input, "identity", |path| encryption.add_identity_file(path.as_ref()))?;

@@ -11,8 +11,8 @@ use super::{Session, age, interval, invalid, retention, work_dir};
 use crate::command::{Out, path_flag};
 use crate::failure::{Failure, Result};
 
-/// The flags that default to etcdctl's variables. These keep a password out of the list of
-/// processes.
+/// The flags that default to etcdctl's environment variables, which keep a password out of the
+/// process list.
 const FROM_ENVIRONMENT: [&str; 6] = ["endpoints", "cacert", "cert", "key", "user", "password"];
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -79,7 +79,7 @@ fn metrics_address(url: &str) -> Result<String> {
     Ok(parsed.address().to_owned())
 }
 
-/// Adds the cause and the next step to the cluster's refusals.
+/// Adds the cause and the next step to errors returned by the cluster.
 fn explain(error: Error) -> Failure {
     let advice = match &error {
         Error::Cluster(error) if error.is(EtcdError::UserEmpty) => {
@@ -139,8 +139,8 @@ fn connection(input: &Input) -> Result<impl Fn(Vec<String>) -> Config> {
             .dial_timeout(timeout)
             .timeout(timeout)
             .keep_alive(ping_time, ping_timeout)
-            // Times are imprecise until the backup process is back, so it reconnects sooner than
-            // other clients.
+            // Timestamps are imprecise while the backup process is disconnected, so it reconnects
+            // sooner than other clients.
             .reconnect_wait(Duration::from_millis(50), Duration::from_millis(500));
         let config = tls.iter().cloned().fold(config, Config::tls);
         login.iter().fold(config, |config, (name, password)| config.user(name, password))

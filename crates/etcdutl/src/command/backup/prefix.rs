@@ -47,7 +47,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     write_summary(&session, out, (target.timeline.id.number, target.revision), compared, counts)
 }
 
-/// Adds what is full, and on which member, to an error for lack of space.
+/// Extends an out-of-space error with what is full, and on which member.
 fn explain(session: &Session<'_>, restore: &PrefixRestore<'_>, error: &backup::Error) -> Failure {
     let mut failure = Failure::from(error);
     if matches!(error, backup::Error::NoSpace(_)) {

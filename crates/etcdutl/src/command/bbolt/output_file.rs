@@ -19,7 +19,7 @@ use crate::progress;
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A new file. It has another name until it is complete, because half of a copy can look like a
+/// A new file. It has a temporary name until it is complete, because a partial copy can look like a
 /// valid database.
 #[derive(Debug)]
 pub(super) struct OutputFile<'a> {
@@ -27,7 +27,7 @@ pub(super) struct OutputFile<'a> {
     /// The name while it is written.
     pub(super) partial: PathBuf,
     file: File,
-    /// Those of the source.
+    /// The permissions of the source file.
     permissions: Permissions,
 }
 
@@ -70,7 +70,7 @@ impl<'a> OutputFile<'a> {
         Ok(Self { path, partial, file, permissions })
     }
 
-    /// Gives the file its name.
+    /// Gives the file its final name.
     pub(super) fn publish(self) -> Result {
         self.file
             .set_permissions(self.permissions.clone())

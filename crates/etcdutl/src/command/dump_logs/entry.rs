@@ -99,7 +99,7 @@ fn internal_request(data: &[u8]) -> Option<String> {
     prototext::format(INTERNAL_RAFT_REQUEST, data)
 }
 
-/// Formats a request of API v2, with which members of 3.5 publish their names and the cluster
+/// Formats a v2 API request, which etcd 3.5 members use to publish their names and the cluster
 /// version.
 fn v2_request(data: &[u8]) -> Option<String> {
     const METHOD: u32 = 2;

@@ -1,5 +1,5 @@
-//! `dump-logs --stream-decoder`: passes entries through a program of the user, which knows what
-//! their values mean.
+//! `dump-logs --stream-decoder`: passes entries through a user-supplied program that decodes their
+//! values.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{ChildStdout, Command, Stdio};

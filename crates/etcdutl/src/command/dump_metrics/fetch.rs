@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::failure::{Failure, Result};
 
-/// How long connecting and reading may take together.
+/// The total timeout for connecting and reading.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const METRICS_PATH: &str = "/metrics";
 

@@ -52,8 +52,8 @@ impl SampleCluster {
         let peers = MEMBERS.map(|[name, _, peer]| format!("{name}=unix://{peer}")).join(",");
         for [name, client, peer] in MEMBERS {
             let mut command = Command::new(server);
-            // The variables of a real member on this machine must not lead these members to its
-            // files.
+            // Environment variables meant for a real member on this machine must not point these
+            // members at its files.
             command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
             command.current_dir(&self.dir).args([
                 format!("--name={name}"),

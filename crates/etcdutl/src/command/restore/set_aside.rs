@@ -1,8 +1,8 @@
 //! The flag `--set-aside`: a restore into a data directory that has a member's data, which is kept.
 //!
-//! The restore is written to `set-aside-N/new` in the data directory. Only when it is complete, the
-//! old directory `member` moves to `set-aside-N`, and the new one takes its place. A crash between
-//! these two renames leaves both, and no `member`.
+//! The restore is written to `set-aside-N/new` in the data directory. Only when it is complete does
+//! the old `member` directory move to `set-aside-N`, and the new one take its place. A crash
+//! between these two renames leaves both, and no `member`.
 
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -34,8 +34,8 @@ pub(super) struct SetAside {
 
 impl SetAside {
     /// Whether a directory has a member's data, or what an earlier restore has left. Any other must
-    /// be empty, as without the flag: in a mistaken one, the restore would succeed and the member
-    /// would start on its old data.
+    /// be empty, as without the flag: in the wrong directory, the restore would succeed and the
+    /// member would start on its old data.
     pub(super) fn applies_to(data_dir: &Path) -> bool {
         let mut entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
         entries.any(|entry| {

@@ -1,4 +1,4 @@
-//! Buckets with years of history, and duties that must survive restarts.
+//! Buckets with years of history, and background tasks that must survive restarts.
 
 use std::collections::BTreeSet;
 
@@ -149,7 +149,7 @@ fn a_snapshot_that_is_ahead_of_the_segments_does_not_outlive_its_session() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
     let follower = setup.follow("", "stored a base");
-    // While the segment of revision 2 is held, the follower does not read revision 3.
+    // While the segment of revision 2 is held, the backup process does not read revision 3.
     s3.state().fault = Fault::Holds("/segment-000000000002-");
     setup.put("k", "2");
     eventually("a segment", || (s3.state().held > 0).then_some(()));

@@ -13,7 +13,8 @@ use super::support::{Setup, wait_for};
 fn a_lost_piece_is_reported_and_other_points_stay_restorable() {
     let setup = Setup::new();
     drop(setup.record_two_bases());
-    // This completes the head. Stopping the first follower might write its last segment twice.
+    // This completes the head. Stopping the first backup process might write its last segment
+    // twice.
     setup.follow("", "following").stop();
     for (kind, revision, lost, kept) in [
         ("segment", 2, Some(2), 5),

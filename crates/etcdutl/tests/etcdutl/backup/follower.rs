@@ -1,4 +1,5 @@
-//! Followers that are started by mistake, idle clusters, retention, health, and `verify --restore`.
+//! Backup processes that are started by mistake, idle clusters, retention, health, and
+//! `verify --restore`.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -9,7 +10,7 @@ use client::auth::{KeyRange, PermissionType};
 use super::mock_s3::{Fault, MockS3};
 use super::support::{Setup, wait_for};
 
-/// The flag that gives a follower its pages, and their address.
+/// The flag that enables the backup process's HTTP endpoints, and their address.
 pub(crate) fn pages(setup: &Setup) -> (String, String) {
     let address = setup.host.address(12483);
     (format!("--listen-metrics-urls http://{address}"), address)
@@ -173,7 +174,7 @@ fn an_idle_follower_writes_little_and_readers_still_tell_whether_it_runs() {
         assert_eq!(list["bases"].as_array().map(Vec::len), Some(1));
         list["bases"][0]["last_time"].as_str().expect("a time").to_owned()
     };
-    // The follower lives through a thousand flush intervals.
+    // The backup process runs for a thousand flush intervals.
     wait_for("true", || (recorded() > backup::format_time(begun + 2_000_000_000)).to_string());
     let writes = metric(&address, "written_objects_total") - written;
     assert!(writes < 25.0, "{writes} writes");
@@ -213,7 +214,7 @@ fn a_restore_is_compared_with_the_hashes_across_compactions() {
             .contains("No hash was recorded for the revisions 6 to 9")
     );
     compact(&setup, 7);
-    // A follower that stops records no hash if the member is slow.
+    // The backup process records no hash at shutdown if the member is slow.
     wait_for("9/7", || {
         setup.follow("", "following").stop();
         compared(&setup, 9)
@@ -250,7 +251,7 @@ fn hashes_need_the_key_and_a_follower_with_other_keys_does_not_take_over() {
 fn a_follower_is_protected_before_its_first_flush() {
     let setup = Setup::new();
     let [right, wrong] = ["right", "wrong"].map(|file| setup.make_key(file));
-    // The first follower begins the timeline, and the second continues it.
+    // The first backup process begins the timeline, and the second continues it.
     for at_work in ["stored a base", "following the cluster"] {
         let follower = setup.follow(&format!("--recipient {right} --flush-interval 1h"), at_work);
         setup.follow(&format!("--recipient {wrong}"), "with other recipients");

@@ -1,4 +1,4 @@
-//! Members that cannot serve the follower, and members with wrong data.
+//! Members that cannot serve the backup process, and members with wrong data.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -52,9 +52,8 @@ fn damage(cluster: &mut Cluster) {
     cluster.restart(0);
 }
 
-/// Starts a load balancer that gives connections to the endpoints in turn. With the switch on, it
-/// drops what they send. A connection that carries the word `SILENCE` drops everything from then
-/// on.
+/// Starts a round-robin load balancer for the endpoints. With the switch on, it drops what they
+/// send. A connection that carries the word `SILENCE` drops everything from then on.
 fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoints = endpoints.to_vec();
@@ -148,7 +147,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     let follower = setup.follow(&format!("{} --hash-interval 0", flag(&cluster, 1)), "following");
     setup.wait_stored(3);
     follower.stop();
-    // A follower that stops records no hash if a member is slow.
+    // The backup process records no hash at shutdown if a member is slow.
     wait_for("does not have the hash", || {
         setup.follow(&all, "following").stop();
         setup.run("verify --restore").2
@@ -167,8 +166,8 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     setup.refuses("verify", "was contradicted by members");
 }
 
-/// Starts a follower that has compared all members. One that has left out a slow member is ended,
-/// and its writes are undone.
+/// Starts a backup process that has compared all members. If it skipped a slow member, it is
+/// terminated and its writes are undone.
 fn follow_with_known_corruption(setup: &Setup, flags: &str) -> Follower {
     let store = setup.dir.join(setup.store);
     let copy = setup.dir.join("store-before");

@@ -20,7 +20,8 @@ fn the_timeline_before_another_history_stays_until_it_is_dropped() {
         (0..changes).for_each(|_| setup.put("other", "history"));
         setup.follow("", "stored a base").stop();
         assert!(setup.succeeds("prune --keep 0s").contains("pass --drop-timeline 1"));
-        // A compaction begins a third timeline, and the second goes with the reason for its start.
+        // A compaction starts a third timeline. The second is pruned, along with the record of why
+        // it was started.
         (0..3).for_each(|_| setup.put("other", "more"));
         setup.call(async |client| client.compact(changes + 4, true).await);
         setup.follow("", "stored a base").stop();
@@ -46,7 +47,7 @@ fn a_running_follower_replaces_what_the_newest_point_has_lost() {
     fs::create_dir(&work).expect("a folder");
     let follower = setup.follow(&flags, "stored a base");
     setup.record(2..=3);
-    // Without its work directory, the follower cannot take a base.
+    // Without its work directory, the backup process cannot take a base snapshot.
     fs::remove_dir(&work).expect("remove");
     fs::write(setup.object("segment", 2), "").expect("write");
     setup.refuses("list --max-age 1d", "The newest point cannot be restored");

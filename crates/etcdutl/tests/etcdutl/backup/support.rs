@@ -38,7 +38,7 @@ pub(crate) struct Setup {
     pub(crate) store: &'static str,
     /// The whole environment of each command.
     pub(crate) variables: Vec<(&'static str, String)>,
-    /// The further settings for the next start of the member.
+    /// Extra settings for the member's next startup.
     pub(crate) extra: ExtraSettings,
     member: Option<Member>,
     /// The loopback address of the member. Its other ports are free for the test.
@@ -99,8 +99,7 @@ impl Setup {
     pub(crate) fn stop(&mut self) {
         let Some(member) = self.member.take() else { return };
         member.stop();
-        // A child that another test starts has copies of this process's sockets until it runs its
-        // program.
+        // A child that another test starts has copies of this process's sockets until its `exec`.
         eventually("a free port", || TcpStream::connect(&self.endpoint).err());
     }
 
@@ -144,7 +143,7 @@ impl Setup {
         assert!(!self.dir.join("default.etcd/member").exists(), "{line} has left a member");
     }
 
-    /// Starts a follower, and waits for a line in its log.
+    /// Starts a backup process, and waits for a line in its log.
     #[track_caller]
     pub(crate) fn follow(&self, flags: &str, expected: &str) -> Follower {
         let log = self.dir.join(format!("follower-{}.log", next_number()));
@@ -207,7 +206,7 @@ impl Drop for Setup {
     }
 }
 
-/// A running follower. It is killed when it is dropped.
+/// A running backup process. It is killed when it is dropped.
 pub(crate) struct Follower {
     child: KillOnDrop,
     log: PathBuf,

@@ -1,4 +1,5 @@
-//! Pruning and merging: beside readers and each other, interrupted, and on stores that misbehave.
+//! Pruning and merging: concurrent with readers and each other, interrupted, and on stores that
+//! misbehave.
 
 use std::fs;
 use std::time::Duration;

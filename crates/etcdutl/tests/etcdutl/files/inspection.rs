@@ -1,5 +1,5 @@
 //! Tests of `bbolt` and `dump-db`. `conformance/utl-inspection.txt` has the cases in which they
-//! equal the Go programs.
+//! match the upstream tools.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;

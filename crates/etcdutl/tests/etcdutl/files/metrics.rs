@@ -55,8 +55,8 @@ fn a_page_becomes_a_catalog_and_other_answers_are_refused() {
 #[test]
 fn a_downloaded_server_that_fails_is_reported_and_removed() {
     let folder = TestDir::new("download");
-    // This curl makes an archive whose server ends at once, and shows whether it has got a member's
-    // variables.
+    // This fake curl produces an archive whose server exits immediately, and shows whether it
+    // inherited a member's environment variables.
     let curl = r#"#!/bin/sh
         mkdir release && printf '#!/bin/sh\nexit ${ETCD_WAL_DIR:-7}\n' > release/etcd
         chmod +x release/etcd && tar czf etcd.tar.gz release"#;

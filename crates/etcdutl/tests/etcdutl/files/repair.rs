@@ -43,7 +43,7 @@ impl TestDir {
         copy
     }
 
-    /// The rows of the bucket `key`.
+    /// The records in the `key` bucket.
     fn rows(&self, file: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
         let file = bolt::open_read_only(&OsDisk, &self.copy_to_read(file)).expect("a database");
         let mut rows = file.cursor(b"key").expect("a page").expect("a bucket");
@@ -110,8 +110,8 @@ fn without_checksums_a_wrong_revision_or_name_of_a_bucket_loses_no_row() {
     let row = position(&intact, b"key 50") - 19;
     let list = folder.list_of_buckets("backup.db") * PAGE_BYTES;
     let name = list + position(&intact[list..], b"key");
-    // The high and the low end of the revision in a row's key, its separator, the revision in its
-    // value, and a bucket's name.
+    // The high and the low end of the revision in a record's key, its separator, the revision in
+    // its value, and a bucket's name.
     for (number, at) in [row + 2, row + 7, row + 8, row + 28, name].into_iter().enumerate() {
         let mut bytes = intact.clone();
         bytes[at] ^= 0x10;
@@ -133,7 +133,7 @@ fn a_destroyed_leaf_is_named_by_each_step() {
     folder.write(DB, &bytes);
     let (advice, said) = folder.follow_advice("data");
     let after = folder.rows(DB);
-    // The rows have the revisions from 2 on.
+    // The records' revisions start at 2.
     let first_lost = before.iter().zip(&after).take_while(|(left, right)| left == right).count();
     let next = first_lost + before.len() - after.len();
     assert!(before[next..] == after[first_lost..] && (1..20).contains(&(next - first_lost)));

@@ -1,4 +1,4 @@
-//! Changes users and roles, with one call to the cluster each.
+//! Changes RBAC users and roles, with one RPC per change.
 //!
 //! No change takes anything from root or from the web UI's own user, and none turns authentication
 //! on or off. So the web UI cannot lock its operator out.

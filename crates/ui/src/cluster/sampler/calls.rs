@@ -15,9 +15,9 @@ use super::INTERVAL;
 /// The result of an RPC, and how long it took.
 type Outcome<T> = (client::Result<T>, Duration);
 
-/// At most one call for each endpoint.
+/// The RPCs in flight, at most one per endpoint.
 pub(super) struct Calls<T> {
-    /// How long a sample waits for an endpoint that is asked for the first time.
+    /// How long a sample waits for an endpoint that is queried for the first time.
     first_wait: Duration,
     endpoints: BTreeMap<String, Endpoint<T>>,
 }
@@ -32,7 +32,7 @@ impl<T: 'static> Calls<T> {
         Self { first_wait, endpoints: BTreeMap::new() }
     }
 
-    /// Starts an RPC, unless the endpoint still has one.
+    /// Starts an RPC, unless one to this endpoint is still in flight.
     pub(super) fn start(
         &mut self,
         name: &str,
@@ -49,7 +49,7 @@ impl<T: 'static> Calls<T> {
         }
     }
 
-    /// Waits for the calls of these endpoints. A late one has no outcome.
+    /// Waits for the RPCs to these endpoints. A late one has no outcome.
     pub(super) async fn wait(
         &mut self,
         names: &BTreeSet<String>,
@@ -68,7 +68,7 @@ impl<T: 'static> Calls<T> {
         self.endpoints.values().map(|endpoint| endpoint.wait).max().unwrap_or(self.first_wait)
     }
 
-    /// Forgets the other endpoints, and ends their calls.
+    /// Forgets the other endpoints, and cancels their RPCs.
     pub(super) fn retain(&mut self, is_used: impl Fn(&str) -> bool) {
         self.endpoints.retain(|name, _| is_used(name));
     }

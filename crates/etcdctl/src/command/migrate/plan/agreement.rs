@@ -1,7 +1,7 @@
 //! Compares unversioned state across members: the member list and the auth revision.
 //!
-//! Different responses may come from a member that lags. They prove a difference only if each
-//! member repeats its response after it has applied all that any of them had applied before.
+//! Responses may differ only because a member lags. They prove divergence only if each member
+//! returns the same response again after catching up with the highest applied index seen before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::command::migrate::POLL_PAUSE;
 use crate::command::migrate::hashes::Replica as _;
 use crate::command::migrate::survey::{Node, explain};
 
-/// How many times the members are queried before changes are reported as the obstacle.
+/// The maximum number of query rounds before concurrent changes are reported as the cause of
+/// failure.
 const ROUNDS_MAX: usize = 4;
 
 /// What each member knows, with its name.
@@ -73,7 +74,7 @@ async fn check(
     }
 }
 
-/// Returns the lasting differences, or why they are not known.
+/// Returns the persistent differences, or why they could not be determined.
 async fn compare(
     mut query: impl AsyncFnMut() -> Result<Responses, String>,
     catch_up: impl AsyncFn() -> Result<(), String>,

@@ -22,9 +22,9 @@ pub(super) struct Check {
     pub(super) skipped: Option<String>,
     /// The problems that the operator has accepted.
     pub(super) allowed: Vec<String>,
-    /// What is not known, and is no reason to stop.
+    /// What could not be determined, but does not block the migration.
     pub(super) unknown: Vec<String>,
-    /// What cannot be seen, and must be true for the condition to hold.
+    /// The unverifiable assumptions on which the condition depends.
     pub(super) assumed: Vec<String>,
     /// What to do about the problems, if they do not say it themselves.
     #[serde(skip)]

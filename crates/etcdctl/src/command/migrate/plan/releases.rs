@@ -1,4 +1,5 @@
-//! Whether the releases of the members are safe together, and how to get there.
+//! Checks whether the members' releases are safe in a mixed cluster, and suggests an upgrade if
+//! not.
 
 use cluster::Version;
 use cluster::releases::{Condition, Verdict, oldest_safe};

@@ -13,8 +13,8 @@ use crate::exit::Exit;
 
 const ALLOWED_NAMES: &str = "--peer-cert-allowed-cn";
 
-/// Rejects a peer port that would be more open than those of the members. Returns a further flag
-/// for the server, if it needs one.
+/// Rejects a peer port that would be more open than those of the members. Returns an extra flag for
+/// the server, if it needs one.
 ///
 /// Members do not expose their allowed CNs, and client certificates often come from the same CA. By
 /// default, the shadow therefore allows only the CNs that the voters present.

@@ -2,7 +2,7 @@
 //! record of its learner.
 //!
 //! A running command holds a lock in the directory. So a record in a directory without that lock
-//! proves that its learner belongs to a shadow whose command has ended.
+//! proves that its learner belongs to a shadow whose command has exited.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -47,7 +47,7 @@ impl ShadowDir {
         Ok(folder)
     }
 
-    /// Opens the directory of a shadow that has ended without removing it; `None` if there is no
+    /// Opens the directory of a shadow that exited without removing it; `None` if there is no
     /// directory.
     pub(super) fn open_leftover(path: &Path) -> Result<Option<Self>, Exit> {
         let metadata = match fs::symlink_metadata(path) {

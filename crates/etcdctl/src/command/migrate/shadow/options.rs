@@ -26,8 +26,8 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::switch("clean-up", "only remove what a killed shadow has left in --work-dir and in the cluster"),
 ];
 
-/// The flags that may be passed to the server, beside those that begin with `peer-`. With others it
-/// could harm the cluster, or serve its copy of the data to the network.
+/// The flags that may be passed to the server, besides those that begin with `peer-`. With others
+/// it could harm the cluster, or serve its copy of the data to the network.
 const SERVER_FLAGS: [&str; 7] = [
     "auth-token",
     "cipher-suites",
@@ -37,7 +37,8 @@ const SERVER_FLAGS: [&str; 7] = [
     "tls-max-version",
     "tls-min-version",
 ];
-/// The longest path of the shadow's directory. That of a socket in it may have 103 bytes on macOS.
+/// The maximum path length of the shadow's directory. macOS limits the path of a socket in it to
+/// 103 bytes.
 const DIR_PATH_BYTES_MAX: usize = 90;
 
 pub(super) struct Options {

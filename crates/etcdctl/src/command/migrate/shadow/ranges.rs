@@ -14,7 +14,7 @@ use crate::exit::Exit;
 
 /// The number of ranges in one comparison. For each, a member counts the keys after its start.
 const RANGES: usize = 8;
-/// The keys of one range. They are few, since each may have a value of megabytes.
+/// The number of keys per range. It is small, since each value may be megabytes in size.
 const RANGE_KEYS: i64 = 25;
 
 /// How this command authenticates to the shadow, which has the cluster's users. No `Authenticate`

@@ -55,7 +55,7 @@ impl Round {
 pub(super) struct Usage {
     name: String,
     server: String,
-    /// The most entries that were committed, and not yet applied here.
+    /// The maximum number of entries that were committed but not yet applied by this member.
     lag_entries_max: Option<u64>,
     /// 100 is one CPU.
     cpu_percent: Option<f64>,
@@ -90,7 +90,7 @@ impl Usage {
         let now =
             readings.value("process_cpu_seconds_total").map(|seconds| (Instant::now(), seconds));
         let before = std::mem::replace(&mut self.cpu.last, now);
-        // After a restart, a member counts from zero.
+        // A restart resets the member's counters.
         if is_continued
             && let (Some((then, before)), Some((now, seconds))) = (before, now)
             && seconds >= before
@@ -118,14 +118,14 @@ impl Usage {
 pub(super) struct Report {
     pub(super) catch_up_seconds: f64,
     comparisons: usize,
-    /// Those in which the shadow had the hash or the ranges of at least one voter, and differed
-    /// from none.
+    /// The comparisons in which the shadow matched the hash or the ranges of at least one voter,
+    /// and differed from none.
     equal_comparisons: usize,
     /// The revision of the last of those.
     equal_revision: i64,
     sampled_keys: usize,
     pub(super) differences: Vec<String>,
-    /// Those of the last comparison.
+    /// Why parts of the last comparison could not be made.
     obstacles: Vec<String>,
     /// The voters, and last the shadow.
     pub(super) members: Vec<Usage>,

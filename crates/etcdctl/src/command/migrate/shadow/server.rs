@@ -44,7 +44,8 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts the server as the learner `id` among `members`. `callers_flag` is a further flag.
+    /// Starts the server as the learner `id` among `members`. `callers_flag` is an extra flag that
+    /// restricts access to its peer port.
     pub(super) fn start(
         options: &Options,
         callers_flag: Option<String>,
@@ -82,7 +83,8 @@ impl Server {
         ]);
         command.args(login.server_flags()).args(callers_flag).args(&options.server_flags);
         command.stdout(std::process::Stdio::null()).stderr(log_file);
-        // Ctrl-C must reach only this command, which removes the learner before it ends the server.
+        // Ctrl-C must reach only this command, which removes the learner before it stops the
+        // server.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let child = platform::end_with_parent(&mut command).spawn().map_err(|error| {

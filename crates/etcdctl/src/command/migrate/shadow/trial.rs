@@ -1,5 +1,5 @@
-//! The time in which the shadow runs: it catches up, and then comparisons alternate with pauses, in
-//! which it is measured.
+//! The shadow's trial run: it catches up, and then comparisons alternate with pauses in which its
+//! resource usage is measured.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use crate::command::migrate::hashes::{self, HashResult, Replica as _};
 use crate::command::migrate::survey::{Node, SHADOW_NAME};
 use crate::exit::Exit;
 
-/// The time between two readings of the metrics, and between two lines about the progress.
+/// The interval between metrics scrapes, and between progress messages.
 const READING_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Trial<'a> {
@@ -32,7 +32,7 @@ pub(super) struct Trial<'a> {
     pub(super) silent: RefCell<BTreeSet<u64>>,
 }
 
-/// How far the cluster has come.
+/// The cluster's replication progress.
 #[derive(Clone, Copy, Default)]
 struct Progress {
     committed: u64,

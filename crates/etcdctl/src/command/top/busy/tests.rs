@@ -12,7 +12,7 @@ fn entry(name: &str, requests: u64, bytes: u64, seconds: f64) -> Value {
     json!({"name": name, "requests": requests, "bytes": bytes, "seconds": seconds})
 }
 
-/// The page of a member at which `name` is in every place that can have one.
+/// A member's response with `name` in every field that holds a name.
 fn page(id: &str, name: &str, seconds: f64) -> Value {
     let many = entry("/many", 60, 100, 0.25);
     let large = entry(name, 10, 4000, seconds);
@@ -34,7 +34,7 @@ fn merged(pages: impl IntoIterator<Item = (&'static str, Result<Value, String>)>
     Report::merge(pages.into_iter().map(|(at, page)| (at.to_owned(), page.map(parse))).collect())
 }
 
-/// Two members, the second URL of the first, and an endpoint without figures.
+/// Two members, the second URL of the first, and an endpoint without statistics.
 fn report() -> Report {
     merged([
         ("http://a:1", Ok(page("1", "/a", 0.125))),

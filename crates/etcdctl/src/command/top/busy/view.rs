@@ -1,5 +1,5 @@
-//! The screens of hot spots: a table for people, or a JSON object for programs. In a table, the
-//! statistics come before the names, so that no name can push them off the terminal.
+//! Renders the hot spot screens as a table or as JSON. In a table, the statistics come before the
+//! names, so that no name can push them off the terminal.
 
 use gotext::json::{Style as JsonStyle, to_string};
 use gotext::size;

@@ -1,4 +1,4 @@
-//! The overview for two samples: tables for people, or a JSON object per member for programs.
+//! Renders the overview from two samples, as tables or as one JSON object per member.
 
 use std::time::Duration;
 
