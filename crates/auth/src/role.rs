@@ -49,8 +49,8 @@ impl Role {
             .expect("`splice` has encoded a permission here")
     }
 
-    /// The positions of the permissions whose first key is `key`. If there is none, the range is
-    /// empty, and starts at the position at which such a permission would be inserted.
+    /// The positions of the permissions whose first key is `key`. If no permission matches, the
+    /// range is empty, and starts at the position at which such a permission would be inserted.
     pub(crate) fn places_of(&self, key: &[u8]) -> Range<usize> {
         let offsets = &self.offsets[..self.len()];
         let first = offsets.partition_point(|offset| self.decode(*offset).key < *key);

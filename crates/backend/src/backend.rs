@@ -61,7 +61,7 @@ pub const AUTH_ENABLED_KEY: &[u8] = b"authEnabled";
 /// The key in bucket `auth` for the auth revision.
 pub const AUTH_REVISION_KEY: &[u8] = b"authRevision";
 
-/// The last Raft entry applied to the backend. Both fields are 0 if there is none.
+/// The last Raft entry applied to the backend. Both fields are 0 until an entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsistentIndex {
     /// The entry's index.

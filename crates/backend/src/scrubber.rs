@@ -115,8 +115,8 @@ impl Scrubber {
         DELAY_MAX.min(interval / 60)
     }
 
-    /// A checkpoint of the pass in progress, for [`Scrubber::resume`]. There is none while
-    /// corruption is known, which a restart must find again.
+    /// A checkpoint of the pass in progress, for [`Scrubber::resume`]. Returns `None` while
+    /// corruption is known, so that the scrubber finds it again after a restart.
     #[must_use]
     pub fn progress(&self) -> Option<Vec<u8>> {
         let pass = self.pass.as_ref()?;

@@ -24,7 +24,7 @@ impl Point {
     /// Parses `latest`, `now`, a revision, or a time. `now` supplies a missing day or time zone.
     ///
     /// # Errors
-    /// If the string is none of these, or could stand for more than one time.
+    /// The string has an unsupported format, or names an ambiguous time.
     pub fn parse(text: &str, now: &ZonedDateTime) -> Result<Self> {
         let text = text.trim();
         if text.eq_ignore_ascii_case("latest") {

@@ -1,7 +1,6 @@
 //! The process log: lines with zap's keys, as etcd writes them.
 //!
-//! `{"level":"info","ts":"2026-11-21T11:35:00.123456Z","caller":"server/member.rs:10","msg":"…",
-//! …}`
+//! `{"level":"info","ts":"…","caller":"server/member.rs:10","msg":"…", …}`
 //!
 //! Times are in the time zone of `TZ`, or of the system.
 //!

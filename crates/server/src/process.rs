@@ -3,8 +3,7 @@
 /// The process log: lines with zap's keys, as etcd writes them. Times are in the time zone of `TZ`,
 /// or of the system.
 ///
-/// `{"level":"info","ts":"2026-11-21T11:35:00.123456Z","caller":"server/member.rs:10","msg":"…",
-/// …}`
+/// `{"level":"info","ts":"…","caller":"server/member.rs:10","msg":"…", …}`
 pub mod log {
     pub use daemon::log::{
         Format, Journal, List, LogOptions, Output, Rotation, flush, init, init_with_journal, level,

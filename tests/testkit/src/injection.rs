@@ -30,8 +30,8 @@ impl Injection {
         Self::on_files(pid, &[], calls, fault)
     }
 
-    /// Like [`Injection::start`], for the calls on these files only, unless there is none. Their
-    /// paths must be canonical.
+    /// Like [`Injection::start`], but affects only system calls on `files`. An empty list means all
+    /// files. The paths must be canonical.
     pub fn on_files(pid: u32, files: &[PathBuf], calls: &str, fault: &str) -> Result<Self, String> {
         let mut strace = Command::new("strace");
         strace.args(["-f", "-p", &pid.to_string()]);

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::Seat;
 use crate::{Cluster, hex_id};
 
-/// The two sites of a switchover, as each member that stays stores them. The default means that
-/// there is none.
+/// The two sites of a switchover, as each member that stays stores them. The default value means
+/// that no switchover has been announced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     /// The ID of the cluster. The record means nothing in any other.

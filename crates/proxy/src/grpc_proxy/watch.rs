@@ -290,8 +290,8 @@ impl Stream<'_> {
         self.watchers.borrow().values().map(|watcher| watcher.cursor().next.get() - 1).max()
     }
 
-    /// The header for a progress response. As at a member, there is none without watchers or if one
-    /// starts later.
+    /// The header for a progress response. Like a member, the proxy sends no progress response if
+    /// the stream has no watchers, or if a watcher starts at a future revision.
     async fn progress_header(&self) -> Option<ResponseHeader> {
         let feed = Rc::clone(self.watchers.borrow().values().next()?.feed());
         // If the token has expired, fall back to the last revision that the feed has seen.
