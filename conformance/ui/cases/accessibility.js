@@ -55,7 +55,7 @@ module.exports = {
     await tab.role('table', 'Largest folders and keys').waitFor();
     await audit(tab, 'Usage');
     await tab.screen('Doctor');
-    await tab.press('Examine');
+    await tab.press('Run checks');
     await tab.reads(tab.page.getByRole('main').getByRole('status'), 'finding');
     await audit(tab, 'Doctor');
   },

@@ -83,14 +83,14 @@ module.exports = {
     await tab.reads(tab.detail, 'after');
     await tab.screen('Cluster');
     const main = tab.page.getByRole('main');
-    await tab.reads(main, new RegExp(`Degraded2 of 3 answeringLeader(${others[0].name}|${others[1].name})`));
+    await tab.reads(main, new RegExp(`Degraded2 of 3 respondingLeader(${others[0].name}|${others[1].name})`));
     await tab.reads(tab.page.getByRole('row', { name: new RegExp(`^${leader.name}`) }), 'Unreachable');
     await tab.reads(tab.page.getByRole('banner'), '1 member unreachable');
     await others[0].kill();
-    await tab.reads(main, 'No leader1 of 3 answering');
-    assert.doesNotMatch(await main.textContent(), /No member answers/);
+    await tab.reads(main, 'No leader1 of 3 responding');
+    assert.doesNotMatch(await main.textContent(), /No member responds/);
     await others[1].kill();
-    await tab.reads(main, 'No member answers');
+    await tab.reads(main, 'No member responds');
     await tab.reads(tab.page.getByRole('banner'), 'What you see may be out of date');
     for (const member of members) member.spawn(members);
     await eventually(() => leader.put('/alive/a', 'again'));

@@ -36,7 +36,7 @@ module.exports = {
     const shows = async (title, pattern) => assert.match(await tab.role('figure', title).textContent(), pattern);
     await eventually(async () => {
       await etcd.put('/charted', 'v');
-      await shows('Operations a second', /Puts (?!0Deletes)[\d.,]+Deletes.*0(\d\d:\d\d:\d\d){3}$/);
+      await shows('Operations per second', /Puts (?!0Deletes)[\d.,]+Deletes.*0(\d\d:\d\d:\d\d){3}$/);
       await shows('Mean latency', /Requests [\d.]+ [µm]?s.*sync [\d.]+ [µm]?s/);
     });
     await tab.reads(tab.role('figure', 'Size'), /File [\d.]+ [kM]BIn use/);
@@ -52,7 +52,7 @@ module.exports = {
     await etcd.call('maintenance/alarm', { memberID: (await etcd.call('maintenance/status')).header.member_id, alarm: 'NOSPACE', action: 'ACTIVATE' });
     await tab.load((await ui([etcd], ['--command-timeout=40s'])).link);
     await tab.screen('Doctor');
-    await tab.press('Examine');
+    await tab.press('Run checks');
     const findings = tab.page.getByRole('article');
     await tab.reads(findings, /Critical.*NOSPACE.*alarm disarm/s);
     await tab.reads(tab.page.getByRole('main'), /Passed: .*reachability/);
@@ -162,7 +162,7 @@ module.exports = {
     const main = tab.page.getByRole('main');
     await tab.load((await ui([etcd], ['--user=root:secret'])).link);
     await tab.screen('Users and roles');
-    await tab.reads(main, /Authentication is on.*annreader.*rootroot.*readerReadprefix \/ann\//);
+    await tab.reads(main, /Authentication is enabled.*annreader.*rootroot.*readerReadprefix \/ann\//);
     await tab.load((await ui([etcd], ['--user=ann:secret', '--write'])).link);
     await tab.lists(tab.page.getByRole('treeitem'), ['/', 'ann/']);
     await tab.show('/ann/a');

@@ -139,10 +139,10 @@ module.exports = {
     await tab.use(link);
     await tab.press('New key');
     await tab.role('textbox', 'Key').fill('/mortal/a');
-    await tab.dialog.getByLabel('Time to live').fill('3600');
+    await tab.dialog.getByLabel('Lease TTL').fill('3600');
     await tab.confirm('Create');
     await tab.detail.getByRole('definition').getByRole('button').click();
-    await tab.reads(tab.dialog, /Granted for1 h.*\/mortal\/a/);
+    await tab.reads(tab.dialog, /Granted TTL1 h.*\/mortal\/a/);
     await tab.confirm('Revoke and delete 1 key');
     assert.equal(await etcd.count('/mortal/'), 0);
   },

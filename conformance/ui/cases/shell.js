@@ -36,7 +36,7 @@ module.exports = {
     await tab.role('link', 'What fills it').waitFor();
     await tab.lists(tab.page.getByRole('main').getByRole('button'), []);
     await tool.kill();
-    await tab.reads(tab.page.getByRole('alert'), 'etcdctl ui does not answer');
+    await tab.reads(tab.page.getByRole('alert'), 'etcdctl ui does not respond');
   },
 
   async 'the tool warns if no member answers, and connects when one does'({ tab, cluster, ui }) {

@@ -47,7 +47,7 @@ module.exports = {
     await assert.rejects(write('first: ü'), /permission denied/);
     await open(tab, `user ${ann}`, 'Grant a role');
     await pick(tab, 'Role', 'root');
-    await tab.reads(tab.dialog, 'This role may do everything');
+    await tab.reads(tab.dialog, 'This role has full access');
     await pick(tab, 'Role', 'writer');
     await tab.confirm('Grant');
     await tab.reads(users, `${ann}writer`);
@@ -69,7 +69,7 @@ module.exports = {
     await tab.confirm('Revoke');
     await assert.rejects(write('second'), /permission denied/);
     await open(tab, 'role writer', 'Delete the role');
-    await tab.reads(tab.dialog, 'It is taken from 1 user.');
+    await tab.reads(tab.dialog, 'It is revoked from 1 user.');
     await tab.confirm('Cancel');
     await open(tab, `user ${ann}`, 'Revoke a role');
     await pick(tab, 'Role', 'writer');
@@ -89,8 +89,8 @@ module.exports = {
     await tab.screen('Users and roles');
     for (const [kind, texts, shown, range] of [
       ['One key', { 'Key': String.raw`a\xff` }, String.raw`key a\xff`, ['a\xff', '']],
-      ['A range', { 'First key': 'a', 'End': 'c' }, 'from a until c', ['a', 'c']],
-      ['All from a key on', { 'First key': 'a' }, 'all from a', ['a', '\0']],
+      ['A range', { 'First key': 'a', 'Range end': 'c' }, 'from a until c', ['a', 'c']],
+      ['From a key onwards', { 'First key': 'a' }, 'all from a', ['a', '\0']],
       ['All keys', {}, 'all keys', ['\0', '\0']],
     ]) {
       await open(tab, 'role app', 'Grant a permission');

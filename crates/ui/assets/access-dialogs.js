@@ -1,7 +1,9 @@
-// The dialogs that change users and roles. Each confirmation makes one change, so none is left half done.
+// The dialogs that change users and roles. Each confirmation makes one change, so none is left half
+// done.
 //
-// Each function takes `{ app, listing, onchange }`, where `listing` is an answer of the route `auth`. A step is
-// `{ content, label, style, request, outcome }`: its fields, its button, a function that returns the change, and the announcement.
+// Each function takes `{ app, listing, onchange }`, where `listing` is a response of the route
+// `auth`. A step is `{ content, label, style, request, outcome }`: its fields, its button, a
+// function that returns the change, and the announcement.
 
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
@@ -11,13 +13,13 @@ import { ACCESS, scope } from './permissions.js';
 import { choice, field, note } from './widgets.js';
 
 const SCOPES = {
-  prefix: 'All with a prefix',
+  prefix: 'Keys with a prefix',
   key: 'One key',
   range: 'A range',
-  from: 'All from a key on',
+  from: 'From a key onwards',
   all: 'All keys',
 };
-// The most bytes that bcrypt, and so the cluster, takes.
+// The maximum password length of bcrypt, and so of the cluster.
 const PASSWORD_MAX = 72;
 
 const textInput = () =>
@@ -50,8 +52,8 @@ function passwordInputs(hint) {
 }
 
 // A space that was pasted with a name or a key cannot be seen in the lists.
-function withoutSpaces(input, complaint) {
-  if (input.isConnected && input.value !== input.value.trim()) throw new Error(complaint);
+function withoutSpaces(input, message) {
+  if (input.isConnected && input.value !== input.value.trim()) throw new Error(message);
   return input.value;
 }
 
@@ -63,7 +65,7 @@ const newKey = (input) =>
     ),
   );
 
-// Closing the dialog does not take a change back, so its outcome is announced.
+// Closing the dialog does not cancel a change, so its outcome is announced.
 function offer({ app, onchange }, dialog, { label, style, request, outcome }) {
   dialog.offer(
     label,
@@ -118,7 +120,7 @@ export function addUser(context) {
     );
   }
   const login = choice(
-    'Login',
+    'Authentication',
     { password: 'With a password', certificate: 'With a client certificate' },
     'password',
     onchoose,
@@ -146,7 +148,7 @@ export function addRole(context) {
 
 export function changeUser(context, name) {
   const user = context.listing.users.find((it) => it.name === name);
-  // The cluster grants the role root also if it was never added.
+  // The cluster grants the root role even if it was never added.
   const others = [...new Set([...context.listing.roles.map((role) => role.name), 'root'])].filter(
     (role) => !user.roles.includes(role),
   );
@@ -155,7 +157,7 @@ export function changeUser(context, name) {
     'Revoke a role': !user.protected && user.roles.length > 0 && revokeRole(user),
     'Change the password': !user.protected && changePassword(name),
     'Delete the user': !user.protected && {
-      content: note('warn', 'Its clients lose their access at once. Its keys stay.'),
+      content: note('warn', 'Its clients lose access immediately. No keys are deleted.'),
       label: 'Delete',
       style: 'destroy',
       request: () => ({ action: 'delete_user', user: name }),
@@ -166,7 +168,7 @@ export function changeUser(context, name) {
     user.protected &&
     note(
       'plain',
-      'The page takes nothing from root or from its own user, so that it cannot lock you out. To change the password, revoke a role or delete this user, run etcdctl user.',
+      'The web UI never revokes access from root or from its own user, so it cannot lock you out. To change the password, revoke a role or delete this user, run etcdctl user.',
     );
   offerChoice(context, `User ${visible(name)}`, steps, remark);
 }
@@ -177,7 +179,7 @@ function grantRole(user, roles) {
     fill(
       warning,
       role.read() === 'root' &&
-        note('warn', 'This role may do everything, also change users and members.'),
+        note('warn', 'This role has full access, including user and member management.'),
     ),
   );
   return {
@@ -201,14 +203,14 @@ function revokeRole({ name, roles }) {
 
 function changePassword(user) {
   const password = passwordInputs(
-    'Clients with the old one are locked out. A user that was added for a certificate gets no password, and the cluster does not say so.',
+    'Clients with the old password are locked out. For a certificate-only user, the cluster silently ignores the new password.',
   );
   return {
     content: password.elements,
     label: 'Change',
     style: 'destroy',
     request: () => ({ action: 'change_password', user, password: password.read() }),
-    outcome: 'The password was changed, unless this user was added for a certificate.',
+    outcome: 'The password was changed, unless this is a certificate-only user.',
   };
 }
 
@@ -221,7 +223,7 @@ export function changeRole(context, name) {
     'Delete the role': {
       content: note(
         'warn',
-        `It is taken from ${context.listing.cut ? 'at least ' : ''}${plural(holders, 'user')}.`,
+        `It is revoked from ${context.listing.cut ? 'at least ' : ''}${plural(holders, 'user')}.`,
       ),
       label: 'Delete',
       style: 'destroy',
@@ -247,12 +249,12 @@ function grantPermission({ name, permissions }) {
           field(
             'Prefix',
             key,
-            'A star is an ordinary character here. End a folder with its slash: /app also covers /apple.',
+            'An asterisk is not a wildcard here. End a folder with its slash: /app also covers /apple.',
           ),
         key: () => field('Key', key),
         range: () => [
           field('First key', key),
-          field('End', end, 'This key is no longer in the range.'),
+          field('Range end', end, 'The range excludes this key.'),
         ],
         from: () => field('First key', key),
         all: () => null,
@@ -261,7 +263,7 @@ function grantPermission({ name, permissions }) {
   kind.addEventListener('change', drawInputs);
   drawInputs();
   const keys = () => ({ scope: kind.value, key: newKey(key), end: newKey(end) });
-  // The cluster replaces the access to the same keys, which may take some away.
+  // The cluster replaces the access to the same keys, which may reduce it.
   const warning = h('div', { role: 'status' });
   function warn() {
     const [first, last] = [key, end].map((input) => btoa(fromText(input.value)));

@@ -10,14 +10,15 @@ import { badge, button, card, empty, failure, note, table } from './widgets.js';
 const name = (text) => h('bdi', null, visible(text));
 
 export function accessScreen(app, signal) {
-  // A button outlasts the answer that has drawn it, so a dialog starts from the last one.
+  // A button outlives the response that rendered it, so a dialog uses the latest response.
   let last = null;
   const open =
     (dialog, ...names) =>
     () =>
       dialog({ app, listing: last, onchange: view.reload }, ...names);
-  // After authentication is turned on, a page without a login may no longer ask, and its last answer is wrong.
-  async function ask() {
+  // Once authentication is enabled, a UI without credentials is denied, and its last response is
+  // stale.
+  async function poll() {
     try {
       return await app.api.call('auth', {}, signal);
     } catch (error) {
@@ -46,10 +47,10 @@ export function accessScreen(app, signal) {
     return [h('span.unseen', null, 'Actions'), cell, 'tight'];
   }
 
-  function draw(answer) {
-    if (answer.denial) return failure(answer.denial);
-    last = answer;
-    const { enabled, restricted, users, roles, cut } = answer;
+  function draw(response) {
+    if (response.denial) return failure(response.denial);
+    last = response;
+    const { enabled, restricted, users, roles, cut } = response;
     const canManage = app.canManageUsers && !restricted;
     const userColumns = [
       ['User', (user) => h('strong', null, name(user.name))],
@@ -64,16 +65,16 @@ export function accessScreen(app, signal) {
       roleColumns.push(changeColumn('role', changeRole, (role) => role.name !== 'root'));
     }
     return [
-      enabled === true && note('good', 'Authentication is on.'),
+      enabled === true && note('good', 'Authentication is enabled.'),
       enabled === false &&
         note(
           'plain',
-          'Authentication is off, so every client may read and write every key. To turn it on, run etcdctl auth enable.',
+          'Authentication is disabled, so every client may read and write every key. To enable it, run etcdctl auth enable.',
         ),
       restricted &&
         note(
           'plain',
-          'Only a user with the role root may list or change all users and roles. These are your own.',
+          'Only a user with the root role may list or change all users and roles. These are your own.',
         ),
       cut && note('plain', 'Only the first 1,000 users and roles are shown.'),
       h(
@@ -99,7 +100,7 @@ export function accessScreen(app, signal) {
     ];
   }
 
-  const view = screen({ title: 'Users and roles', pause: 10_000, ask, draw }, signal);
+  const view = screen({ title: 'Users and roles', interval: 10_000, poll, draw }, signal);
   return view.element;
 }
 

@@ -1,4 +1,5 @@
-// The screen of hot spots: the busiest keys, prefixes and clients, the slowest requests, and watchers and leases by prefix.
+// The screen of hot spots: the busiest keys, prefixes and clients, the slowest requests, and
+// watchers and leases by prefix.
 
 import { h, refill } from './dom.js';
 import { bytes, latency, memberName, number, plural, visible } from './format.js';
@@ -8,7 +9,7 @@ import { badge, bar, card, choice, empty, mono, note, table } from './widgets.js
 const ROWS = 10;
 const SLOW_ROWS = 20;
 const RANGES =
-  'A range counts for the key at which it begins, which need not exist: a range over all keys begins at \\x00. The requests of this page count too.';
+  'A range is attributed to its start key, which need not exist: a range over all keys starts at \\x00. The web UI’s own requests are included.';
 // For each ranking: its title, the field that it sorts by, and how that is written.
 const MEASURES = {
   by_requests: ['Requests', 'requests', number],
@@ -42,18 +43,18 @@ export function activityScreen(app, signal) {
     );
     if (member.value !== (chosen?.id ?? '')) member.value = chosen?.id ?? '';
     controls.hidden = reporting.length === 0;
-    const lacking = members.filter(({ supported, error }) => !supported && !error);
+    const unsupportedMembers = members.filter(({ supported, error }) => !supported && !error);
     const notes = members
       .filter(({ error }) => error)
       .map((other) => note('warn', h('strong', null, `${memberName(other)}: `), other.error));
     if (reporting.length === 0)
-      return [notes, lacking.length > 0 && h('div.card', null, unsupported())];
+      return [notes, unsupportedMembers.length > 0 && h('div.card', null, unsupported())];
     return [
       notes,
-      lacking.length > 0 &&
+      unsupportedMembers.length > 0 &&
         note(
           'plain',
-          `Members that run Go’s etcd, or with --enable-debug-pages=false, do not report hot spots: ${lacking.map(memberName).join(', ')}.`,
+          `Members that run upstream etcd, or with --enable-debug-pages=false, do not report hot spots: ${unsupportedMembers.map(memberName).join(', ')}.`,
         ),
       report(chosen ? [chosen] : reporting, measure),
     ];
@@ -62,8 +63,8 @@ export function activityScreen(app, signal) {
     {
       title: 'Hot spots',
       controls,
-      pause: 2000,
-      ask: () => app.api.call('busy', {}, signal),
+      interval: 2000,
+      poll: () => app.api.call('busy', {}, signal),
       draw,
     },
     signal,
@@ -74,7 +75,7 @@ export function activityScreen(app, signal) {
 function unsupported() {
   return empty(
     'This cluster does not report hot spots',
-    'Go’s etcd does not track its busiest keys and slowest requests; a quorate member does, unless it runs with --enable-debug-pages=false. All other screens work with both.',
+    'Upstream etcd does not track its busiest keys and slowest requests; a quorate member does, unless it runs with --enable-debug-pages=false. All other screens work with both.',
   );
 }
 
@@ -141,19 +142,19 @@ function report(members, measure) {
       'dl.tiles',
       null,
       tile(
-        'Requests a second',
+        'Requests per second',
         number(Math.round(perSecond('requests') * 10) / 10),
         `${plural(total('requests'), 'request')} in the last minute`,
       ),
       tile(
-        'Traffic a second',
+        'Throughput per second',
         bytes(perSecond('bytes')),
         `${bytes(total('bytes'))} in the last minute`,
       ),
       tile(
-        'Mean duration',
+        'Mean latency',
         latency(total('seconds') / Math.max(1, total('requests'))),
-        `${latency(total('seconds'))} in all`,
+        `${latency(total('seconds'))} in total`,
       ),
     ),
     h(

@@ -9,14 +9,14 @@ export class ApiError extends Error {
 
 const GONE = {
   code: 'gone',
-  message: 'etcdctl ui does not answer. If it has stopped, start it again and open its new link.',
+  message: 'etcdctl ui does not respond. If it has stopped, start it again and open its new link.',
 };
 const BROKEN = {
   code: 'broken',
-  message: 'The connection to etcdctl ui broke before its answer was complete.',
+  message: 'The connection to etcdctl ui broke before its response was complete.',
 };
 
-// Gives the errors of the network a sentence for the user. An abort stays what it is.
+// Replaces a network error with a message for the user. An abort is passed through.
 async function explained(promise, explanation) {
   try {
     return await promise;
@@ -51,9 +51,9 @@ export class Api {
   }
 
   async call(route, body = {}, signal = undefined) {
-    const answer = await explained((await this.#post(route, body, { signal })).json(), BROKEN);
+    const result = await explained((await this.#post(route, body, { signal })).json(), BROKEN);
     signal?.throwIfAborted();
-    return answer;
+    return result;
   }
 
   // Yields the objects of a stream, and throws its error.
@@ -70,7 +70,8 @@ export class Api {
     }
   }
 
-  // Saves a response as a file, but only if it is complete. `onchunk` sees each piece as it arrives.
+  // Saves a response as a file, but only if it is complete. `onchunk` sees each piece as it
+  // arrives.
   async save(route, body, name, { signal, onchunk } = {}) {
     const parts = [];
     for await (const chunk of chunks((await this.#post(route, body, { signal })).body)) {

@@ -1,4 +1,5 @@
-// A chart of figures over time, with both axes. The lines stretch with the card, while the labels are text of a fixed size.
+// A chart of figures over time, with both axes. The lines stretch with the card, while the labels
+// are text of a fixed size.
 
 import { h, svg } from './dom.js';
 
@@ -12,8 +13,8 @@ export function roundUp(value) {
     .find((candidate) => candidate >= value);
 }
 
-// `points` have a `time` in seconds, and `lines` names their fields to draw. A line has a gap where its field is null.
-// `write` turns a figure into text. The axis reaches at least to `least`.
+// `points` have a `time` in seconds, and `lines` names their fields to draw. A line has a gap where
+// its field is null. `write` turns a figure into text. The axis reaches at least to `least`.
 export function chart({ title, points, lines, write, least }) {
   const drawn = Object.entries(lines)
     .map(([field, name], index) => ({ field, name, style: `line-${index}` }))

@@ -5,29 +5,29 @@ import { h } from './dom.js';
 import { bytes, latency, memberName, number, visible } from './format.js';
 import { screen, tile } from './screen.js';
 import { trafficCard } from './traffic.js';
-import { disarm } from './upkeep.js';
+import { disarm } from './maintenance.js';
 import { badge, card, mono, note, table } from './widgets.js';
 
 const ALARMS = {
   NOSPACE:
-    'The cluster refuses new data. Make room, then disarm the alarm with etcdctl alarm disarm. The screen Doctor has the steps, and the screen Usage shows what fills the database.',
+    'The cluster rejects writes. Free some space, then run etcdctl alarm disarm. The Doctor screen has the steps, and the Usage screen shows what fills the database.',
   CORRUPT:
     'The member’s data differs from that of the others. Replace the member, then run etcdctl alarm disarm.',
 };
 
-const answering = ({ members }) => members.filter((member) => member.status);
+const responding = ({ members }) => members.filter((member) => member.status);
 
 export function clusterScreen(app, signal) {
   // A screen reader hears of a change in health, but not of each new figure.
-  const spoken = h('span.unseen', { role: 'status' });
+  const liveRegion = h('span.unseen', { role: 'status' });
   function draw([cluster, traffic]) {
     const [word] = health(cluster);
-    if (spoken.textContent !== `Cluster: ${word}`) spoken.textContent = `Cluster: ${word}`;
+    if (liveRegion.textContent !== `Cluster: ${word}`) liveRegion.textContent = `Cluster: ${word}`;
     return [
       cluster.error &&
         note(
           'bad',
-          answering(cluster).length === 0 && h('strong', null, 'No member answers. '),
+          responding(cluster).length === 0 && h('strong', null, 'No member responds. '),
           cluster.error,
         ),
       cluster.alarms.map((alarm) => alarmNote(app, alarm, cluster)),
@@ -42,17 +42,18 @@ export function clusterScreen(app, signal) {
       cluster.database && databaseCard(app, cluster.database),
     ];
   }
-  const ask = () =>
+  const poll = () =>
     Promise.all(['cluster', 'traffic'].map((route) => app.api.call(route, {}, signal)));
-  return screen({ title: 'Cluster', controls: spoken, pause: 1000, ask, draw }, signal).element;
+  return screen({ title: 'Cluster', controls: liveRegion, interval: 1000, poll, draw }, signal)
+    .element;
 }
 
 function health(cluster) {
   const { members, leader, alarms } = cluster;
-  if (answering(cluster).length === 0) return ['Unreachable', 'bad'];
+  if (responding(cluster).length === 0) return ['Unreachable', 'bad'];
   if (!leader) return ['No leader', 'bad'];
   if (alarms.length > 0) return ['Alarm', 'bad'];
-  return answering(cluster).length === members.length ? ['Healthy', 'good'] : ['Degraded', 'warn'];
+  return responding(cluster).length === members.length ? ['Healthy', 'good'] : ['Degraded', 'warn'];
 }
 
 function nameOf(id, { members }) {
@@ -87,17 +88,17 @@ function tiles(cluster) {
     tile(
       'Health',
       h(`span.toned.${tone}`, null, word),
-      `${answering(cluster).length} of ${members.length} answering`,
+      `${responding(cluster).length} of ${members.length} responding`,
     ),
     tile(
       'Leader',
       leader ? h('bdi', null, nameOf(leader, cluster)) : 'None',
       term && `Term ${number(term)}`,
     ),
-    tile('Revision', revision ? number(revision) : 'Unknown', 'Rises with each write'),
+    tile('Revision', revision ? number(revision) : 'Unknown', 'Increases with each write'),
     tile(
       'Alarms',
-      alarms.length || (answering(cluster).length === 0 ? 'Unknown' : 'None'),
+      alarms.length || (responding(cluster).length === 0 ? 'Unknown' : 'None'),
       [...new Set(alarms.map(({ alarm }) => alarm))].join(', '),
     ),
   );
@@ -135,7 +136,7 @@ function membersTable({ members, leader, alarms }, { quorate }) {
         ],
       ],
       ['Role', badges],
-      ['Client address', address, 'address'],
+      ['Client URLs', address, 'address'],
       [
         'Version',
         (member) =>
@@ -151,7 +152,7 @@ function membersTable({ members, leader, alarms }, { quorate }) {
         status(({ raft_applied_index: index }) => number(index)),
         'number wide-only',
       ],
-      ['Answers in', status(({ latency_ms: time }) => latency(time / 1000)), 'number wide-only'],
+      ['Latency', status(({ latency_ms: time }) => latency(time / 1000)), 'number wide-only'],
     ],
     members.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true })),
   );

@@ -1,4 +1,5 @@
-// Shows the differences between two values: the changed lines, with a few unchanged lines around them.
+// Shows the differences between two values: the changed lines, with a few unchanged lines around
+// them.
 
 import { diffLines } from './diff.js';
 import { h } from './dom.js';
@@ -9,8 +10,8 @@ import { note, secretNote } from './widgets.js';
 const CONTEXT = 3;
 const TAGS = { same: 'code', removed: 'del', added: 'ins' };
 
-// Compares two values, each with `content`, `kind` and `cut` as the route `value` returns them. If one is a secret, neither is
-// shown, and a button calls `reveal`.
+// Compares two values, each with `content`, `kind` and `cut` as the route `value` returns them. If
+// one is a secret, neither is shown, and a button calls `reveal`.
 export function compareValues(old, now, reveal) {
   if (old.hidden || now.hidden) return secretNote(old.hidden ? old : now, reveal);
   const rows = diffLines(splitLines(old.content), splitLines(now.content));
@@ -24,7 +25,7 @@ export function compareValues(old, now, reveal) {
     return note(
       'plain',
       old.source === now.source
-        ? 'The values read the same.'
+        ? 'The values are identical.'
         : 'The values differ only in white space.',
     );
   }

@@ -1,9 +1,10 @@
-// The card of the database: its size against the quota, the forecast, and a chart of the size over time.
+// The card of the database: its size against the quota, the forecast, and a chart of the size over
+// time.
 
 import { chart } from './chart.js';
 import { h } from './dom.js';
 import { bytes, duration, percent } from './format.js';
-import { compact, defragment } from './upkeep.js';
+import { compact, defragment } from './maintenance.js';
 import { bar, button, card, facts } from './widgets.js';
 
 const DAY = 86400;
@@ -52,7 +53,7 @@ export function databaseCard(app, { size, in_use: inUse, quota, samples, forecas
   });
   return card(
     'Database',
-    h('span.hint', null, 'The largest among the members'),
+    h('span.hint', null, 'The largest of all members'),
     h('div.database.halves', null, usage, sizes),
   );
 }
@@ -63,7 +64,7 @@ function forecastText(forecast, share) {
   const { bytes_per_second: rate, seconds_to_quota: left, observed_seconds: observed } = forecast;
   const basis = `over the last ${duration(observed)}`;
   if (rate <= 0) return `No growth ${basis}.`;
-  const growth = `Grew by ${bytes(rate * 60)} a minute ${basis}.`;
+  const growth = `Grew by ${bytes(rate * 60)} per minute ${basis}.`;
   if (typeof left !== 'number') return growth;
   return `${growth} At this rate the quota is reached in ${left > 365 * DAY ? 'more than a year' : duration(left).replaceAll(' ', '\u00a0')}.`;
 }

@@ -51,7 +51,8 @@ export class Dialog {
     document.body.appendChild(this.#element).showModal();
   }
 
-  // Sets what the main button says and does. `style` is `primary` or `destroy`. Without an action the button is disabled.
+  // Sets what the main button says and does. `style` is `primary` or `destroy`. Without an action
+  // the button is disabled.
   offer(label, action, style = 'primary') {
     this.#action = action;
     Object.assign(this.#submit, { textContent: label, className: style, hidden: false });

@@ -1,10 +1,12 @@
 // Compares two lists of lines with Myers' algorithm.
 
-// Beyond so many changed lines, the differing middle counts as replaced. This bounds time and memory.
+// Beyond so many changed lines, the differing middle counts as replaced. This bounds time and
+// memory.
 const EDITS_MAX = 1000;
 
-// Returns the lines of both lists in order, each as `{ change, text, before, after }`. `change` is `same`, `removed` or
-// `added`; `before` and `after` are the line's numbers in the lists that have it.
+// Returns the lines of both lists in order, each as `{ change, text, before, after }`. `change` is
+// `same`, `removed` or `added`; `before` and `after` are the line's numbers in the lists that have
+// it.
 export function diffLines(old, now) {
   const shorter = Math.min(old.length, now.length);
   let [head, tail] = [0, 0];

@@ -1,4 +1,5 @@
-// The findings of the doctor. An examination makes each member read its database, so it happens only on request.
+// The findings of the doctor. The checks make each member read its database, so they run only on
+// request.
 
 import { fill, h } from './dom.js';
 import { plural, visible } from './format.js';
@@ -14,13 +15,13 @@ const SEVERITIES = {
 // This screen keeps its report while others are shown.
 export function doctorScreen(app) {
   const about =
-    'The checks of etcdctl doctor only read. To compare hashes, each member reads its whole database, unless that is large.';
+    'The checks of etcdctl doctor are read-only. To compare hashes, each member reads its whole database, unless that is large.';
   const content = h(
     'div.cards',
     null,
     h('div.card', null, empty('Look for problems in the cluster', about)),
   );
-  const start = button('Examine', run, 'primary');
+  const start = button('Run checks', run, 'primary');
   async function run() {
     if (start.ariaDisabled === 'true') return;
     start.ariaDisabled = 'true';
@@ -29,7 +30,7 @@ export function doctorScreen(app) {
       h(
         'div.card.state',
         null,
-        h('p', { role: 'status' }, 'Examining the cluster…'),
+        h('p', { role: 'status' }, 'Checking the cluster…'),
         h('progress', { 'aria-label': 'Progress' }),
       ),
     );
@@ -44,19 +45,19 @@ export function doctorScreen(app) {
 }
 
 function report(app, { findings, not_checked: missing, passed }) {
-  const isWell =
+  const isHealthy =
     missing.every(({ skipped }) => skipped) &&
     findings.every(({ severity }) => severity === 'info');
   const counts = `${findings.length > 0 ? plural(findings.length, 'finding') : 'No findings'} at ${new Date().toLocaleTimeString('en-GB')}. `;
   const summary = note(
-    isWell ? 'good' : 'warn',
+    isHealthy ? 'good' : 'warn',
     h('strong', null, counts),
     passed.length > 0 && `Passed: ${passed.join(', ')}.`,
   );
   summary.role = 'status';
   const columns = [
     ['Check', ({ check }) => check, 'tight'],
-    ['Why not', ({ reason }) => h('bdi', null, visible(reason))],
+    ['Reason', ({ reason }) => h('bdi', null, visible(reason))],
   ];
   return [
     summary,

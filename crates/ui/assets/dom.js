@@ -1,4 +1,5 @@
-// Builds elements. Strings become text nodes and are never parsed as HTML, so a key, value or name cannot become markup.
+// Builds elements. Strings become text nodes and are never parsed as HTML, so a key, value or name
+// cannot become markup.
 
 const SVG = 'http://www.w3.org/2000/svg';
 
@@ -15,8 +16,9 @@ const ICONS = {
   logo: 'M8 2a2 2 0 1 0 0 4 2 2 0 0 0 0-4zM3.7 9.5a2 2 0 1 0 0 4 2 2 0 0 0 0-4zM12.3 9.5a2 2 0 1 0 0 4 2 2 0 0 0 0-4zM7 5.8 4.7 9.7M9 5.8l2.3 3.9M5.7 11.5h4.6',
 };
 
-// Makes an element from a name such as `div.card.wide`. An attribute `onclick` is a listener. Attributes that are null,
-// undefined or false are left out, except that `aria-` attributes spell out their booleans.
+// Makes an element from a name such as `div.card.wide`. An attribute `onclick` is a listener.
+// Attributes that are null, undefined or false are left out, except that `aria-` attributes spell
+// out their booleans.
 export function h(name, attributes, ...children) {
   const [tag, ...classes] = name.split('.');
   const element = document.createElement(tag);
@@ -30,15 +32,17 @@ export function h(name, attributes, ...children) {
   return fill(element, ...children);
 }
 
-// Replaces the children of an element. Arrays are flattened; null, undefined and false are left out.
+// Replaces the children of an element. Arrays are flattened; null, undefined and false are left
+// out.
 export function fill(element, ...children) {
   element.replaceChildren(...children.flat(Infinity).filter((child) => child || child === 0));
   return element;
 }
 
-// Like `fill`, for content that refreshes itself. It changes only the nodes that differ, so that a refresh disturbs neither a
-// click, the selection, the focus nor a screen reader. An element with a listener needs a `data-id` that names what it does,
-// because an element that stays keeps its old listener.
+// Like `fill`, for content that refreshes itself. It changes only the nodes that differ, so that a
+// refresh disturbs neither a click, the selection, the focus nor a screen reader. An element with a
+// listener needs a `data-id` that names what it does, because an element that stays keeps its old
+// listener.
 export function refill(element, ...children) {
   const focused = element.contains(document.activeElement) && document.activeElement.dataset.id;
   patchChildren(element, fill(element.cloneNode(false), ...children));

@@ -1,4 +1,5 @@
-// The dialogs that copy, rename, delete, export and import a folder. Each shows a preview, then the progress and the outcome.
+// The dialogs that copy, rename, delete, export and import a folder. Each shows a preview, then the
+// progress and the outcome.
 
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
@@ -20,8 +21,9 @@ class FolderDialog {
   #options;
   #newPreview;
 
-  // `request` returns the route, body and headers of the preview. `inputs` are the controls that it reads, among `content`.
-  // `apply` replaces the writing of a plan, and `ondone` is called when the dialog closes after a complete operation.
+  // `request` returns the route, body and headers of the preview. `inputs` are the controls that it
+  // reads, among `content`. `apply` replaces the writing of a plan, and `ondone` is called when the
+  // dialog closes after a complete operation.
   constructor(app, options) {
     this.#app = app;
     this.#options = { inputs: [], style: 'primary', ...options };
@@ -50,7 +52,7 @@ class FolderDialog {
     } finally {
       progress.element.remove();
     }
-    throw new Error('The answer of etcdctl ui ended early.');
+    throw new Error('The response of etcdctl ui was truncated.');
   }
 
   async #preview() {

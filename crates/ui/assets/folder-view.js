@@ -1,4 +1,5 @@
-// One folder: its actions, its entries with their sizes on request, and the latest changes below it.
+// One folder: its actions, its entries with their sizes on request, and the latest changes below
+// it.
 
 import { fill, h, refill } from './dom.js';
 import { deleteFolder, exportFolder, importFolder, transferFolder } from './folder-dialogs.js';
@@ -13,7 +14,7 @@ const ROWS = 12;
 // Each click on Show more adds these rows, up to the most that the server sends at once.
 const MORE_ROWS = 100;
 const ROWS_MAX = 1000;
-const RELOAD_PAUSE = 1000;
+const RELOAD_INTERVAL = 1000;
 
 export function folderView(app, prefix, signal) {
   const [contents, changes] = [h('div.boxed', null, loading()), h('div.boxed')];
@@ -31,7 +32,7 @@ export function folderView(app, prefix, signal) {
       if (!signal.aborted) refill(contents, failure(error, load));
     }
   });
-  const reload = serial(() => load().then(() => sleep(RELOAD_PAUSE)));
+  const reload = serial(() => load().then(() => sleep(RELOAD_INTERVAL)));
   function showMore() {
     rows = Math.min(ROWS_MAX, rows + MORE_ROWS);
     load();
@@ -118,7 +119,8 @@ export function folderView(app, prefix, signal) {
   ];
 }
 
-// If all keys are in one folder, as they usually are in `/`, the root shows the entries of that folder.
+// If all keys are in one folder, as they usually are in `/`, the root shows the entries of that
+// folder.
 async function firstEntries(api, prefix, count, signal) {
   const page = await list(api, btoa(prefix), count, signal);
   const [only, second] = page.entries;

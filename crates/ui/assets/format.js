@@ -43,7 +43,8 @@ export function duration(seconds) {
     .join(' ');
 }
 
-// Spells out control characters and the marks that reorder text, which would otherwise hide or disguise a part of it.
+// Spells out control characters and the marks that reorder text, which would otherwise hide or
+// disguise a part of it.
 export function visible(text) {
   const hidden = /[^\P{Cc}\t\n]|\p{Bidi_Control}/gu;
   return text.replace(hidden, (mark) =>

@@ -1,4 +1,5 @@
-// The heading of a key or folder: links to the folders above it, its name, and its actions. Also the link to one.
+// The heading of a key or folder: links to the folders above it, its name, and its actions. Also
+// the link to one.
 
 import { h, icon } from './dom.js';
 import { ancestors, link, toText } from './keyname.js';

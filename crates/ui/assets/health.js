@@ -1,11 +1,12 @@
-// Says in the header of every screen whether the page is live, whether it can write, and what is wrong with the cluster.
+// Says in the header of every screen whether the UI is connected, whether it can write, and what is
+// wrong with the cluster.
 
 import { h, refill } from './dom.js';
 import { plural } from './format.js';
 import { badge, note } from './widgets.js';
 
 const EFFECTS = {
-  NOSPACE: 'A database or a disk is full, so the cluster refuses new data.',
+  NOSPACE: 'A database or a disk is full, so the cluster rejects writes.',
   CORRUPT: 'The data of a member differs from that of the others.',
 };
 

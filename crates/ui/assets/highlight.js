@@ -1,4 +1,5 @@
-// Shows a value with line numbers, and colours JSON and YAML. Long values appear in portions, so that they open at once.
+// Shows a value with line numbers, and colours JSON and YAML. Long values appear in portions, so
+// that they open at once.
 
 import { h } from './dom.js';
 import { visible } from './format.js';
@@ -41,7 +42,8 @@ export function highlight(line, kind) {
 
 export const splitLines = (text) => (text === '' ? [] : text.replace(/\n$/, '').split('\n'));
 
-// A scrolling region of `rows`, which have a `text`, each drawn by `draw`. A button adds the next portion.
+// A scrolling region of `rows`, which have a `text`, each drawn by `draw`. A button adds the next
+// portion.
 export function listing(label, rows, draw) {
   const body = h('div.lines');
   const more = h('button.more', { type: 'button', onclick: add }, 'Show more');

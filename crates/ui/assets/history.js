@@ -14,7 +14,8 @@ const ENDS = {
   unknown: 'No older version was found.',
 };
 
-// `current` returns the key's present value or null, `onwrite` is called after a restore, and `onreveal` when the user asks for a secret.
+// `current` returns the key's present value or null, `onwrite` is called after a restore, and
+// `onreveal` when the user asks for a secret.
 export function historyView(app, reader, { current, onwrite, onreveal }, signal) {
   let versions = [];
   let [deleted, next, end] = [];
@@ -39,16 +40,16 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
         signal,
       );
       // A new first page that reaches the loaded versions keeps the older ones among them.
-      const joint = isOlder
+      const overlap = isOlder
         ? -1
         : versions.findIndex(
             (version) => version.mod_revision === page.versions.at(-1)?.mod_revision,
           );
       if (!isOlder) deleted = page.deleted;
-      if (joint < 0) ({ next, end } = page);
+      if (overlap < 0) ({ next, end } = page);
       versions = isOlder
         ? [...versions, ...page.versions]
-        : [...page.versions, ...(joint < 0 ? [] : versions.slice(joint + 1))];
+        : [...page.versions, ...(overlap < 0 ? [] : versions.slice(overlap + 1))];
     } catch (error) {
       if (!signal.aborted) refill(problem, failure(error, load));
       return;
@@ -100,7 +101,7 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
           'No versions',
           end === 'compacted'
             ? 'The key’s history has been compacted.'
-            : 'The cluster has no trace of this key.',
+            : 'The cluster has no record of this key.',
         ),
       );
       return;
@@ -132,17 +133,17 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
 
   async function compare() {
     const { from, to } = chosen;
-    const wish = `${from} ${to} ${reader.isRevealed}`;
-    if (shown === wish) return;
-    shown = wish;
-    const wanted = newComparison();
+    const selection = `${from} ${to} ${reader.isRevealed}`;
+    if (shown === selection) return;
+    shown = selection;
+    const comparisonSignal = newComparison();
     if (!to) {
       fill(result);
       return;
     }
     try {
       const [old, now = old] = await Promise.all(
-        [...new Set([from, to])].map((revision) => reader.read(revision, wanted)),
+        [...new Set([from, to])].map((revision) => reader.read(revision, comparisonSignal)),
       );
       if (from === to) fill(result, h('h2', null, `Revision ${to}`), single(old));
       else
@@ -152,7 +153,7 @@ export function historyView(app, reader, { current, onwrite, onreveal }, signal)
           compareValues(old, now, onreveal),
         );
     } catch (error) {
-      if (wanted.aborted) return;
+      if (comparisonSignal.aborted) return;
       shown = '';
       fill(result, failure(error, compare));
     }

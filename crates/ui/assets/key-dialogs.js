@@ -1,4 +1,5 @@
-// The dialogs that change one key. Each write names the revision that the user saw, so it never replaces an unseen change.
+// The dialogs that change one key. Each write names the revision that the user saw, so it never
+// replaces an unseen change.
 
 import { compareValues } from './comparison.js';
 import { Dialog } from './dialog.js';
@@ -23,7 +24,8 @@ async function currentValue(reader) {
   }
 }
 
-// Offers a write at the revision of `seen`. If the key has changed, shows `preview` of its new value and offers the write again.
+// Offers a write at the revision of `seen`. If the key has changed, shows `preview` of its new
+// value and offers the write again.
 function offerWrite(dialog, { reader, seen, label, style, area, preview, write, done }) {
   const attempt = (revision) => async () => {
     let result;
@@ -53,12 +55,14 @@ function offerWrite(dialog, { reader, seen, label, style, area, preview, write, 
 // JSON without the white space outside its strings.
 const oneLine = (json) => json.replace(/("(?:[^"\\]|\\.)*")|\s+/g, '$1');
 
-// The inputs for a value: a text, or a file instead. `source` is null for a value that cannot be edited as text.
+// The inputs for a value: a text, or a file instead. `source` is null for a value that cannot be
+// edited as text.
 function valueInputs({ source, kind, content }) {
   // JSON on one line is edited indented, and saved on one line again.
   const isIndented =
     kind === 'json' && source !== null && content !== source && oneLine(content) === source;
-  // A text area turns every line ending into a line feed. Endings that are all CRLF are put back; mixed ones would be lost.
+  // A text area turns every line ending into a line feed. Endings that are all CRLF are put back;
+  // mixed ones would be lost.
   const isCrlf = source?.includes('\r\n') && !/\r(?!\n)|(?<!\r)\n/.test(source);
   const isEditable = source !== null && (isCrlf || !source.includes('\r'));
   const area = h('textarea', { spellcheck: 'false' });
@@ -173,7 +177,7 @@ export function createKey(app, prefix) {
   const inputs = valueInputs({ source: '', kind: 'text' });
   const ttl = h('input', { type: 'number', min: 1, max: TTL_MAX });
   const expiry = field(
-    'Time to live, in seconds',
+    'Lease TTL, in seconds',
     ttl,
     'Optional. The key gets a new lease, and is deleted when that expires.',
   );

@@ -1,4 +1,4 @@
-// One key: its facts, its value and its history. It follows the key's changes.
+// One key: its metadata, its value and its history. It follows the key's changes.
 
 import { fill, h, refill } from './dom.js';
 import { bytes, number } from './format.js';
@@ -33,9 +33,9 @@ const KINDS = {
 };
 
 export function keyView(app, key, signal) {
-  // The key's value, null if the key does not exist, and undefined until the first answer.
+  // The key's value, null if the key does not exist, and undefined until the first response.
   let value;
-  let isUnanswered = false;
+  let isUnavailable = false;
   let tab = 'Value';
   let history = null;
   const reader = new Reader(app.api, key);
@@ -50,13 +50,13 @@ export function keyView(app, key, signal) {
 
   const load = serial(async () => {
     let next = null;
-    isUnanswered = false;
+    isUnavailable = false;
     try {
       next = await reader.read(undefined, signal);
     } catch (error) {
       if (signal.aborted) return;
       if (error.code !== 'not_found') {
-        isUnanswered = error.code === 'unavailable';
+        isUnavailable = error.code === 'unavailable';
         refill(problem, failure(error, load));
         if (value === undefined) fill(panel);
         return;
@@ -128,7 +128,7 @@ export function keyView(app, key, signal) {
   function drawPanel() {
     if (value === undefined) fill(panel, loading());
     else if (tab === 'Value')
-      keepingPlace(
+      replaceKeepingScroll(
         panel,
         valueView(value, () => reveal()),
       );
@@ -150,7 +150,7 @@ export function keyView(app, key, signal) {
     signal,
   );
   app.live.on('reset', load, signal);
-  app.live.on('state', ({ error }) => !error && isUnanswered && load(), signal);
+  app.live.on('state', ({ error }) => !error && isUnavailable && load(), signal);
   select(tab);
   load();
   return [heading(key, actions), problem, summary, list, panel];
@@ -185,8 +185,9 @@ function valueView(value, reveal) {
   ];
 }
 
-// Replaces a value that has changed while it is being read, with the same scroll position and focus.
-function keepingPlace(panel, content) {
+// Replaces a value that has changed while it is being read, with the same scroll position and
+// focus.
+function replaceKeepingScroll(panel, content) {
   const old = panel.querySelector('.listing');
   const [top, hadFocus] = [old?.scrollTop, old === document.activeElement];
   const listing = fill(panel, content).querySelector('.listing');

@@ -1,4 +1,5 @@
-// Converts keys. The page holds a key as a string with one character for each byte, which sorts and slices as etcd's keys do.
+// Converts keys. The page holds a key as a string with one character for each byte, which sorts and
+// slices as etcd's keys do.
 
 const UTF8_CHARACTER =
   /[\xc2-\xdf][\x80-\xbf]|\xe0[\xa0-\xbf][\x80-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]{2}|\xed[\x80-\x9f][\x80-\xbf]|\xf0[\x90-\xbf][\x80-\xbf]{2}|[\xf1-\xf3][\x80-\xbf]{3}|\xf4[\x80-\x8f][\x80-\xbf]{2}/;
@@ -16,7 +17,8 @@ export function fromBytes(array) {
 
 export const fromUtf8 = (text) => fromBytes(new TextEncoder().encode(text));
 
-// The key that a user has typed, with the escapes that `toText` writes. Any other backslash stands for itself.
+// The key that a user has typed, with the escapes that `toText` writes. Any other backslash stands
+// for itself.
 export function fromText(text) {
   return fromUtf8(text).replace(
     /\\(?:x([\da-fA-F]{2})|u([\da-fA-F]{4})|U(00(?:0[\da-fA-F]|10)[\da-fA-F]{4})|([\\abfnrtv]))/g,
@@ -29,7 +31,8 @@ export function fromText(text) {
   );
 }
 
-// The key as text, with escapes for backslashes, unprintable characters and bytes that are not UTF-8.
+// The key as text, with escapes for backslashes, unprintable characters and bytes that are not
+// UTF-8.
 export function toText(key) {
   const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
   return key.replace(CHARACTER_OR_BYTE, (bytes, valid) => {

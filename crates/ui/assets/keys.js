@@ -1,4 +1,5 @@
-// The screen of keys: the search and the tree on one side, and the selected key or folder on the other.
+// The screen of keys: the search and the tree on one side, and the selected key or folder on the
+// other.
 
 import { fill, h, icon } from './dom.js';
 import { folderView } from './folder-view.js';
@@ -9,10 +10,10 @@ import { latest, sleep } from './tasks.js';
 import { Tree } from './tree.js';
 
 // A search within names reads all keys, so it waits until the typing pauses.
-const TYPING_PAUSE = 250;
+const DEBOUNCE_DELAY = 250;
 const HINT =
-  'Text is found anywhere in a name, unless it begins with / or ^. A star stands for any characters.';
-const VALUE_HINT = 'Text is found anywhere in a value. A star stands for any characters.';
+  'Text is found anywhere in a name, unless it begins with / or ^. An asterisk matches any characters.';
+const VALUE_HINT = 'Text is found anywhere in a value. An asterisk matches any characters.';
 
 const searchInput = (label, placeholder, title) =>
   h('input', {
@@ -43,9 +44,9 @@ export function keysScreen(app) {
   const newSearch = latest();
   const read = () => readSearch(input.value, valueInput.value);
   async function search() {
-    const [wanted, signal] = [read(), newSearch()];
-    if (wanted.parts.length > 0 && wanted.valueParts.length === 0) await sleep(TYPING_PAUSE);
-    if (!signal.aborted) await tree.search(wanted, signal);
+    const [query, signal] = [read(), newSearch()];
+    if (query.parts.length > 0 && query.valueParts.length === 0) await sleep(DEBOUNCE_DELAY);
+    if (!signal.aborted) await tree.search(query, signal);
   }
   fields.addEventListener('input', search);
   fields.addEventListener('keydown', (event) => {

@@ -1,4 +1,5 @@
-// The screen of leases. It counts down between the cluster's answers, and each answer corrects it for renewals.
+// The screen of leases. It counts down between polls, and each response corrects it for
+// keep-alives.
 
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
@@ -8,27 +9,31 @@ import { screen } from './screen.js';
 import { repeat, serial } from './tasks.js';
 import { bar, button, card, empty, facts, loading, mono, table } from './widgets.js';
 
-// A lease can have very many keys, so they are read less often than its time.
-const KEYS_PAUSE = 30_000;
+// A lease can have very many keys, so they are read less often than its TTL.
+const KEYS_INTERVAL = 30_000;
 
 export function leasesScreen(app, signal) {
   // The cursors of the pages up to the one that is shown, and that of the next.
   const cursors = [undefined];
   let next = null;
-  // For each lease that is shown, when its keys were asked for, and the answer.
-  let known = new Map();
+  // For each lease that is shown, when its keys were requested, and the response.
+  let details = new Map();
 
   const readKeys = serial(async () => {
-    for (const [id, entry] of known) {
-      if (signal.aborted || !known.has(id) || performance.now() - entry.asked < KEYS_PAUSE)
+    for (const [id, entry] of details) {
+      if (
+        signal.aborted ||
+        !details.has(id) ||
+        performance.now() - entry.requestedAt < KEYS_INTERVAL
+      )
         continue;
-      entry.asked = performance.now();
+      entry.requestedAt = performance.now();
       // The dialog of the lease shows why its keys cannot be read.
       entry.lease = await app.api.call('lease', { id }, signal).catch(() => null);
     }
   });
 
-  async function ask() {
+  async function poll() {
     let page = await app.api.call('leases', { cursor: cursors.at(-1) }, signal);
     // The leases of the last page may all have expired.
     while (page.leases.length === 0 && cursors.length > 1) {
@@ -36,12 +41,14 @@ export function leasesScreen(app, signal) {
       page = await app.api.call('leases', { cursor: cursors.at(-1) }, signal);
     }
     next = page.cursor;
-    known = new Map(page.leases.map(({ id }) => [id, known.get(id) ?? { asked: -Infinity }]));
+    details = new Map(
+      page.leases.map(({ id }) => [id, details.get(id) ?? { requestedAt: -Infinity }]),
+    );
     readKeys();
     return { ...page, received: performance.now() };
   }
 
-  function turn(isForward) {
+  function changePage(isForward) {
     if (isForward && next) cursors.push(next);
     if (!isForward && cursors.length > 1) cursors.pop();
     next = null;
@@ -55,37 +62,37 @@ export function leasesScreen(app, signal) {
         null,
         empty(
           'No leases',
-          'A lease deletes its keys when its client stops renewing it. Locks and service registries use leases.',
+          'A lease expires when its keep-alives stop, and its keys are then deleted. Locks and service registries use leases.',
         ),
       );
-    const left = (lease) =>
+    const remainingTtl = (lease) =>
       Math.max(0, lease.ttl - Math.floor((performance.now() - received) / 1000));
-    const share = (lease) => left(lease) / lease.granted_ttl;
+    const share = (lease) => remainingTtl(lease) / lease.granted_ttl;
     const columns = [
       ['Lease', ({ id }) => leaseButton(app, id), 'tight'],
       [
         'Expires in',
-        (lease) => (left(lease) > 0 ? duration(left(lease)) : 'expiring'),
+        (lease) => (remainingTtl(lease) > 0 ? duration(remainingTtl(lease)) : 'expiring'),
         'number countdown',
       ],
       [
-        h('span.unseen', null, 'Share left'),
+        h('span.unseen', null, 'Remaining TTL'),
         (lease) => bar(share(lease) < 0.2 ? 'warn' : 'accent', share(lease)),
         'share',
       ],
-      ['Granted for', (lease) => duration(lease.granted_ttl), 'number countdown wide-only'],
-      ['Keys', ({ id }) => keysCell(known.get(id)?.lease)],
+      ['Granted TTL', (lease) => duration(lease.granted_ttl), 'number countdown wide-only'],
+      ['Keys', ({ id }) => keysCell(details.get(id)?.lease)],
     ];
     const pages = h(
       'div.row',
       null,
-      cursors.length > 1 && button('Previous', () => turn(false), 'small'),
-      cursor && button('Next', () => turn(true), 'small'),
+      cursors.length > 1 && button('Previous', () => changePage(false), 'small'),
+      cursor && button('Next', () => changePage(true), 'small'),
     );
     return card(plural(total, 'lease'), pages, table('Leases', columns, leases));
   }
 
-  const view = screen({ title: 'Leases', pause: 3000, ask, draw }, signal);
+  const view = screen({ title: 'Leases', interval: 3000, poll, draw }, signal);
   repeat(view.redraw, 250, signal);
   return view.element;
 }
@@ -107,7 +114,7 @@ export const leaseButton = (app, id) =>
     h('code', null, id),
   );
 
-// Opens the dialog of one lease: its time, its keys, and the offer to revoke it.
+// Opens the dialog of one lease: its TTL, its keys, and a button to revoke it.
 function showLease(app, id) {
   const area = h('div.stack', null, loading());
   const dialog = new Dialog(`Lease ${id}`, area);
@@ -128,7 +135,7 @@ function showLease(app, id) {
     );
     fill(
       area,
-      facts(['Expires in', duration(ttl)], ['Granted for', duration(granted)]),
+      facts(['Expires in', duration(ttl)], ['Granted TTL', duration(granted)]),
       total === 0 ? empty('This lease has no keys') : h('div.boxed', null, list, rest),
     );
     if (!app.canWrite) return;

@@ -1,4 +1,5 @@
-// The loaded entries of one folder, or the results of a search. It asks the server for one page at a time.
+// The loaded entries of one folder, or the results of a search. It asks the server for one page at
+// a time.
 
 import { serial } from './tasks.js';
 
@@ -24,8 +25,9 @@ export class Level {
   #wantsReload = false;
   #update = serial(() => this.#load());
 
-  // `route` is `list` or `search`. `onchange` is called when there is something new to show. A search may have `parts` and
-  // `valueParts` that its keys and values must contain, and a `signal` that stops it.
+  // `route` is `list` or `search`. `onchange` is called when there is something new to show. A
+  // search may have `parts` and `valueParts` that its keys and values must contain, and a `signal`
+  // that stops it.
   constructor(api, route, prefix, onchange, { parts = [], valueParts = [], signal } = {}) {
     this.#api = api;
     this.#onchange = onchange;
@@ -85,8 +87,9 @@ export class Level {
     this.#onchange();
   }
 
-  // Adds to `first` until there are `count` entries. The server ends an answer early if it takes long. Such a part is shown
-  // at once, unless it has fewer entries than are shown already. A search that reads all keys shows each part, as its progress.
+  // Adds to `first` until there are `count` entries. The server ends a response early if it takes
+  // long. Such a part is shown at once, unless it has fewer entries than are shown already. A
+  // search that reads all keys shows each part, as its progress.
   async #read(first, start, count) {
     const known = new Map(this.entries.map((entry) => [entry.key, entry]));
     for (let [entries, cursor] = [first, start]; ;) {

@@ -2,12 +2,12 @@
 
 import { latest, sleep } from './tasks.js';
 
-const RETRY_PAUSE = 1000;
+const RETRY_DELAY = 1000;
 const RECENT_MAX = 500;
 
-// Sends three events. `changes` has a list of `{ key, text, deleted, mod_revision }` as its detail. `reset` says that changes
-// may have been missed, so that views must reload. `state` has `{ error, alarms, unreachable }`, where `error` is null
-// while the cluster answers.
+// Sends three events. `changes` has a list of `{ key, text, deleted, mod_revision }` as its detail.
+// `reset` says that changes may have been missed, so that views must reload. `state` has `{ error,
+// alarms, unreachable }`, where `error` is null while the cluster responds.
 export class Live extends EventTarget {
   // The last change of the most recently changed keys, newest first.
   recent = [];
@@ -35,7 +35,7 @@ export class Live extends EventTarget {
         this.#send('state', { error });
         if (error.code === 'denied' || error.code === 'token') return;
       }
-      await sleep(RETRY_PAUSE);
+      await sleep(RETRY_DELAY);
     }
   }
 

@@ -1,4 +1,5 @@
-// Starts the page: takes the token from the link, draws the frame, and shows the screen that the address names.
+// Starts the page: takes the token from the link, draws the frame, and shows the screen that the
+// address names.
 
 import { accessScreen } from './access.js';
 import { activityScreen } from './activity.js';
@@ -25,7 +26,8 @@ const TITLES = {
   access: 'Users and roles',
   doctor: 'Doctor',
 };
-// These screens are made anew for each visit, and stop when their signal aborts. The others stay, with what they have loaded.
+// These screens are made anew for each visit, and stop when their signal aborts. The others stay,
+// with what they have loaded.
 const SCREENS = {
   cluster: clusterScreen,
   activity: activityScreen,
@@ -34,7 +36,8 @@ const SCREENS = {
 };
 const TOAST_TIME = 5000;
 
-// Moves a token from the address to the tab's storage, where a reload finds it, but no bookmark or shared screen.
+// Moves a token from the address to the tab's storage, where a reload finds it, but no bookmark or
+// shared screen.
 function takeToken() {
   const [, token] = /^#token=(\w+)$/.exec(location.hash) ?? [];
   if (!token) return false;
@@ -59,7 +62,7 @@ function route(app, nav, main) {
     Object.entries(TITLES).map(([name, title]) => [name, h('a', { href: `#/${name}` }, title)]),
   );
   const keys = keysScreen(app);
-  const kept = { usage: usageScreen(app), doctor: doctorScreen(app) };
+  const persistentScreens = { usage: usageScreen(app), doctor: doctorScreen(app) };
   const leave = latest();
   // In a narrow window, the links scroll.
   const revealLink = () =>
@@ -74,7 +77,7 @@ function route(app, nav, main) {
       link.ariaCurrent = other === name ? 'page' : null;
     revealLink();
     if (name !== 'keys') {
-      fill(main, kept[name] ?? SCREENS[name](app, signal));
+      fill(main, persistentScreens[name] ?? SCREENS[name](app, signal));
       return;
     }
     links.keys.href = `#/keys?${query}`;

@@ -1,4 +1,5 @@
-// Reads the versions of one key. The server leaves out a secret until the user asks for it, which holds until the user leaves the key.
+// Reads the versions of one key. The server leaves out a secret until the user asks for it, which
+// holds until the user leaves the key.
 
 export class Reader {
   isRevealed = false;

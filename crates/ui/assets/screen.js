@@ -4,29 +4,31 @@ import { fill, h, refill } from './dom.js';
 import { repeat, serial } from './tasks.js';
 import { failure, loading } from './widgets.js';
 
-// A screen that asks again and again. After a failure it keeps the last answer, below the error.
-// `ask` returns an answer, and `draw` turns it into the screen's content. `controls` stand beside the title.
-export function screen({ title, controls, pause, ask, draw }, signal) {
+// A screen that polls. After a failure it keeps the last response, below the error. `poll` returns
+// a response, and `draw` turns it into the screen's content. `controls` are placed beside the
+// title.
+export function screen({ title, controls, interval, poll, draw }, signal) {
   const [problem, content] = [h('div.problem'), h('div.cards', null, loading())];
-  let answer = null;
-  const redraw = () => answer && refill(content, draw(answer));
+  let response = null;
+  const redraw = () => response && refill(content, draw(response));
   const reload = serial(async () => {
     try {
-      answer = await ask();
+      response = await poll();
     } catch (error) {
       if (signal.aborted) return;
       refill(problem, failure(error, reload));
-      if (!answer) fill(content);
+      if (!response) fill(content);
       return;
     }
     fill(problem);
     redraw();
   });
-  repeat(reload, pause, signal);
+  repeat(reload, interval, signal);
   return { element: frame(title, controls, problem, content), reload, redraw };
 }
 
-// The frame scrolls and can take the focus, so that the keyboard can scroll a screen that has no controls.
+// The frame scrolls and can take the focus, so that the keyboard can scroll a screen that has no
+// controls.
 export function frame(title, controls, ...content) {
   const head = h(
     'div.row',

@@ -5,8 +5,9 @@ export const sleep = (milliseconds) =>
     setTimeout(resolve, milliseconds);
   });
 
-// Returns a function that runs `task`, but never twice at once: all calls during a run lead to one more run after it.
-// The function's promise resolves when a run that began after the call has ended.
+// Returns a function that runs `task`, but never twice at once: all calls during a run lead to one
+// more run after it. The function's promise resolves when a run that began after the call has
+// ended.
 export function serial(task) {
   let running = Promise.resolve();
   let waiting = null;
@@ -20,7 +21,8 @@ export function serial(task) {
   };
 }
 
-// Returns a function that aborts the signal that it returned last, and returns a new one. `parent` aborts them all.
+// Returns a function that aborts the signal that it returned last, and returns a new one. `parent`
+// aborts them all.
 export function latest(parent) {
   let controller = null;
   return () => {
@@ -30,10 +32,11 @@ export function latest(parent) {
   };
 }
 
-// Runs `task` now and again after each pause, until `signal` aborts. A hidden page skips the repetitions.
-export async function repeat(task, pause, signal) {
+// Runs `task` now and again after each interval, until `signal` aborts. A hidden page skips the
+// repetitions.
+export async function repeat(task, interval, signal) {
   await task();
-  for (await sleep(pause); !signal.aborted; await sleep(pause)) {
+  for (await sleep(interval); !signal.aborted; await sleep(interval)) {
     if (!document.hidden) await task();
   }
 }

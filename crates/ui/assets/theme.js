@@ -1,4 +1,5 @@
-// The switch between the system's theme, the light one and the dark one. The browser remembers the choice.
+// The switch between the system's theme, the light one and the dark one. The browser remembers the
+// choice.
 
 import { h } from './dom.js';
 

@@ -15,7 +15,7 @@ export function trafficCard({ points, error }) {
       'div.halves',
       null,
       chart({
-        title: 'Operations a second',
+        title: 'Operations per second',
         points,
         lines: { reads: 'Reads', puts: 'Puts', deletes: 'Deletes' },
         write: rate,
@@ -24,7 +24,7 @@ export function trafficCard({ points, error }) {
       chart({
         title: 'Mean latency',
         points,
-        lines: { request_seconds: 'Requests', sync_seconds: 'Slowest disk’s sync' },
+        lines: { request_seconds: 'Requests', sync_seconds: 'Slowest WAL fsync' },
         write: latency,
         least: 0.001,
       }),

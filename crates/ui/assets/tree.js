@@ -1,4 +1,5 @@
-// The tree of keys. Its rows form one flat list whose depths are ARIA levels; the keyboard works as in the ARIA tree pattern.
+// The tree of keys. Its rows form one flat list whose depths are ARIA levels; the keyboard works as
+// in the ARIA tree pattern.
 
 import { fill, h, icon, refill } from './dom.js';
 import { plural } from './format.js';
@@ -7,9 +8,10 @@ import { Level } from './level.js';
 import { serial, sleep } from './tasks.js';
 import { empty, failure, loading, note } from './widgets.js';
 
-// The pause between two reloads for changes, which bounds the load that the page puts on a busy cluster.
-const RELOAD_PAUSE = 500;
-const TYPING_PAUSE = 700;
+// The interval between two reloads for changes, which bounds the load that the page puts on a busy
+// cluster.
+const RELOAD_INTERVAL = 500;
+const TYPEAHEAD_TIMEOUT = 700;
 
 export class Tree {
   #api;
@@ -19,7 +21,8 @@ export class Tree {
   #root;
   // Whether `#root` is a search of values that has not been started.
   #isHeld = false;
-  // Each row is `{ element, depth, parent, entry }`. The row after a level's entries has no `entry`: it loads more.
+  // Each row is `{ element, depth, parent, entry }`. The row after a level's entries has no
+  // `entry`: it loads more.
   #rows = [];
   #elements = new WeakMap();
   #lengths = new WeakMap();
@@ -70,15 +73,16 @@ export class Tree {
     element.scrollIntoView({ block: 'nearest' });
   }
 
-  // Shows the keys that a search finds, until `signal` aborts; or the folders again if the search is empty. A search of
-  // values waits for `proceed`, because it makes a member send them all.
+  // Shows the keys that a search finds, until `signal` aborts; or the folders again if the search
+  // is empty. A search of values waits for `proceed`, because it makes a member send them all.
   async search({ prefix, parts, valueParts }, signal) {
     const isEmpty = prefix === '' && parts.length === 0 && valueParts.length === 0;
     const level = isEmpty
       ? this.#folders
       : this.#level('search', prefix, { parts, valueParts, signal });
     const loaded = level.isLoaded || level.readsValues || level.reload();
-    // A quick search replaces the rows in one step. One that reads all keys shows them as they come.
+    // A quick search replaces the rows in one step. One that reads all keys shows them as they
+    // come.
     if (!level.readsAllKeys) await loaded;
     if (signal.aborted) return;
     this.#root = level;
@@ -106,14 +110,15 @@ export class Tree {
     this.#reloadStale();
   }
 
-  // Reloads the levels that the cluster has failed to answer.
+  // Reloads the levels whose requests failed because the cluster was unavailable.
   retry() {
     for (const level of this.#root.open())
       if (level.error?.code === 'unavailable') this.#stale.add(level);
     this.#reloadStale();
   }
 
-  // Reloads the levels whose loaded entries the changes add to or remove from, and flashes the rows of changed keys.
+  // Reloads the levels whose loaded entries the changes add to or remove from, and flashes the rows
+  // of changed keys.
   apply(changes) {
     if (this.#root.readsAllKeys) return;
     for (const level of this.#root.open()) {
@@ -136,7 +141,7 @@ export class Tree {
       this.#stale.delete(level);
       await level.reload();
     }
-    await sleep(RELOAD_PAUSE);
+    await sleep(RELOAD_INTERVAL);
   });
 
   #level(route, prefix, search) {
@@ -190,7 +195,7 @@ export class Tree {
 
   // Moves to the next row whose name begins with the letters just typed.
   #jump({ key, timeStamp }, at) {
-    const before = timeStamp - this.#typed.time < TYPING_PAUSE ? this.#typed.text : '';
+    const before = timeStamp - this.#typed.time < TYPEAHEAD_TIMEOUT ? this.#typed.text : '';
     const text = before + key.toLowerCase();
     this.#typed = { text, time: timeStamp };
     const from = before === '' ? at + 1 : at;
@@ -212,16 +217,16 @@ export class Tree {
     const at = this.#rows.findIndex(({ element }) => element === this.#current);
     this.#rows = [];
     if (this.#root.entries.length > 0) this.#addRows(this.#root, 1);
-    const wanted = new Set(this.#rows.map(({ element }) => element));
-    for (const element of [...this.#list.children]) if (!wanted.has(element)) element.remove();
+    const elements = new Set(this.#rows.map(({ element }) => element));
+    for (const element of [...this.#list.children]) if (!elements.has(element)) element.remove();
     let next = this.#list.firstChild;
-    for (const element of wanted) {
+    for (const element of elements) {
       if (element === next) next = next.nextSibling;
       else this.#list.insertBefore(element, next);
     }
-    this.#list.hidden = wanted.size === 0;
-    if (!wanted.has(this.#current)) {
-      this.#setCurrent(this.#rows[hadFocus ? Math.min(at, wanted.size - 1) : 0]?.element);
+    this.#list.hidden = elements.size === 0;
+    if (!elements.has(this.#current)) {
+      this.#setCurrent(this.#rows[hadFocus ? Math.min(at, elements.size - 1) : 0]?.element);
       if (hadFocus) this.focus();
     }
     refill(this.#state, this.#rootState());
@@ -252,7 +257,7 @@ export class Tree {
     if (readsValues)
       return empty(
         'No value contains this',
-        'The stored bytes are searched, which may lack the field names, spaces and numbers that the page shows. Write \\\\ for a backslash, and \\x2a for a star.',
+        'The stored bytes are searched, which may lack the field names, spaces and numbers that the page shows. Write \\\\ for a backslash, and \\x2a for an asterisk.',
       );
     if (readsAllKeys)
       return empty('No key has this in its name', 'The second field searches the values.');
@@ -287,7 +292,8 @@ export class Tree {
       if (entry.folder) update(element, { expanded: Boolean(entry.level) });
       if (entry.level) this.#addRows(entry.level, depth + 1);
     });
-    // A new page replaces the row that asked for it, so that the focus passes to the page's first row.
+    // A new page replaces the row that asked for it, so that the focus passes to the page's first
+    // row.
     if (this.#lengths.get(level) !== level.entries.length) this.#elements.delete(level);
     this.#lengths.set(level, level.entries.length);
     if (level.error)
@@ -313,7 +319,8 @@ function label(entry, route) {
     : [h('span.icon'), icon('key'), name];
 }
 
-// Sets only the ARIA attributes that differ, since each write makes the browser style the row again.
+// Sets only the ARIA attributes that differ, since each write makes the browser style the row
+// again.
 function update(element, attributes) {
   for (const [name, value] of Object.entries(attributes)) {
     if (element.getAttribute(`aria-${name}`) !== String(value))

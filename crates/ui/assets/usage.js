@@ -12,7 +12,8 @@ const ORDERS = { bytes: 'Size', keys: 'Keys', writes: 'Writes' };
 // A longer name would push the figures of its row out of sight.
 const NAME_MAX = 80;
 
-// Measures, and shows the progress in `area`. Returns the result; or null if it has failed, which `area` then says.
+// Measures, and shows the progress in `area`. Returns the result; or null if it has failed, which
+// `area` then says.
 export async function measure(app, request, area, signal) {
   const stop = new AbortController();
   const progress = progressView('usage');
@@ -126,7 +127,7 @@ function quotaCard({ prefixes, counting }) {
   const share = ({ bytes, keys, written }) =>
     Math.max(...[bytes, keys, written].map(({ used, limit }) => (limit ? used / limit : 0)));
   const amount = ({ used, limit }, show) => (limit ? `${show(used)} of ${show(limit)}` : '');
-  const state = (row) => (!row.enforced ? 'Reports only' : share(row) >= 1 ? 'Full' : '');
+  const state = (row) => (!row.enforced ? 'Not enforced' : share(row) >= 1 ? 'Full' : '');
   const columns = [
     ['Prefix', (row) => row.prefix.slice(0, NAME_MAX)],
     [h('span.unseen', null, 'Share'), (row) => bar('accent', share(row)), 'share'],
@@ -139,7 +140,7 @@ function quotaCard({ prefixes, counting }) {
     'Fullest quotas',
     null,
     h('div.usage', null, table('Fullest quotas', columns, prefixes)),
-    counting && note('plain', 'The member still counts the stored keys.'),
+    counting && note('plain', 'The member is still counting the stored keys.'),
   );
 }
 
@@ -163,6 +164,6 @@ function tiles({ total, file }) {
         file.history_and_overhead,
         'Compacting turns history into free space.',
       ),
-    file && part('Free space', file.free, 'Defragmenting gives it back.'),
+    file && part('Free space', file.free, 'Defragmenting reclaims it.'),
   );
 }

@@ -90,7 +90,8 @@ export function table(label, columns, rows) {
   );
 }
 
-// A bar that repeats a number beside it, so screen readers skip it. Each share, from 0 to 1, is drawn over the one before.
+// A bar that repeats a number beside it, so screen readers skip it. Each share, from 0 to 1, is
+// drawn over the one before.
 export function bar(tone, ...shares) {
   const parts = shares.map((share) => {
     const part = h('span');
@@ -100,7 +101,8 @@ export function bar(tone, ...shares) {
   return h(`span.bar.${tone}`, { 'aria-hidden': true }, parts);
 }
 
-// Radio buttons. With the style `choice` they look like one switch, and with `options` like boxes side by side.
+// Radio buttons. With the style `choice` they look like one switch, and with `options` like boxes
+// side by side.
 export function choice(label, options, chosen, onchoose, style = 'choice') {
   const option = ([value, text]) => {
     const input = h('input', {

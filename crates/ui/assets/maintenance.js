@@ -1,18 +1,19 @@
-// The dialogs that free space: compacting, defragmenting a member, and disarming the alarm NOSPACE.
+// The dialogs that free space: compacting, defragmenting a member, and disarming the NOSPACE alarm.
 
 import { Dialog } from './dialog.js';
 import { fill, h } from './dom.js';
 import { memberName } from './format.js';
 import { field, note } from './widgets.js';
 
-// Offers the request that `request` returns. Closing the dialog does not take it back, so its outcome is announced.
+// Offers the request that `request` returns. Closing the dialog does not cancel it, so its outcome
+// is announced.
 function offer(app, dialog, label, request, outcome) {
   const waiting = h('p.muted', { role: 'status' });
   dialog.append(waiting);
   dialog.offer(
     label,
     async () => {
-      fill(waiting, 'The cluster is working on it, and goes on if you close this dialog.');
+      fill(waiting, 'The operation is in progress, and continues if you close this dialog.');
       try {
         await app.api.call(...request());
       } catch (error) {
@@ -35,7 +36,7 @@ export async function compact(app) {
     field('Keep the history from revision', input, 'Current values always stay.'),
     note(
       'warn',
-      'Older versions of all keys are deleted for good. Watchers and backups that are further behind must start over.',
+      'Older versions of all keys are deleted permanently. Watchers and backups that are further behind must resync.',
     ),
   );
   await dialog.run(async () => {
@@ -57,7 +58,7 @@ export async function defragment(app) {
     field('Member', select),
     note(
       'warn',
-      'The member rewrites its file without the free space, and may not answer meanwhile. Take one member at a time, and the leader last.',
+      'The member rewrites its database file without the free pages, and may block requests meanwhile. Defragment one member at a time, and the leader last.',
     ),
   );
   await dialog.run(async () => {
@@ -81,7 +82,7 @@ export function disarm(app, member) {
     h(
       'p',
       null,
-      'The cluster takes writes again when no member has an alarm. If a file is still above its quota, the next write raises the alarm again.',
+      'The cluster accepts writes again when no member has an alarm. If a database is still above its quota, the next write raises the alarm again.',
     ),
   );
   offer(app, dialog, 'Disarm', () => ['disarm', { member }], 'The alarm is disarmed.');
