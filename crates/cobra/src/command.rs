@@ -54,7 +54,7 @@ pub struct Command<A: 'static> {
     pub extra: bool,
     /// Whether long flags may also have one dash, as in Go's `flag`.
     pub single_dash: bool,
-    /// The exit code if its flags or arguments are rejected.
+    /// The exit code of a usage error: its flags or arguments are rejected.
     pub refusal_code: u8,
     /// The action; `None` if the command only has subcommands.
     pub action: Option<A>,
@@ -204,9 +204,9 @@ pub struct Text {
 
 impl Text {
     /// The error for a word that is not a subcommand of `parent`.
-    fn unknown_command(why: String, parent: &str) -> Self {
-        let stderr = format!("Error: {why}\nRun '{parent} --help' for usage.\n");
-        Self { stderr, code: 1, error: Some(why), ..Self::default() }
+    fn unknown_command(reason: String, parent: &str) -> Self {
+        let stderr = format!("Error: {reason}\nRun '{parent} --help' for usage.\n");
+        Self { stderr, code: 1, error: Some(reason), ..Self::default() }
     }
 }
 
@@ -220,30 +220,30 @@ pub enum Outcome<A> {
 }
 
 /// The command that was found for a command line.
-pub(crate) struct Found<'p, A: 'static> {
+pub(crate) struct ResolvedCommand<'p, A: 'static> {
     /// The commands from the root to this one.
     pub(crate) path: Vec<&'p Node<A>>,
     /// The words of the command line, without the names of commands.
-    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) args: Vec<Vec<u8>>,
 }
 
 /// A command in the tree, which also has the commands that cobra adds.
 #[derive(Debug)]
 pub(crate) struct Node<A: 'static> {
-    pub(crate) command: Command<Step<A>>,
+    pub(crate) command: Command<NodeAction<A>>,
     pub(crate) children: Vec<Self>,
 }
 
 /// The action of a command: the program's, or one of cobra's own.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Step<A> {
+pub(crate) enum NodeAction<A> {
     Action(A),
     Help,
     Complete,
 }
 
 pub(crate) const COMPLETE: &str = "__complete";
-pub(crate) const COMPLETE_BARE: &str = "__completeNoDesc";
+pub(crate) const COMPLETE_NO_DESC: &str = "__completeNoDesc";
 
 impl<A: Copy> Node<A> {
     fn new(command: &Command<A>) -> Self {
@@ -265,21 +265,21 @@ impl<A: Copy> Node<A> {
                 extra: command.extra,
                 single_dash: command.single_dash,
                 refusal_code: command.refusal_code,
-                action: command.action.map(Step::Action),
+                action: command.action.map(NodeAction::Action),
             },
             children,
         }
     }
 
     pub(crate) fn is_help(&self) -> bool {
-        matches!(self.command.action, Some(Step::Help))
+        matches!(self.command.action, Some(NodeAction::Help))
     }
 
     /// Whether the command is offered to users: it is not hidden, and it or a subcommand has an
     /// action. False for `help`.
     pub(crate) fn is_available(&self) -> bool {
-        let runs = self.command.action.is_some() || self.children.iter().any(Self::is_available);
-        !self.command.hidden && !self.is_help() && runs
+        let is_runnable = self.command.action.is_some() || self.children.iter().any(Self::is_available);
+        !self.command.hidden && !self.is_help() && is_runnable
     }
 
     /// The subcommands, sorted by name.
@@ -293,12 +293,12 @@ impl<A: Copy> Node<A> {
 impl<A: Copy> Program<A> {
     /// Builds the tree with the command `help` and, only if this line calls it, the completion
     /// command.
-    fn tree(&self, words: &[Vec<u8>]) -> Node<A> {
+    fn tree(&self, args: &[Vec<u8>]) -> Node<A> {
         let mut root = Node::new(&self.root);
         let help = Command {
             long: self.help_long,
             group: self.help_group,
-            ..Command::new("help [command]", "Help about any command", Step::Help)
+            ..Command::new("help [command]", "Help about any command", NodeAction::Help)
         };
         root.children.push(Node { command: help, children: Vec::new() });
         let complete = Command {
@@ -310,12 +310,12 @@ impl<A: Copy> Program<A> {
             ..Command::new(
                 "__complete [command-line]",
                 "Request shell completion choices for the specified command-line",
-                Step::Complete,
+                NodeAction::Complete,
             )
         };
         root.children.push(Node { command: complete, children: Vec::new() });
-        let called = |found: &Found<'_, A>| found.last().command.name() == COMPLETE;
-        if !find::find(&root, words).is_ok_and(|found| called(&found)) {
+        let calls_complete = |resolved: &ResolvedCommand<'_, A>| resolved.last().command.name() == COMPLETE;
+        if !find::find(&root, args).is_ok_and(|resolved| calls_complete(&resolved)) {
             root.children.pop();
         }
         root
@@ -323,19 +323,19 @@ impl<A: Copy> Program<A> {
 
     /// Interprets the words after the program's name.
     #[must_use]
-    pub fn interpret(&self, words: &[Vec<u8>]) -> Outcome<A> {
-        let root = self.tree(words);
-        let found = match find::find(&root, words) {
-            Ok(found) => found,
-            Err(why) => return Outcome::Print(Text::unknown_command(why, self.root.name())),
+    pub fn interpret(&self, args: &[Vec<u8>]) -> Outcome<A> {
+        let root = self.tree(args);
+        let resolved = match find::find(&root, args) {
+            Ok(resolved) => resolved,
+            Err(reason) => return Outcome::Print(Text::unknown_command(reason, self.root.name())),
         };
-        let mut outcome = self.outcome(&root, &found, words);
-        if let (Some(word), Outcome::Print(text)) = (find::unknown_subcommand(&found), &mut outcome)
+        let mut outcome = self.outcome(&root, &resolved, args);
+        if let (Some(word), Outcome::Print(text)) = (find::unknown_subcommand(&resolved), &mut outcome)
         {
-            let line = usage::path_text(&found.path);
+            let line = usage::path_text(&resolved.path);
             let unknown = format!("unknown command {} for \"{line}\"", crate::go::quote(word));
-            let advice = find::advice(&found.path, word);
-            if found.path.iter().any(|node| node.command.extra) {
+            let advice = find::advice(&resolved.path, word);
+            if resolved.path.iter().any(|node| node.command.extra) {
                 *text = Text::unknown_command(format!("{unknown}; {advice}"), &line);
             } else {
                 // DIFF(etcd): cobra prints only the help, and succeeds. The exit code stays,
@@ -348,43 +348,43 @@ impl<A: Copy> Program<A> {
 
     /// Whether the words name a command that is [extra](Command::extra()), or is below one.
     #[must_use]
-    pub fn is_extra(&self, words: &[Vec<u8>]) -> bool {
-        let root = self.tree(words);
-        find::find(&root, words).is_ok_and(|found| found.path.iter().any(|node| node.command.extra))
+    pub fn is_extra(&self, args: &[Vec<u8>]) -> bool {
+        let root = self.tree(args);
+        find::find(&root, args).is_ok_and(|resolved| resolved.path.iter().any(|node| node.command.extra))
     }
 
-    /// Reads the flags and arguments of the command that was found in `words`.
-    fn outcome(&self, root: &Node<A>, found: &Found<'_, A>, words: &[Vec<u8>]) -> Outcome<A> {
-        let mut input = self.input(&found.path);
-        let command = &found.last().command;
-        let refuse = |why: &str| {
-            let stderr = format!("Error: {why}\n{}\n", usage::usage(self, &found.path));
+    /// Reads the flags and arguments of the command that was found in `args`.
+    fn outcome(&self, root: &Node<A>, resolved: &ResolvedCommand<'_, A>, args: &[Vec<u8>]) -> Outcome<A> {
+        let mut input = self.input(&resolved.path);
+        let command = &resolved.last().command;
+        let reject = |reason: &str| {
+            let stderr = format!("Error: {reason}\n{}\n", usage::usage(self, &resolved.path));
             let code = command.refusal_code;
-            Outcome::Print(Text { stderr, code, error: Some(why.to_owned()), ..Text::default() })
+            Outcome::Print(Text { stderr, code, error: Some(reason.to_owned()), ..Text::default() })
         };
         if matches!(command.arguments, Arguments::Raw) {
-            input.args.clone_from(&found.words);
-        } else if let Err(why) = input.parse(&found.words) {
-            return refuse(&why.0);
+            input.args.clone_from(&resolved.args);
+        } else if let Err(reason) = input.parse(&resolved.args) {
+            return reject(&reason.0);
         }
         let action = if input.bool("help") { None } else { command.action };
-        let Some(step) = action else {
-            let stdout = usage::help(self, &found.path);
+        let Some(node_action) = action else {
+            let stdout = usage::help(self, &resolved.path);
             return Outcome::Print(Text { stdout, ..Text::default() });
         };
-        if let Err(why) = check(command, &found.path, &input.args) {
-            return refuse(&why);
+        if let Err(reason) = check_args(command, &resolved.path, &input.args) {
+            return reject(&reason);
         }
         let missing: Vec<&str> = input.missing().iter().map(|flag| flag.name).collect();
         if !missing.is_empty() {
-            return refuse(&format!("required flag(s) \"{}\" not set", missing.join("\", \"")));
+            return reject(&format!("required flag(s) \"{}\" not set", missing.join("\", \"")));
         }
-        match step {
-            Step::Action(action) => Outcome::Run(action, input),
-            Step::Help => Outcome::Print(self.explain(root, &input.args)),
-            Step::Complete => {
-                let bare = find::called_as_bare(words);
-                Outcome::Print(complete::complete(self, root, &input.args, bare))
+        match node_action {
+            NodeAction::Action(action) => Outcome::Run(action, input),
+            NodeAction::Help => Outcome::Print(self.help_topic(root, &input.args)),
+            NodeAction::Complete => {
+                let no_descriptions = find::omits_descriptions(args);
+                Outcome::Print(complete::complete(self, root, &input.args, no_descriptions))
             }
         }
     }
@@ -397,18 +397,18 @@ impl<A: Copy> Program<A> {
     pub fn parse(
         &self,
         command: &Command<A>,
-        words: &[Vec<u8>],
+        args: &[Vec<u8>],
     ) -> Result<Input, crate::FlagError> {
-        let own = command.flags.iter().map(|flag| (*flag, Origin::Own));
-        let mut input = Input::new(own);
-        input.parse(words).map(|()| input)
+        let local_flags = command.flags.iter().map(|flag| (*flag, Origin::Local));
+        let mut input = Input::new(local_flags);
+        input.parse(args).map(|()| input)
     }
 
-    fn explain(&self, root: &Node<A>, words: &[Vec<u8>]) -> Text {
-        match find::find(root, words) {
-            Ok(found) => Text { stdout: usage::help(self, &found.path), ..Text::default() },
+    fn help_topic(&self, root: &Node<A>, args: &[Vec<u8>]) -> Text {
+        match find::find(root, args) {
+            Ok(resolved) => Text { stdout: usage::help(self, &resolved.path), ..Text::default() },
             Err(_) => {
-                let topics: Vec<String> = words
+                let topics: Vec<String> = args
                     .iter()
                     .map(|word| format!("`{}`", String::from_utf8_lossy(word)))
                     .collect();
@@ -426,26 +426,26 @@ impl<A: Copy> Program<A> {
     }
 
     pub(crate) fn flags(&self, path: &[&Node<A>]) -> Vec<(Flag, Origin)> {
-        let (last, above) = path.split_last().expect("a path has its root");
-        let own = last.command.flags.iter().chain(last.command.persistent);
-        let mut flags: Vec<_> = own.map(|flag| (*flag, Origin::Own)).collect();
-        let hidden = above.is_empty() && self.hides_help;
-        flags.push((Flag { hidden, ..usage::HELP }, Origin::Own));
-        for node in above.iter().rev() {
+        let (last, ancestors) = path.split_last().expect("a path has its root");
+        let local_flags = last.command.flags.iter().chain(last.command.persistent);
+        let mut flags: Vec<_> = local_flags.map(|flag| (*flag, Origin::Local)).collect();
+        let hidden = ancestors.is_empty() && self.hides_help;
+        flags.push((Flag { hidden, ..usage::HELP }, Origin::Local));
+        for node in ancestors.iter().rev() {
             flags.extend(node.command.persistent.iter().map(|flag| (*flag, Origin::Inherited)));
         }
         flags
     }
 }
 
-impl<'p, A> Found<'p, A> {
+impl<'p, A> ResolvedCommand<'p, A> {
     pub(crate) fn last(&self) -> &'p Node<A> {
         self.path.last().expect("a path has its root")
     }
 }
 
-fn check<A: Copy>(
-    command: &Command<Step<A>>,
+fn check_args<A: Copy>(
+    command: &Command<NodeAction<A>>,
     path: &[&Node<A>],
     args: &[Vec<u8>],
 ) -> Result<(), String> {
@@ -465,9 +465,9 @@ fn check<A: Copy>(
         Arguments::Between(min, max) if !(min..=max).contains(&args.len()) => {
             Err(format!("accepts between {min} and {max} arg(s), received {}", args.len()))
         }
-        Arguments::OneOf(words) => {
+        Arguments::OneOf(choices) => {
             let arg = &args[0];
-            if words.iter().any(|word| word.as_bytes() == arg.as_slice()) {
+            if choices.iter().any(|choice| choice.as_bytes() == arg.as_slice()) {
                 return Ok(());
             }
             let path = usage::path_text(path);

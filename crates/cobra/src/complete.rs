@@ -23,27 +23,27 @@ struct Candidates {
 pub(crate) fn complete<A: Copy>(
     program: &Program<A>,
     root: &Node<A>,
-    words: &[Vec<u8>],
-    bare: bool,
+    args: &[Vec<u8>],
+    no_descriptions: bool,
 ) -> Text {
-    let (last, before) = words.split_last().expect("checked: there is an argument");
-    let found = candidates(program, root, before, last);
+    let (last, before) = args.split_last().expect("checked: there is an argument");
+    let result = candidates(program, root, before, last);
     let mut text = Text::default();
-    let found = found.unwrap_or_else(|why| {
-        text.stderr = format!("[Debug] [Error] {why}\n");
+    let result = result.unwrap_or_else(|reason| {
+        text.stderr = format!("[Debug] [Error] {reason}\n");
         Candidates { lines: Vec::new(), directive: Directive::Default }
     });
-    for (word, description) in &found.lines {
+    for (word, description) in &result.lines {
         let line = match description.as_str() {
             "" => word.clone(),
-            _ if bare => word.clone(),
+            _ if no_descriptions => word.clone(),
             description => format!("{word}\t{description}"),
         };
         text.stdout += line.lines().next().unwrap_or_default().trim();
         text.stdout.push('\n');
     }
-    text.stdout += &format!(":{}\n", found.directive as u8);
-    let name = match found.directive {
+    text.stdout += &format!(":{}\n", result.directive as u8);
+    let name = match result.directive {
         Directive::Default => "ShellCompDirectiveDefault",
         Directive::NoFiles => "ShellCompDirectiveNoFileComp",
         Directive::Directories => "ShellCompDirectiveFilterDirs",
@@ -52,9 +52,9 @@ pub(crate) fn complete<A: Copy>(
     text
 }
 
-fn shown(words: &[Vec<u8>]) -> String {
-    let words: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
-    words.join(" ")
+fn join_args(args: &[Vec<u8>]) -> String {
+    let args: Vec<_> = args.iter().map(|word| String::from_utf8_lossy(word)).collect();
+    args.join(" ")
 }
 
 fn candidates<A: Copy>(
@@ -63,25 +63,25 @@ fn candidates<A: Copy>(
     before: &[Vec<u8>],
     last: &[u8],
 ) -> Result<Candidates, String> {
-    let found = find::find(root, before)
-        .map_err(|_| format!("unable to find a command for arguments: [{}]", shown(before)))?;
-    let node = found.last();
-    let mut input = program.input(&found.path);
-    let position = position(&input, &found.words, last);
+    let resolved = find::find(root, before)
+        .map_err(|_| format!("unable to find a command for arguments: [{}]", join_args(before)))?;
+    let node = resolved.last();
+    let mut input = program.input(&resolved.path);
+    let word_context = word_context(&input, &resolved.args, last);
     // After `--`, no word is a flag. If there was a `--` already, the one added here counts as an
     // argument.
-    let count = |input: &mut Input, words: &[Vec<u8>]| {
-        let failed = input.parse(words);
-        failed.map(|()| input.args.len())
+    let count = |input: &mut Input, args: &[Vec<u8>]| {
+        let result = input.parse(args);
+        result.map(|()| input.args.len())
     };
-    let words = &found.words[..found.words.len() - usize::from(position.takes_word)];
-    let mut probe = program.input(&found.path);
-    let with_dashes: Vec<Vec<u8>> = words.iter().cloned().chain([b"--".to_vec()]).collect();
-    let behind = count(&mut probe, &with_dashes).unwrap_or_default();
-    let plain = count(&mut input, words)
-        .map_err(|why| format!("Error while parsing flags from args [{}]: {why}", shown(words)))?;
-    let flags_allowed = behind <= plain;
-    if let Some(name) = &position.unknown
+    let args = &resolved.args[..resolved.args.len() - usize::from(word_context.consumes_previous)];
+    let mut probe = program.input(&resolved.path);
+    let with_dashes: Vec<Vec<u8>> = args.iter().cloned().chain([b"--".to_vec()]).collect();
+    let args_after_dashes = count(&mut probe, &with_dashes).unwrap_or_default();
+    let args_without_dashes = count(&mut input, args)
+        .map_err(|reason| format!("Error while parsing flags from args [{}]: {reason}", join_args(args)))?;
+    let flags_allowed = args_after_dashes <= args_without_dashes;
+    if let Some(name) = &word_context.unknown
         && flags_allowed
     {
         let command = node.command.name();
@@ -91,7 +91,7 @@ fn candidates<A: Copy>(
         return Ok(Candidates { lines: Vec::new(), directive: Directive::NoFiles });
     }
     let text = String::from_utf8_lossy(last);
-    let flag = if flags_allowed { position.flag } else { None };
+    let flag = if flags_allowed { word_context.flag } else { None };
     if flag.is_none() && flags_allowed && text.starts_with('-') && !text.contains('=') {
         let mut lines = missing_flag_names(&input, &text);
         if lines.is_empty() {
@@ -107,14 +107,14 @@ fn candidates<A: Copy>(
     if node.is_help() {
         return Ok(topics(root, &input.args, &text));
     }
-    Ok(words_of(node, &input, &text))
+    Ok(argument_candidates(node, &input, &text))
 }
 
 /// The subcommands of the named command, as topics for `help`.
-fn topics<A: Copy>(root: &Node<A>, named: &[Vec<u8>], text: &str) -> Candidates {
+fn topics<A: Copy>(root: &Node<A>, command_path: &[Vec<u8>], text: &str) -> Candidates {
     let mut lines = Vec::new();
-    if let Ok(found) = find::find(root, named) {
-        list_children(found.last(), text, &mut lines);
+    if let Ok(resolved) = find::find(root, command_path) {
+        list_children(resolved.last(), text, &mut lines);
     }
     Candidates { lines, directive: Directive::NoFiles }
 }
@@ -134,23 +134,23 @@ fn list_children<A: Copy>(node: &Node<A>, text: &str, lines: &mut Vec<(String, S
 }
 
 /// The subcommands, and the words that the command accepts as arguments.
-fn words_of<A: Copy>(node: &Node<A>, input: &Input, text: &str) -> Candidates {
+fn argument_candidates<A: Copy>(node: &Node<A>, input: &Input, text: &str) -> Candidates {
     let mut lines = Vec::new();
     let mut directive = Directive::Default;
-    let own_flag_set = input.slots.iter().any(|slot| {
-        slot.origin == Origin::Own
+    let has_local_flag = input.slots.iter().any(|slot| {
+        slot.origin == Origin::Local
             && slot.changed
             && !node.command.persistent.iter().any(|flag| flag.name == slot.flag.name)
     });
-    if input.args.is_empty() && !own_flag_set && list_children(node, text, &mut lines) {
+    if input.args.is_empty() && !has_local_flag && list_children(node, text, &mut lines) {
         directive = Directive::NoFiles;
     }
     lines.extend(missing_flag_names(input, text));
-    let words = usage::valid_words(node.command.arguments);
-    if !words.is_empty() && input.args.is_empty() {
+    let valid_args = usage::valid_args_of(node.command.arguments);
+    if !valid_args.is_empty() && input.args.is_empty() {
         directive = Directive::NoFiles;
-        let fitting = words.iter().filter(|word| word.starts_with(text));
-        lines.extend(fitting.map(|word| ((*word).to_owned(), String::new())));
+        let matching = valid_args.iter().filter(|word| word.starts_with(text));
+        lines.extend(matching.map(|word| ((*word).to_owned(), String::new())));
     }
     Candidates { lines, directive }
 }
@@ -165,12 +165,12 @@ fn missing_flag_names(input: &Input, text: &str) -> Vec<(String, String)> {
 /// The names of flags that can still be given, inherited ones first.
 fn flag_names(input: &Input, text: &str, command: &str) -> Vec<(String, String)> {
     let mut lines = Vec::new();
-    for origin in [Origin::Inherited, Origin::Own] {
+    for origin in [Origin::Inherited, Origin::Local] {
         let mut slots: Vec<_> = input.slots.iter().filter(|slot| slot.origin == origin).collect();
         slots.sort_unstable_by_key(|slot| slot.flag.name);
         for slot in slots {
-            let again = slot.flag.kind == Kind::List;
-            if slot.flag.hidden || (slot.changed && !again) {
+            let is_repeatable = slot.flag.kind == Kind::List;
+            if slot.flag.hidden || (slot.changed && !is_repeatable) {
                 continue;
             }
             let long = format!("--{}", slot.flag.name);
@@ -186,17 +186,17 @@ fn flag_names(input: &Input, text: &str, command: &str) -> Vec<(String, String)>
 }
 
 /// The role of the unfinished word.
-struct Position {
+struct WordContext {
     /// The flag of which it is the value.
     flag: Option<Flag>,
     /// An unknown flag before it.
     unknown: Option<String>,
     /// The last finished word is the name of this flag, not an argument.
-    takes_word: bool,
+    consumes_previous: bool,
 }
 
-fn position(input: &Input, before: &[Vec<u8>], last: &[u8]) -> Position {
-    let none = Position { flag: None, unknown: None, takes_word: false };
+fn word_context(input: &Input, before: &[Vec<u8>], last: &[u8]) -> WordContext {
+    let none = WordContext { flag: None, unknown: None, consumes_previous: false };
     let last = String::from_utf8_lossy(last);
     let (name, with_equals) = if last.starts_with('-') {
         let Some((head, _)) = last.split_once('=') else { return none };
@@ -210,14 +210,14 @@ fn position(input: &Input, before: &[Vec<u8>], last: &[u8]) -> Position {
         }
         (flag_name(&previous), false)
     };
-    let is = |flag: &Flag| {
+    let has_name = |flag: &Flag| {
         let letter = flag.shorthand.map(|letter| letter.to_string());
         flag.name == name || letter.as_deref() == Some(name.as_str())
     };
-    match input.slots.iter().map(|slot| slot.flag).find(is) {
-        None => Position { unknown: Some(name), ..none },
+    match input.slots.iter().map(|slot| slot.flag).find(has_name) {
+        None => WordContext { unknown: Some(name), ..none },
         Some(flag) if !with_equals && flag.kind == Kind::Bool => none,
-        Some(flag) => Position { flag: Some(flag), takes_word: !with_equals, ..none },
+        Some(flag) => WordContext { flag: Some(flag), consumes_previous: !with_equals, ..none },
     }
 }
 

@@ -55,7 +55,7 @@ pub struct Flag {
     pub choices: &'static [&'static str],
     /// Whether the usage omits the flag.
     pub hidden: bool,
-    /// Whether the command refuses to run without the flag.
+    /// Whether the command fails without the flag.
     pub required: bool,
     /// Whether shell completion offers only directories as its value.
     pub is_directory: bool,
@@ -89,7 +89,7 @@ impl Flag {
         Self { is_directory: true, ..Self::new(name, Kind::Text, "", usage) }
     }
 
-    /// Makes the command refuse to run without the flag.
+    /// Makes the command fail without the flag.
     #[must_use]
     pub const fn required(self) -> Self {
         Self { required: true, ..self }
@@ -163,7 +163,7 @@ impl Value {
             Kind::Float => Self::Float(go::parse_float(text).map_err(|e| e.to_string())?),
             Kind::Duration => Self::Duration(go::parse_duration(text)?),
             Kind::Text => Self::Text(bytes.to_vec()),
-            Kind::List => Self::List(words(text)?),
+            Kind::List => Self::List(parse_csv(text)?),
         })
     }
 }
@@ -178,44 +178,44 @@ impl fmt::Display for Value {
             Self::Float(value) => value.fmt(f),
             Self::Duration(nanos) => f.write_str(&go::duration(*nanos)),
             Self::Text(bytes) => f.write_str(&String::from_utf8_lossy(bytes)),
-            Self::List(words) => write!(f, "[{}]", words.join(",")),
+            Self::List(items) => write!(f, "[{}]", items.join(",")),
         }
     }
 }
 
 /// Parses one line of comma-separated values. A value in quotes may contain commas, and quotes if
 /// they are doubled.
-fn words(text: &str) -> Result<Vec<String>, String> {
-    let mut words = Vec::new();
+fn parse_csv(text: &str) -> Result<Vec<String>, String> {
+    let mut fields = Vec::new();
     let line = text.lines().next().unwrap_or_default();
     if line.is_empty() {
-        return Ok(words);
+        return Ok(fields);
     }
     let mut rest = line;
     loop {
         let column = line.len() - rest.len() + 1;
         if let Some(quoted) = rest.strip_prefix('"') {
-            let mut word = String::new();
+            let mut field = String::new();
             let mut tail = quoted;
             loop {
-                let Some((part, behind)) = tail.split_once('"') else {
+                let Some((part, remainder)) = tail.split_once('"') else {
                     let column = line.len() + 1;
                     return Err(format!(
                         "record on line 1; parse error on line 2, column {column}: extraneous or missing \" in quoted-field"
                     ));
                 };
-                word.push_str(part);
-                let Some(behind) = behind.strip_prefix('"') else {
-                    tail = behind;
+                field.push_str(part);
+                let Some(remainder) = remainder.strip_prefix('"') else {
+                    tail = remainder;
                     break;
                 };
-                word.push('"');
-                tail = behind;
+                field.push('"');
+                tail = remainder;
             }
-            words.push(word);
+            fields.push(field);
             match tail.strip_prefix(',') {
-                Some(behind) => rest = behind,
-                None if tail.is_empty() => return Ok(words),
+                Some(remainder) => rest = remainder,
+                None if tail.is_empty() => return Ok(fields),
                 None => {
                     let column = line.len() - tail.len();
                     return Err(format!(
@@ -225,20 +225,20 @@ fn words(text: &str) -> Result<Vec<String>, String> {
             }
             continue;
         }
-        let (word, behind) = match rest.split_once(',') {
-            Some((word, behind)) => (word, Some(behind)),
+        let (field, remainder) = match rest.split_once(',') {
+            Some((field, remainder)) => (field, Some(remainder)),
             None => (rest, None),
         };
-        if let Some(at) = word.find('"') {
+        if let Some(at) = field.find('"') {
             let column = column + at;
             return Err(format!(
                 "parse error on line 1, column {column}: bare \" in non-quoted-field"
             ));
         }
-        words.push(word.to_owned());
-        match behind {
-            Some(behind) => rest = behind,
-            None => return Ok(words),
+        fields.push(field.to_owned());
+        match remainder {
+            Some(remainder) => rest = remainder,
+            None => return Ok(fields),
         }
     }
 }
@@ -247,7 +247,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// In the command itself.
-    Own,
+    Local,
     /// In a command above it.
     Inherited,
 }
@@ -289,30 +289,30 @@ impl Input {
                 _ => flag.default,
             };
             let value = Value::read(flag.kind, text.as_bytes());
-            let value = value.unwrap_or_else(|why| panic!("the default of --{}: {why}", flag.name));
+            let value = value.unwrap_or_else(|reason| panic!("the default of --{}: {reason}", flag.name));
             Slot { flag, origin, value, changed: false }
         });
         Self { slots: slots.collect(), ..Self::default() }
     }
 
     /// Parses the words after the command. Flags may be anywhere before `--`.
-    pub(crate) fn parse(&mut self, words: &[Vec<u8>]) -> Result<(), FlagError> {
+    pub(crate) fn parse(&mut self, args: &[Vec<u8>]) -> Result<(), FlagError> {
         self.args.clear();
-        let mut words = words.iter();
-        while let Some(word) = words.next() {
-            match word.as_slice() {
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
+            match arg.as_slice() {
                 b"--" => {
-                    self.args.extend(words.cloned());
+                    self.args.extend(args.cloned());
                     return Ok(());
                 }
-                [b'-', b'-', name @ ..] => self.parse_long(word, name, &mut words)?,
+                [b'-', b'-', name @ ..] => self.parse_long(arg, name, &mut args)?,
                 [b'-', name @ ..] if self.single_dash && name.len() > 1 => {
-                    self.parse_long(word, name, &mut words)?;
+                    self.parse_long(arg, name, &mut args)?;
                 }
                 [b'-', letters @ ..] if !letters.is_empty() => {
-                    self.parse_short(letters, &mut words)?;
+                    self.parse_short(letters, &mut args)?;
                 }
-                _ => self.args.push(word.clone()),
+                _ => self.args.push(arg.clone()),
             }
         }
         Ok(())
@@ -320,13 +320,13 @@ impl Input {
 
     fn parse_long<'w>(
         &mut self,
-        word: &[u8],
+        arg: &[u8],
         body: &[u8],
-        words: &mut impl Iterator<Item = &'w Vec<u8>>,
+        args: &mut impl Iterator<Item = &'w Vec<u8>>,
     ) -> Result<(), FlagError> {
-        let shown = String::from_utf8_lossy;
+        let lossy = String::from_utf8_lossy;
         if matches!(body.first(), None | Some(b'-' | b'=')) {
-            return Err(FlagError(format!("bad flag syntax: {}", shown(word))));
+            return Err(FlagError(format!("bad flag syntax: {}", lossy(arg))));
         }
         let (name, attached) = match body.iter().position(|&byte| byte == b'=') {
             Some(at) => (&body[..at], Some(&body[at + 1..])),
@@ -334,14 +334,14 @@ impl Input {
         };
         let Some(index) = self.slots.iter().position(|slot| slot.flag.name.as_bytes() == name)
         else {
-            return Err(FlagError(format!("unknown flag: --{}", shown(name))));
+            return Err(FlagError(format!("unknown flag: --{}", lossy(name))));
         };
         let value = match attached {
             Some(value) => value,
             None if self.slots[index].flag.kind == Kind::Bool => b"true",
-            None => words
+            None => args
                 .next()
-                .ok_or_else(|| FlagError(format!("flag needs an argument: --{}", shown(name))))?,
+                .ok_or_else(|| FlagError(format!("flag needs an argument: --{}", lossy(name))))?,
         };
         self.set(index, value)
     }
@@ -349,27 +349,27 @@ impl Input {
     fn parse_short<'w>(
         &mut self,
         mut letters: &[u8],
-        words: &mut impl Iterator<Item = &'w Vec<u8>>,
+        args: &mut impl Iterator<Item = &'w Vec<u8>>,
     ) -> Result<(), FlagError> {
-        while let [letter, behind @ ..] = letters {
+        while let [letter, rest @ ..] = letters {
             // Go converts the byte to a character, and prints only the first byte of its UTF-8
             // form.
-            let shown = char::from(char::from(*letter).to_string().as_bytes()[0]);
+            let first_byte = char::from(char::from(*letter).to_string().as_bytes()[0]);
             let context =
-                || format!("{} in -{}", go::quote_char(shown), String::from_utf8_lossy(letters));
-            let known = |slot: &Slot| slot.flag.shorthand == Some(char::from(*letter));
-            let Some(index) = self.slots.iter().position(known) else {
+                || format!("{} in -{}", go::quote_char(first_byte), String::from_utf8_lossy(letters));
+            let has_shorthand = |slot: &Slot| slot.flag.shorthand == Some(char::from(*letter));
+            let Some(index) = self.slots.iter().position(has_shorthand) else {
                 return Err(FlagError(format!("unknown shorthand flag: {}", context())));
             };
             let is_switch = self.slots[index].flag.kind == Kind::Bool;
-            let value = match behind {
+            let value = match rest {
                 [b'=', value @ ..] if !value.is_empty() => value,
                 _ if is_switch => {
                     self.set(index, b"true")?;
-                    letters = behind;
+                    letters = rest;
                     continue;
                 }
-                [] => words
+                [] => args
                     .next()
                     .ok_or_else(|| FlagError(format!("flag needs an argument: {}", context())))?,
                 value => value,
@@ -381,15 +381,15 @@ impl Input {
 
     fn set(&mut self, index: usize, bytes: &[u8]) -> Result<(), FlagError> {
         let slot = &mut self.slots[index];
-        let value = Value::read(slot.flag.kind, bytes).map_err(|why| {
+        let value = Value::read(slot.flag.kind, bytes).map_err(|reason| {
             let name = match slot.flag.shorthand {
                 Some(letter) => format!("\"-{letter}, --{}\"", slot.flag.name),
                 None => format!("\"--{}\"", slot.flag.name),
             };
-            FlagError(format!("invalid argument {} for {name} flag: {why}", go::quote(bytes)))
+            FlagError(format!("invalid argument {} for {name} flag: {reason}", go::quote(bytes)))
         })?;
         match (&mut slot.value, value) {
-            (Value::List(words), Value::List(more)) if slot.changed => words.extend(more),
+            (Value::List(items), Value::List(more)) if slot.changed => items.extend(more),
             (old, new) => *old = new,
         }
         slot.changed = true;

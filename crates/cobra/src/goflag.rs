@@ -34,7 +34,7 @@ impl Parsed {
     #[must_use]
     pub fn value(&self, name: &str) -> Option<&str> {
         let mut values = self.values.iter().rev();
-        values.find(|(given, _)| *given == name).map(|(_, value)| value.as_str())
+        values.find(|(flag_name, _)| *flag_name == name).map(|(_, value)| value.as_str())
     }
 }
 
@@ -88,20 +88,20 @@ pub fn parse<F: Flag>(
                 .cloned()
                 .ok_or_else(|| UsageError::Message(format!("flag needs an argument: -{name}")))?,
         };
-        flag.check(&value).map_err(|why| UsageError::Message(refusal(&flag, &value, &why)))?;
+        flag.check(&value).map_err(|reason| UsageError::Message(refusal(&flag, &value, &reason)))?;
         parsed.values.push((flag.name(), value));
     }
     parsed.rest.extend(arguments.cloned());
     Ok(parsed)
 }
 
-/// Go's error message for an invalid value.
+/// Go's error message for an invalid flag value.
 #[must_use]
-pub fn refusal(flag: &impl Flag, value: &str, why: &str) -> String {
+pub fn refusal(flag: &impl Flag, value: &str, reason: &str) -> String {
     if flag.is_bool() {
-        format!("invalid boolean value {value:?} for -{}: {why}", flag.name())
+        format!("invalid boolean value {value:?} for -{}: {reason}", flag.name())
     } else {
-        format!("invalid value {value:?} for flag -{}: {why}", flag.name())
+        format!("invalid value {value:?} for flag -{}: {reason}", flag.name())
     }
 }
 
@@ -117,7 +117,7 @@ pub fn number<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
     let out_of_range = || "value out of range".to_owned();
     match parsed {
         Ok(number) => N::try_from(number).map_err(|_| out_of_range()),
-        Err(why) if why.is_range() => Err(out_of_range()),
+        Err(error) if error.is_range() => Err(out_of_range()),
         Err(_) => Err("parse error".to_owned()),
     }
 }
@@ -128,7 +128,7 @@ pub fn number<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
 /// `parse error` or `value out of range`.
 pub fn unsigned(text: &str) -> Result<u64, String> {
     go::parse_uint(text, 0)
-        .map_err(|why| if why.is_range() { "value out of range" } else { "parse error" }.to_owned())
+        .map_err(|error| if error.is_range() { "value out of range" } else { "parse error" }.to_owned())
 }
 
 #[cfg(test)]
@@ -137,12 +137,12 @@ mod tests {
 
     /// The flags `-size N` and `-deep`.
     #[derive(Clone, Copy)]
-    enum Known {
+    enum TestFlag {
         Size,
         Deep,
     }
 
-    impl Flag for Known {
+    impl Flag for TestFlag {
         fn name(&self) -> &'static str {
             match self {
                 Self::Size => "size",
@@ -164,8 +164,8 @@ mod tests {
 
     fn parse_line(line: &str) -> String {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let known = |name: &str| [Known::Size, Known::Deep].into_iter().find(|f| f.name() == name);
-        match parse(&arguments, known) {
+        let find_flag = |name: &str| [TestFlag::Size, TestFlag::Deep].into_iter().find(|f| f.name() == name);
+        match parse(&arguments, find_flag) {
             Ok(parsed) => format!("{:?} {:?}", parsed.values, parsed.rest),
             Err(UsageError::Help) => "help".to_owned(),
             Err(UsageError::Message(text)) => text,
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn the_last_value_counts() {
         let line = ["-size=1", "-size=2"].map(str::to_owned);
-        let parsed = parse(&line, |_| Some(Known::Size)).expect("two flags");
+        let parsed = parse(&line, |_| Some(TestFlag::Size)).expect("two flags");
         assert_eq!(parsed.value("size"), Some("2"));
         assert_eq!(parsed.value("deep"), None);
     }

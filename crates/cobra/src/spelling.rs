@@ -1,10 +1,10 @@
 //! Finds the name that a user has misspelt.
 
 /// The maximum edit distance at which a name is still suggested.
-const MISTAKES_MAX: usize = 3;
+const EDITS_MAX: usize = 3;
 /// One edit is allowed per this many bytes of a name. With more edits, short names would match each
 /// other.
-const BYTES_PER_MISTAKE: usize = 4;
+const BYTES_PER_EDIT: usize = 4;
 
 /// The candidate whose name is closest to `typed`, if it is close enough to be a likely typo. Ties
 /// go to the first.
@@ -12,22 +12,22 @@ pub fn closest<N: AsRef<str>, T>(
     typed: &str,
     candidates: impl IntoIterator<Item = (N, T)>,
 ) -> Option<T> {
-    let limit = (typed.len() / BYTES_PER_MISTAKE).min(MISTAKES_MAX);
-    let rate = |(name, candidate): (N, T)| {
+    let limit = (typed.len() / BYTES_PER_EDIT).min(EDITS_MAX);
+    let score = |(name, candidate): (N, T)| {
         let name = name.as_ref();
         // This avoids computing the edit distance for a long string.
         if name.len().abs_diff(typed.len()) > limit {
             return None;
         }
-        let mistakes = if has_swap(typed, name) { 1 } else { distance(typed, name) };
-        (mistakes <= limit).then_some((mistakes, candidate))
+        let edits = if is_transposition(typed, name) { 1 } else { distance(typed, name) };
+        (edits <= limit).then_some((edits, candidate))
     };
-    let best = candidates.into_iter().filter_map(rate).min_by_key(|(mistakes, _)| *mistakes);
+    let best = candidates.into_iter().filter_map(score).min_by_key(|(edits, _)| *edits);
     best.map(|(_, candidate)| candidate)
 }
 
 /// Whether the strings differ only by a transposition of adjacent bytes.
-fn has_swap(left: &str, right: &str) -> bool {
+fn is_transposition(left: &str, right: &str) -> bool {
     let same = left.bytes().zip(right.bytes()).take_while(|(a, b)| a == b).count();
     match (&left.as_bytes()[same..], &right.as_bytes()[same..]) {
         ([a, b, left @ ..], [c, d, right @ ..]) => a == d && b == c && left == right,

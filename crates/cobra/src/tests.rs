@@ -52,10 +52,10 @@ const PROGRAM: Program<&str> = Program {
 
 /// The action with its flags and arguments, or the exit code and the output, with `|` for line
 /// ends.
-fn say(line: &str) -> String {
-    let words: Vec<Vec<u8>> =
+fn output_of(line: &str) -> String {
+    let args: Vec<Vec<u8>> =
         line.split_whitespace().map(|word| word.replace("''", "").into_bytes()).collect();
-    match PROGRAM.interpret(&words) {
+    match PROGRAM.interpret(&args) {
         Outcome::Run(action, input) => {
             let mut text = action.to_owned();
             for slot in &input.slots {
@@ -96,7 +96,7 @@ fn flags_stand_anywhere_and_names_may_be_short() {
         ("get --endpoints=", "get endpoints=[]"),
         ("get --endpoints=\"a,b\",c", "get endpoints=[a,b,c]"),
     ] {
-        assert_eq!(say(line), expected, "{line}");
+        assert_eq!(output_of(line), expected, "{line}");
     }
 }
 
@@ -125,7 +125,7 @@ fn errors_are_cobras() {
             "1 !Error: invalid argument \"sh\" for \"tool completion\"|Usage:|  tool completion [bash|zsh]||Flags:|  -h, --help   help for completion||",
         ),
     ] {
-        assert_eq!(say(line), expected.replace("\\|", "|"), "{line}");
+        assert_eq!(output_of(line), expected.replace("\\|", "|"), "{line}");
     }
 }
 
@@ -151,9 +151,9 @@ fn help_has_groups_flags_and_a_footer() {
         ("member list -h", list),
         ("help m l", list),
     ] {
-        assert_eq!(say(line), expected, "{line}");
+        assert_eq!(output_of(line), expected, "{line}");
     }
-    assert!(say("help nope").starts_with("0 !Unknown help topic [`nope`]|Usage:|  tool [command]"));
+    assert!(output_of("help nope").starts_with("0 !Unknown help topic [`nope`]|Usage:|  tool [command]"));
 }
 
 #[test]
@@ -197,6 +197,6 @@ fn candidates_come_with_a_directive() {
             ),
         ),
     ] {
-        assert_eq!(&say(line), expected, "{line}");
+        assert_eq!(&output_of(line), expected, "{line}");
     }
 }

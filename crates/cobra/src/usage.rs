@@ -1,6 +1,6 @@
 //! The texts for usage and help.
 
-use crate::command::{Arguments, COMPLETE, COMPLETE_BARE, Node, Program};
+use crate::command::{Arguments, COMPLETE, COMPLETE_NO_DESC, Node, Program};
 use crate::flag::{Flag, Kind, Origin};
 
 /// The flag `--help`, which every command has. Its description depends on the command's name.
@@ -34,33 +34,33 @@ pub(crate) fn usage<A: Copy>(program: &Program<A>, path: &[&Node<A>]) -> String 
     let line = path_text(path);
     let mut out = "Usage:".to_owned();
     if command.action.is_some() {
-        let above = line.strip_suffix(command.name()).unwrap_or_default();
+        let parent_path = line.strip_suffix(command.name()).unwrap_or_default();
         let flags = if command.bare_usage { "" } else { " [flags]" };
-        out += &format!("\n  {above}{}{flags}", command.usage);
+        out += &format!("\n  {parent_path}{}{flags}", command.usage);
     }
     let has_commands = node.children.iter().any(Node::is_available);
     if has_commands {
         out += &format!("\n  {line} [command]");
     }
     if command.name() == COMPLETE {
-        out += &format!("\n\nAliases:\n  {COMPLETE}, {COMPLETE_BARE}");
+        out += &format!("\n\nAliases:\n  {COMPLETE}, {COMPLETE_NO_DESC}");
     }
     if !command.example.is_empty() {
         out += &format!("\n\nExamples:\n{}", command.example);
     }
     if has_commands {
         let groups = if path.len() == 1 { program.groups } else { &[] };
-        let (extra, usual): (Vec<_>, Vec<_>) =
+        let (extra, upstream): (Vec<_>, Vec<_>) =
             node.sorted().into_iter().partition(|child| child.command.extra);
-        out += &list_commands("Available Commands:", &usual, groups);
+        out += &list_commands("Available Commands:", &upstream, groups);
         if extra.iter().any(|child| child.is_available()) {
             out += &list_commands("Additional Commands:", &extra, &[]);
         }
     }
     let flags = program.flags(path);
-    for (title, origin) in [("Flags", Origin::Own), ("Global Flags", Origin::Inherited)] {
-        let shown = flags.iter().filter(|(_, from)| *from == origin).map(|(flag, _)| flag);
-        let text = lines(shown, command.name());
+    for (title, origin) in [("Flags", Origin::Local), ("Global Flags", Origin::Inherited)] {
+        let visible = flags.iter().filter(|(_, from)| *from == origin).map(|(flag, _)| flag);
+        let text = lines(visible, command.name());
         if !text.is_empty() {
             out += &format!("\n\n{title}:\n{}", text.trim_end());
         }
@@ -96,8 +96,8 @@ fn list_commands<A: Copy>(title: &str, children: &[&Node<A>], groups: &[&str]) -
 /// The usage lines of flags, sorted by name, including hidden ones.
 #[must_use]
 pub fn flag_usages(flags: &[Flag]) -> String {
-    let shown: Vec<Flag> = flags.iter().map(|flag| Flag { hidden: false, ..*flag }).collect();
-    lines(shown.iter(), "")
+    let visible: Vec<Flag> = flags.iter().map(|flag| Flag { hidden: false, ..*flag }).collect();
+    lines(visible.iter(), "")
 }
 
 fn lines<'f>(flags: impl Iterator<Item = &'f Flag>, command: &str) -> String {
@@ -128,9 +128,9 @@ fn head(flag: &Flag) -> String {
 }
 
 /// The words that the command accepts as its argument.
-pub(crate) fn valid_words(arguments: Arguments) -> &'static [&'static str] {
+pub(crate) fn valid_args_of(arguments: Arguments) -> &'static [&'static str] {
     match arguments {
-        Arguments::OneOf(words) => words,
+        Arguments::OneOf(choices) => choices,
         _ => &[],
     }
 }

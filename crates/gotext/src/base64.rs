@@ -34,7 +34,7 @@ pub fn decode(
     let (digits, padding) = text.split_at(end);
     let written = append(digits, alphabet, out).ok_or_else(|| {
         let is_digit = |byte: &u8| {
-            byte.is_ascii_alphanumeric() || alphabet.last().contains(byte) || is_line_end(*byte)
+            byte.is_ascii_alphanumeric() || alphabet.last_two_symbols().contains(byte) || is_line_end(*byte)
         };
         text.iter().position(|byte| !is_digit(byte)).unwrap_or(end.saturating_sub(1))
     })?;
@@ -74,7 +74,7 @@ const fn is_line_end(byte: u8) -> bool {
 }
 
 impl Alphabet {
-    const fn last(self) -> &'static [u8; 2] {
+    const fn last_two_symbols(self) -> &'static [u8; 2] {
         match self {
             Self::Standard => b"+/",
             Self::Url => b"-_",
@@ -88,7 +88,7 @@ static URL: LazyLock<Encoding> = LazyLock::new(|| encoding(Alphabet::Url));
 fn encoding(alphabet: Alphabet) -> Encoding {
     let mut specification = Specification::new();
     let letters = ('A'..='Z').chain('a'..='z').chain('0'..='9');
-    specification.symbols.extend(letters.chain(alphabet.last().map(char::from)));
+    specification.symbols.extend(letters.chain(alphabet.last_two_symbols().map(char::from)));
     specification.check_trailing_bits = false;
     specification.ignore.push_str("\r\n");
     specification.encoding().expect("an alphabet of 64 letters")

@@ -9,7 +9,7 @@ use crate::quote;
 /// # Errors
 /// Returns Go's error message.
 pub fn parse_duration(text: &str) -> Result<i64, String> {
-    let fail = |what: &str| format!("time: {what} duration {}", quote(text.as_bytes()));
+    let fail = |reason: &str| format!("time: {reason} duration {}", quote(text.as_bytes()));
     let invalid = || fail("invalid");
     let (is_negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -23,9 +23,9 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
     }
     let mut total: u64 = 0;
     while !rest.is_empty() {
-        let (whole, after) = split_digits(rest);
+        let (integer, after) = split_digits(rest);
         let (fraction, after) = after.strip_prefix('.').map_or(("", after), split_digits);
-        if whole.is_empty() && fraction.is_empty() {
+        if integer.is_empty() && fraction.is_empty() {
             return Err(invalid());
         }
         let end = after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
@@ -40,8 +40,8 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
             "h" => 3_600_000_000_000,
             _ => return Err(fail(&format!("unknown unit {} in", quote(unit.as_bytes())))),
         };
-        let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
-        let part = whole.checked_mul(scale).ok_or_else(invalid)?;
+        let integer: u64 = if integer.is_empty() { 0 } else { integer.parse().map_err(|_| invalid())? };
+        let part = integer.checked_mul(scale).ok_or_else(invalid)?;
         total = part
             .checked_add(fraction_of(scale, fraction))
             .and_then(|part| total.checked_add(part))
@@ -60,14 +60,14 @@ fn split_digits(text: &str) -> (&str, &str) {
 /// beyond 63 bits.
 fn fraction_of(scale: u64, digits: &str) -> u64 {
     let mut value = 0_u64;
-    let mut parts = 1.0;
+    let mut divisor = 1.0;
     for digit in digits.bytes() {
-        let longer = value.checked_mul(10).and_then(|v| v.checked_add(u64::from(digit - b'0')));
-        let Some(longer) = longer.filter(|value| *value <= 1 << 63) else { break };
-        value = longer;
-        parts *= 10.0;
+        let next_value = value.checked_mul(10).and_then(|v| v.checked_add(u64::from(digit - b'0')));
+        let Some(next_value) = next_value.filter(|value| *value <= 1 << 63) else { break };
+        value = next_value;
+        divisor *= 10.0;
     }
-    (value as f64 * (scale as f64 / parts)) as u64
+    (value as f64 * (scale as f64 / divisor)) as u64
 }
 
 /// `time.Duration.String`.

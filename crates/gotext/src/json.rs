@@ -47,10 +47,10 @@ impl Formatter for Style {
         }
         let mut rest = fragment;
         while let Some(at) = rest.find(['<', '>', '&', '\u{2028}', '\u{2029}']) {
-            let (plain, special) = rest.split_at(at);
+            let (unescaped, special) = rest.split_at(at);
             let mut chars = special.chars();
             let code = chars.next().map_or(0, u32::from);
-            write!(writer, "{plain}\\u{code:04x}")?;
+            write!(writer, "{unescaped}\\u{code:04x}")?;
             rest = chars.as_str();
         }
         writer.write_all(rest.as_bytes())

@@ -9,21 +9,21 @@ use crate::quote;
 pub struct NumberError {
     function: &'static str,
     text: String,
-    what: &'static str,
+    reason: &'static str,
 }
 
 impl NumberError {
     /// Whether the string is a number, but out of range.
     #[must_use]
     pub fn is_range(&self) -> bool {
-        self.what == RANGE
+        self.reason == RANGE
     }
 }
 
 impl fmt::Display for NumberError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { function, text, what } = self;
-        write!(f, "strconv.{function}: parsing {}: {what}", quote(text.as_bytes()))
+        let Self { function, text, reason } = self;
+        write!(f, "strconv.{function}: parsing {}: {reason}", quote(text.as_bytes()))
     }
 }
 
@@ -37,7 +37,7 @@ const RANGE: &str = "value out of range";
 /// # Errors
 /// If the string is not a number in this base, or does not fit into an `i64`.
 pub fn parse_int(text: &str, base: u32) -> Result<i64, NumberError> {
-    let fail = |what| NumberError { function: "ParseInt", text: text.to_owned(), what };
+    let fail = |reason| NumberError { function: "ParseInt", text: text.to_owned(), reason };
     let (is_negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
@@ -52,10 +52,10 @@ pub fn parse_int(text: &str, base: u32) -> Result<i64, NumberError> {
 /// # Errors
 /// If the string is not a number in this base, or does not fit into a `u64`.
 pub fn parse_uint(text: &str, base: u32) -> Result<u64, NumberError> {
-    magnitude(text, base).map_err(|what| NumberError {
+    magnitude(text, base).map_err(|reason| NumberError {
         function: "ParseUint",
         text: text.to_owned(),
-        what,
+        reason,
     })
 }
 
@@ -67,7 +67,7 @@ pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(NumberError { function: "ParseBool", text: text.to_owned(), what: SYNTAX }),
+        _ => Err(NumberError { function: "ParseBool", text: text.to_owned(), reason: SYNTAX }),
     }
 }
 
@@ -79,13 +79,13 @@ pub fn parse_float(text: &str) -> Result<f64, NumberError> {
     text.parse().map_err(|_| NumberError {
         function: "ParseFloat",
         text: text.to_owned(),
-        what: SYNTAX,
+        reason: SYNTAX,
     })
 }
 
 fn magnitude(text: &str, base: u32) -> Result<u64, &'static str> {
     let (digits, base) = match base {
-        0 => prefixed(text)?,
+        0 => strip_base_prefix(text)?,
         base => (text.to_owned(), base),
     };
     if digits.is_empty() || !digits.chars().all(|c| c.is_digit(base)) {
@@ -96,7 +96,7 @@ fn magnitude(text: &str, base: u32) -> Result<u64, &'static str> {
 
 /// Returns the digits without prefix and underscores, and their base. An underscore is allowed
 /// between two digits and after the prefix.
-fn prefixed(text: &str) -> Result<(String, u32), &'static str> {
+fn strip_base_prefix(text: &str) -> Result<(String, u32), &'static str> {
     let lower = text.to_ascii_lowercase();
     let (digits, base) = if let Some(digits) = lower.strip_prefix("0x") {
         (digits, 16)

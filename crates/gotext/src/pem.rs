@@ -53,12 +53,11 @@ pub fn blocks(text: &[u8]) -> impl Iterator<Item = Block> {
     })
 }
 
-/// Counts the blocks that begin in a string, but that [`blocks`] skips because they are malformed
-/// or cut off.
+/// Counts the malformed or truncated blocks in a string, which [`blocks`] skips.
 #[must_use]
 pub fn count_damaged(text: &[u8]) -> usize {
-    let begun = text.windows(BEGIN.len()).filter(|bytes| *bytes == BEGIN).count();
-    begun - blocks(text).count()
+    let begin_lines = text.windows(BEGIN.len()).filter(|bytes| *bytes == BEGIN).count();
+    begin_lines - blocks(text).count()
 }
 
 /// The label of the last BEGIN line and the lines after it; `None` if that line is malformed.
@@ -99,8 +98,8 @@ fn split_line(text: &[u8]) -> (&[u8], &[u8]) {
 }
 
 fn decode(body: &[u8]) -> Option<Vec<u8>> {
-    let is_kept = |byte: &u8| !matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
-    let digits: Vec<u8> = body.iter().copied().filter(is_kept).collect();
+    let is_not_space = |byte: &u8| !matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
+    let digits: Vec<u8> = body.iter().copied().filter(is_not_space).collect();
     let mut bytes = Vec::new();
     base64::decode(&digits, Alphabet::Standard, true, &mut bytes).ok()?;
     Some(bytes)

@@ -8,8 +8,8 @@ use std::path::Path;
 /// Quotes a string as one shell word.
 #[must_use]
 pub fn word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
+    if !text.is_empty() && text.chars().all(is_safe) {
         return text.to_owned();
     }
     format!("'{}'", text.replace('\'', r"'\''"))
@@ -47,7 +47,7 @@ impl Placeholders {
         let mut parts: Vec<String> = advice.split('`').map(str::to_owned).collect();
         // Counts from the end, because an error before the advice may quote a path with a backtick.
         for command in parts.iter_mut().skip(1).rev().skip(1).step_by(2) {
-            let words: Vec<_> = command.split(' ').filter_map(|it| self.fill_word(it)).collect();
+            let words: Vec<_> = command.split(' ').filter_map(|word| self.fill_word(word)).collect();
             *command = words.join(" ");
         }
         parts.join("`")
@@ -59,8 +59,8 @@ impl Placeholders {
         let value_start = word.find('=').map_or(0, |at| at + 1);
         for (before, rest) in [word.split_at(0), word.split_at(value_start)] {
             let (name, after) = rest.split_at(rest.find(['.', '/']).unwrap_or(rest.len()));
-            if let Some(known) = self.0.iter().find(|it| it.name == name) {
-                let filled = format!("{before}{}{after}", known.words);
+            if let Some(placeholder) = self.0.iter().find(|other| other.name == name) {
+                let filled = format!("{before}{}{after}", placeholder.words);
                 return if filled.is_empty() { None } else { Some(filled) };
             }
         }

@@ -59,7 +59,7 @@ impl Progress {
 
 /// Measures steps per second. Its time begins with the first frame, which therefore shows no rate.
 struct RateMeter {
-    begun: Instant,
+    started_at: Instant,
     sampled_at: Instant,
     sampled_steps: u64,
     average: f64,
@@ -67,11 +67,11 @@ struct RateMeter {
 
 impl RateMeter {
     fn new(now: Instant, done: u64) -> Self {
-        Self { begun: now, sampled_at: now, sampled_steps: done, average: 0.0 }
+        Self { started_at: now, sampled_at: now, sampled_steps: done, average: 0.0 }
     }
 
     fn overall(&self, now: Instant, done: u64) -> f64 {
-        if now == self.begun { 0.0 } else { done as f64 / (now - self.begun).as_secs_f64() }
+        if now == self.started_at { 0.0 } else { done as f64 / (now - self.started_at).as_secs_f64() }
     }
 
     fn recent(&mut self, now: Instant, done: u64) -> f64 {
@@ -116,17 +116,17 @@ impl Frame {
         };
         let rate = if rate > 0.0 { rate.round().to_string() } else { "?".to_owned() };
         let right = format!(" {percent}% {rate} p/s");
-        let room = columns.saturating_sub(left.len() + right.len());
-        let mut bar = format!("[{}]", self.cells(room.saturating_sub(2)));
-        bar.truncate(room);
+        let bar_width = columns.saturating_sub(left.len() + right.len());
+        let mut bar = format!("[{}]", self.cells(bar_width.saturating_sub(2)));
+        bar.truncate(bar_width);
         let mut line = [left, bar, right].concat();
         line.truncate(columns);
         line
     }
 
     fn cells(self, width: usize) -> String {
-        let share = if self.total > 0 { self.done as f64 / self.total as f64 } else { 0.0 };
-        let mut cells = "-".repeat((share.min(1.0) * width as f64).ceil() as usize);
+        let fraction = if self.total > 0 { self.done as f64 / self.total as f64 } else { 0.0 };
+        let mut cells = "-".repeat((fraction.min(1.0) * width as f64).ceil() as usize);
         let is_complete = self.is_last && self.done >= self.total;
         if !is_complete && cells.pop().is_some() {
             cells.push('>');
@@ -178,10 +178,10 @@ mod tests {
 
     #[test]
     fn the_rate_is_a_moving_average_until_the_last_frame() {
-        let begun = Instant::now();
-        let at = |millis| begun + Duration::from_millis(millis);
-        let mut meter = RateMeter::new(begun, 10);
-        assert_eq!(meter.overall(begun, 10), 0.0);
+        let started_at = Instant::now();
+        let at = |millis| started_at + Duration::from_millis(millis);
+        let mut meter = RateMeter::new(started_at, 10);
+        assert_eq!(meter.overall(started_at, 10), 0.0);
         assert_eq!(meter.recent(at(400), 50), 0.0);
         assert_eq!(meter.recent(at(1000), 110), 100.0);
         assert_eq!(meter.recent(at(2000), 520).round(), 120.0);

@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 
 /// Writes all bytes to standard output, and flushes it.
 pub fn stdout(bytes: &[u8]) {
-    let _unmixed = io::stdout().lock();
+    let _lock = io::stdout().lock();
     // A broken pipe has terminated the process, and other errors cannot be reported.
     let _ = Stdout.write_all(bytes).and_then(|()| Stdout.flush());
 }

@@ -23,7 +23,7 @@ enum Key {
     EraseCharacter,
     EraseLine,
     Enter,
-    GiveUp,
+    Interrupt,
 }
 
 /// Writes `prompt` to standard output, and reads a line from standard input. A terminal does not
@@ -35,10 +35,10 @@ enum Key {
 pub fn ask(prompt: &str) -> io::Result<String> {
     // Not `io::stdin`, which reads ahead: the input after this line must remain for the next
     // reader.
-    ask_at(&unbuffered_stdin()?, &mut io::stdout(), prompt)
+    prompt_on(&unbuffered_stdin()?, &mut io::stdout(), prompt)
 }
 
-fn ask_at(input: &File, output: &mut impl Write, prompt: &str) -> io::Result<String> {
+fn prompt_on(input: &File, output: &mut impl Write, prompt: &str) -> io::Result<String> {
     output.write_all(prompt.as_bytes())?;
     output.flush()?;
     // DIFF(etcd): its tools run stty, which complains without a terminal.
@@ -47,11 +47,11 @@ fn ask_at(input: &File, output: &mut impl Write, prompt: &str) -> io::Result<Str
     Ok(line?.trim().to_owned())
 }
 
-/// Reads byte by byte to the end of the line. `meaning` maps every other byte to a key.
-fn read_line(input: impl Read, meaning: impl Fn(u8) -> Key) -> io::Result<String> {
+/// Reads byte by byte to the end of the line. `to_key` maps every other byte to a key.
+fn read_line(input: impl Read, to_key: impl Fn(u8) -> Key) -> io::Result<String> {
     #[expect(clippy::unbuffered_bytes, reason = "nothing after the line may be read")]
     let bytes = input.bytes();
-    edit(bytes.map(|byte| byte.map(|byte| if byte == b'\n' { Key::Enter } else { meaning(byte) })))
+    edit(bytes.map(|byte| byte.map(|byte| if byte == b'\n' { Key::Enter } else { to_key(byte) })))
 }
 
 /// Builds a line from keys.
@@ -64,7 +64,7 @@ fn edit(keys: impl Iterator<Item = io::Result<Key>>) -> io::Result<String> {
             Key::EraseCharacter => while line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
             Key::EraseLine => line.clear(),
             Key::Enter => break,
-            Key::GiveUp => return Err(ErrorKind::Interrupted.into()),
+            Key::Interrupt => return Err(ErrorKind::Interrupted.into()),
         }
     }
     Ok(String::from_utf8_lossy(&line).into_owned())

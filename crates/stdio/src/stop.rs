@@ -49,33 +49,33 @@ impl Stop {
     /// Installs the signal handlers. Must be called inside a runtime.
     pub fn new() -> io::Result<Self> {
         #[cfg(unix)]
-        let requests = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         #[cfg(unix)]
         IS_UNCAUGHT.store(false, Ordering::SeqCst);
         #[cfg(windows)]
-        let requests = (
+        let signals = (
             windows::ctrl_c()?,
             windows::ctrl_break()?,
             windows::ctrl_close()?,
             windows::ctrl_shutdown()?,
         );
-        Ok(Self(requests))
+        Ok(Self(signals))
     }
 
     /// Waits for the next signal.
     pub async fn wait(&mut self) {
-        let Self(requests) = self;
+        let Self(signals) = self;
         #[cfg(unix)]
         tokio::select! {
-            _ = requests.0.recv() => {}
-            _ = requests.1.recv() => {}
+            _ = signals.0.recv() => {}
+            _ = signals.1.recv() => {}
         }
         #[cfg(windows)]
         tokio::select! {
-            _ = requests.0.recv() => {}
-            _ = requests.1.recv() => {}
-            _ = requests.2.recv() => {}
-            _ = requests.3.recv() => {}
+            _ = signals.0.recv() => {}
+            _ = signals.1.recv() => {}
+            _ = signals.2.recv() => {}
+            _ = signals.3.recv() => {}
         }
     }
 }

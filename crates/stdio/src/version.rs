@@ -4,7 +4,7 @@
 
 use crate::output;
 
-const OWN_LINE: &str = concat!("quorate version: ", env!("CARGO_PKG_VERSION"));
+const QUORATE_LINE: &str = concat!("quorate version: ", env!("CARGO_PKG_VERSION"));
 
 /// Whether the arguments after the program's name are `--version` and nothing else.
 #[must_use]
@@ -14,5 +14,5 @@ pub fn is_flag(arguments: &[Vec<u8>]) -> bool {
 
 /// Prints the output of `--version`.
 pub fn print_for_flag(etcd_lines: &str) {
-    output::line(&format!("{etcd_lines}\n{OWN_LINE}"));
+    output::line(&format!("{etcd_lines}\n{QUORATE_LINE}"));
 }

@@ -37,11 +37,11 @@ impl Url {
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
-        let invalid = |why: String| format!("parse {url:?}: {why}");
+        let invalid = |reason: String| format!("parse {url:?}: {reason}");
         if url.contains(|c: char| c.is_ascii_control()) {
             return Err(invalid("net/url: invalid control character in URL".to_owned()));
         }
-        let (scheme, rest) = split_scheme(url).map_err(|why| invalid(why.to_owned()))?;
+        let (scheme, rest) = split_scheme(url).map_err(|reason| invalid(reason.to_owned()))?;
         let is_http = matches!(scheme.as_str(), "http" | "https");
         if !is_http && !matches!(scheme.as_str(), "unix" | "unixs") {
             return Err(format!("URL scheme must be http, https, unix, or unixs: {text}"));
@@ -61,7 +61,7 @@ impl Url {
             fragment => format!(
                 "#{}",
                 normalize(fragment, Part::Fragment)
-                    .map_err(|why| format!("parse {text:?}: {why}"))?
+                    .map_err(|reason| format!("parse {text:?}: {reason}"))?
             ),
         };
         Ok(Self {
@@ -140,7 +140,10 @@ impl Url {
     /// The same URL with another `host:port`.
     #[must_use]
     pub fn with_address(&self, address: &str) -> Self {
-        let Some((scheme, rest)) = self.text.split_once("://").filter(|_| !self.is_unix()) else {
+        if self.is_unix() {
+            return self.clone();
+        }
+        let Some((scheme, rest)) = self.text.split_once("://") else {
             return self.clone();
         };
         let (authority, tail) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
@@ -210,12 +213,12 @@ impl Hierarchy {
         let Some(after) = rest.strip_prefix("//") else {
             // This is `unix:a.sock` or `unix:/a.sock`. For the first one, Go's parser and therefore
             // etcd have no path.
-            let path = if rest.starts_with('/') {
+            let (text, path) = if rest.starts_with('/') {
                 (normalize(rest, Part::Path)?, decode(rest, Part::Path)?)
             } else {
                 (rest.to_owned(), rest.to_owned())
             };
-            return Ok(Self { text: path.0, host: String::new(), path: path.1 });
+            return Ok(Self { text, host: String::new(), path });
         };
         let (authority, path) = after.split_at(after.find('/').unwrap_or(after.len()));
         let (user, host) = match authority.rsplit_once('@') {
@@ -307,10 +310,10 @@ fn normalize_user(user: &str) -> Result<String, String> {
     if !user.chars().all(is_valid) {
         return Err("net/url: invalid userinfo".to_owned());
     }
-    let one = |text| Ok::<_, String>(escape(&decode_bytes(text, Part::User)?, Part::User));
+    let normalize_part = |text| Ok::<_, String>(escape(&decode_bytes(text, Part::User)?, Part::User));
     match user.split_once(':') {
-        Some((name, password)) => Ok(format!("{}:{}", one(name)?, one(password)?)),
-        None => one(user),
+        Some((name, password)) => Ok(format!("{}:{}", normalize_part(name)?, normalize_part(password)?)),
+        None => normalize_part(user),
     }
 }
 
@@ -323,13 +326,13 @@ fn normalize(text: &str, part: Part) -> Result<String, String> {
 
 /// Whether a byte must be escaped in this part of a URL.
 fn must_escape(byte: u8, part: Part) -> bool {
-    let plain: &[u8] = match part {
+    let unescaped: &[u8] = match part {
         Part::Host | Part::Zone => b"!$&'()*+,;=:[]<>\"",
         Part::Path => b"$&+,/:;=@",
         Part::User => b"$&+,;=",
         Part::Fragment => b"$&+,/:;=?@!()*",
     };
-    !byte.is_ascii_alphanumeric() && !b"-_.~".contains(&byte) && !plain.contains(&byte)
+    !byte.is_ascii_alphanumeric() && !b"-_.~".contains(&byte) && !unescaped.contains(&byte)
 }
 
 fn escape(bytes: &[u8], part: Part) -> String {

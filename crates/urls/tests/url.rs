@@ -135,7 +135,7 @@ const READ: &[(&str, &str)] = &[
 fn read(text: &str) -> String {
     match Url::parse(text) {
         Ok(url) => format!("{url} -> {}", url.address()),
-        Err(why) => why,
+        Err(reason) => reason,
     }
 }
 
@@ -173,7 +173,7 @@ fn lists_are_sorted_and_have_each_url_once() {
     for (text, expected) in table {
         let read = match Url::parse_list(text) {
             Ok(urls) => urls.iter().map(Url::as_str).collect::<Vec<_>>().join(" "),
-            Err(why) => why,
+            Err(reason) => reason,
         };
         assert_eq!(read, expected, "{text}");
     }
@@ -191,8 +191,8 @@ fn only_addresses_and_localhost_are_bound() {
         assert_eq!(Url::parse(text).expect("a URL").check_bindable(), Ok(()), "{text}");
     }
     for text in ["http://example.com:1", "http://:1", "http://[fe80::1%25eth0]:1"] {
-        let why = Url::parse(text).expect("a URL").check_bindable();
-        assert_eq!(why, Err(format!("expected IP in URL for binding ({text})")));
+        let reason = Url::parse(text).expect("a URL").check_bindable();
+        assert_eq!(reason, Err(format!("expected IP in URL for binding ({text})")));
     }
 }
 

@@ -83,7 +83,7 @@ fn durations() {
         (".s", "time: invalid duration \".s\""),
         ("9999999h", "time: invalid duration \"9999999h\""),
     ] {
-        let shown = parse_duration(text).map_or_else(|why| why, duration);
+        let shown = parse_duration(text).map_or_else(|reason| reason, duration);
         assert_eq!(shown, expected, "{text}");
     }
 }

@@ -11,8 +11,8 @@ use super::{Key, read_line};
 /// The terminal's special characters.
 const SPECIAL: [(SpecialCodeIndex, Key); 5] = [
     (SpecialCodeIndex::VEOF, Key::Enter),
-    (SpecialCodeIndex::VINTR, Key::GiveUp),
-    (SpecialCodeIndex::VQUIT, Key::GiveUp),
+    (SpecialCodeIndex::VINTR, Key::Interrupt),
+    (SpecialCodeIndex::VQUIT, Key::Interrupt),
     (SpecialCodeIndex::VKILL, Key::EraseLine),
     (SpecialCodeIndex::VERASE, Key::EraseCharacter),
 ];
@@ -22,17 +22,17 @@ pub(super) fn unbuffered_stdin() -> io::Result<File> {
 }
 
 pub(super) fn read_hidden(terminal: &File) -> io::Result<String> {
-    let shown = tcgetattr(terminal)?;
-    let mut hidden = shown.clone();
+    let original = tcgetattr(terminal)?;
+    let mut no_echo = original.clone();
     // Read single keys, including those that terminate the process, so that the terminal's settings
     // can be restored first.
-    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
-    tcsetattr(terminal, OptionalActions::Drain, &hidden)?;
+    no_echo.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
+    tcsetattr(terminal, OptionalActions::Drain, &no_echo)?;
     let line = read_line(terminal, |byte| {
-        let is_it = |(index, _): &(_, Key)| byte != 0 && shown.special_codes[*index] == byte;
-        SPECIAL.into_iter().find(is_it).map_or(Key::Byte(byte), |(_, key)| key)
+        let is_match = |(index, _): &(_, Key)| byte != 0 && original.special_codes[*index] == byte;
+        SPECIAL.into_iter().find(is_match).map_or(Key::Byte(byte), |(_, key)| key)
     });
-    tcsetattr(terminal, OptionalActions::Drain, &shown)?;
+    tcsetattr(terminal, OptionalActions::Drain, &original)?;
     line
 }
 

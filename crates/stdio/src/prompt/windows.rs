@@ -34,7 +34,7 @@ fn read_keys(pressed: impl Iterator<Item = io::Result<console::Key>>) -> io::Res
         Ok(console::Key::Backspace) => vec![Ok(Key::EraseCharacter)],
         Ok(console::Key::Escape) => vec![Ok(Key::EraseLine)],
         Ok(console::Key::Enter) => vec![Ok(Key::Enter)],
-        Ok(console::Key::CtrlC) => vec![Ok(Key::GiveUp)],
+        Ok(console::Key::CtrlC) => vec![Ok(Key::Interrupt)],
         Ok(_) => Vec::new(),
         Err(error) => vec![Err(error)],
     }))
