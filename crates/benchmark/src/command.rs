@@ -15,9 +15,9 @@ use std::pin::Pin;
 use crate::session::{Failure, Session};
 
 /// A running command.
-pub(crate) type Running = Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
+pub(crate) type CommandFuture = Pin<Box<dyn Future<Output = Result<(), Failure>>>>;
 /// The function that starts a command.
-pub(crate) type Action = fn(Session) -> Running;
+pub(crate) type Action = fn(Session) -> CommandFuture;
 
 /// Declares each command as a constant, so that the table of commands can contain it.
 macro_rules! actions {

@@ -14,8 +14,8 @@ pub(crate) fn key(number: u64, size: usize) -> Vec<u8> {
 }
 
 /// Picks the next key: sequentially, or at random.
-pub(crate) fn pick(number: u64, space: u64, is_sequential: bool) -> u64 {
-    if is_sequential { number % space } else { fastrand::u64(..space) }
+pub(crate) fn pick(number: u64, key_space: u64, is_sequential: bool) -> u64 {
+    if is_sequential { number % key_space } else { fastrand::u64(..key_space) }
 }
 
 /// Random bytes, which do not compress.

@@ -10,7 +10,7 @@ use stdio::bar::Progress;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::report::{Record, Report, Watch};
+use crate::report::{Recorder, Report, Stopwatch};
 use crate::session::Failure;
 
 /// The number of shards over which the clients' measurements are spread, to reduce lock contention.
@@ -18,7 +18,7 @@ const SHARDS: usize = 16;
 
 /// The number of requests, and their rate.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Amount {
+pub(crate) struct Workload {
     pub(crate) total: u64,
     /// Requests per second; 0 means no limit.
     pub(crate) rate: u64,
@@ -26,14 +26,14 @@ pub(crate) struct Amount {
 
 /// Schedules the requests at a rate.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
-    begun: Instant,
+pub(crate) struct Pacer {
+    started_at: Instant,
     rate: u64,
 }
 
-impl Pace {
+impl Pacer {
     pub(crate) fn new(rate: u64) -> Self {
-        Self { begun: Instant::now(), rate }
+        Self { started_at: Instant::now(), rate }
     }
 
     /// Waits until the request is due. Returns the time from which its latency is measured: when it
@@ -44,7 +44,7 @@ impl Pace {
             return Instant::now();
         }
         let nanos = u128::from(number) * 1_000_000_000 / u128::from(self.rate);
-        let due = self.begun + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        let due = self.started_at + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         sleep_until(due).await;
         due
     }
@@ -52,25 +52,25 @@ impl Pace {
 
 /// Measurements shared between tasks.
 #[derive(Clone, Debug)]
-pub(crate) struct Shared(Arc<[Mutex<Record>]>);
+pub(crate) struct ShardedRecorder(Arc<[Mutex<Recorder>]>);
 
-impl Shared {
+impl ShardedRecorder {
     pub(crate) fn new(samples: bool) -> Self {
-        Self((0..SHARDS).map(|_| Mutex::new(Record::new(samples))).collect())
+        Self((0..SHARDS).map(|_| Mutex::new(Recorder::new(samples))).collect())
     }
 
-    /// Gives task `number` access to its record.
-    pub(crate) fn with(&self, number: usize, say: impl FnOnce(&mut Record)) {
+    /// Gives task `number` access to its recorder.
+    pub(crate) fn with(&self, number: usize, update: impl FnOnce(&mut Recorder)) {
         let shard = &self.0[number % SHARDS];
-        say(&mut shard.lock().unwrap_or_else(PoisonError::into_inner));
+        update(&mut shard.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Merges all records into one.
-    pub(crate) fn collect(&self, samples: bool) -> Record {
-        let mut all = Record::new(samples);
+    /// Merges all recorders into one.
+    pub(crate) fn collect(&self, samples: bool) -> Recorder {
+        let mut all = Recorder::new(samples);
         for shard in self.0.iter() {
-            let record = shard.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            all.merge(record);
+            let recorder = shard.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            all.merge(recorder);
         }
         all
     }
@@ -88,72 +88,72 @@ pub(crate) async fn join_all<T: 'static>(
 }
 
 /// The result of a request.
-pub(crate) type Answer = Result<(), client::Error>;
+pub(crate) type RequestResult = Result<(), client::Error>;
 
 /// Lets each client make one request at a time, until the total is reached. `request` gets the
 /// client and the number of the request.
-pub(crate) async fn drive<F>(
+pub(crate) async fn run_load<F>(
     clients: &[Client],
-    amount: Amount,
+    workload: Workload,
     samples: bool,
     request: impl Fn(Client, u64) -> F + Clone + Send + 'static,
 ) -> Result<Report, Failure>
 where
-    F: Future<Output = Answer> + Send,
+    F: Future<Output = RequestResult> + Send,
 {
-    let split = move |client, number| {
-        let answer = request(client, number);
-        async move { (0, answer.await) }
+    let with_kind = move |client, number| {
+        let result = request(client, number);
+        async move { (0, result.await) }
     };
-    let mut reports = drive_kinds(clients, amount, samples, 1, split).await?;
+    let mut reports = run_mixed_load(clients, workload, samples, 1, with_kind).await?;
     Ok(reports.remove(0))
 }
 
-/// Like [`drive`], for requests of several kinds, each of which has its own report.
-pub(crate) async fn drive_kinds<F>(
+/// Like [`run_load`], for requests of several kinds, each of which has its own report.
+pub(crate) async fn run_mixed_load<F>(
     clients: &[Client],
-    amount: Amount,
+    workload: Workload,
     samples: bool,
     kinds: usize,
     request: impl Fn(Client, u64) -> F + Clone + Send + 'static,
 ) -> Result<Vec<Report>, Failure>
 where
-    F: Future<Output = (usize, Answer)> + Send,
+    F: Future<Output = (usize, RequestResult)> + Send,
 {
-    let records: Vec<Shared> = (0..kinds).map(|_| Shared::new(samples)).collect();
+    let recorders: Vec<ShardedRecorder> = (0..kinds).map(|_| ShardedRecorder::new(samples)).collect();
     let next = Arc::new(AtomicU64::new(0));
-    let progress = Progress::new(amount.total);
-    let watch = Watch::start();
-    let pace = Pace::new(amount.rate);
+    let progress = Progress::new(workload.total);
+    let stopwatch = Stopwatch::start();
+    let pacer = Pacer::new(workload.rate);
     let mut tasks = JoinSet::new();
-    for (at, client) in clients.iter().enumerate() {
+    for (index, client) in clients.iter().enumerate() {
         let client = client.clone();
         let request = request.clone();
-        let records = records.clone();
+        let recorders = recorders.clone();
         let next = Arc::clone(&next);
         let progress = progress.clone();
         tasks.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
-                if number >= amount.total {
+                if number >= workload.total {
                     return;
                 }
-                let begun = pace.wait(number).await;
-                let (kind, answer) = request(client.clone(), number).await;
-                let took = begun.elapsed();
-                records[kind].with(at, |record| match answer {
-                    Ok(()) => record.add(took),
-                    Err(why) => record.add_error(&why),
+                let started_at = pacer.wait(number).await;
+                let (kind, result) = request(client.clone(), number).await;
+                let latency = started_at.elapsed();
+                recorders[kind].with(index, |recorder| match result {
+                    Ok(()) => recorder.add(latency),
+                    Err(error) => recorder.add_error(&error),
                 });
                 progress.add(1);
             }
         });
     }
-    let ended = progress.until(async {
+    let finished = progress.until(async {
         while let Some(task) = tasks.join_next().await {
             task.map_err(Failure::new)?;
         }
         Ok(())
     });
-    ended.await.map(|()| records.iter().map(|one| watch.stop(one.collect(samples))).collect())
+    finished.await.map(|()| recorders.iter().map(|shards| stopwatch.stop(shards.collect(samples))).collect())
 }

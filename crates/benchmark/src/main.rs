@@ -1,6 +1,6 @@
 //! A load generator for etcd, with the commands, flags and report of etcd's `benchmark`.
 //!
-//! `PROGRAM` in `table.rs` has the commands as data, and `drive` in `load.rs` runs the clients.
+//! `PROGRAM` in `table.rs` has the commands as data, and `run_load` in `load.rs` runs the clients.
 //! Each client is a task that makes one request at a time. The contents of responses are not
 //! checked.
 //!
@@ -26,26 +26,26 @@ use crate::session::{Failure, Session, print};
 
 /// Prints to standard error.
 #[expect(clippy::print_stderr, reason = "a command-line tool")]
-fn complain(text: &str) {
+fn print_stderr(text: &str) {
     eprint!("{text}");
 }
 
 fn main() -> ExitCode {
-    let words: Vec<Vec<u8>> = env::args_os().skip(1).map(OsStringExt::into_vec).collect();
-    if stdio::version::is_flag(&words) {
+    let args: Vec<Vec<u8>> = env::args_os().skip(1).map(OsStringExt::into_vec).collect();
+    if stdio::version::is_flag(&args) {
         stdio::version::print_for_flag(&format!("benchmark version: {}", api::ETCD_VERSION));
         return ExitCode::SUCCESS;
     }
-    match table::PROGRAM.interpret(&words) {
+    match table::PROGRAM.interpret(&args) {
         Outcome::Print(Text { stdout, stderr, code, .. }) => {
-            complain(&stderr);
+            print_stderr(&stderr);
             print(&stdout);
             code.into()
         }
         Outcome::Run(action, input) => match run(action, Session::new(input)) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(why) => {
-                complain(&format!("{why}\n"));
+            Err(error) => {
+                print_stderr(&format!("{error}\n"));
                 ExitCode::FAILURE
             }
         },

@@ -15,24 +15,24 @@ const DIGITS: u8 = 3;
 
 /// The measurements. Times are in nanoseconds.
 #[derive(Clone, Debug)]
-pub(crate) struct Record {
+pub(crate) struct Recorder {
     times: Histogram<u64>,
     /// The exact sum of the latencies; those in the histogram are rounded.
     sum: u64,
     errors: BTreeMap<String, u64>,
     /// The latencies grouped by Unix time in seconds, if requested.
-    seconds: Option<BTreeMap<u64, Second>>,
+    seconds: Option<BTreeMap<u64, SecondStats>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Second {
-    least: u64,
-    most: u64,
+struct SecondStats {
+    min: u64,
+    max: u64,
     sum: u64,
     count: u64,
 }
 
-impl Record {
+impl Recorder {
     pub(crate) fn new(samples: bool) -> Self {
         Self {
             times: Histogram::new(DIGITS).expect("three digits are possible"),
@@ -43,40 +43,40 @@ impl Record {
     }
 
     /// Records a request that took this long and has just ended.
-    pub(crate) fn add(&mut self, took: Duration) {
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX).max(1);
+    pub(crate) fn add(&mut self, latency: Duration) {
+        let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX).max(1);
         // The histogram grows as needed, so this cannot fail.
         let _ = self.times.record(nanos);
         self.sum = self.sum.saturating_add(nanos);
         let Some(seconds) = &mut self.seconds else { return };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let begun = now.saturating_sub(took).as_secs();
+        let start_second = now.saturating_sub(latency).as_secs();
         let second =
-            seconds.entry(begun).or_insert(Second { least: nanos, most: nanos, sum: 0, count: 0 });
-        second.least = second.least.min(nanos);
-        second.most = second.most.max(nanos);
+            seconds.entry(start_second).or_insert(SecondStats { min: nanos, max: nanos, sum: 0, count: 0 });
+        second.min = second.min.min(nanos);
+        second.max = second.max.max(nanos);
         second.sum = second.sum.saturating_add(nanos);
         second.count += 1;
     }
 
-    pub(crate) fn add_error(&mut self, why: &impl ToString) {
-        *self.errors.entry(why.to_string()).or_default() += 1;
+    pub(crate) fn add_error(&mut self, error: &impl ToString) {
+        *self.errors.entry(error.to_string()).or_default() += 1;
     }
 
     /// Adds measurements that were made at the same time.
     pub(crate) fn merge(&mut self, other: Self) {
         let _ = self.times.add(&other.times);
         self.sum = self.sum.saturating_add(other.sum);
-        for (why, count) in other.errors {
-            *self.errors.entry(why).or_default() += count;
+        for (error, count) in other.errors {
+            *self.errors.entry(error).or_default() += count;
         }
         let Some(seconds) = &mut self.seconds else { return };
-        for (at, theirs) in other.seconds.unwrap_or_default() {
-            let second = seconds.entry(at).or_insert(Second { sum: 0, count: 0, ..theirs });
-            second.least = second.least.min(theirs.least);
-            second.most = second.most.max(theirs.most);
-            second.sum = second.sum.saturating_add(theirs.sum);
-            second.count += theirs.count;
+        for (at, other_stats) in other.seconds.unwrap_or_default() {
+            let second = seconds.entry(at).or_insert(SecondStats { sum: 0, count: 0, ..other_stats });
+            second.min = second.min.min(other_stats.min);
+            second.max = second.max.max(other_stats.max);
+            second.sum = second.sum.saturating_add(other_stats.sum);
+            second.count += other_stats.count;
         }
     }
 
@@ -96,27 +96,27 @@ pub(crate) fn cpu_time() -> Duration {
 
 /// The start of a measurement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Watch {
-    begun: Instant,
+pub(crate) struct Stopwatch {
+    started_at: Instant,
     cpu: Duration,
 }
 
-impl Watch {
+impl Stopwatch {
     pub(crate) fn start() -> Self {
-        Self { begun: Instant::now(), cpu: cpu_time() }
+        Self { started_at: Instant::now(), cpu: cpu_time() }
     }
 
     /// Ends the measurement and makes a report.
-    pub(crate) fn stop(self, record: Record) -> Report {
+    pub(crate) fn stop(self, recorder: Recorder) -> Report {
         let cpu = cpu_time().saturating_sub(self.cpu);
-        Report { record, total: self.begun.elapsed(), cpu, weight: 1.0 }
+        Report { recorder, total: self.started_at.elapsed(), cpu, weight: 1.0 }
     }
 }
 
 /// The measurements and their total duration.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
-    record: Record,
+    recorder: Recorder,
     total: Duration,
     /// The CPU time of this process.
     cpu: Duration,
@@ -160,27 +160,27 @@ impl Report {
     }
 
     /// Number of successful requests.
-    pub(crate) fn answered(&self) -> u64 {
-        self.record.count()
+    pub(crate) fn success_count(&self) -> u64 {
+        self.recorder.count()
     }
 
     fn rate(&self) -> f64 {
-        self.record.count() as f64 * self.weight / self.total.as_secs_f64().max(1e-9)
+        self.recorder.count() as f64 * self.weight / self.total.as_secs_f64().max(1e-9)
     }
 
     fn mean(&self) -> f64 {
-        self.record.sum as f64 / self.record.count().max(1) as f64
+        self.recorder.sum as f64 / self.recorder.count().max(1) as f64
     }
 
     fn cpu_per_request(&self) -> f64 {
-        self.cpu.as_secs_f64() * 1e6 / self.record.count().max(1) as f64
+        self.cpu.as_secs_f64() * 1e6 / self.recorder.count().max(1) as f64
     }
 
     /// The report in the same text form as etcd's tool, followed by the CPU time of this process.
     pub(crate) fn text(&self, precision: Precision) -> String {
         let mut text = String::new();
-        let times = &self.record.times;
-        if self.record.count() > 0 {
+        let times = &self.recorder.times;
+        if self.recorder.count() > 0 {
             let secs = |nanos: f64| format!("{} secs", precision.show(seconds(nanos)));
             let _ = writeln!(text, "\nSummary:");
             let _ = writeln!(text, "  Total:\t{}.", secs(self.total.as_nanos() as f64));
@@ -203,24 +203,24 @@ impl Report {
             );
             self.samples(&mut text);
         }
-        if !self.record.errors.is_empty() {
+        if !self.recorder.errors.is_empty() {
             let _ = writeln!(text, "\nError distribution:");
-            for (why, count) in &self.record.errors {
-                let _ = writeln!(text, "  [{count}]\t{why}");
+            for (error, count) in &self.recorder.errors {
+                let _ = writeln!(text, "  [{count}]\t{error}");
             }
         }
         text
     }
 
     fn histogram(&self, precision: Precision, text: &mut String) {
-        let times = &self.record.times;
-        let least = times.min();
-        let most = times.max();
+        let times = &self.recorder.times;
+        let min = times.min();
+        let max = times.max();
         let mut below = 0;
         let bars: Vec<(u64, u64)> = (0..=BARS)
             .map(|n| {
                 let bound =
-                    if n == BARS { most } else { least + (most - least) * n as u64 / BARS as u64 };
+                    if n == BARS { max } else { min + (max - min) * n as u64 / BARS as u64 };
                 let up_to = times.count_between(0, bound);
                 let count = up_to - below;
                 below = up_to;
@@ -237,7 +237,7 @@ impl Report {
 
     /// Appends a line for each second, including those in which no request began.
     fn samples(&self, text: &mut String) {
-        let Some(seconds) = &self.record.seconds else { return };
+        let Some(seconds) = &self.recorder.seconds else { return };
         let (Some(first), Some(last)) = (seconds.keys().next(), seconds.keys().last()) else {
             return;
         };
@@ -248,16 +248,16 @@ impl Report {
         );
         let show = |nanos: u64| gotext::std_duration(Duration::from_nanos(nanos));
         for at in *first..=*last {
-            let nothing = Second { least: 0, most: 0, sum: 0, count: 0 };
-            let Second { least, most, sum, count } = seconds.get(&at).copied().unwrap_or(nothing);
+            let empty = SecondStats { min: 0, max: 0, sum: 0, count: 0 };
+            let SecondStats { min, max, sum, count } = seconds.get(&at).copied().unwrap_or(empty);
             let mean = sum / count.max(1);
-            let _ = writeln!(text, "{at},{},{},{},{count}", show(least), show(mean), show(most));
+            let _ = writeln!(text, "{at},{},{},{},{count}", show(min), show(mean), show(max));
         }
     }
 
     /// The report as JSON, with times in seconds.
     pub(crate) fn json(&self, operation: &str) -> serde_json::Value {
-        let times = &self.record.times;
+        let times = &self.recorder.times;
         let percentiles: serde_json::Map<String, serde_json::Value> = PERCENTILES
             .iter()
             .map(|percentile| {
@@ -267,8 +267,8 @@ impl Report {
             .collect();
         json!({
             "operation": operation,
-            "requests": self.record.count(),
-            "errors": self.record.errors,
+            "requests": self.recorder.count(),
+            "errors": self.recorder.errors,
             "total": self.total.as_secs_f64(),
             "requests_per_second": self.rate(),
             "latency": {
@@ -287,7 +287,7 @@ impl Report {
     /// milliseconds.
     pub(crate) fn perfdash(&self, operation: &str) -> serde_json::Value {
         let millis = |percentile| {
-            let nanos = self.record.times.value_at_percentile(percentile) as f64;
+            let nanos = self.recorder.times.value_at_percentile(percentile) as f64;
             (nanos / 1e6 * 1e4).round() / 1e4
         };
         json!({
@@ -306,16 +306,16 @@ mod tests {
     use super::*;
 
     fn report() -> Report {
-        let mut record = Record::new(false);
-        let mut other = Record::new(false);
-        (1..=50).for_each(|ms| record.add(Duration::from_millis(ms)));
+        let mut recorder = Recorder::new(false);
+        let mut other = Recorder::new(false);
+        (1..=50).for_each(|ms| recorder.add(Duration::from_millis(ms)));
         (51..=100).for_each(|ms| other.add(Duration::from_millis(ms)));
         other.add_error(&"etcdserver: too many requests");
-        record.add_error(&"etcdserver: too many requests");
-        record.merge(other);
+        recorder.add_error(&"etcdserver: too many requests");
+        recorder.merge(other);
         let total = Duration::from_secs(2);
         let cpu = Duration::from_millis(1);
-        Report { record, total, cpu, weight: 1.0 }
+        Report { recorder, total, cpu, weight: 1.0 }
     }
 
     #[test]
@@ -364,10 +364,10 @@ Response time histogram:
 
     #[test]
     fn a_line_for_each_second() {
-        let mut record = Record::new(true);
-        record.add(Duration::from_millis(10));
-        record.add(Duration::from_millis(3010));
-        let text = Watch::start().stop(record).text(Precision::Short);
+        let mut recorder = Recorder::new(true);
+        recorder.add(Duration::from_millis(10));
+        recorder.add(Duration::from_millis(3010));
+        let text = Stopwatch::start().stop(recorder).text(Precision::Short);
         let (_, samples) = text.split_once("AVG-THROUGHPUT\n").expect("samples");
         // The last second may or may not have ended in the meantime.
         assert!((4..=5).contains(&samples.lines().count()), "{samples}");

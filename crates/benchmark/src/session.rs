@@ -10,7 +10,7 @@ use std::time::Duration;
 use client::{Client, Config, Tls};
 use cobra::Input;
 
-use crate::load::Amount;
+use crate::load::Workload;
 use crate::report::{Precision, Report};
 
 /// Why a command failed. It is printed to standard error, and the exit code is 1.
@@ -18,8 +18,8 @@ use crate::report::{Precision, Report};
 pub(crate) struct Failure(String);
 
 impl Failure {
-    pub(crate) fn new(why: impl fmt::Display) -> Self {
-        Self(why.to_string())
+    pub(crate) fn new(error: impl fmt::Display) -> Self {
+        Self(error.to_string())
     }
 }
 
@@ -51,8 +51,8 @@ impl Session {
     }
 
     /// The number and rate of requests, from the flags with these names.
-    pub(crate) fn amount(&self, total: &str, rate: &str) -> Result<Amount, Failure> {
-        Ok(Amount { total: self.number(total)?, rate: self.number(rate)? })
+    pub(crate) fn workload(&self, total: &str, rate: &str) -> Result<Workload, Failure> {
+        Ok(Workload { total: self.number(total)?, rate: self.number(rate)? })
     }
 
     /// The value of a flag that must not be negative.
@@ -72,9 +72,9 @@ impl Session {
 
     /// The value of a flag for a size or count, which is at most 2^30 so that it fits into memory.
     pub(crate) fn size(&self, name: &str) -> Result<usize, Failure> {
-        const MOST: u64 = 1 << 30;
+        const SIZE_MAX: u64 = 1 << 30;
         match self.number(name)? {
-            size if size <= MOST => Ok(size as usize),
+            size if size <= SIZE_MAX => Ok(size as usize),
             size => Err(Failure(format!("--{name} of {size} bytes is too large"))),
         }
     }
@@ -119,8 +119,8 @@ impl Session {
     /// The TLS options; `None` if no flag enables TLS.
     fn tls(&self) -> Option<Tls> {
         let [cert, key, cacert] = ["cert", "key", "cacert"].map(|name| self.input.text(name));
-        let skips = self.input.bool("insecure-skip-tls-verify");
-        if !skips && [&cert, &key, &cacert].iter().all(|path| path.is_empty()) {
+        let skip_verify = self.input.bool("insecure-skip-tls-verify");
+        if !skip_verify && [&cert, &key, &cacert].iter().all(|path| path.is_empty()) {
             return None;
         }
         let mut tls = Tls::new();
@@ -130,7 +130,7 @@ impl Session {
         if !cacert.is_empty() {
             tls = tls.authorities(cacert);
         }
-        Some(if skips { tls.skip_verification() } else { tls })
+        Some(if skip_verify { tls.skip_verification() } else { tls })
     }
 
     /// The name and password of `--user`. If the password is missing, the user is prompted for it
@@ -143,10 +143,10 @@ impl Session {
             None => match self.password.get() {
                 Some(password) => (user, password.clone()),
                 None => {
-                    let asked = stdio::prompt::ask("Password: ");
-                    let asked =
-                        asked.map_err(|e| Failure(format!("bad user information: {user} {e}")))?;
-                    (user, self.password.get_or_init(|| asked).clone())
+                    let typed = stdio::prompt::ask("Password: ");
+                    let typed =
+                        typed.map_err(|e| Failure(format!("bad user information: {user} {e}")))?;
+                    (user, self.password.get_or_init(|| typed).clone())
                 }
             },
         };
@@ -166,9 +166,9 @@ impl Session {
             None
         };
         let mut clients = Vec::new();
-        for at in 0..count.max(1) {
-            let one = || vec![endpoints[at as usize % endpoints.len()].clone()];
-            let config = self.config(leader.clone().unwrap_or_else(one))?;
+        for index in 0..count.max(1) {
+            let round_robin = || vec![endpoints[index as usize % endpoints.len()].clone()];
+            let config = self.config(leader.clone().unwrap_or_else(round_robin))?;
             let client = Client::connect(config).await;
             clients.push(client.map_err(|e| Failure(format!("dial error: {e}")))?);
         }
@@ -196,7 +196,7 @@ impl Session {
         let clients = self.input.uint("clients");
         let conns = self.input.uint("conns");
         let connections = self.connections(conns).await?;
-        let clients = (0..clients as usize).map(|at| connections[at % connections.len()].clone());
+        let clients = (0..clients as usize).map(|index| connections[index % connections.len()].clone());
         Ok(clients.collect())
     }
 
@@ -215,19 +215,19 @@ impl Session {
                     "Successfully created a JSON perf report at {}\n",
                     path.display()
                 )),
-                Err(why) => print(&format!("Error writing to file: {why}\n")),
+                Err(error) => print(&format!("Error writing to file: {error}\n")),
             }
         }
     }
 }
 
 fn write_perfdash(operation: &str, report: &Report) -> std::io::Result<PathBuf> {
-    let folder = std::env::var("ARTIFACTS").ok().filter(|folder| !folder.is_empty());
-    let folder = PathBuf::from(folder.unwrap_or_else(|| "./_artifacts".to_owned()));
-    fs::create_dir_all(&folder)?;
+    let dir = std::env::var("ARTIFACTS").ok().filter(|dir| !dir.is_empty());
+    let dir = PathBuf::from(dir.unwrap_or_else(|| "./_artifacts".to_owned()));
+    fs::create_dir_all(&dir)?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs();
-    let path = folder.join(format!("EtcdAPI_benchmark_{operation}_{now}.json"));
+    let path = dir.join(format!("EtcdAPI_benchmark_{operation}_{now}.json"));
     fs::write(&path, format!("{:#}", report.perfdash(operation)))?;
     Ok(path)
 }

@@ -8,24 +8,24 @@ use server::{Config, Member, Url};
 
 /// A running member, and its directory, which is removed at the end.
 struct Bench {
-    folder: PathBuf,
+    dir: PathBuf,
     member: Option<Member>,
 }
 
 impl Bench {
     fn new(name: &str) -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("benchmark-{name}"));
-        let _ = fs::remove_dir_all(&folder);
-        fs::create_dir_all(&folder).expect("a folder");
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("benchmark-{name}"));
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir_all(&dir).expect("a folder");
         let any = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
         let config = Config {
-            data_dir: folder.join("data"),
+            data_dir: dir.join("data"),
             listen_client_urls: any(),
             listen_peer_urls: any(),
             ..Config::default()
         };
         let member = Some(Member::start(&config).expect("a member"));
-        Self { folder, member }
+        Self { dir, member }
     }
 
     fn run(&self, line: &str) -> Output {
@@ -34,7 +34,7 @@ impl Bench {
         Command::new(env!("CARGO_BIN_EXE_benchmark"))
             .args(line.split_whitespace())
             .args(["--endpoints", &endpoint])
-            .current_dir(&self.folder)
+            .current_dir(&self.dir)
             .env_remove("ARTIFACTS")
             .output()
             .expect("a process")
@@ -61,7 +61,7 @@ impl Drop for Bench {
             member.stop();
         }
         if !std::thread::panicking() {
-            let _ = fs::remove_dir_all(&self.folder);
+            let _ = fs::remove_dir_all(&self.dir);
         }
     }
 }
@@ -102,11 +102,11 @@ fn every_command_makes_as_many_requests_as_it_is_told() {
         ("mvcc put --total 500 --txn --txn-ops 2", &[("mvcc-put", 500)]),
     ] {
         let stdout = bench.success(&format!("{line} --json"));
-        let found: Vec<(String, u64)> =
+        let actual: Vec<(String, u64)> =
             stdout.lines().filter(|line| line.starts_with('{')).map(requests).collect();
-        let found: Vec<(&str, u64)> =
-            found.iter().map(|(name, count)| (name.as_str(), *count)).collect();
-        assert_eq!(found, expected, "{line}");
+        let actual: Vec<(&str, u64)> =
+            actual.iter().map(|(name, count)| (name.as_str(), *count)).collect();
+        assert_eq!(actual, expected, "{line}");
     }
     // The number of reads depends on how long the watchers need to catch up.
     let stdout = bench.success("watch-get --watchers 20 --events 3 --json");
@@ -132,7 +132,7 @@ fn the_report_is_a_text() {
     assert!(text.starts_with("bench with linearizable range\n\nSummary:\n"), "{text}");
     let text = bench.success("put --total 10 --report-perfdash");
     let (_, path) = text.trim().rsplit_once(" at ").expect("a path");
-    let dash = fs::read_to_string(bench.folder.join(path)).expect("a file");
+    let dash = fs::read_to_string(bench.dir.join(path)).expect("a file");
     assert!(dash.contains("\"Operation\": \"PUT\""), "{dash}");
 }
 
@@ -170,7 +170,7 @@ fn invalid_commands_report_an_error() {
 #[test]
 fn the_version_is_etcds_and_ours() {
     let output = Command::new(env!("CARGO_BIN_EXE_benchmark")).arg("--version").output();
-    let own = env!("CARGO_PKG_VERSION");
-    let expected = format!("benchmark version: 3.7.5\nquorate version: {own}\n");
+    let version = env!("CARGO_PKG_VERSION");
+    let expected = format!("benchmark version: 3.7.5\nquorate version: {version}\n");
     assert_eq!(output.expect("a process").stdout, expected.as_bytes());
 }

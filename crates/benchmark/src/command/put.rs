@@ -7,29 +7,29 @@ use client::{Client, Put};
 use tokio::time::sleep;
 
 use crate::keys;
-use crate::load::drive;
+use crate::load::run_load;
 use crate::session::{Failure, Session, print};
 
 /// Timeout of a compaction.
 const COMPACT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
-    let space = session.positive("key-space-size")?;
+    let key_space = session.positive("key-space-size")?;
     let key_size = session.size("key-size")?;
     let value = session.size("val-size")?;
     let value = keys::random(value);
     let is_sequential = session.input.bool("sequential-keys");
-    let amount = session.amount("total", "rate")?;
+    let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
     let compacting = compact(session, clients.first())?;
-    let load = drive(&clients, amount, session.samples(), move |client: Client, number| {
-        let key = keys::key(keys::pick(number, space, is_sequential), key_size);
+    let load = run_load(&clients, workload, session.samples(), move |client: Client, number| {
+        let key = keys::key(keys::pick(number, key_space, is_sequential), key_size);
         let put = client.put(key, value.clone());
         async move { put.await.map(drop) }
     });
     let report = tokio::select! {
         report = load => report?,
-        Err(why) = compacting => return Err(why),
+        Err(error) = compacting => return Err(error),
     };
     session.report("", "put", &report);
     if session.input.bool("check-hashkv") {
@@ -53,13 +53,13 @@ fn compact(
         };
         loop {
             sleep(Duration::from_nanos(interval)).await;
-            let answer = client.get("foo").await.map_err(Failure::new)?;
-            let revision = answer.header.map_or(0, |header| header.revision);
+            let response = client.get("foo").await.map_err(Failure::new)?;
+            let revision = response.header.map_or(0, |header| header.revision);
             let revision = revision.saturating_sub_unsigned(delta).max(0);
             match client.compact(revision, false).await {
                 // The server also returns an error if there is nothing new to compact.
                 Ok(_) | Err(client::Error::Etcd(_)) => {}
-                Err(why) => return Err(Failure::new(why)),
+                Err(error) => return Err(Failure::new(error)),
             }
         }
     })
@@ -69,12 +69,12 @@ async fn hash_kv(session: &Session, client: Option<&Client>) -> Result<(), Failu
     let endpoint = session.input.list("endpoints").first().cloned().unwrap_or_default();
     let endpoint = endpoint.trim();
     let Some(client) = client else { return Ok(()) };
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let hash = client.hash_kv(endpoint, 0).await;
     let hash = hash.map_err(|e| {
         Failure::new(format!("Failed to get the hashkv of endpoint {endpoint} ({e})"))
     })?;
-    let took = begun.elapsed();
+    let elapsed = started_at.elapsed();
     let status = client.status(endpoint).await;
     let status = status.map_err(|e| {
         Failure::new(format!("Failed to get the status of endpoint {endpoint} ({e})"))
@@ -82,28 +82,28 @@ async fn hash_kv(session: &Session, client: Option<&Client>) -> Result<(), Failu
     let mut text = "HashKV Summary:\n".to_owned();
     let _ = writeln!(text, "\tHashKV: {}", hash.hash);
     let _ = writeln!(text, "\tEndpoint: {endpoint}");
-    let _ = writeln!(text, "\tTime taken to get hashkv: {}", gotext::std_duration(took));
+    let _ = writeln!(text, "\tTime taken to get hashkv: {}", gotext::std_duration(elapsed));
     let _ = writeln!(text, "\tDB size: {}", gotext::size(status.db_size.cast_unsigned()));
     print(&text);
     Ok(())
 }
 
 pub(crate) async fn txn_put(session: &Session) -> Result<(), Failure> {
-    let space = session.positive("key-space-size")?;
+    let key_space = session.positive("key-space-size")?;
     let key_size = session.size("key-size")?;
     let value = session.size("val-size")?;
     let value = keys::random(value);
     let ops = session.number("txn-ops")?;
-    if ops > space {
+    if ops > key_space {
         return Err(Failure::new(format!(
-            "expected --txn-ops no larger than --key-space-size, got txn-ops({ops}) key-space-size({space})"
+            "expected --txn-ops no larger than --key-space-size, got txn-ops({ops}) key-space-size({key_space})"
         )));
     }
-    let amount = session.amount("total", "rate")?;
+    let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
-    let report = drive(&clients, amount, session.samples(), move |client: Client, number| {
+    let report = run_load(&clients, workload, session.samples(), move |client: Client, number| {
         let puts = (0..ops).map(|n| {
-            let key = keys::key((number * ops + n) % space, key_size);
+            let key = keys::key((number * ops + n) % key_space, key_size);
             Put::new(key, value.clone())
         });
         let txn = puts.fold(client.txn(), |txn, put| txn.then(put));

@@ -3,12 +3,12 @@
 use client::{Client, Get};
 
 use crate::keys;
-use crate::load::{Answer, drive, drive_kinds};
+use crate::load::{RequestResult, run_load, run_mixed_load};
 use crate::session::{Failure, Session, print};
 
 /// The options of a range request.
 #[derive(Clone, Debug)]
-struct Reading {
+struct RangeOptions {
     key: Vec<u8>,
     end: Vec<u8>,
     limit: i64,
@@ -20,7 +20,7 @@ struct Reading {
     is_paginated: bool,
 }
 
-impl Reading {
+impl RangeOptions {
     fn get(&self, client: &Client, key: Vec<u8>) -> Get<Client> {
         let mut get = client.get(key).limit(self.limit);
         if self.is_prefix && self.end.is_empty() {
@@ -40,7 +40,7 @@ impl Reading {
         get
     }
 
-    async fn run(self, client: Client) -> Answer {
+    async fn run(self, client: Client) -> RequestResult {
         let mut key = self.key.clone();
         loop {
             let get = self.get(&client, key);
@@ -48,14 +48,14 @@ impl Reading {
             let mut has_more = false;
             if self.is_streamed {
                 let mut stream = get.stream().await?;
-                while let Some(part) = stream.next().await? {
-                    last = part.kvs.last().map(|kv| kv.key.clone()).or(last);
-                    has_more = part.more;
+                while let Some(chunk) = stream.next().await? {
+                    last = chunk.kvs.last().map(|kv| kv.key.clone()).or(last);
+                    has_more = chunk.more;
                 }
             } else {
-                let answer = get.await?;
-                last = answer.kvs.last().map(|kv| kv.key.clone());
-                has_more = answer.more;
+                let response = get.await?;
+                last = response.kvs.last().map(|kv| kv.key.clone());
+                has_more = response.more;
             }
             match last {
                 Some(last) if self.is_paginated && has_more => {
@@ -78,7 +78,7 @@ pub(crate) async fn range(session: &Session) -> Result<(), Failure> {
             )));
         }
     };
-    let reading = Reading {
+    let options = RangeOptions {
         key,
         end,
         limit: session.input.int("limit"),
@@ -89,13 +89,13 @@ pub(crate) async fn range(session: &Session) -> Result<(), Failure> {
         is_streamed: session.input.bool("stream"),
         is_paginated: session.input.bool("paginate"),
     };
-    if reading.is_paginated && reading.limit <= 0 {
+    if options.is_paginated && options.limit <= 0 {
         return Err(Failure::new("--paginate requires --limit"));
     }
-    let amount = session.amount("total", "rate")?;
+    let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
     let report =
-        drive(&clients, amount, session.samples(), move |client, _| reading.clone().run(client));
+        run_load(&clients, workload, session.samples(), move |client, _| options.clone().run(client));
     session.report("", "range", &report.await?);
     Ok(())
 }
@@ -104,7 +104,7 @@ const READ: usize = 0;
 const WRITE: usize = 1;
 
 pub(crate) async fn txn_mixed(session: &Session) -> Result<(), Failure> {
-    let space = session.positive("key-space-size")?;
+    let key_space = session.positive("key-space-size")?;
     let key_size = session.size("key-size")?;
     let value = session.size("val-size")?;
     let value = keys::random(value);
@@ -112,7 +112,7 @@ pub(crate) async fn txn_mixed(session: &Session) -> Result<(), Failure> {
     let end = session.input.bytes("end-key").to_vec();
     let limit = session.input.int("limit");
     let ratio = session.input.float("rw-ratio").max(0.0);
-    let amount = session.amount("total", "rate")?;
+    let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
     let request = move |client: Client, number| {
         let is_read = fastrand::f64() < ratio / (1.0 + ratio);
@@ -125,16 +125,16 @@ pub(crate) async fn txn_mixed(session: &Session) -> Result<(), Failure> {
             get = get.limit(limit);
             client.txn().then(if is_serializable { get.serializable() } else { get })
         } else {
-            let key = keys::key(number % space, key_size);
+            let key = keys::key(number % key_space, key_size);
             client.txn().then(client::Put::new(key, value.clone()))
         };
         async move { (if is_read { READ } else { WRITE }, txn.await.map(drop)) }
     };
-    let reports = drive_kinds(&clients, amount, session.samples(), 2, request).await?;
+    let reports = run_mixed_load(&clients, workload, session.samples(), 2, request).await?;
     for (kind, name) in [(READ, "Read"), (WRITE, "Write")] {
         let report = &reports[kind];
         if !session.input.bool("json") {
-            print(&format!("Total {name} Ops: {}\nDetails:", report.answered()));
+            print(&format!("Total {name} Ops: {}\nDetails:", report.success_count()));
         }
         session.report("", &format!("txn-mixed-{}", name.to_lowercase()), report);
         print("\n");

@@ -7,7 +7,7 @@ use client::Client;
 use client::concurrency::{self, Isolation, Session, Stm};
 
 use crate::keys;
-use crate::load::drive;
+use crate::load::run_load;
 use crate::session::{self, Failure};
 
 const LOCK: &str = "stmlock";
@@ -43,9 +43,9 @@ impl Locks {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn under(&self, run: impl Future<Output = client::Result<()>>) -> client::Result<()> {
+    async fn with_lock(&self, run: impl Future<Output = client::Result<()>>) -> client::Result<()> {
         let mut lock = self.free().pop().expect("no more requests at a time than clients");
-        let result = lock.hold(run).await;
+        let result = lock.run_locked(run).await;
         self.free().push(lock);
         result
     }
@@ -53,7 +53,7 @@ impl Locks {
 
 impl Lock {
     /// Takes the lock, runs the transaction, and releases the lock even if the transaction fails.
-    async fn hold(&mut self, run: impl Future<Output = client::Result<()>>) -> client::Result<()> {
+    async fn run_locked(&mut self, run: impl Future<Output = client::Result<()>>) -> client::Result<()> {
         match self {
             Self::Client(mutex) => {
                 mutex.lock().await?;
@@ -70,11 +70,11 @@ impl Lock {
 }
 
 pub(crate) async fn stm(session: &session::Session) -> Result<(), Failure> {
-    let space = session.positive("keys")?;
+    let key_space = session.positive("keys")?;
     let per_txn = session.number("keys-per-txn")?;
-    if per_txn > space {
+    if per_txn > key_space {
         return Err(Failure::new(format!(
-            "expected --keys-per-txn between 0 and {space}, got ({per_txn})"
+            "expected --keys-per-txn between 0 and {key_space}, got ({per_txn})"
         )));
     }
     let percent = session.number("txn-wr-percent")?;
@@ -95,20 +95,20 @@ pub(crate) async fn stm(session: &session::Session) -> Result<(), Failure> {
         other => return Err(Failure::new(format!("unexpected stm locker {other:?}"))),
     };
     let size = session.size("val-size")?;
-    let amount = session.amount("total", "rate")?;
+    let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
     let writes = per_txn * percent / 100;
     let locks = match is_rpc {
         Some(is_rpc) => Some(Locks::new(&clients, is_rpc).await.map_err(Failure::new)?),
         None => None,
     };
-    let report = drive(&clients, amount, session.samples(), move |client, _| {
-        let keys = choose(space, per_txn);
+    let report = run_load(&clients, workload, session.samples(), move |client, _| {
+        let keys = choose_keys(key_space, per_txn);
         let locks = locks.clone();
         async move {
             let run = transaction(&client, isolation, keys, writes, size);
             match locks {
-                Some(locks) => locks.under(run).await,
+                Some(locks) => locks.with_lock(run).await,
                 None => run.await,
             }
         }
@@ -117,10 +117,10 @@ pub(crate) async fn stm(session: &session::Session) -> Result<(), Failure> {
     Ok(())
 }
 
-fn choose(space: u64, count: u64) -> Vec<Vec<u8>> {
+fn choose_keys(key_space: u64, count: u64) -> Vec<Vec<u8>> {
     let mut numbers = BTreeSet::new();
     while (numbers.len() as u64) < count {
-        numbers.insert(fastrand::u64(..space));
+        numbers.insert(fastrand::u64(..key_space));
     }
     numbers.into_iter().map(|number| keys::key(number, KEY_SIZE)).collect()
 }
@@ -133,7 +133,7 @@ async fn transaction(
     size: usize,
 ) -> client::Result<()> {
     let keys = Arc::new(keys);
-    let program = |txn: concurrency::StmTxn| {
+    let apply = |txn: concurrency::StmTxn| {
         let keys = Arc::clone(&keys);
         async move {
             for (key, number) in keys.iter().zip(0..) {
@@ -145,5 +145,5 @@ async fn transaction(
             Ok(())
         }
     };
-    Stm::new(client).isolation(isolation).run(program).await.map(drop)
+    Stm::new(client).isolation(isolation).run(apply).await.map(drop)
 }

@@ -9,7 +9,7 @@ use mvcc::Store;
 use platform::OsDisk;
 
 use crate::keys;
-use crate::report::{Record, Watch};
+use crate::report::{Recorder, Stopwatch};
 use crate::session::{Failure, Session};
 
 const FILE: &str = "mvcc-bench";
@@ -18,19 +18,19 @@ struct Bench {
     store: Store,
     backend: Backend,
     committer: Committer<OsDisk>,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl Bench {
     /// Opens the store on a file in the working directory. The file is unlinked at once, so that it
     /// disappears with the process.
     fn open(options: Options) -> Result<Self, Failure> {
-        let path = std::env::current_dir().map(|here| here.join(FILE)).map_err(Failure::new)?;
+        let path = std::env::current_dir().map(|cwd| cwd.join(FILE)).map_err(Failure::new)?;
         let opened = Backend::open(OsDisk, &path, options).map_err(Failure::new)?;
         let (mut backend, committer) = opened;
         remove(&path)?;
         let (store, _) = Store::restore(&mut backend).map_err(Failure::new)?;
-        Ok(Self { store, backend, committer, begun: Instant::now() })
+        Ok(Self { store, backend, committer, started_at: Instant::now() })
     }
 
     /// Puts these pairs in one transaction.
@@ -41,7 +41,7 @@ impl Bench {
         }
         // The result is for watchers, and this benchmark has no watchers.
         drop(txn.finish());
-        if self.backend.wants_commit(self.begun.elapsed())
+        if self.backend.wants_commit(self.started_at.elapsed())
             && let Some(batch) = self.backend.freeze()
         {
             let done = self.committer.commit(batch).map_err(Failure::new)?;
@@ -72,15 +72,15 @@ pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
     let ops = if session.input.bool("txn") { session.positive("txn-ops")? } else { 1 };
     let total = session.number("total")?;
     let mut bench = Bench::open(options)?;
-    let mut record = Record::new(session.samples());
-    let watch = Watch::start();
+    let mut recorder = Recorder::new(session.samples());
+    let stopwatch = Stopwatch::start();
     for _ in 0..total {
         let pairs: Vec<_> =
             (0..ops).map(|_| (keys::random(key_size), keys::random(value_size))).collect();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         bench.put(&pairs)?;
-        record.add(begun.elapsed());
+        recorder.add(started_at.elapsed());
     }
-    session.report("", "mvcc-put", &watch.stop(record).weighted(ops as f64));
+    session.report("", "mvcc-put", &stopwatch.stop(recorder).weighted(ops as f64));
     Ok(())
 }

@@ -6,7 +6,7 @@ use stdio::bar::Progress;
 use tokio::task::JoinSet;
 
 use crate::load::join_all;
-use crate::report::{Record, Watch};
+use crate::report::{Recorder, Stopwatch};
 use crate::session::{Failure, Session};
 
 const KEY: &str = "watchkey";
@@ -15,53 +15,53 @@ pub(crate) async fn watch_get(session: &Session) -> Result<(), Failure> {
     let clients = session.clients().await?;
     let reader = session.connections(1).await?.remove(0);
     let events = session.number("events")?;
-    let mut first = 0;
+    let mut first_revision = 0;
     for number in 0..events {
-        let answer = clients[0].put(KEY, number.to_string()).await.map_err(Failure::new)?;
+        let put_response = clients[0].put(KEY, number.to_string()).await.map_err(Failure::new)?;
         if number == 0 {
-            first = answer.header.map_or(0, |header| header.revision);
+            first_revision = put_response.header.map_or(0, |header| header.revision);
         }
     }
     let streams: Vec<_> = (0..session.positive("streams")? as usize)
-        .map(|at| clients[at % clients.len()].with_watch_stream())
+        .map(|index| clients[index % clients.len()].with_watch_stream())
         .collect();
     let watchers = session.number("watchers")?;
     let progress = Progress::new(watchers * events);
-    let measured = Watch::start();
+    let stopwatch = Stopwatch::start();
     let mut tasks = JoinSet::new();
     for number in 0..watchers as usize {
         let client = streams[number % streams.len()].clone();
         let progress = progress.clone();
         tasks.spawn(async move {
-            let mut watcher = client.watch(KEY).start_revision(first).await?;
-            let mut heard = 0;
-            while heard < events {
+            let mut watcher = client.watch(KEY).start_revision(first_revision).await?;
+            let mut received = 0;
+            while received < events {
                 let Some(response) = watcher.next().await else { break };
                 let count = response?.events.len() as u64;
-                heard += count;
+                received += count;
                 progress.add(count);
             }
             Ok::<_, client::Error>(())
         });
     }
-    let mut record = Record::new(session.samples());
-    let reading = async {
+    let mut recorder = Recorder::new(session.samples());
+    let read_loop = async {
         loop {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             match reader.get("abc").serializable().await {
-                Ok(_) => record.add(begun.elapsed()),
-                Err(why) => record.add_error(&why),
+                Ok(_) => recorder.add(started_at.elapsed()),
+                Err(error) => recorder.add_error(&error),
             }
         }
     };
     let both = async {
         tokio::select! {
             biased;
-            ended = join_all(tasks) => ended.map(drop),
-            () = reading => Ok(()),
+            result = join_all(tasks) => result.map(drop),
+            () = read_loop => Ok(()),
         }
     };
     progress.until(both).await?;
-    session.report("Get during watch summary:\n", "watch-get", &measured.stop(record));
+    session.report("Get during watch summary:\n", "watch-get", &stopwatch.stop(recorder));
     Ok(())
 }
