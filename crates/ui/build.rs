@@ -20,6 +20,6 @@ fn main() -> io::Result<()> {
         let path = format!("concat!(env!(\"CARGO_MANIFEST_DIR\"), \"/assets/\", {name:?})");
         let _ = writeln!(table, "    ({name:?}, include_bytes!({path})),");
     }
-    let folder = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
-    fs::write(folder.join("assets.rs"), table + "]\n")
+    let out_dir = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
+    fs::write(out_dir.join("assets.rs"), table + "]\n")
 }

@@ -3,23 +3,23 @@
 
 mod auth;
 mod busy;
-mod examination;
+mod diagnostics;
 mod forecast;
 mod leases;
 mod overview;
 mod sampler;
 mod traffic;
-mod upkeep;
+mod maintenance;
 
 pub(crate) use auth::{auth, change_auth};
 pub(crate) use busy::busy;
-pub(crate) use examination::examine;
+pub(crate) use diagnostics::examine;
 pub(crate) use leases::{lease, leases, revoke};
 pub(crate) use overview::{Overviews, latest};
 pub(crate) use sampler::sample;
 pub(crate) use traffic::{Traffic, record};
-pub(crate) use upkeep::{compact, defragment, disarm};
+pub(crate) use maintenance::{compact, defragment, disarm};
 
 /// The maximum number of RPCs that a request has in flight when it reads many leases, users or
 /// roles.
-const CALLS_MAX: usize = 32;
+const CONCURRENT_RPCS_MAX: usize = 32;

@@ -25,7 +25,7 @@ pub(crate) enum Code {
 }
 
 impl Code {
-    pub(crate) fn because(self, message: impl Into<String>) -> Error {
+    pub(crate) fn with_message(self, message: impl Into<String>) -> Error {
         Error { code: self, message: message.into() }
     }
 
@@ -97,30 +97,30 @@ impl From<client::Error> for Error {
         let is_denied_watch = matches!(&error, client::Error::WatchCanceled(reason) if reason.contains("permission denied"));
         match error.code() {
             _ if error.is(EtcdError::Compacted) => {
-                Code::Compacted.because("The cluster has compacted this revision.")
+                Code::Compacted.with_message("The cluster has compacted this revision.")
             }
-            _ if error.is(EtcdError::NoSpace) => Code::Invalid.because(
+            _ if error.is(EtcdError::NoSpace) => Code::Invalid.with_message(
                 "There is no space for this write. The screen Doctor says what to do.",
             ),
             _ if error.is(EtcdError::UserEmpty) => Code::Denied
-                .because("The cluster requires a login. Run etcdctl again with --user."),
-            _ if is_denied_watch => Code::Denied.because("This user may not watch these keys."),
+                .with_message("The cluster requires a login. Run etcdctl again with --user."),
+            _ if is_denied_watch => Code::Denied.with_message("This user may not watch these keys."),
             GrpcCode::PermissionDenied | GrpcCode::Unauthenticated => {
-                Code::Denied.because(format!("The cluster denies this to the user ({error})."))
+                Code::Denied.with_message(format!("The cluster denies this to the user ({error})."))
             }
             code if error.is(EtcdError::RequestTooLarge)
                 || (code == GrpcCode::ResourceExhausted && error.to_string().contains("larger")) =>
             {
-                Code::TooLarge.because(format!(
+                Code::TooLarge.with_message(format!(
                     "The message is too large ({error}). The members and etcdctl each limit it with --max-request-bytes."
                 ))
             }
             GrpcCode::Unavailable | GrpcCode::DeadlineExceeded | GrpcCode::Canceled => {
-                Code::Unavailable.because(format!(
+                Code::Unavailable.with_message(format!(
                     "The cluster does not answer ({error}). Check that a majority of its members is running."
                 ))
             }
-            _ => Code::Invalid.because(format!("The cluster refuses the request ({error}).")),
+            _ => Code::Invalid.with_message(format!("The cluster refuses the request ({error}).")),
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) use plans::{ApplyRequest, Plans};
 pub(crate) use preview::preview;
 
 /// The maximum number of keys that a preview or an outcome names in one list.
-const NAMED_MAX: usize = 50;
+const LISTED_KEYS_MAX: usize = 50;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reports the progress of an operation's phase to the web UI.
@@ -33,18 +33,18 @@ struct Progress<'a> {
     sink: &'a Sink,
     phase: &'static str,
     total: u64,
-    sent: Instant,
+    last_sent_at: Instant,
 }
 
 impl<'a> Progress<'a> {
-    fn begin(sink: &'a Sink, phase: &'static str, total: u64) -> Self {
-        let mut progress = Self { sink, phase, total, sent: Instant::now() };
+    fn start(sink: &'a Sink, phase: &'static str, total: u64) -> Self {
+        let mut progress = Self { sink, phase, total, last_sent_at: Instant::now() };
         progress.send(0);
         progress
     }
 
     fn update(&mut self, done: u64) {
-        if self.sent.elapsed() >= PROGRESS_INTERVAL {
+        if self.last_sent_at.elapsed() >= PROGRESS_INTERVAL {
             self.send(done);
         }
     }
@@ -52,8 +52,8 @@ impl<'a> Progress<'a> {
     fn send(&mut self, done: u64) {
         let Self { phase, total, .. } = *self;
         self.sink
-            .offer(&json!({ "type": "progress", "phase": phase, "done": done, "total": total }));
-        self.sent = Instant::now();
+            .try_send_line(&json!({ "type": "progress", "phase": phase, "done": done, "total": total }));
+        self.last_sent_at = Instant::now();
     }
 }
 

@@ -78,10 +78,10 @@ pub(crate) fn render(value: &[u8]) -> Readable {
     } else {
         (Kind::Binary, hex_dump(value), None)
     };
-    let cut = content.len() > CONTENT_BYTES_MAX;
+    let is_truncated = content.len() > CONTENT_BYTES_MAX;
     content.truncate(head(&content, CONTENT_BYTES_MAX).len());
     let source = text.filter(|text| text.len() <= CONTENT_BYTES_MAX).map(str::to_owned);
-    Readable { kind, content, cut, source, kubernetes, hidden: None }
+    Readable { kind, content, cut: is_truncated, source, kubernetes, hidden: None }
 }
 
 /// The bytes as a string, if they are UTF-8 with no control characters other than those common in
@@ -135,7 +135,7 @@ fn hex_dump(bytes: &[u8]) -> String {
             };
         }
         out += "  |";
-        out.extend(bytes.iter().map(|&it| if matches!(it, b' '..=b'~') { it.into() } else { '.' }));
+        out.extend(bytes.iter().map(|&byte| if matches!(byte, b' '..=b'~') { byte.into() } else { '.' }));
         out += "|\n";
     }
     out

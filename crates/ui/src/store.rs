@@ -1,6 +1,6 @@
 //! Reading the cluster's keys: the client, the ranges that its user may read, and scans over them.
 
-mod ends;
+mod end_estimator;
 mod scan;
 mod span;
 
@@ -29,9 +29,9 @@ pub(crate) struct Store {
     pub(crate) user: Option<String>,
     /// False once a server has said that it does not implement `RangeStream`.
     has_range_stream: AtomicBool,
-    /// The rate limiter's state: the time up to which the streams opened so far have consumed the
-    /// allowed rate.
-    streams_paid_until: Mutex<Instant>,
+    /// The rate limiter's state, which is the theoretical arrival time of the generic cell rate
+    /// algorithm (GCRA): the time up to which the streams opened so far have consumed the rate.
+    next_stream_at: Mutex<Instant>,
 }
 
 impl Store {
@@ -41,7 +41,7 @@ impl Store {
             timeout,
             user,
             has_range_stream: AtomicBool::new(true),
-            streams_paid_until: Mutex::new(Instant::now()),
+            next_stream_at: Mutex::new(Instant::now()),
         }
     }
 
@@ -60,7 +60,7 @@ impl Store {
     /// The parts of `span` that the user has permission to read, in order. Fails if there are none.
     pub(crate) async fn readable(&self, span: &Span) -> Result<Vec<Span>> {
         let Some(user) = &self.user else {
-            return Err(Code::Denied.because(
+            return Err(Code::Denied.with_message(
                 "The cluster denies these keys. Search for a prefix that you may read, or start etcdctl ui with --user.",
             ));
         };
@@ -69,27 +69,27 @@ impl Store {
         let permissions = roles.into_iter().flat_map(|role| role.perm);
         let spans = permissions
             .filter(|permission| permission.perm_type() != PermissionType::Write)
-            .filter_map(|it| Span::of_range(it.key, it.range_end).intersection(span));
+            .filter_map(|permission| Span::of_range(permission.key, permission.range_end).intersection(span));
         let spans = Span::merge(spans.collect());
         if spans.is_empty() {
-            return Err(Code::Denied.because("No role of this user allows reading these keys."));
+            return Err(Code::Denied.with_message("No role of this user allows reading these keys."));
         }
         Ok(spans)
     }
 
     /// Whether a scan may open a stream now; if so, the stream is counted.
-    fn take_stream(&self) -> bool {
+    fn try_acquire_stream(&self) -> bool {
         let now = Instant::now();
-        let mut paid_until = self.streams_paid_until.lock();
-        let may = self.has_range_stream.load(Ordering::Relaxed) && *paid_until < now + STREAM_BURST;
-        if may {
-            *paid_until = now.max(*paid_until) + STREAM_INTERVAL;
+        let mut next_at = self.next_stream_at.lock();
+        let is_allowed = self.has_range_stream.load(Ordering::Relaxed) && *next_at < now + STREAM_BURST;
+        if is_allowed {
+            *next_at = now.max(*next_at) + STREAM_INTERVAL;
         }
-        may
+        is_allowed
     }
 
     /// Makes all scans use `Range`.
-    pub(crate) fn forgo_range_stream(&self) {
+    pub(crate) fn disable_range_stream(&self) {
         self.has_range_stream.store(false, Ordering::Relaxed);
     }
 }

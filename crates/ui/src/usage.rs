@@ -144,7 +144,7 @@ pub(crate) async fn stream(store: &Store, request: UsageRequest, sink: &Sink) ->
         rows: request.limit.unwrap_or(ROWS),
     };
     let progress = |done: u64, total: u64| {
-        sink.offer(&json!({ "type": "progress", "phase": "usage", "done": done, "total": total }));
+        sink.try_send_line(&json!({ "type": "progress", "phase": "usage", "done": done, "total": total }));
     };
     let mut line = json!(read(store, &request, progress).await?);
     line["type"] = "usage".into();
@@ -204,11 +204,11 @@ async fn count(store: &Store, spans: &[Span]) -> Result<(i64, u64)> {
 }
 
 /// Queries all endpoints, and returns the first success.
-async fn first_answer<T, E, F>(store: &Store, ask: impl Fn(String) -> F) -> Option<T>
+async fn first_success<T, E, F>(store: &Store, query: impl Fn(String) -> F) -> Option<T>
 where
     F: Future<Output = Result<T, E>>,
 {
-    let calls: Vec<_> = store.client.endpoints().into_iter().map(ask).map(Box::pin).collect();
+    let calls: Vec<_> = store.client.endpoints().into_iter().map(query).map(Box::pin).collect();
     if calls.is_empty() {
         return None;
     }
@@ -217,10 +217,10 @@ where
 
 /// The database file of the member that responds first.
 async fn file(store: &Store) -> Option<File> {
-    let ask = |endpoint: String| async move {
+    let query = |endpoint: String| async move {
         store.client.status(&endpoint).await.map(|status| (endpoint, status))
     };
-    let (endpoint, status) = first_answer(store, ask).await?;
+    let (endpoint, status) = first_success(store, query).await?;
     let bytes = |bytes| u64::try_from(bytes).unwrap_or_default();
     Some(File {
         endpoint,
@@ -233,13 +233,13 @@ async fn file(store: &Store) -> Option<File> {
 
 /// The quotas of the member that responds first, as far as they overlap `spans`.
 async fn quotas(store: &Store, spans: &[Span], rows: usize) -> Option<Quotas> {
-    let ask =
+    let query =
         |endpoint: String| async move { store.client.http(&endpoint, "/metrics", None).await };
-    let page = first_answer(store, ask).await?;
-    let mut quotas = Quotas::read(metrics::text::samples(&String::from_utf8_lossy(&page.body)))?;
+    let response = first_success(store, query).await?;
+    let mut quotas = Quotas::read(metrics::text::samples(&String::from_utf8_lossy(&response.body)))?;
     quotas.prefixes.retain(|quota| {
-        let own = Span::of_prefix(&quota.prefix_bytes().into());
-        spans.iter().any(|span| span.intersection(&own).is_some())
+        let quota_span = Span::of_prefix(&quota.prefix_bytes().into());
+        spans.iter().any(|span| span.intersection(&quota_span).is_some())
     });
     quotas.prefixes.truncate(rows);
     Some(quotas)
@@ -247,7 +247,7 @@ async fn quotas(store: &Store, spans: &[Span], rows: usize) -> Option<Quotas> {
 
 fn explain_compaction(error: Error) -> Error {
     match error.code {
-        Code::Compacted => Code::Compacted.because(
+        Code::Compacted => Code::Compacted.with_message(
             "The cluster was compacted while its keys were read. Try again, or measure one folder at a time.",
         ),
         _ => error,

@@ -8,7 +8,7 @@ use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 
 /// The maximum number of bytes of a key that are displayed.
-const SHOWN_BYTES_MAX: usize = 1024;
+const DISPLAY_BYTES_MAX: usize = 1024;
 
 /// Bytes, serialised as base64.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -72,8 +72,8 @@ impl Serialize for Id {
 /// Returns bytes as text without unprintable characters, so that it is safe on a page and in a
 /// terminal.
 pub(crate) fn display(bytes: &[u8]) -> String {
-    let mut end = bytes.len().min(SHOWN_BYTES_MAX);
-    while end > SHOWN_BYTES_MAX - 3 && bytes.get(end).is_some_and(|byte| byte & 0xc0 == 0x80) {
+    let mut end = bytes.len().min(DISPLAY_BYTES_MAX);
+    while end > DISPLAY_BYTES_MAX - 3 && bytes.get(end).is_some_and(|byte| byte & 0xc0 == 0x80) {
         end -= 1;
     }
     let quoted = gotext::quote(&bytes[..end]);

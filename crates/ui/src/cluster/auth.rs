@@ -8,7 +8,7 @@ use futures_util::future::try_join;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 
-use super::CALLS_MAX;
+use super::CONCURRENT_RPCS_MAX;
 use crate::error::Result;
 use crate::store::Store;
 use crate::wire::{Base64, Key};
@@ -30,16 +30,20 @@ pub(crate) async fn auth(store: &Store) -> Result<Value> {
         (Err(error), _) => return Err(error.into()),
     };
     let status = client.auth_status().await.ok();
-    let enabled = status.map(|status| status.enabled).or(restricted.then_some(true));
-    let cut = users.len().max(roles.len()) > NAMES_MAX;
+    let enabled = match status {
+        Some(status) => Some(status.enabled),
+        None if restricted => Some(true),
+        None => None,
+    };
+    let is_truncated = users.len().max(roles.len()) > NAMES_MAX;
     users.truncate(NAMES_MAX);
     roles.truncate(NAMES_MAX);
-    let users = stream::iter(users).map(|name| user(store, name)).buffered(CALLS_MAX);
-    let roles = stream::iter(roles).map(|name| role(store, name)).buffered(CALLS_MAX);
+    let users = stream::iter(users).map(|name| user(store, name)).buffered(CONCURRENT_RPCS_MAX);
+    let roles = stream::iter(roles).map(|name| role(store, name)).buffered(CONCURRENT_RPCS_MAX);
     let (users, roles): (Vec<_>, Vec<_>) =
         try_join(users.try_collect(), roles.try_collect()).await?;
     Ok(
-        json!({ "enabled": enabled, "restricted": restricted, "users": users, "roles": roles, "cut": cut }),
+        json!({ "enabled": enabled, "restricted": restricted, "users": users, "roles": roles, "cut": is_truncated }),
     )
 }
 

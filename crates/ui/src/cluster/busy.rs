@@ -7,11 +7,11 @@ use super::overview::{Member, Overview};
 use crate::store::Store;
 
 /// The maximum number of characters shown of a member's error response.
-const REFUSAL_CHARS_MAX: usize = 300;
+const ERROR_CHARS_MAX: usize = 300;
 
 pub(crate) async fn busy(store: &Store, overview: &Overview) -> Value {
     let members = overview.members.iter().map(|member| async move {
-        let result = ask(store, member).await;
+        let result = fetch_hot_spots(store, member).await;
         let supported = !matches!(result, Ok(None));
         let busy = result.as_ref().ok();
         let error = result.as_ref().err();
@@ -21,7 +21,7 @@ pub(crate) async fn busy(store: &Store, overview: &Overview) -> Value {
 }
 
 /// Returns the member's hot spots; `None` if it has no such endpoint.
-async fn ask(store: &Store, member: &Member) -> Result<Option<Value>, String> {
+async fn fetch_hot_spots(store: &Store, member: &Member) -> Result<Option<Value>, String> {
     let status = member.status.as_ref().ok_or_else(|| member.error.clone().unwrap_or_default())?;
     let response = Box::pin(store.client.http(&status.endpoint, "/debug/busy", None)).await;
     let response = response.map_err(|error| format!("The member does not answer ({error})."))?;
@@ -32,8 +32,8 @@ async fn ask(store: &Store, member: &Member) -> Result<Option<Value>, String> {
             .map_err(|error| format!("The member's answer is not JSON ({error}).")),
         404 => Ok(None),
         403 if !text.contains("permission denied") => {
-            let why: String = text.trim().chars().take(REFUSAL_CHARS_MAX).collect();
-            Err(format!("The member refuses to show hot spots: {why}."))
+            let reason: String = text.trim().chars().take(ERROR_CHARS_MAX).collect();
+            Err(format!("The member refuses to show hot spots: {reason}."))
         }
         401 | 403 => Err("Only users with the role root may see hot spots.".to_owned()),
         status => Err(format!("The member answers with the HTTP status {status}.")),

@@ -64,11 +64,13 @@ impl Growth {
             variance += (seconds(sample) - mean).powi(2);
         }
         let bytes_per_second = covariance / variance;
-        let seconds_to_quota = quota.and_then(|quota| match last.size >= quota {
-            true => Some(0.0),
-            false => (bytes_per_second > 0.0)
-                .then(|| (quota as f64 - last.in_use as f64) / bytes_per_second),
-        });
+        let seconds_to_quota = match quota {
+            Some(quota) if last.size >= quota => Some(0.0),
+            Some(quota) if bytes_per_second > 0.0 => {
+                Some((quota as f64 - last.in_use as f64) / bytes_per_second)
+            }
+            _ => None,
+        };
         Some(Forecast { bytes_per_second, seconds_to_quota, observed_seconds })
     }
 }
@@ -97,7 +99,7 @@ mod tests {
 
     #[test]
     fn there_is_no_date_without_growth_a_quota_or_enough_samples() {
-        let date = |growth: Growth, quota| growth.forecast(quota).map(|it| it.seconds_to_quota);
+        let date = |growth: Growth, quota| growth.forecast(quota).map(|forecast| forecast.seconds_to_quota);
         assert_eq!(date(growth(60, 0), Some(10_000)), Some(None));
         assert_eq!(date(growth(60, -1), Some(10_000)), Some(None));
         assert_eq!(date(growth(60, 100), None), Some(None));

@@ -5,7 +5,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::CALLS_MAX;
+use super::CONCURRENT_RPCS_MAX;
 use crate::error::{Code, Error, Result};
 use crate::store::Store;
 use crate::wire::{Id, Key};
@@ -35,7 +35,7 @@ pub(crate) async fn leases(store: &Store, request: LeasesRequest) -> Result<Valu
     ids.truncate(limit);
     let calls =
         stream::iter(ids).map(|id| store.client.lease_time_to_live(id.0.cast_signed(), false));
-    let leases: Vec<_> = calls.buffered(CALLS_MAX).try_collect().await?;
+    let leases: Vec<_> = calls.buffered(CONCURRENT_RPCS_MAX).try_collect().await?;
     // A lease that has expired meanwhile has the TTL -1.
     let leases = leases.iter().filter(|lease| lease.ttl >= 0).map(|lease| {
         json!({ "id": Id(lease.id.cast_unsigned()), "ttl": lease.ttl, "granted_ttl": lease.granted_ttl })
@@ -46,7 +46,7 @@ pub(crate) async fn leases(store: &Store, request: LeasesRequest) -> Result<Valu
 pub(crate) async fn lease(store: &Store, request: LeaseRequest) -> Result<Value> {
     let mut lease = store.client.lease_time_to_live(request.id.0.cast_signed(), true).await?;
     if lease.ttl < 0 {
-        return Err(gone());
+        return Err(lease_not_found());
     }
     lease.keys.sort_unstable();
     let keys: Vec<Key> = lease.keys.iter().take(KEYS_MAX).cloned().map(Key).collect();
@@ -62,11 +62,11 @@ pub(crate) async fn lease(store: &Store, request: LeaseRequest) -> Result<Value>
 pub(crate) async fn revoke(store: &Store, request: LeaseRequest) -> Result<Value> {
     match store.client.lease_revoke(request.id.0.cast_signed()).await {
         Ok(_) => Ok(json!({})),
-        Err(error) if error.is(EtcdError::LeaseNotFound) => Err(gone()),
+        Err(error) if error.is(EtcdError::LeaseNotFound) => Err(lease_not_found()),
         Err(error) => Err(Error::of_write(error)),
     }
 }
 
-fn gone() -> Error {
-    Code::NotFound.because("The lease has expired or was revoked.")
+fn lease_not_found() -> Error {
+    Code::NotFound.with_message("The lease has expired or was revoked.")
 }

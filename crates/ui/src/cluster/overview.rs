@@ -18,7 +18,7 @@ pub(crate) type Overviews = watch::Receiver<Option<Arc<Overview>>>;
 /// Returns the newest overview, or waits for the first one.
 pub(crate) async fn latest(overviews: &Overviews) -> Result<Arc<Overview>> {
     let mut overviews = overviews.clone();
-    let overview = overviews.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+    let overview = overviews.wait_for(Option::is_some).await.ok().and_then(|latest| latest.clone());
     overview.ok_or_else(Error::timed_out)
 }
 
@@ -123,9 +123,9 @@ impl Alarm {
     /// Reads an error of a status, such as `memberID:12 alarm:NOSPACE`. The `Alarm` RPC is not
     /// used, because even a listing appends an entry to the Raft log.
     fn parse(error: &str) -> Option<Self> {
-        let word = |name| Some(error.split_once(name)?.1.split_whitespace().next()?.to_owned());
-        let member = word("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0);
-        Some(Self { member: Id(member), alarm: word("alarm:")? })
+        let field = |name| Some(error.split_once(name)?.1.split_whitespace().next()?.to_owned());
+        let member = field("memberID:").and_then(|id| id.parse().ok()).unwrap_or(0);
+        Some(Self { member: Id(member), alarm: field("alarm:")? })
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) async fn sample(
 }
 
 /// The response or the error of each endpoint.
-type Answers = BTreeMap<String, Result<Status, Error>>;
+type Statuses = BTreeMap<String, Result<Status, Error>>;
 
 struct Sampler {
     client: Client,
@@ -62,24 +62,24 @@ impl Sampler {
     async fn overview(&mut self) -> Overview {
         let mut endpoints: BTreeSet<String> = self.client.endpoints().into_iter().collect();
         endpoints.extend(self.members.iter().filter_map(|member| self.endpoint(member)));
-        let lister = self.client.with_timeout(self.calls.longest_wait());
-        let (list, mut answers) =
-            join(lister.member_list_serializable(), self.ask(endpoints)).await;
+        let timed_client = self.client.with_timeout(self.calls.longest_wait());
+        let (list, mut responses) =
+            join(timed_client.member_list_serializable(), self.fetch_statuses(endpoints)).await;
         if let Ok(list) = list {
             self.members = list.members;
         }
-        for status in answers.values().flatten() {
+        for status in responses.values().flatten() {
             self.endpoints.insert(status.member, status.endpoint.clone());
         }
         self.endpoints.retain(|id, _| self.members.iter().any(|member| member.id == id.0));
         let mut new: BTreeSet<String> =
             self.members.iter().filter_map(|member| self.endpoint(member)).collect();
-        new.retain(|endpoint| !answers.contains_key(endpoint));
-        answers.extend(self.ask(new).await);
-        self.calls.retain(|endpoint| answers.contains_key(endpoint));
-        let mut overview = self.summarize(&answers);
+        new.retain(|endpoint| !responses.contains_key(endpoint));
+        responses.extend(self.fetch_statuses(new).await);
+        self.calls.retain(|endpoint| responses.contains_key(endpoint));
+        let mut overview = self.summarize(&responses);
         if overview.alarm_kinds().contains("NOSPACE") {
-            overview.no_space = doctor::no_space_causes(&lister).await;
+            overview.no_space = doctor::no_space_causes(&timed_client).await;
         }
         overview
     }
@@ -89,30 +89,30 @@ impl Sampler {
         self.endpoints.get(&Id(member.id)).cloned().or_else(advertised)
     }
 
-    async fn ask(&mut self, endpoints: BTreeSet<String>) -> Answers {
+    async fn fetch_statuses(&mut self, endpoints: BTreeSet<String>) -> Statuses {
         for endpoint in &endpoints {
             let client = self.client.clone();
             let url = endpoint.clone();
             self.calls.start(endpoint, async move { Box::pin(client.status(&url)).await });
         }
-        let mut answers = Answers::new();
+        let mut responses = Statuses::new();
         for (endpoint, outcome) in self.calls.wait(&endpoints).await {
             let status = match outcome {
                 Some((Ok(response), latency)) => Ok(Status::new(&endpoint, response, latency)),
                 Some((Err(error), _)) => Err(Error::from(error)),
                 None => Err(Error::timed_out()),
             };
-            answers.insert(endpoint, status);
+            responses.insert(endpoint, status);
         }
-        answers
+        responses
     }
 
-    fn summarize(&mut self, answers: &Answers) -> Overview {
-        let members: Vec<Member> = self.members.iter().map(|it| self.member(it, answers)).collect();
+    fn summarize(&mut self, responses: &Statuses) -> Overview {
+        let members: Vec<Member> = self.members.iter().map(|member| self.member(member, responses)).collect();
         let statuses = || members.iter().filter_map(|member| member.status.as_ref());
         let followers = statuses().filter(|status| status.follows.is_some());
-        let leader = followers.max_by_key(|status| status.raft_term).and_then(|it| it.follows);
-        let error = match (statuses().next(), answers.values().find_map(|it| it.as_ref().err())) {
+        let leader = followers.max_by_key(|status| status.raft_term).and_then(|status| status.follows);
+        let error = match (statuses().next(), responses.values().find_map(|result| result.as_ref().err())) {
             (Some(_), _) if leader.is_some() => None,
             (Some(_), _) => Some(
                 "The cluster has no leader. Check that a majority of its members is running."
@@ -121,7 +121,7 @@ impl Sampler {
             (None, Some(error)) => Some(error.message.clone()),
             (None, None) => Some("The cluster does not list its members.".to_owned()),
         };
-        let alarms: BTreeSet<Alarm> = statuses().flat_map(|it| &it.alarms).cloned().collect();
+        let alarms: BTreeSet<Alarm> = statuses().flat_map(|status| &status.alarms).cloned().collect();
         let database = statuses().max_by_key(|status| status.db_size).map(|largest| {
             let size = largest.db_size;
             let in_use = largest.db_size_in_use;
@@ -146,10 +146,10 @@ impl Sampler {
         }
     }
 
-    fn member(&self, member: &client::cluster::Member, answers: &Answers) -> Member {
+    fn member(&self, member: &client::cluster::Member, responses: &Statuses) -> Member {
         let id = Id(member.id);
-        let answer = self.endpoint(member).and_then(|endpoint| answers.get_key_value(&endpoint));
-        let status = match answer {
+        let response = self.endpoint(member).and_then(|endpoint| responses.get_key_value(&endpoint));
+        let status = match response {
             Some((_, Ok(status))) if status.member == id => Ok(status.clone()),
             Some((endpoint, Ok(_))) => Err(format!("Another member answers at {endpoint}.")),
             Some((endpoint, Err(error))) if error.code == Code::Unavailable => {

@@ -55,31 +55,33 @@ type Rates = BTreeMap<&'static str, f64>;
 
 /// Adds a point after each interval, until the future is dropped.
 pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch::Sender<Traffic>) {
-    let mut before: BTreeMap<Id, (Instant, Readings)> = BTreeMap::new();
+    let mut previous: BTreeMap<Id, (Instant, Readings)> = BTreeMap::new();
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Ok(overview) = latest(&overviews).await else { return };
         let statuses = overview.members.iter().filter_map(|member| member.status.as_ref());
-        let answers = statuses.map(|it| async { (it.member, read(client, &it.endpoint).await) });
-        let mut now = BTreeMap::new();
+        let scrapes = statuses.map(|status| async { (status.member, read(client, &status.endpoint).await) });
+        let mut current = BTreeMap::new();
         let mut rates = Vec::new();
         let mut error = None;
         let mut quorate = Vec::new();
-        for (id, answer) in join_all(answers).await {
-            match answer {
+        for (id, scrape) in join_all(scrapes).await {
+            match scrape {
                 Ok((at, readings)) => {
-                    quorate.extend((readings.is_quorate() == Some(true)).then_some(id));
-                    let old = before.get(&id);
+                    if readings.is_quorate() == Some(true) {
+                        quorate.push(id);
+                    }
+                    let old = previous.get(&id);
                     rates
-                        .extend(old.and_then(|(then, old)| per_second(old, &readings, at - *then)));
-                    now.insert(id, (at, readings));
+                        .extend(old.and_then(|(previous_at, old)| per_second(old, &readings, at - *previous_at)));
+                    current.insert(id, (at, readings));
                 }
-                Err(why) => error = Some(why),
+                Err(reason) => error = Some(reason),
             }
         }
-        before = now;
+        previous = current;
         traffic.send_modify(|traffic| {
             if traffic.points.len() == POINTS_MAX {
                 traffic.points.pop_front();
@@ -95,7 +97,7 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
 }
 
 async fn read(client: &Client, endpoint: &str) -> Result<(Instant, Readings), String> {
-    let failure = |why| format!("The member at {endpoint} does not give its metrics ({why}).");
+    let failure = |reason| format!("The member at {endpoint} does not give its metrics ({reason}).");
     let response = client.http(endpoint, "/metrics", None).await;
     let response = response.map_err(|error| failure(error.to_string()))?;
     let at = Instant::now();
@@ -152,7 +154,7 @@ mod tests {
     fn reads_add_up_writes_count_once_and_a_restart_is_left_out() {
         let before = page(100, 100, 10);
         let members = [page(110, 108, 11), page(106, 108, 13), page(900, 1, 0)];
-        let rates = members.iter().filter_map(|it| per_second(&before, it, Duration::from_secs(2)));
+        let rates = members.iter().filter_map(|readings| per_second(&before, readings, Duration::from_secs(2)));
         let expected = Point {
             time: 7,
             reads: Some(8.0),

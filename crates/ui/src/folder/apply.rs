@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::plan::{Action, Counts, Operation, Plan};
 use super::transaction::{Commit, commit};
 use super::walk::{Batch, Walk};
-use super::{NAMED_MAX, Progress, keys};
+use super::{LISTED_KEYS_MAX, Progress, keys};
 use crate::error::Error;
 use crate::http::Sink;
 use crate::store::Store;
@@ -58,7 +58,7 @@ impl From<Error> for Stop {
 
 /// A job's progress.
 #[derive(Debug, Default)]
-struct Reached {
+struct JobProgress {
     done: u64,
     skipped: u64,
     /// The keys of a transaction whose outcome is unknown.
@@ -81,12 +81,12 @@ pub(crate) struct Job {
 impl Job {
     /// Runs the job, and returns the line with its outcome.
     pub(crate) async fn run(self, store: &Store, sink: &Sink) -> Value {
-        let mut reached = Reached::default();
+        let mut job_progress = JobProgress::default();
         let result = match self.check(store, sink).await {
-            Ok(()) => self.write(store, sink, &mut reached).await,
+            Ok(()) => self.write(store, sink, &mut job_progress).await,
             stopped => stopped,
         };
-        let message = self.message(result.as_ref().err(), &reached);
+        let message = self.message(result.as_ref().err(), &job_progress);
         (self.report)(&format!("{}: {message}", self.plan.describe()));
         let (state, changed) = match result {
             Ok(()) => ("done", Vec::new()),
@@ -99,13 +99,13 @@ impl Job {
             "type": "outcome",
             "state": state,
             "message": message,
-            "done": reached.done,
-            "skipped": reached.skipped,
+            "done": job_progress.done,
+            "skipped": job_progress.skipped,
             "total": self.plan.counts.total(),
-            "last_key": reached.last_key.map(Key),
-            "uncertain": reached.uncertain,
-            "revision": reached.revision,
-            "changed": changed.into_iter().take(NAMED_MAX).map(Key).collect::<Vec<_>>(),
+            "last_key": job_progress.last_key.map(Key),
+            "uncertain": job_progress.uncertain,
+            "revision": job_progress.revision,
+            "changed": changed.into_iter().take(LISTED_KEYS_MAX).map(Key).collect::<Vec<_>>(),
         })
     }
 
@@ -114,7 +114,7 @@ impl Job {
         if plan.counts.conflict > 0 && self.on_conflict == OnConflict::Stop {
             return Err(Stop::Undecided);
         }
-        let mut progress = Progress::begin(sink, "check", plan.counts.total());
+        let mut progress = Progress::start(sink, "check", plan.counts.total());
         let mut walk = Walk::new(store, plan, 0);
         let mut counts = Counts::default();
         while let Some(batch) = self.next(&mut walk, sink).await? {
@@ -129,28 +129,28 @@ impl Job {
         }
     }
 
-    async fn write(&self, store: &Store, sink: &Sink, reached: &mut Reached) -> Result<(), Stop> {
+    async fn write(&self, store: &Store, sink: &Sink, job_progress: &mut JobProgress) -> Result<(), Stop> {
         let plan = &self.plan;
         let total = self.plan.counts.total();
-        let mut progress = Progress::begin(sink, "write", total);
+        let mut progress = Progress::start(sink, "write", total);
         let mut walk = Walk::new(store, plan, 0);
         while let Some(batch) = self.next(&mut walk, sink).await? {
             let keys = batch.items.len() as u64;
             match commit(&store.client, plan, &batch, self.on_conflict).await {
-                Ok(Commit::Done(revision)) => reached.revision = revision.or(reached.revision),
+                Ok(Commit::Done(revision)) => job_progress.revision = revision.or(job_progress.revision),
                 Ok(Commit::Changed(changed)) => return Err(Stop::Changed(changed)),
                 Err(error) => {
-                    reached.uncertain = if error.may_have_taken_effect() { keys } else { 0 };
+                    job_progress.uncertain = if error.may_have_taken_effect() { keys } else { 0 };
                     return Err(Stop::Failed(error.into()));
                 }
             }
             let skipped = batch.items.iter().filter(|item| self.on_conflict.skips(item.action));
-            reached.skipped += skipped.count() as u64;
-            reached.done += keys;
-            reached.last_key = batch.items.last().map(|item| item.source.key.clone());
-            progress.update(reached.done);
+            job_progress.skipped += skipped.count() as u64;
+            job_progress.done += keys;
+            job_progress.last_key = batch.items.last().map(|item| item.source.key.clone());
+            progress.update(job_progress.done);
         }
-        if reached.done == total || plan.operation == Operation::Delete {
+        if job_progress.done == total || plan.operation == Operation::Delete {
             Ok(())
         } else {
             Err(Stop::Deleted)
@@ -167,7 +167,7 @@ impl Job {
         if changed.is_empty() { Ok(Some(batch)) } else { Err(Stop::Changed(changed)) }
     }
 
-    fn message(&self, stop: Option<&Stop>, reached: &Reached) -> String {
+    fn message(&self, stop: Option<&Stop>, job_progress: &JobProgress) -> String {
         let verb = match self.plan.operation {
             Operation::Copy => "Copied",
             Operation::Rename => "Renamed",
@@ -176,7 +176,7 @@ impl Job {
             Operation::Import => "Imported",
         };
         let mut text = match stop {
-            None => format!("{verb} {}.", keys(reached.done - reached.skipped)),
+            None => format!("{verb} {}.", keys(job_progress.done - job_progress.skipped)),
             Some(Stop::Undecided) => {
                 "Choose whether to skip or overwrite the conflicts.".to_owned()
             }
@@ -193,22 +193,22 @@ impl Job {
             Some(Stop::Failed(error)) => error.message.clone(),
         };
         if stop.is_some() {
-            let done = reached.done;
+            let done = job_progress.done;
             let total = keys(self.plan.counts.total());
-            let _ = match &reached.last_key {
+            let _ = match &job_progress.last_key {
                 Some(last) => {
                     write!(text, " Finished {done} of {total}, up to \"{}\".", display(last))
                 }
-                None if reached.uncertain == 0 => write!(text, " Nothing was written."),
+                None if job_progress.uncertain == 0 => write!(text, " Nothing was written."),
                 None => Ok(()),
             };
         }
-        if reached.skipped > 0 {
-            let _ = write!(text, " Skipped {} with a conflict.", keys(reached.skipped));
+        if job_progress.skipped > 0 {
+            let _ = write!(text, " Skipped {} with a conflict.", keys(job_progress.skipped));
         }
-        if reached.uncertain > 0 {
-            let next = if reached.done == 0 { "first" } else { "next" };
-            let uncertain = keys(reached.uncertain);
+        if job_progress.uncertain > 0 {
+            let next = if job_progress.done == 0 { "first" } else { "next" };
+            let uncertain = keys(job_progress.uncertain);
             let _ =
                 write!(text, " The transaction for the {next} {uncertain} may have taken effect.");
         }

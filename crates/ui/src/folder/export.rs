@@ -14,7 +14,7 @@ use crate::store::{Fields, Scan, Span, Store};
 use crate::wire::{Base64, Id};
 
 /// The number of bytes buffered before a chunk is sent.
-const PIECE_BYTES: usize = 2 << 20;
+const CHUNK_BYTES: usize = 2 << 20;
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct ExportRequest {
@@ -33,9 +33,9 @@ pub(crate) struct Export {
 
 impl Export {
     /// Counts the keys, which also finds the errors that should come before the file's first byte.
-    pub(crate) async fn begin(store: &Store, request: ExportRequest) -> Result<Self> {
+    pub(crate) async fn start(store: &Store, request: ExportRequest) -> Result<Self> {
         let prefix = request.prefix.0;
-        let revision = request.revision.filter(|it| *it > 0);
+        let revision = request.revision.filter(|revision| *revision > 0);
         let response = store.count(&Span::of_prefix(&prefix), revision.unwrap_or(0)).await?;
         let header = response.header.unwrap_or_default();
         let revision = revision.unwrap_or(header.revision);
@@ -62,8 +62,8 @@ impl Export {
                 out.push('}');
                 separator = ",\n";
             }
-            if out.len() >= PIECE_BYTES {
-                scan.pause();
+            if out.len() >= CHUNK_BYTES {
+                scan.cancel_stream();
                 sink.write(std::mem::take(&mut out)).await;
             }
         }

@@ -54,10 +54,10 @@ impl TryFrom<RawEntry> for Entry {
     type Error = String;
 
     fn try_from(raw: RawEntry) -> Result<Self, String> {
-        let key = either("key", raw.key, raw.key_base64)?.filter(|key| !key.is_empty());
+        let key = text_or_base64("key", raw.key, raw.key_base64)?.filter(|key| !key.is_empty());
         Ok(Self {
             key: key.ok_or("an entry has no key")?,
-            value: either("value", raw.value, raw.value_base64)?.ok_or("an entry has no value")?,
+            value: text_or_base64("value", raw.value, raw.value_base64)?.ok_or("an entry has no value")?,
             mod_revision: raw.mod_revision.unwrap_or(0),
             has_lease: raw.lease.is_some(),
         })
@@ -65,26 +65,26 @@ impl TryFrom<RawEntry> for Entry {
 }
 
 /// The bytes of a field that is given either as text or as base64.
-fn either(
+fn text_or_base64(
     name: &str,
     text: Option<String>,
     base64: Option<Base64>,
 ) -> Result<Option<Bytes>, String> {
     match (text, base64) {
         (Some(_), Some(_)) => Err(format!("both {name} and {name}_base64 are given")),
-        (text, base64) => Ok(text.map(Bytes::from).or(base64.map(|it| it.0))),
+        (text, base64) => Ok(text.map(Bytes::from).or(base64.map(|base64| base64.0))),
     }
 }
 
 impl File {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let text = stdio::encoding::decode(bytes).map_err(|why| refuse(&why))?;
+        let text = stdio::encoding::decode(bytes).map_err(|error_text| import_error(&error_text))?;
         if text.trim().is_empty() {
-            return Err(refuse("it is empty"));
+            return Err(import_error("it is empty"));
         }
         let raw: RawFile = serde_json::from_str(&text).map_err(|error| {
             let detail = display(error.to_string().as_bytes());
-            refuse(&match error.classify() {
+            import_error(&match error.classify() {
                 Category::Eof => format!("it ends too early; was it saved completely? ({detail})"),
                 Category::Data => format!("it is not an export of this page ({detail})"),
                 Category::Syntax | Category::Io => format!("it is not valid JSON ({detail})"),
@@ -92,26 +92,26 @@ impl File {
         })?;
         if let Some(format) = raw.format.filter(|format| format != FORMAT) {
             let format = display(format.as_bytes());
-            return Err(refuse(&format!("its format is \"{format}\" instead of \"{FORMAT}\"")));
+            return Err(import_error(&format!("its format is \"{format}\" instead of \"{FORMAT}\"")));
         }
-        let prefix = either("prefix", raw.prefix, raw.prefix_base64).map_err(|it| refuse(&it))?;
+        let prefix = text_or_base64("prefix", raw.prefix, raw.prefix_base64).map_err(|reason| import_error(&reason))?;
         let prefix = prefix.unwrap_or_default();
         let mut entries = raw.keys;
         entries.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         if let Some(pair) = entries.windows(2).find(|pair| pair[0].key == pair[1].key) {
-            return Err(refuse(&format!("it has the key \"{}\" twice", display(&pair[0].key))));
+            return Err(import_error(&format!("it has the key \"{}\" twice", display(&pair[0].key))));
         }
         if let Some(entry) = entries.iter().find(|entry| !entry.key.starts_with(&prefix)) {
             let key = display(&entry.key);
             let prefix = display(&prefix);
-            return Err(refuse(&format!("its key \"{key}\" is outside its prefix \"{prefix}\"")));
+            return Err(import_error(&format!("its key \"{key}\" is outside its prefix \"{prefix}\"")));
         }
         Ok(Self { cluster_id: raw.cluster_id, prefix, entries })
     }
 }
 
-fn refuse(cause: &str) -> Error {
-    Code::Invalid.because(format!("The file cannot be imported: {cause}."))
+fn import_error(cause: &str) -> Error {
+    Code::Invalid.with_message(format!("The file cannot be imported: {cause}."))
 }
 
 #[cfg(test)]
@@ -127,14 +127,14 @@ mod tests {
             let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [text.into_bytes(), little, big] {
                 let entries = File::parse(&bytes).expect("a file").entries;
-                let pairs: Vec<_> = entries.iter().map(|it| (&it.key[..], &it.value[..])).collect();
+                let pairs: Vec<_> = entries.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
                 assert_eq!(pairs, [(&b"\0\xff"[..], &b""[..]), (b"b", "ü😀".as_bytes())]);
             }
         }
     }
 
     #[test]
-    fn a_refusal_names_the_cause() {
+    fn an_import_error_names_the_cause() {
         for (bytes, cause) in [
             (&b" \r\n"[..], "is empty"),
             (b"\x1f\x8b\x08", "compressed"),

@@ -88,17 +88,17 @@ impl Plan {
 
     pub(crate) fn for_folder(request: PreviewRequest) -> Result<Self> {
         let PreviewRequest { operation, source: Base64(source), target } = request;
-        let refuse = |message: &str| Err(Code::Invalid.because(message));
+        let reject = |message: &str| Err(Code::Invalid.with_message(message));
         let target = match (operation, target) {
             (Operation::Delete, _) if source.is_empty() => {
-                return refuse("This would delete every key of the cluster. Choose a folder.");
+                return reject("This would delete every key of the cluster. Choose a folder.");
             }
             (Operation::Delete | Operation::Export, _) => None,
-            (_, None) => return refuse("Name the target folder."),
+            (_, None) => return reject("Name the target folder."),
             (_, Some(Base64(target)))
                 if target.starts_with(&source) || source.starts_with(&target) =>
             {
-                return refuse(
+                return reject(
                     "The source and the target overlap. Neither may be inside the other.",
                 );
             }
@@ -114,7 +114,7 @@ impl Plan {
         if target.is_empty() && file.entries.iter().any(|entry| entry.key == file.prefix) {
             let key = display(&file.prefix);
             let message = format!("The key \"{key}\" would become empty. Choose a target folder.");
-            return Err(Code::Invalid.because(message));
+            return Err(Code::Invalid.with_message(message));
         }
         Ok(Self::new(Operation::Import, file.prefix.clone(), Some(target), Some(file)))
     }

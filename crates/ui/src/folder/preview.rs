@@ -7,7 +7,7 @@ use serde_json::json;
 use super::plan::{Action, Counts, Operation, Plan};
 use super::plans::Plans;
 use super::walk::{Item, Walk};
-use super::{NAMED_MAX, Progress, keys};
+use super::{LISTED_KEYS_MAX, Progress, keys};
 use crate::error::{Code, Result};
 use crate::http::Sink;
 use crate::store::{Span, Store};
@@ -15,14 +15,14 @@ use crate::wire::{Id, Key};
 
 /// A key that a preview names.
 #[derive(Debug, Serialize)]
-struct Named {
+struct PreviewEntry {
     #[serde(flatten)]
     key: Key,
     target: Option<Key>,
     action: Action,
 }
 
-impl From<&Item> for Named {
+impl From<&Item> for PreviewEntry {
     fn from(item: &Item) -> Self {
         let key = Key(item.source.key.clone());
         let target = item.target.clone().map(Key);
@@ -47,17 +47,17 @@ pub(crate) async fn preview(
     let mut counts = Counts::default();
     let mut sample = Vec::new();
     let mut conflicts = Vec::new();
-    let mut progress = Progress::begin(sink, "preview", keys);
+    let mut progress = Progress::start(sink, "preview", keys);
     let mut walk = Walk::new(store, &plan, plan.revision);
-    while action.is_none() || sample.len() < NAMED_MAX {
+    while action.is_none() || sample.len() < LISTED_KEYS_MAX {
         let Some(batch) = walk.next().await? else { break };
         for item in &batch.items {
             counts.add(item.action, 1);
-            if sample.len() < NAMED_MAX {
-                sample.push(Named::from(item));
+            if sample.len() < LISTED_KEYS_MAX {
+                sample.push(PreviewEntry::from(item));
             }
-            if item.action == Action::Conflict && conflicts.len() < NAMED_MAX {
-                conflicts.push(Named::from(item));
+            if item.action == Action::Conflict && conflicts.len() < LISTED_KEYS_MAX {
+                conflicts.push(PreviewEntry::from(item));
             }
         }
         progress.update(counts.total());
@@ -79,7 +79,8 @@ pub(crate) async fn preview(
         "conflicts": conflicts,
         "notes": notes(&plan),
     });
-    line["plan"] = json!((plan.operation != Operation::Export).then(|| plans.insert(plan)));
+    let plan_id = if plan.operation == Operation::Export { None } else { Some(plans.insert(plan)) };
+    line["plan"] = json!(plan_id);
     sink.line(line).await;
     Ok(())
 }
@@ -91,7 +92,7 @@ async fn measure(store: &Store, plan: &mut Plan) -> Result<PlanSize> {
         Some(file) => file.entries.first().and_then(|entry| plan.target_of(&entry.key)),
         None => Some(source.start.clone()),
     };
-    let first = first.ok_or_else(|| Code::Invalid.because("The file has no keys."))?;
+    let first = first.ok_or_else(|| Code::Invalid.with_message("The file has no keys."))?;
     let header = store.header(&first).await?;
     plan.revision = header.revision;
     let count = async |span: Span| -> Result<u64> {
@@ -133,7 +134,7 @@ fn notes(plan: &Plan) -> Vec<String> {
     if plan.is_round_trip && create > 0 {
         notes.push(format!("Deleted after the export, or added to the file: {}.", keys(create)));
     }
-    let leased = plan.file.iter().flat_map(|file| &file.entries).filter(|it| it.has_lease).count();
+    let leased = plan.file.iter().flat_map(|file| &file.entries).filter(|entry| entry.has_lease).count();
     if leased > 0 {
         let leased = keys(leased as u64);
         notes.push(format!(

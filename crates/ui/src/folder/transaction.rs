@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use client::{Client, Compare, Comparison, Delete, Get, Put, ResponseOp};
 
-use super::NAMED_MAX;
+use super::LISTED_KEYS_MAX;
 use super::apply::OnConflict;
 use super::plan::{Action, Operation, Plan};
 use super::walk::{Batch, range_of};
@@ -24,38 +24,38 @@ pub(super) async fn commit(
     on_conflict: OnConflict,
 ) -> client::Result<Commit> {
     let mut txn = client.txn();
-    let mut writes = false;
+    let mut has_writes = false;
     if let Some(span) = &batch.span {
         // This fails for a key that was changed or created after the preview, but not for a deleted
         // one.
-        let is_old = Compare::mod_revision(span.start.clone(), Comparison::Less, plan.revision + 1);
+        let is_unchanged = Compare::mod_revision(span.start.clone(), Comparison::Less, plan.revision + 1);
         let keys = Get::new(span.start.clone()).range(span.range_end()).keys_only();
-        let limit = i64::try_from(batch.items.len() + NAMED_MAX).unwrap_or(i64::MAX);
-        txn = txn.when(is_old.range(span.range_end())).otherwise(keys.limit(limit));
+        let limit = i64::try_from(batch.items.len() + LISTED_KEYS_MAX).unwrap_or(i64::MAX);
+        txn = txn.when(is_unchanged.range(span.range_end())).otherwise(keys.limit(limit));
         if plan.operation == Operation::Delete {
             txn = txn.then(Delete::new(span.start.clone()).range(span.range_end()));
-            writes = true;
+            has_writes = true;
         }
     }
     for item in batch.items.iter().filter(|item| !on_conflict.skips(item.action)) {
         let (source, Some(target)) = (&item.source, &item.target) else { continue };
-        let is_at =
+        let has_revision =
             |key: &Bytes, revision| Compare::mod_revision(key.clone(), Comparison::Equal, revision);
-        txn = txn.when(is_at(target, item.target_revision));
+        txn = txn.when(has_revision(target, item.target_revision));
         txn = txn.otherwise(Get::new(target.clone()).keys_only());
         if batch.span.is_some() {
-            txn = txn.when(is_at(&source.key, source.mod_revision));
+            txn = txn.when(has_revision(&source.key, source.mod_revision));
         }
         if item.action != Action::Same {
             txn = txn.then(Put::new(target.clone(), source.value.clone()).lease(source.lease));
-            writes = true;
+            has_writes = true;
         }
         if plan.operation == Operation::Rename {
             txn = txn.then(Delete::new(source.key.clone()));
-            writes = true;
+            has_writes = true;
         }
     }
-    if !writes {
+    if !has_writes {
         return Ok(Commit::Done(None));
     }
     let response = txn.await?;
@@ -74,11 +74,13 @@ fn changed(
 ) -> Vec<Bytes> {
     let mut reads = reads.into_iter().map(|read| range_of(read).unwrap_or_default());
     let mut changed = Vec::new();
-    if let Some(folder) = batch.span.as_ref().and_then(|_| reads.next()) {
+    if batch.span.is_some()
+        && let Some(folder) = reads.next()
+    {
         let written = folder.kvs.iter().filter(|kv| kv.mod_revision > plan.revision);
         changed.extend(written.map(|kv| kv.key.clone()));
-        let is_gone = |key: &Bytes| !folder.more && folder.kvs.iter().all(|kv| kv.key != key);
-        changed.extend(batch.items.iter().map(|item| item.source.key.clone()).filter(is_gone));
+        let is_deleted = |key: &Bytes| !folder.more && folder.kvs.iter().all(|kv| kv.key != key);
+        changed.extend(batch.items.iter().map(|item| item.source.key.clone()).filter(is_deleted));
     }
     for (item, read) in batch.items.iter().filter(|item| !on_conflict.skips(item.action)).zip(reads)
     {

@@ -20,8 +20,8 @@ const DELETE_BATCH_KEYS: usize = 256;
 const BATCH_BYTES: usize = 1 << 20;
 /// After the first batch, the source is read ahead up to this many keys or bytes, since each read
 /// opens a stream.
-const AHEAD_KEYS: usize = 4096;
-const AHEAD_BYTES: usize = 4 << 20;
+const READ_AHEAD_KEYS: usize = 4096;
+const READ_AHEAD_BYTES: usize = 4 << 20;
 
 /// A key of the source, and what happens to it.
 #[derive(Debug)]
@@ -45,9 +45,10 @@ impl Batch {
     /// The keys of the cluster that were written after `revision`.
     pub(super) fn changed_after(&self, revision: i64) -> impl Iterator<Item = Bytes> {
         self.items.iter().flat_map(move |item| {
-            let source = self.span.is_some() && item.source.mod_revision > revision;
+            let is_source_changed = self.span.is_some() && item.source.mod_revision > revision;
+            let source = if is_source_changed { Some(item.source.key.clone()) } else { None };
             let target = if item.target_revision > revision { item.target.clone() } else { None };
-            source.then(|| item.source.key.clone()).into_iter().chain(target)
+            source.into_iter().chain(target)
         })
     }
 }
@@ -59,38 +60,38 @@ pub(super) struct Walk<'a> {
     revision: i64,
     scan: Scan<'a>,
     /// The keys that were read from the source and are in no batch yet.
-    ahead: VecDeque<KeyValue>,
+    buffer: VecDeque<KeyValue>,
     /// The part of the source folder that is in no batch yet.
-    rest: Span,
+    remaining: Span,
     /// The number of keys that were read from the source.
-    read: usize,
+    keys_read: usize,
 }
 
 impl<'a> Walk<'a> {
     pub(super) fn new(store: &'a Store, plan: &'a Plan, revision: i64) -> Self {
-        let rest = Span::of_prefix(&plan.source);
+        let remaining = Span::of_prefix(&plan.source);
         let fields = if plan.target.is_some() { Fields::All } else { Fields::KeysOnly };
-        let scan = Scan::new(store, vec![rest.clone()], fields, revision);
-        Self { store, plan, revision, scan, ahead: VecDeque::new(), rest, read: 0 }
+        let scan = Scan::new(store, vec![remaining.clone()], fields, revision);
+        Self { store, plan, revision, scan, buffer: VecDeque::new(), remaining, keys_read: 0 }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Batch>> {
         let keys_max = if self.plan.target.is_some() { BATCH_KEYS } else { DELETE_BATCH_KEYS };
-        if self.ahead.is_empty() {
-            self.read_ahead(if self.read == 0 { keys_max } else { AHEAD_KEYS }).await?;
+        if self.buffer.is_empty() {
+            self.read_ahead(if self.keys_read == 0 { keys_max } else { READ_AHEAD_KEYS }).await?;
         }
         let action =
             if self.plan.operation == Operation::Export { Action::Export } else { Action::Delete };
         let mut items = Vec::new();
         let mut bytes = 0;
-        while let Some(source) = self.ahead.pop_front() {
+        while let Some(source) = self.buffer.pop_front() {
             let target = self.plan.target_of(&source.key);
             // A key appears in a comparison, in an operation, and in the read after a failed
             // comparison.
             bytes +=
                 source.value.len() + 3 * (source.key.len() + target.as_ref().map_or(0, Bytes::len));
             if items.len() == keys_max || (bytes > BATCH_BYTES && !items.is_empty()) {
-                self.ahead.push_front(source);
+                self.buffer.push_front(source);
                 break;
             }
             items.push(Item { source, target, target_revision: 0, action });
@@ -101,12 +102,13 @@ impl<'a> Walk<'a> {
         if self.plan.target.is_some() {
             self.compare_with_targets(&mut items).await?;
         }
-        Ok(Some(Batch { items, span: self.plan.file.is_none().then(|| self.take_span()) }))
+        let span = if self.plan.file.is_none() { Some(self.take_span()) } else { None };
+        Ok(Some(Batch { items, span }))
     }
 
     async fn read_ahead(&mut self, keys: usize) -> Result<()> {
         if let Some(file) = &self.plan.file {
-            self.ahead.extend(file.entries.iter().skip(self.read).take(keys).map(|entry| {
+            self.buffer.extend(file.entries.iter().skip(self.keys_read).take(keys).map(|entry| {
                 KeyValue {
                     key: entry.key.clone(),
                     value: entry.value.clone(),
@@ -116,24 +118,24 @@ impl<'a> Walk<'a> {
             }));
         } else {
             let mut bytes = 0;
-            while self.ahead.len() <= keys && bytes < AHEAD_BYTES {
+            while self.buffer.len() <= keys && bytes < READ_AHEAD_BYTES {
                 let Some(chunk) = self.scan.next().await? else { break };
                 bytes += chunk.iter().map(|kv| kv.key.len() + kv.value.len()).sum::<usize>();
-                self.ahead.extend(chunk);
+                self.buffer.extend(chunk);
             }
-            self.scan.pause();
+            self.scan.cancel_stream();
         }
-        self.read += self.ahead.len();
+        self.keys_read += self.buffer.len();
         Ok(())
     }
 
     /// The span from the end of the last batch to the next key. The spans leave no gap in which a
     /// new key could hide.
     fn take_span(&mut self) -> Span {
-        let mut span = self.rest.clone();
-        if let Some(next) = self.ahead.front().map(|kv| &kv.key).or(self.scan.position()) {
+        let mut span = self.remaining.clone();
+        if let Some(next) = self.buffer.front().map(|kv| &kv.key).or(self.scan.position()) {
             span.end = Some(next.clone());
-            self.rest.start = next.clone();
+            self.remaining.start = next.clone();
         }
         span
     }

@@ -34,23 +34,23 @@ impl Guard {
     pub(super) fn check_origin(&self, headers: &HeaderMap) -> Result<()> {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let (name, port) = host.split_once(':').unwrap_or((host, "80"));
-        let is_own = matches!(name, "127.0.0.1" | "localhost") && port == self.port.to_string();
+        let is_local_host = matches!(name, "127.0.0.1" | "localhost") && port == self.port.to_string();
         let origin = format!("http://{host}");
-        if is_own && headers.get_all(ORIGIN).iter().all(|given| *given == origin) {
+        if is_local_host && headers.get_all(ORIGIN).iter().all(|value| *value == origin) {
             return Ok(());
         }
-        Err(Code::Origin.because(format!(
+        Err(Code::Origin.with_message(format!(
             "This server answers only its own page, at http://127.0.0.1:{}. A tunnel must use the same port.",
             self.port
         )))
     }
 
     pub(super) fn check_token(&self, headers: &HeaderMap) -> Result<()> {
-        let given =
-            headers.get(AUTHORIZATION).and_then(|it| it.as_bytes().strip_prefix(b"Bearer "));
-        constant_time::verify_slices_are_equal(given.unwrap_or_default(), self.token.as_bytes())
+        let token =
+            headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+        constant_time::verify_slices_are_equal(token.unwrap_or_default(), self.token.as_bytes())
             .map_err(|_| {
-                Code::Token.because(
+                Code::Token.with_message(
                     "The token is missing or wrong. Open the link that etcdctl ui printed.",
                 )
             })

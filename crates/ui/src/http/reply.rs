@@ -1,4 +1,4 @@
-//! Responses: whole ones, and streams that a task writes while the web UI reads them.
+//! Responses: buffered ones, and streams that a task writes while the web UI reads them.
 
 use std::io;
 
@@ -29,12 +29,12 @@ fn response(content_type: &'static str, body: Body) -> Response {
     response
 }
 
-pub(super) fn whole(content_type: &'static str, body: Bytes) -> Response {
+pub(super) fn buffered(content_type: &'static str, body: Bytes) -> Response {
     response(content_type, Full::new(body).map_err(|never| match never {}).boxed_unsync())
 }
 
 pub(super) fn json(value: &Value) -> Response {
-    whole(JSON, value.to_string().into())
+    buffered(JSON, value.to_string().into())
 }
 
 pub(super) fn error(error: &Error) -> Response {
@@ -46,18 +46,18 @@ pub(super) fn error(error: &Error) -> Response {
 /// Returns a response whose body is what is written to the sink. It ends when the sink is dropped.
 pub(super) fn streamed(
     content_type: &'static str,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> (Sink, Response) {
     let (sender, mut receiver) = mpsc::channel(QUEUED_MAX);
     let frames = stream::poll_fn(move |context| receiver.poll_recv(context)).map_ok(Frame::data);
-    (Sink { sender, _place: place }, response(content_type, StreamBody::new(frames).boxed_unsync()))
+    (Sink { sender, _permit: permit }, response(content_type, StreamBody::new(frames).boxed_unsync()))
 }
 
 /// The writing end of a streamed response. Writes are dropped once the web UI has closed the
 /// stream.
 pub(crate) struct Sink {
     sender: mpsc::Sender<io::Result<Bytes>>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Sink {
@@ -72,7 +72,7 @@ impl Sink {
     }
 
     /// Sends a line of JSON unless the web UI is behind.
-    pub(crate) fn offer(&self, line: &Value) {
+    pub(crate) fn try_send_line(&self, line: &Value) {
         let _ = self.sender.try_send(Ok(format!("{line}\n").into()));
     }
 

@@ -27,7 +27,7 @@ const IMPORT_BYTES_MAX: usize = 256 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 const STREAMS_MAX: usize = 32;
 /// The routes that need `--write`.
-const WRITING: [&str; 9] = [
+const WRITE_ROUTES: [&str; 9] = [
     "put",
     "delete",
     "restore",
@@ -51,7 +51,7 @@ pub(crate) struct App {
     streams: Arc<Semaphore>,
     /// Admits one import file at a time, which bounds the memory that they take.
     upload: Arc<Semaphore>,
-    examination: Semaphore,
+    doctor_permits: Semaphore,
 }
 
 impl App {
@@ -72,25 +72,25 @@ impl App {
             manage_users: options.write && options.manage_users,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             upload: Arc::new(Semaphore::new(1)),
-            examination: Semaphore::new(1),
+            doctor_permits: Semaphore::new(1),
         }
     }
 
     fn check_write(&self) -> Result<()> {
         let message = "This page is read-only. Start etcdctl ui with --write to make changes.";
-        if self.write { Ok(()) } else { Err(Code::ReadOnly.because(message)) }
+        if self.write { Ok(()) } else { Err(Code::ReadOnly.with_message(message)) }
     }
 
     fn check_manage_users(&self) -> Result<()> {
         let message = "Start etcdctl ui with --write and --manage-users to change users and roles.";
-        if self.manage_users { Ok(()) } else { Err(Code::ReadOnly.because(message)) }
+        if self.manage_users { Ok(()) } else { Err(Code::ReadOnly.with_message(message)) }
     }
 
     fn stream(&self, content_type: &'static str) -> Result<(Sink, Response)> {
-        let place = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
-            Code::Busy.because("Too many streams are open. Close some tabs of this page.")
+        let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
+            Code::Busy.with_message("Too many streams are open. Close some tabs of this page.")
         })?;
-        Ok(reply::streamed(content_type, place))
+        Ok(reply::streamed(content_type, permit))
     }
 }
 
@@ -103,11 +103,11 @@ pub(super) async fn dispatch(
         return preview_import(app, request).await;
     }
     let body = read(request.into_body(), BODY_BYTES_MAX).await?;
-    if WRITING.contains(&route) {
+    if WRITE_ROUTES.contains(&route) {
         app.check_write()?;
     }
     let store = &app.store;
-    let answer = match route {
+    let result = match route {
         "session" => json!({
             "write": app.write, "manage_users": app.manage_users,
             "endpoints": store.client.endpoints(), "user": store.user,
@@ -129,7 +129,7 @@ pub(super) async fn dispatch(
             cluster::defragment(store, &overview, parse(&body)?).await?
         }
         "disarm" => cluster::disarm(store, parse(&body)?).await?,
-        "doctor" => cluster::examine(store, &app.examination).await?,
+        "doctor" => cluster::examine(store, &app.doctor_permits).await?,
         "busy" => cluster::busy(store, &*cluster::latest(&app.overviews).await?).await,
         "leases" => cluster::leases(store, parse(&body)?).await?,
         "lease" => cluster::lease(store, parse(&body)?).await?,
@@ -140,16 +140,16 @@ pub(super) async fn dispatch(
             cluster::change_auth(store, parse(&body)?).await?
         }
         "download" => {
-            return Ok(reply::whole(reply::BINARY, keys::read(store, parse(&body)?).await?.value));
+            return Ok(reply::buffered(reply::BINARY, keys::read(store, parse(&body)?).await?.value));
         }
         "events" => return events(app, parse(&body)?),
         "usage" => return usage(app, parse(&body)?),
         "export" => return export(app, parse(&body)?).await,
         "preview" => return preview(app, Plan::for_folder(parse(&body)?)?),
         "apply" => return apply(app, &parse(&body)?),
-        _ => return Err(Code::NotFound.because("There is no such route.")),
+        _ => return Err(Code::NotFound.with_message("There is no such route.")),
     };
-    Ok(reply::json(&answer))
+    Ok(reply::json(&result))
 }
 
 fn events(app: Arc<App>, request: keys::EventsRequest) -> Result<Response> {
@@ -170,7 +170,7 @@ fn usage(app: Arc<App>, request: usage::UsageRequest) -> Result<Response> {
 
 async fn export(app: Arc<App>, request: folder::ExportRequest) -> Result<Response> {
     let (sink, mut response) = app.stream(reply::JSON)?;
-    let export = Export::begin(&app.store, request).await?;
+    let export = Export::start(&app.store, request).await?;
     response.headers_mut().insert("x-keys", export.keys.into());
     response.headers_mut().insert("x-revision", export.revision.into());
     tokio::spawn(async move { sink.run_download(export.write(&app.store, &sink)).await });
@@ -188,14 +188,14 @@ fn preview(app: Arc<App>, plan: Plan) -> Result<Response> {
 async fn preview_import(app: Arc<App>, request: Request<Incoming>) -> Result<Response> {
     let target = request.headers().get("x-target").map(|target| {
         Base64::try_from(String::from_utf8_lossy(target.as_bytes()).into_owned())
-            .map_err(|error| Code::Invalid.because(format!("X-Target has {error}.")))
+            .map_err(|error| Code::Invalid.with_message(format!("X-Target has {error}.")))
     });
     let target = target.transpose()?.map(|target| target.0);
     let upload = Arc::clone(&app.upload).acquire_owned().await;
     let file = read(request.into_body(), IMPORT_BYTES_MAX).await?;
     let parsing = tokio::task::spawn_blocking(move || Plan::for_import(&file, target));
     let plan =
-        parsing.await.map_err(|_| Code::Unavailable.because("etcdctl ui is stopping."))??;
+        parsing.await.map_err(|_| Code::Unavailable.with_message("etcdctl ui is stopping."))??;
     let (sink, response) = app.stream(reply::JSON_LINES)?;
     tokio::spawn(async move {
         sink.run(Box::pin(folder::preview(&app.store, &app.plans, plan, &sink))).await;
@@ -218,18 +218,18 @@ fn apply(app: Arc<App>, request: &folder::ApplyRequest) -> Result<Response> {
 
 async fn read(body: Incoming, bytes_max: usize) -> Result<Bytes> {
     let too_large =
-        || Code::TooLarge.because(format!("The request is larger than {} MiB.", bytes_max >> 20));
+        || Code::TooLarge.with_message(format!("The request is larger than {} MiB.", bytes_max >> 20));
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large());
     }
     match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        _ => Err(Code::Invalid.because("The request did not arrive completely. Send it again.")),
+        _ => Err(Code::Invalid.with_message("The request did not arrive completely. Send it again.")),
     }
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
     serde_json::from_slice(if body.is_empty() { b"{}" } else { body })
-        .map_err(|error| Code::Invalid.because(format!("The request is invalid: {error}.")))
+        .map_err(|error| Code::Invalid.with_message(format!("The request is invalid: {error}.")))
 }

@@ -52,13 +52,13 @@ pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Va
         _ => store.header(key).await?.revision,
     };
     let mut page = Page::default();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     page.end = loop {
-        let found = match store.client.get(key).revision(revision).await {
+        let kv_at_revision = match store.client.get(key).revision(revision).await {
             Err(error) if error.is(EtcdError::Compacted) => break Some(End::Compacted),
             response => response?.kvs.pop(),
         };
-        let Some(kv) = found else {
+        let Some(kv) = kv_at_revision else {
             if page.deleted.is_some() || !page.versions.is_empty() {
                 break Some(End::Unknown);
             }
@@ -74,8 +74,8 @@ pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Va
         if kv.version <= 1 {
             break Some(End::Created);
         }
-        let is_late = page.versions.len() > 1 && begun.elapsed() > BUDGET;
-        if page.versions.len() == limit || is_late {
+        let is_over_budget = page.versions.len() > 1 && started_at.elapsed() > BUDGET;
+        if page.versions.len() == limit || is_over_budget {
             page.next = Some(revision);
             break None;
         }

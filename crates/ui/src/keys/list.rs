@@ -18,7 +18,7 @@ const LIMIT_MAX: usize = 1000;
 const BUDGET: Duration = Duration::from_millis(80);
 /// The budget of a search within names or values. It reads every key, so it opens fewer streams
 /// this way.
-const BUDGET_PARTS: Duration = Duration::from_millis(400);
+const SEARCH_BUDGET: Duration = Duration::from_millis(400);
 /// After this many keys of one folder, the rest is skipped. Reading through smaller folders is
 /// cheaper than a request.
 const FOLDER_KEYS_READ: usize = 64;
@@ -71,7 +71,7 @@ pub(crate) async fn list(store: &Store, request: ListRequest, depth: Depth) -> R
         }
         Err(error) if error.code == Code::Denied => {
             let hint = " Search for a prefix that you may read.";
-            return Err(Code::Denied.because(error.message + hint));
+            return Err(Code::Denied.with_message(error.message + hint));
         }
         page => page?,
     };
@@ -91,20 +91,20 @@ async fn read_page(
     let Some(first) = spans.first() else { return Ok(Page::default()) };
     // The revision is read first, so that a watch from it misses no change to this page of results.
     let mut page = Page { revision: store.header(&first.start).await?.revision, ..Page::default() };
-    let rest = Span::of_range(request.cursor.clone().unwrap_or_default().0, prefix_end(b""));
-    let spans = spans.iter().filter_map(|span| span.intersection(&rest)).collect();
+    let remaining = Span::of_range(request.cursor.clone().unwrap_or_default().0, prefix_end(b""));
+    let spans = spans.iter().filter_map(|span| span.intersection(&remaining)).collect();
     let fields = if value.is_empty() { Fields::KeysOnly } else { Fields::All };
     let mut scan = Scan::new(store, spans, fields, 0);
-    let budget = if name.is_empty() && value.is_empty() { BUDGET } else { BUDGET_PARTS };
-    let mut begun = None;
+    let budget = if name.is_empty() && value.is_empty() { BUDGET } else { SEARCH_BUDGET };
+    let mut started_at = None;
     // The folder of the last entry, and how many of its keys were read.
     let mut folder = None::<Bytes>;
     let mut folder_keys = 0;
     while let Some(keys) = scan.next().await? {
         for kv in keys {
             page.keys_read += 1;
-            if !name.is_in(kv.key.get(prefix.len()..).unwrap_or_default())
-                || !value.is_in(&kv.value)
+            if !name.matches(kv.key.get(prefix.len()..).unwrap_or_default())
+                || !value.matches(&kv.value)
             {
                 continue;
             }
@@ -120,11 +120,13 @@ async fn read_page(
             folder_keys = 1;
             page.entries.push(entry);
         }
-        let is_late = begun.get_or_insert_with(Instant::now).elapsed() > budget;
-        if let Some(folder) = folder.take_if(|_| is_late || folder_keys >= FOLDER_KEYS_READ) {
+        let is_over_budget = started_at.get_or_insert_with(Instant::now).elapsed() > budget;
+        if (is_over_budget || folder_keys >= FOLDER_KEYS_READ)
+            && let Some(folder) = folder.take()
+        {
             scan.skip_to(prefix_end(&folder));
         }
-        if is_late {
+        if is_over_budget {
             break;
         }
     }

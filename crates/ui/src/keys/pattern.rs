@@ -14,7 +14,7 @@ pub(super) struct Pattern(Vec<Finder<'static>>);
 impl Pattern {
     pub(super) fn new(parts: &[Base64]) -> Result<Self> {
         if parts.iter().map(|part| part.0.len() + 1).sum::<usize>() > BYTES_MAX {
-            return Err(Code::TooLarge.because("The search text is too long."));
+            return Err(Code::TooLarge.with_message("The search text is too long."));
         }
         let parts = parts.iter().filter(|part| !part.0.is_empty());
         Ok(Self(parts.map(|part| Finder::new(&part.0.to_ascii_lowercase()).into_owned()).collect()))
@@ -26,7 +26,7 @@ impl Pattern {
     }
 
     /// The time is linear in the length of `bytes`, whatever they and the parts are.
-    pub(super) fn is_in(&self, bytes: &[u8]) -> bool {
+    pub(super) fn matches(&self, bytes: &[u8]) -> bool {
         if self.is_empty() {
             return true;
         }

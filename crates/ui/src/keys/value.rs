@@ -41,7 +41,7 @@ impl From<&KeyValue> for Version {
 }
 
 #[derive(Debug, Serialize)]
-struct Shown {
+struct ValueResponse {
     #[serde(flatten)]
     key: Key,
     #[serde(flatten)]
@@ -54,9 +54,9 @@ pub(crate) async fn read(store: &Store, request: ValueRequest) -> Result<KeyValu
     let get = store.client.get(request.key.0).revision(request.revision.unwrap_or(0));
     get.await?.kvs.pop().ok_or_else(|| match request.revision {
         Some(revision) if revision > 0 => {
-            Code::NotFound.because(format!("The key did not exist at revision {revision}."))
+            Code::NotFound.with_message(format!("The key did not exist at revision {revision}."))
         }
-        _ => Code::NotFound.because("The key does not exist."),
+        _ => Code::NotFound.with_message("The key does not exist."),
     })
 }
 
@@ -68,5 +68,5 @@ pub(crate) async fn value(store: &Store, request: ValueRequest) -> Result<Value>
     if !reveal {
         readable.hide_if_secret(&kv.key, &kv.value);
     }
-    Ok(json!(Shown { key: Key(kv.key), version, readable }))
+    Ok(json!(ValueResponse { key: Key(kv.key), version, readable }))
 }

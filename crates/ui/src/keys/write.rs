@@ -40,7 +40,7 @@ pub(crate) async fn put(store: &Store, request: PutRequest) -> Result<Value> {
         return commit(store, key, mod_revision, put.into()).await;
     };
     if ttl < 1 {
-        return Err(Code::Invalid.because("The time to live must be at least one second."));
+        return Err(Code::Invalid.with_message("The time to live must be at least one second."));
     }
     let lease = match store.client.lease_grant(ttl).await {
         Ok(lease) => lease.id,
@@ -79,7 +79,7 @@ async fn commit(store: &Store, key: Bytes, mod_revision: i64, op: Op) -> Result<
     if response.succeeded {
         return Ok(json!({ "revision": response.header.unwrap_or_default().revision }));
     }
-    Err(Code::Conflict.because(match mod_revision {
+    Err(Code::Conflict.with_message(match mod_revision {
         0 => "The key exists already. Nothing was written.",
         _ => "The key has been changed or deleted since it was read. Nothing was written; reload it first.",
     }))

@@ -19,7 +19,7 @@ pub(super) fn indent(text: &str) -> Option<String> {
     let mut depth = 0_usize;
     let mut in_string = false;
     let mut is_escaped = false;
-    let mut is_opened = false;
+    let mut just_opened = false;
     for c in text.chars() {
         if out.len() > CONTENT_BYTES_MAX {
             break;
@@ -36,12 +36,12 @@ pub(super) fn indent(text: &str) -> Option<String> {
         let closes = matches!(c, '}' | ']');
         depth = depth.saturating_sub(closes.into());
         // An empty object or array stays on one line.
-        if is_opened != closes {
+        if just_opened != closes {
             new_line(&mut out, depth);
         }
         out.push(c);
-        is_opened = matches!(c, '{' | '[');
-        depth += usize::from(is_opened);
+        just_opened = matches!(c, '{' | '[');
+        depth += usize::from(just_opened);
         match c {
             '"' => in_string = true,
             ':' => out.push(' '),

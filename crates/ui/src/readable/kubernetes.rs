@@ -19,7 +19,7 @@ const TYPE_BYTES_MAX: usize = 512;
 /// Returns the object's type and text; `None` if the value is not in Kubernetes' envelope.
 pub(super) fn render(value: &[u8]) -> Option<(TypeMeta, String)> {
     let envelope = Message::parse(value.strip_prefix(MAGIC)?)?;
-    let types = Message::parse(envelope.bytes(1).filter(|it| it.len() <= TYPE_BYTES_MAX)?)?;
+    let types = Message::parse(envelope.bytes(1).filter(|bytes| bytes.len() <= TYPE_BYTES_MAX)?)?;
     let text = |number| as_text(types.bytes(number).unwrap_or_default()).map(str::to_owned);
     let meta = TypeMeta { api_version: text(1)?, kind: text(2)? };
     let api_version = scalar(meta.api_version.as_bytes());
@@ -61,8 +61,8 @@ impl Yaml {
 
     fn entries(&mut self, message: &Message<'_>, schema: Schema, depth: usize) {
         for (number, fields) in &message.0 {
-            let known = schema.iter().find(|(known, ..)| known == number);
-            let (label, shape) = match known {
+            let known_field = schema.iter().find(|(field_number, ..)| field_number == number);
+            let (label, shape) = match known_field {
                 Some((_, name, shape)) => (format!("{name}:"), *shape),
                 None => (format!("{number}:"), Shape::Unknown),
             };
@@ -103,7 +103,7 @@ impl Yaml {
             let pair = if let Field::Bytes(bytes) = field { Message::parse(bytes) } else { None };
             let (label, value) = match pair
                 .as_ref()
-                .and_then(|it| Some((it.bytes(1)?, it.bytes(2))))
+                .and_then(|pair| Some((pair.bytes(1)?, pair.bytes(2))))
             {
                 Some((key, value)) => (scalar(key) + ":", Field::Bytes(value.unwrap_or_default())),
                 None => ("?:".to_owned(), *field),
@@ -128,9 +128,9 @@ impl Yaml {
             Shape::Unknown => as_text(bytes).is_some_and(|text| !text.contains(char::is_control)),
             _ => false,
         };
-        let message = (!is_text && depth < DEPTH_MAX).then(|| Message::parse(bytes)).flatten();
-        if let Some(word) = message.as_ref().and_then(|message| as_word(message, shape)) {
-            return self.0 += &format!(" {word}");
+        let message = if !is_text && depth < DEPTH_MAX { Message::parse(bytes) } else { None };
+        if let Some(rendered) = message.as_ref().and_then(|message| as_scalar(message, shape)) {
+            return self.0 += &format!(" {rendered}");
         }
         match (message, shape) {
             (Some(message), Shape::Message(schema)) => self.fields(&message, schema, depth),
@@ -172,7 +172,7 @@ fn is_unset(fields: &[Field<'_>], shape: Shape) -> bool {
 }
 
 /// Renders a message that YAML represents as a single scalar.
-fn as_word(message: &Message<'_>, shape: Shape) -> Option<String> {
+fn as_scalar(message: &Message<'_>, shape: Shape) -> Option<String> {
     match shape {
         Shape::Time => Some(timestamp(message)?.to_string()),
         Shape::Quantity => Some(scalar(message.bytes(1)?)),
@@ -326,7 +326,7 @@ status:
     }
 
     #[test]
-    fn damaged_objects_do_not_panic() {
+    fn corrupted_objects_do_not_panic() {
         let whole = config_map();
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..20_000 {

@@ -40,8 +40,8 @@ pub(super) type Schema = &'static [(u32, &'static str, Shape)];
 
 /// The schema of an object of this type.
 pub(super) fn of_type(api_version: &str, kind: &str) -> Schema {
-    let known = KINDS.iter().find(|known| (known.0, known.1) == (api_version, kind));
-    known.map_or(&[METADATA], |known| known.2)
+    let entry = KINDS.iter().find(|(version, name, _)| (*version, *name) == (api_version, kind));
+    entry.map_or(&[METADATA], |(_, _, schema)| schema)
 }
 
 #[rustfmt::skip]

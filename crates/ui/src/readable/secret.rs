@@ -8,7 +8,7 @@ use super::{Kind, Readable};
 
 /// Substrings of names that indicate a secret. Names are compared in lower case, with only their
 /// letters.
-const PARTS: [&str; 8] = [
+const SECRET_SUBSTRINGS: [&str; 8] = [
     "password",
     "passwd",
     "passphrase",
@@ -19,7 +19,7 @@ const PARTS: [&str; 8] = [
     "accesskey",
 ];
 /// Name suffixes that indicate a secret, with or without a plural s.
-const ENDS: [&str; 8] = [
+const SECRET_SUFFIXES: [&str; 8] = [
     "token",
     "pwd",
     "keydata",
@@ -30,14 +30,14 @@ const ENDS: [&str; 8] = [
     "masterkey",
 ];
 /// Name suffixes that indicate only a reference to a secret.
-const REFERENCES: [&str; 6] = ["name", "ref", "file", "path", "dir", "type"];
+const REFERENCE_SUFFIXES: [&str; 6] = ["name", "ref", "file", "path", "dir", "type"];
 /// The fields in which Kubernetes' own kinds refer to secrets.
 const KUBERNETES_REFERENCES: [&str; 4] =
     ["secret", "secrets", "imagepullsecrets", "serviceaccounttoken"];
 /// What may follow a name without being a secret.
-const NOT_TEXTS: [&str; 7] = ["\"\"", "''", "{}", "[]", "true", "false", "null"];
+const HARMLESS_LITERALS: [&str; 7] = ["\"\"", "''", "{}", "[]", "true", "false", "null"];
 /// What only private keys contain: those of PEM, PGP and age.
-const KEY_MARKS: [&str; 2] = ["PRIVATE KEY", "AGE-SECRET-KEY-"];
+const PRIVATE_KEY_MARKERS: [&str; 2] = ["PRIVATE KEY", "AGE-SECRET-KEY-"];
 
 const KUBERNETES_SECRET: &str = "It is a Kubernetes Secret.";
 
@@ -67,32 +67,32 @@ pub(super) fn reason(key: &[u8], value: &[u8], readable: &Readable) -> Option<&'
 }
 
 fn letters(name: &str) -> String {
-    name.chars().filter(char::is_ascii_alphabetic).map(|it| it.to_ascii_lowercase()).collect()
+    name.chars().filter(char::is_ascii_alphabetic).map(|c| c.to_ascii_lowercase()).collect()
 }
 
 fn is_secret_name(name: &str) -> bool {
     let name = letters(name);
-    let has_end = |end: &&str| name.ends_with(end) || name.trim_end_matches('s').ends_with(end);
-    (PARTS.iter().any(|part| name.contains(part)) || ENDS.iter().any(has_end))
-        && !REFERENCES.iter().any(has_end)
+    let has_suffix = |suffix: &&str| name.ends_with(suffix) || name.trim_end_matches('s').ends_with(suffix);
+    (SECRET_SUBSTRINGS.iter().any(|part| name.contains(part)) || SECRET_SUFFIXES.iter().any(has_suffix))
+        && !REFERENCE_SUFFIXES.iter().any(has_suffix)
 }
 
-fn is_in_word(c: char) -> bool {
+fn is_word_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "_-.".contains(c)
 }
 
 /// The words of a string, each with the remainder after it.
 fn words(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
     std::iter::from_fn(move || {
-        let start = &rest[rest.find(is_in_word)?..];
+        let start = &rest[rest.find(is_word_char)?..];
         let word;
-        (word, rest) = start.split_at(start.find(|c| !is_in_word(c)).unwrap_or(start.len()));
+        (word, rest) = start.split_at(start.find(|c| !is_word_char(c)).unwrap_or(start.len()));
         Some((word, rest))
     })
 }
 
 fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
-    if KEY_MARKS.iter().any(|mark| text.contains(mark)) {
+    if PRIVATE_KEY_MARKERS.iter().any(|marker| text.contains(marker)) {
         return Some("It contains a private key.");
     }
     // JSON within a string has its line breaks and quotation marks escaped.
@@ -113,10 +113,10 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
             let is_variable = previous == "name" && (third == "value" || next() == Some("value"));
             let is_reference = is_built_in && KUBERNETES_REFERENCES.contains(&&*letters(word));
             is_variable
-                || assigned(word, rest).is_some_and(|value| {
+                || assigned_value(word, rest).is_some_and(|value| {
                     let is_collection = value.starts_with(['{', '[', '-']) || is_field(value);
                     let refers = is_collection && (is_reference || next() == Some("secretName"));
-                    !refers && !NOT_TEXTS.iter().any(|it| is_whole(value, it))
+                    !refers && !HARMLESS_LITERALS.iter().any(|literal| starts_with_value(value, literal))
                 })
         };
         if is_secret_name(word) && is_set() {
@@ -128,27 +128,31 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
 }
 
 /// The text from the value on, if `word` is a field, a variable, an element of XML or a flag.
-fn assigned<'a>(word: &str, rest: &'a str) -> Option<&'a str> {
+fn assigned_value<'a>(word: &str, rest: &'a str) -> Option<&'a str> {
     let after_sign = rest.trim_start_matches(['"', '\'', ' ', '\t']).strip_prefix([':', '=', '>']);
-    let value = after_sign.or(word.starts_with("--").then_some(rest))?.trim_start();
-    (!value.is_empty()).then_some(value)
+    let value = match after_sign {
+        Some(value) => value.trim_start(),
+        None if word.starts_with("--") => rest.trim_start(),
+        None => return None,
+    };
+    if value.is_empty() { None } else { Some(value) }
 }
 
 /// Whether a string begins with this value, and not with a longer one.
-fn is_whole(text: &str, value: &str) -> bool {
+fn starts_with_value(text: &str, value: &str) -> bool {
     text.strip_prefix(value)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with([',', '}', ']', '\r', '\n']))
 }
 
 /// Whether a string begins with a YAML field.
 fn is_field(text: &str) -> bool {
-    text.trim_start_matches(is_in_word).starts_with(':')
+    text.trim_start_matches(is_word_char).starts_with(':')
 }
 
 /// Whether the text after a URL's scheme has a user with a password.
 fn has_password(rest: &str) -> bool {
-    let authority = rest.strip_prefix("://").and_then(|it| it.split(['/', '"', ' ', '\n']).next());
-    authority.and_then(|it| it.rsplit_once('@')).is_some_and(|(user, _)| user.contains(':'))
+    let authority = rest.strip_prefix("://").and_then(|rest| rest.split(['/', '"', ' ', '\n']).next());
+    authority.and_then(|authority| authority.rsplit_once('@')).is_some_and(|(user, _)| user.contains(':'))
 }
 
 #[cfg(test)]

@@ -15,12 +15,12 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use client::{Client, Code as GrpcCode, Get, KeyValue, RangeStream};
 
-use super::ends::Ends;
+use super::end_estimator::EndEstimator;
 use super::{Span, Store};
 use crate::error::{Error, Result};
 
 /// The ranges with a near end that are tried after a skip, before a stream is opened.
-const NEAR_RANGES: u8 = 3;
+const NARROW_ATTEMPTS: u8 = 3;
 /// The limit of a `Range` after a skip.
 const LIMIT_SKIP: i64 = 64;
 /// The limit of the first `Range` that reads values.
@@ -50,16 +50,16 @@ pub(crate) struct Scan<'a> {
     revision: i64,
     stream: Option<RangeStream>,
     limit: i64,
-    near_ranges_left: u8,
-    ends: Ends,
+    narrow_attempts_left: u8,
+    end_estimator: EndEstimator,
 }
 
 impl<'a> Scan<'a> {
     pub(crate) fn new(store: &'a Store, spans: Vec<Span>, fields: Fields, revision: i64) -> Self {
         let limit = if fields == Fields::KeysOnly { LIMIT_PAGE } else { LIMIT_VALUES };
         let spans = spans.into();
-        let ends = Ends::default();
-        Self { store, spans, fields, revision, stream: None, limit, near_ranges_left: 0, ends }
+        let end_estimator = EndEstimator::default();
+        Self { store, spans, fields, revision, stream: None, limit, narrow_attempts_left: 0, end_estimator }
     }
 
     /// The smallest key that is still to be read; `None` at the end.
@@ -69,38 +69,38 @@ impl<'a> Scan<'a> {
 
     /// Leaves out the keys before `key`.
     pub(crate) fn skip_to(&mut self, key: Bytes) {
-        self.pause();
+        self.cancel_stream();
         self.advance(&key);
-        self.ends.skipped_to(key);
+        self.end_estimator.record_skip(key);
         self.limit = LIMIT_SKIP;
-        self.near_ranges_left = NEAR_RANGES;
+        self.narrow_attempts_left = NARROW_ATTEMPTS;
     }
 
     /// Cancels the stream, so that the member holds nothing while the caller does slow work.
-    pub(crate) fn pause(&mut self) {
+    pub(crate) fn cancel_stream(&mut self) {
         self.stream = None;
     }
 
     /// Returns the next keys, possibly none; `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>> {
         let Some(span) = self.spans.front().cloned() else { return Ok(None) };
-        let near = self.ends.narrow(&span);
-        let tries_near = self.near_ranges_left > 0 && near != span;
-        if self.stream.is_some() || (!tries_near && self.store.take_stream()) {
-            self.near_ranges_left = 0;
+        let narrowed = self.end_estimator.narrow(&span);
+        let use_narrowed = self.narrow_attempts_left > 0 && narrowed != span;
+        if self.stream.is_some() || (!use_narrowed && self.store.try_acquire_stream()) {
+            self.narrow_attempts_left = 0;
             let timeout = self.store.timeout;
             match tokio::time::timeout(timeout, Box::pin(self.read_stream(&span))).await {
                 Ok(Ok(keys)) => return Ok(Some(keys)),
                 Ok(Err(error @ client::Error::DeadlineExceeded { .. })) => return Err(error.into()),
                 Ok(Err(error)) if error.code() == GrpcCode::Unimplemented => {
-                    self.store.forgo_range_stream();
+                    self.store.disable_range_stream();
                 }
                 // `Range` fails over to another member, or fails with the same error.
                 Ok(Err(_)) => {}
                 Err(_) => return Err(Error::timed_out()),
             }
         }
-        self.read_range(near).await.map(Some)
+        self.read_range(narrowed).await.map(Some)
     }
 
     async fn read_stream(&mut self, span: &Span) -> client::Result<Vec<KeyValue>> {
@@ -124,10 +124,10 @@ impl<'a> Scan<'a> {
         Ok(chunk.kvs)
     }
 
-    async fn read_range(&mut self, near: Span) -> Result<Vec<KeyValue>> {
-        let response = self.get(&near).limit(self.limit).await?;
+    async fn read_range(&mut self, narrowed: Span) -> Result<Vec<KeyValue>> {
+        let response = self.get(&narrowed).limit(self.limit).await?;
         let resume_after = if response.more { response.kvs.last() } else { None };
-        match (resume_after, &near.end) {
+        match (resume_after, &narrowed.end) {
             (Some(last), _) => {
                 self.advance(&Span::after(&last.key));
                 let bytes: usize =
@@ -138,10 +138,10 @@ impl<'a> Scan<'a> {
             (None, Some(end)) => self.advance(end),
             (None, None) => self.spans.clear(),
         }
-        self.near_ranges_left =
-            if response.more { 0 } else { self.near_ranges_left.saturating_sub(1) };
-        let first = response.kvs.first().map_or(near.start, |first| first.key.clone());
-        self.ends.read_from(first, if response.more { None } else { near.end });
+        self.narrow_attempts_left =
+            if response.more { 0 } else { self.narrow_attempts_left.saturating_sub(1) };
+        let first = response.kvs.first().map_or(narrowed.start, |first| first.key.clone());
+        self.end_estimator.record_range(first, if response.more { None } else { narrowed.end });
         Ok(response.kvs)
     }
 

@@ -53,12 +53,16 @@ impl Span {
     /// Sorts spans, and joins those that overlap or touch.
     pub(super) fn merge(mut spans: Vec<Self>) -> Vec<Self> {
         spans.sort_by(|a, b| a.start.cmp(&b.start));
-        spans.dedup_by(|next, kept| {
-            let joins = kept.end.as_ref().is_none_or(|end| next.start <= end);
-            if joins {
-                kept.end = kept.end.take().zip(next.end.take()).map(|(a, b)| a.max(b));
+        spans.dedup_by(|next, previous| {
+            let overlaps = previous.end.as_ref().is_none_or(|end| next.start <= end);
+            if overlaps {
+                previous.end = match (previous.end.take(), next.end.take()) {
+                    (Some(a), Some(b)) => Some(a.max(b)),
+                    // A span without an end stays unbounded.
+                    _ => None,
+                };
             }
-            joins
+            overlaps
         });
         spans
     }

@@ -45,27 +45,27 @@ struct Folder {
 impl Largest {
     pub(super) fn new(request: &Request) -> Self {
         let rows_max = request.rows.clamp(1, ROWS_MAX);
-        let figures: [fn(Sums) -> u64; 3] = [|it| it.bytes, |it| it.keys, |it| it.writes];
+        let scores: [fn(Sums) -> u64; 3] = [|sums| sums.bytes, |sums| sums.keys, |sums| sums.writes];
         Self {
             prefix_len: request.prefix.len(),
             depth: request.depth.clamp(1, DEPTH_MAX),
             last_key: Vec::new(),
             open: Vec::new(),
             total: Sums::default(),
-            rankings: figures.map(|figure| Ranking { figure, rows_max, rows: BTreeMap::new() }),
+            rankings: scores.map(|score| Ranking { score, rows_max, rows: BTreeMap::new() }),
         }
     }
 
     pub(super) fn add(&mut self, kv: &KeyValue) {
-        while self.open.last().is_some_and(|it| !kv.key.starts_with(&self.last_key[..it.len])) {
+        while self.open.last().is_some_and(|folder| !kv.key.starts_with(&self.last_key[..folder.len])) {
             self.close_folder();
         }
         self.last_key.clear();
         self.last_key.extend_from_slice(&kv.key);
         let start = self.open.last().map_or(self.prefix_len, |folder| folder.len);
         let ends = (start..kv.key.len()).filter(|at| kv.key[*at] == b'/').map(|slash| slash + 1);
-        let room = self.depth - self.open.len();
-        self.open.extend(ends.take(room).map(|len| Folder { len, ..Folder::default() }));
+        let levels_left = self.depth - self.open.len();
+        self.open.extend(ends.take(levels_left).map(|len| Folder { len, ..Folder::default() }));
 
         let bytes = (kv.key.len() + kv.value.len()) as u64;
         let sums = Sums { keys: 1, bytes, writes: u64::try_from(kv.version).unwrap_or_default() };
@@ -118,7 +118,7 @@ enum Kind {
 }
 
 struct Ranking {
-    figure: fn(Sums) -> u64,
+    score: fn(Sums) -> u64,
     rows_max: usize,
     /// The largest first. On a tie, a folder comes before its contents.
     rows: BTreeMap<(Reverse<u64>, Bytes, Kind), Sums>,
@@ -126,15 +126,17 @@ struct Ranking {
 
 impl Ranking {
     fn offer(&mut self, name: &[u8], kind: Kind, sums: Sums) {
-        let figure = Reverse((self.figure)(sums));
+        let score = Reverse((self.score)(sums));
         if self.rows.len() == self.rows_max {
             let last = self.rows.keys().next_back();
-            if last.is_some_and(|last| (last.0, &last.1[..], last.2) < (figure, name, kind)) {
+            if last.is_some_and(|(last_score, last_name, last_kind)| {
+                (*last_score, &last_name[..], *last_kind) < (score, name, kind)
+            }) {
                 return;
             }
             self.rows.pop_last();
         }
-        self.rows.insert((figure, Bytes::copy_from_slice(name), kind), sums);
+        self.rows.insert((score, Bytes::copy_from_slice(name), kind), sums);
     }
 
     fn into_tree(self) -> Vec<Row> {
@@ -147,7 +149,7 @@ impl Ranking {
             path.push(rows.len());
             rows.push((path, row));
         }
-        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        rows.sort_by(|(a, _), (b, _)| a.cmp(b));
         rows.into_iter().map(|(_, row)| row).collect()
     }
 }
@@ -212,7 +214,7 @@ mod tests {
                 let name = row.text();
                 let has =
                     |key: &String| if row.folder { key.starts_with(&name) } else { *key == name };
-                let sizes = keys.iter().filter(|(key, _)| has(key)).map(|(key, it)| key.len() + it);
+                let sizes = keys.iter().filter(|(key, _)| has(key)).map(|(key, size)| key.len() + size);
                 assert_eq!(row.sums.bytes, sizes.sum::<usize>() as u64, "{name}");
             }
             let outermost = all.iter().filter(|row| row.level == 0);

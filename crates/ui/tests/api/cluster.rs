@@ -12,23 +12,23 @@ use crate::support::{Page, b64, connect, each, eventually, fill, open_page, opti
 fn the_page_survives_a_member_and_reports_a_lost_majority() {
     run(3, async |cluster| {
         let (page, client) = open_page(cluster).await;
-        let hasty =
+        let short_timeout =
             Page::start(&client, ui::Options { timeout: Duration::from_secs(1), ..options() })
                 .await;
         fill(&client, "a/", 3).await;
-        let answering = async |count: usize| {
+        let responding = async |count: usize| {
             let overview = page.call("cluster", json!({})).await;
             let members = overview["members"].as_array().expect("members");
             let up = members.iter().filter(|member| member["error"].is_null()).count();
             (members.len() == 3 && up == count && overview["error"].is_null()).then_some(overview)
         };
-        let overview = eventually(async || answering(3).await).await;
+        let overview = eventually(async || responding(3).await).await;
         assert_eq!(overview["database"]["quota"], 2_u64 << 30);
         let busy = page.call("busy", json!({})).await;
         assert!(busy["members"][2]["busy"]["total"].is_object(), "{busy}");
 
         cluster.stop_async(2).await;
-        eventually(async || answering(2).await).await;
+        eventually(async || responding(2).await).await;
         let mut events = page.open("events", json!({})).await;
         events.find(|line| line["unreachable"] == 1).await;
         let list = json!({ "prefix": b64("a/") });
@@ -40,7 +40,7 @@ fn the_page_survives_a_member_and_reports_a_lost_majority() {
         }
 
         cluster.stop_async(1).await;
-        assert_eq!(hasty.call("list", list).await["error"]["code"], "unavailable");
+        assert_eq!(short_timeout.call("list", list).await["error"]["code"], "unavailable");
         eventually(async || {
             page.call("cluster", json!({})).await["error"].is_string().then_some(())
         })
@@ -90,7 +90,7 @@ fn a_restricted_user_sees_what_the_roles_allow() {
             client.role_grant_permission("reader", keys, access).await.expect("granted");
         }
         client.auth_enable().await.expect("enabled");
-        let login = async |user: &str| {
+        let credentials = async |user: &str| {
             let config = Config::new(cluster.endpoints()).user(user, "password");
             let client = Client::connect(config).await.expect("a client");
             (
@@ -99,8 +99,8 @@ fn a_restricted_user_sees_what_the_roles_allow() {
                 client,
             )
         };
-        let (page, _) = login(USER).await;
-        let (root_page, root) = login("root").await;
+        let (page, _) = credentials(USER).await;
+        let (root_page, root) = credentials("root").await;
 
         for (prefix, names, restricted) in [
             ("", json!(["/"]), true),

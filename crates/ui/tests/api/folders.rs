@@ -38,7 +38,7 @@ fn folders_keep_their_bytes_and_leases() {
 }
 
 #[test]
-fn overlapping_folders_are_refused() {
+fn overlapping_folders_are_rejected() {
     run(1, async |cluster| {
         let (page, _) = open_page(cluster).await;
         for (operation, source, target) in [
@@ -123,7 +123,7 @@ fn a_write_during_a_rename_is_never_lost() {
             client.put(key.clone(), "mine").await.expect("a put");
             let outcome = stream.last().await;
             assert_eq!(client.get(key.clone()).await.expect("a range").kvs[0].value, "mine");
-            let moved = contents(&client, &target).await.iter().filter(|it| it.1 != "mine").count();
+            let moved = contents(&client, &target).await.iter().filter(|pair| pair.1 != "mine").count();
             if outcome["state"] != "done" {
                 assert_eq!(each(&outcome["changed"], "text"), json!([key]));
                 assert_eq!(outcome["done"], moved);

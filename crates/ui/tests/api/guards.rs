@@ -76,7 +76,7 @@ fn nothing_is_written_without_the_write_flag() {
 }
 
 #[test]
-fn bad_and_excessive_requests_are_refused() {
+fn bad_and_excessive_requests_are_rejected() {
     run(1, async |cluster| {
         let (page, _) = open_page(cluster).await;
         for (route, body, code) in [

@@ -53,7 +53,7 @@ fn a_write_after_the_export_is_a_conflict() {
         client.put("a/00002", "theirs").await.expect("a put");
         client.delete("a/00003").await.expect("a deletion");
         let values =
-            async || Vec::from_iter(contents(&client, "a/").await.into_iter().map(|it| it.1));
+            async || Vec::from_iter(contents(&client, "a/").await.into_iter().map(|pair| pair.1));
 
         let seen = preview(&page, file.clone(), None).await;
         assert_eq!(

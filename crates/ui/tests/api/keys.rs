@@ -191,8 +191,8 @@ fn the_search_finds_parts_of_values_and_returns_only_names() {
         assert!(find("", "", &[b"nginx", b"x"]).await.is_empty());
 
         let secret = json!({ "prefix": b64("/a/password"), "value_parts": [b64("nginx")] });
-        let answer = page.call("search", secret).await.to_string();
-        assert!(answer.contains("/a/password") && !answer.contains("opensesame"), "{answer}");
+        let response = page.call("search", secret).await.to_string();
+        assert!(response.contains("/a/password") && !response.contains("opensesame"), "{response}");
         let long = json!({ "prefix": "", "value_parts": [b64([b'a'; 2000])] });
         assert_eq!(page.call("search", long).await["error"]["code"], "too_large");
     });
@@ -203,11 +203,11 @@ async fn search(page: &Page, mut request: Value) -> Vec<Value> {
     request["limit"] = json!(1);
     let mut found = Vec::new();
     loop {
-        let answer = page.call("search", request.clone()).await;
-        found.extend(each(&answer["entries"], "text").as_array().expect("a list").clone());
-        if answer["cursor"].is_null() {
+        let response = page.call("search", request.clone()).await;
+        found.extend(each(&response["entries"], "text").as_array().expect("a list").clone());
+        if response["cursor"].is_null() {
             return found;
         }
-        request["cursor"] = answer["cursor"].clone();
+        request["cursor"] = response["cursor"].clone();
     }
 }

@@ -153,11 +153,11 @@ impl Lines {
         (end > 0).then(|| serde_json::from_slice(&line).expect("JSON"))
     }
 
-    /// The next line for which `is_wanted` is true.
-    pub(crate) async fn find(&mut self, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    /// The next line for which `predicate` is true.
+    pub(crate) async fn find(&mut self, predicate: impl Fn(&Value) -> bool) -> Value {
         loop {
             let line = self.next().await.expect("the line");
-            if is_wanted(&line) {
+            if predicate(&line) {
                 return line;
             }
         }

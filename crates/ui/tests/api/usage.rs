@@ -22,10 +22,10 @@ fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
         assert!(usage["file"]["history_and_overhead"].is_null(), "{usage}");
 
         // The database file lags behind the writes.
-        let file_where = async |part: &str, is_wanted: fn(u64) -> bool| {
+        let file_where = async |part: &str, predicate: fn(u64) -> bool| {
             eventually(async || {
                 let usage = page.call("usage", json!({ "prefix": "" })).await;
-                usage["file"][part].as_u64().filter(|bytes| is_wanted(*bytes))
+                usage["file"][part].as_u64().filter(|bytes| predicate(*bytes))
             })
             .await
         };

@@ -71,8 +71,8 @@ fn a_user_gets_and_loses_access() {
 
         change(&page, json!({ "action": "change_password", "user": "ann", "password": "second" }))
             .await;
-        let refusal = log_in(cluster, "ann", "first").await.expect_err("the old password");
-        assert!(refusal.is(EtcdError::AuthFailed), "{refusal}");
+        let rejection = log_in(cluster, "ann", "first").await.expect_err("the old password");
+        assert!(rejection.is(EtcdError::AuthFailed), "{rejection}");
         log_in(cluster, "ann", "second").await.expect("a login");
         change(&page, json!({ "action": "delete_user", "user": "ann" })).await;
         assert!(log_in(cluster, "ann", "second").await.is_err());
@@ -100,7 +100,7 @@ fn a_permission_of_each_scope_is_listed_and_revoked() {
 }
 
 #[test]
-fn mistakes_and_lockouts_are_refused_and_change_nothing() {
+fn mistakes_and_lockouts_are_rejected_and_change_nothing() {
     run(1, async |cluster| {
         let page = open_as_admin(cluster).await;
         change(&page, json!({ "action": "add_user", "user": "ann", "password": "first" })).await;
@@ -130,9 +130,9 @@ fn mistakes_and_lockouts_are_refused_and_change_nothing() {
                 "come after",
             ),
         ];
-        for (request, reason) in lockouts.map(|it| (it, "lock you out")).chain(mistakes) {
-            let answer = page.call("change-auth", request.clone()).await.to_string();
-            assert!(answer.contains(reason), "{request}: {answer}");
+        for (request, reason) in lockouts.map(|request| (request, "lock you out")).chain(mistakes) {
+            let response = page.call("change-auth", request.clone()).await.to_string();
+            assert!(response.contains(reason), "{request}: {response}");
         }
         assert_eq!(page.call("auth", json!({})).await, before);
         for user in ["root", "admin", "ann"] {

@@ -105,7 +105,7 @@ pub(crate) async fn change_auth(store: &Store, action: Action) -> Result<Value> 
 impl Action {
     /// Rejects what the cluster would accept, but could lock out the operator or let anyone in.
     fn check(&self, store: &Store) -> Result<()> {
-        let refusal = match self {
+        let message = match self {
             Self::ChangePassword { user, .. }
             | Self::RevokeRole { user, .. }
             | Self::DeleteUser { user }
@@ -126,7 +126,7 @@ impl Action {
             }
             _ => return Ok(()),
         };
-        Err(Code::Invalid.because(refusal))
+        Err(Code::Invalid.with_message(message))
     }
 }
 
@@ -152,10 +152,10 @@ impl TryFrom<Keys> for KeyRange {
             | Keys::From { key }
                 if key.0.is_empty() =>
             {
-                Err(Code::Invalid.because("The key is empty. Enter one, or choose all keys."))
+                Err(Code::Invalid.with_message("The key is empty. Enter one, or choose all keys."))
             }
             Keys::Range { key, end } if end.0 <= key.0 => {
-                Err(Code::Invalid.because("The end of the range must come after its first key."))
+                Err(Code::Invalid.with_message("The end of the range must come after its first key."))
             }
             Keys::Key { key } => Ok(Self::key(key.0)),
             Keys::Prefix { key } => Ok(Self::prefix(key.0)),
@@ -168,7 +168,7 @@ impl TryFrom<Keys> for KeyRange {
 
 fn explain(error: client::Error) -> Error {
     if error.is(EtcdError::PermissionDenied) {
-        return Code::Denied.because(
+        return Code::Denied.with_message(
             "Only a user with the role root may change users and roles. Run etcdctl ui with such a user.",
         );
     }

@@ -41,10 +41,10 @@ impl<T: 'static> Calls<T> {
         let new = Endpoint { wait: self.first_wait, call: None };
         let endpoint = self.endpoints.entry(name.to_owned()).or_insert(new);
         if endpoint.call.is_none() {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             endpoint.call = Some(Box::pin(async move {
                 let result = call.await;
-                (result, begun.elapsed())
+                (result, started_at.elapsed())
             }));
         }
     }
@@ -93,13 +93,13 @@ mod tests {
     /// Takes a sample of a member that needs this many seconds. Returns whether it has responded,
     /// and the seconds waited.
     async fn sample(calls: &mut Calls<()>, seconds: u64) -> (bool, u64) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         calls.start("a", async move {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             Ok(())
         });
         let outcomes = calls.wait(&BTreeSet::from(["a".to_owned()])).await;
-        (outcomes[0].1.is_some(), begun.elapsed().as_secs())
+        (outcomes[0].1.is_some(), started_at.elapsed().as_secs())
     }
 
     #[tokio::test(start_paused = true)]

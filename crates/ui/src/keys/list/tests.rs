@@ -70,7 +70,7 @@ async fn compare_with_model(endpoint: String) {
     for has_range_stream in [true, false] {
         let store = Store::new(&client, Duration::from_secs(60), None);
         if !has_range_stream {
-            store.forgo_range_stream();
+            store.disable_range_stream();
         }
         for prefix in
             [&b""[..], b"/", b"//", b"a/", b"a/big", b"\0", b"\xff", b"\xff\xff/", b"none"]

@@ -28,13 +28,13 @@ pub(crate) struct MemberRequest {
 
 pub(crate) async fn compact(store: &Store, request: CompactRequest) -> Result<Value> {
     if request.revision < 1 {
-        return Err(Code::Invalid.because("The revision must be at least 1."));
+        return Err(Code::Invalid.with_message("The revision must be at least 1."));
     }
     // The compaction is physical, so that a following defragmentation frees the space.
     match store.client.with_timeout(TIMEOUT).compact(request.revision, true).await {
         Ok(_) => Ok(json!({})),
         Err(error) if error.is(EtcdError::Compacted) => {
-            Err(Code::Compacted.because("The history up to this revision is compacted already."))
+            Err(Code::Compacted.with_message("The history up to this revision is compacted already."))
         }
         Err(error) => Err(Error::of_request(error)),
     }
@@ -46,9 +46,9 @@ pub(crate) async fn defragment(
     request: MemberRequest,
 ) -> Result<Value> {
     let member = overview.members.iter().find(|member| member.id == request.member);
-    let member = member.ok_or_else(|| Code::NotFound.because("The cluster has no such member."))?;
+    let member = member.ok_or_else(|| Code::NotFound.with_message("The cluster has no such member."))?;
     let Some(status) = &member.status else {
-        return Err(Code::Unavailable.because(member.error.clone().unwrap_or_default()));
+        return Err(Code::Unavailable.with_message(member.error.clone().unwrap_or_default()));
     };
     store
         .client

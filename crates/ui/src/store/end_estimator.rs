@@ -10,7 +10,7 @@ use client::prefix_end;
 use super::Span;
 
 #[derive(Debug, Default)]
-pub(super) struct Ends {
+pub(super) struct EndEstimator {
     /// The end to try next. Without one, it is the end of the prefix that the position shares with
     /// `previous`.
     guess: Option<Bytes>,
@@ -19,7 +19,7 @@ pub(super) struct Ends {
     last_skip: Option<(Bytes, usize)>,
 }
 
-impl Ends {
+impl EndEstimator {
     /// The first part of `span`, or all of it if nothing is known.
     pub(super) fn narrow(&self, span: &Span) -> Span {
         let shared = shared_len(&self.previous, &span.start);
@@ -28,23 +28,23 @@ impl Ends {
     }
 
     /// Records a skip to the end of a folder.
-    pub(super) fn skipped_to(&mut self, key: Bytes) {
+    pub(super) fn record_skip(&mut self, key: Bytes) {
         // The last byte stands for the folder's slash.
         let last_of_name = key.len().saturating_sub(2);
-        let (shared, before) = match &self.last_skip {
-            Some((last, before)) => (shared_len(last, &key), *before),
+        let (shared, previous_shared) = match &self.last_skip {
+            Some((last, previous_shared)) => (shared_len(last, &key), *previous_shared),
             None => (last_of_name, 0),
         };
-        let varying = shared.max(before).min(last_of_name);
+        let varying = shared.max(previous_shared).min(last_of_name);
         let next_name = key.get(..=varying).map(prefix_end);
         self.guess = next_name.map(|name| prefix_end(&name));
         self.last_skip = Some((key, shared));
     }
 
     /// Records a range that began at `first`, and its end if it ran out.
-    pub(super) fn read_from(&mut self, first: Bytes, reached: Option<Bytes>) {
+    pub(super) fn record_range(&mut self, first: Bytes, exhausted_end: Option<Bytes>) {
         let was_guessed = self.guess.is_some();
-        self.guess = if was_guessed { None } else { reached.map(|end| prefix_end(&end)) };
+        self.guess = if was_guessed { None } else { exhausted_end.map(|end| prefix_end(&end)) };
         self.previous = first;
     }
 }
@@ -55,17 +55,17 @@ fn shared_len(a: &[u8], b: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Ends, Span};
+    use super::{EndEstimator, Span};
 
     #[test]
     fn ends_move_away_while_ranges_run_out() {
-        let mut ends = Ends::default();
-        ends.skipped_to("d080".into());
-        ends.skipped_to("d090".into());
+        let mut end_estimator = EndEstimator::default();
+        end_estimator.record_skip("d080".into());
+        end_estimator.record_skip("d090".into());
         let mut span = Span::of_range("d090".into(), "\0".into());
         let mut tried = Vec::new();
-        while let Some(end) = ends.narrow(&span).end {
-            ends.read_from(std::mem::replace(&mut span.start, end.clone()), Some(end.clone()));
+        while let Some(end) = end_estimator.narrow(&span).end {
+            end_estimator.record_range(std::mem::replace(&mut span.start, end.clone()), Some(end.clone()));
             tried.push(end);
         }
         assert_eq!(tried, ["d0;", "d1", "d2", "e", "f"]);
