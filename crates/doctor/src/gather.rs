@@ -1,5 +1,5 @@
-//! Collects the cluster's state from the members. Only [`crate::ask_for_users`] can append to the
-//! Raft log: alarms are read from the status, because the `Alarm` RPC needs a quorum.
+//! Collects the cluster's state from the members. Only [`crate::query_auth_condition`] can append
+//! to the Raft log: alarms are read from the status, because the `Alarm` RPC needs a quorum.
 
 pub(crate) mod certificates;
 mod hashes;
@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use metrics::Readings;
 
 use crate::Options;
-use crate::facts::{
+use crate::state::{
     ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, knows_successor,
 };
 
@@ -29,27 +29,27 @@ type Statuses = BTreeMap<String, Result<StatusResponse, Failure>>;
 
 pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     let client = &client.with_timeout(options.timeout);
-    let given = client.endpoints();
-    let mut statuses = fetch_statuses(client, given.iter().cloned().collect()).await;
-    let endpoints = join_all(given.iter().map(|url| endpoint(client, url, &statuses[url]))).await;
+    let configured_urls = client.endpoints();
+    let mut statuses = fetch_statuses(client, configured_urls.iter().cloned().collect()).await;
+    let endpoints = join_all(configured_urls.iter().map(|url| endpoint(client, url, &statuses[url]))).await;
     let first = endpoints.iter().find_map(|endpoint| endpoint.identity.as_ref().ok());
     let cluster_id = first.map_or(0, |identity| identity.cluster_id);
-    let members = match newest_list(client, &statuses, cluster_id).await {
+    let members = match newest_member_list(client, &statuses, cluster_id).await {
         Ok(entries) => {
             let advertised = entries.iter().flat_map(|entry| client_urls(client, entry));
-            let new = advertised.filter(|url| !statuses.contains_key(url)).collect();
-            statuses.extend(fetch_statuses(client, new).await);
-            let find = |entry| find(client, entry, cluster_id, &statuses);
-            Ok(observe(client, entries.into_iter().map(find).collect(), options).await)
+            let new_urls = advertised.filter(|url| !statuses.contains_key(url)).collect();
+            statuses.extend(fetch_statuses(client, new_urls).await);
+            let locate = |entry| locate_member(client, entry, cluster_id, &statuses);
+            Ok(observe(client, entries.into_iter().map(locate).collect(), options).await)
         }
         Err(failure) => Err(failure),
     };
-    let listed = members.as_deref().unwrap_or_default();
-    let hashes = hashes::gather(client, listed, options).await;
-    let ports = certificates::gather(&given, listed, options).await;
-    let v2_keys = join_all(listed.iter().map(|member| v2_keys(client, member))).await;
+    let member_list = members.as_deref().unwrap_or_default();
+    let hashes = hashes::gather(client, member_list, options).await;
+    let ports = certificates::gather(&configured_urls, member_list, options).await;
+    let v2_keys = join_all(member_list.iter().map(|member| v2_keys(client, member))).await;
     let v2_keys = v2_keys.into_iter().flatten().collect();
-    let users = users(client, listed).await;
+    let users = users(client, member_list).await;
     ClusterState { endpoints, cluster_id, members, hashes, ports, v2_keys, users }
 }
 
@@ -59,28 +59,28 @@ async fn users(client: &Client, members: &[Member]) -> Result<Option<Condition>,
     let mut releases = Vec::new();
     let mut url = None;
     for member in members {
-        let Ok(seen) = &member.observation else { continue };
-        releases.push(seen.last.status.version.as_str());
-        if let Ok(metrics) = &seen.last.metrics {
+        let Ok(observation) = &member.observation else { continue };
+        releases.push(observation.last.status.version.as_str());
+        if let Ok(metrics) = &observation.last.metrics {
             releases.extend(metrics.texts("etcd_cluster_version", "cluster_version"));
         }
-        let serves = match &seen.last.read {
+        let has_quorum = match &observation.last.read {
             Some(Ok(())) => true,
             Some(Err(failure)) => failure.is_denied,
             None => false,
         };
-        if serves {
-            url = Some(seen.url.as_str());
+        if has_quorum {
+            url = Some(observation.url.as_str());
         }
     }
     let Some(url) = url else { return Ok(None) };
     let voter = client.with_endpoint(url).map_err(|error| error.to_string())?;
-    crate::ask_for_users(&voter, &releases).await
+    crate::query_auth_condition(&voter, &releases).await
 }
 
 async fn v2_keys(client: &Client, member: &Member) -> Option<String> {
-    let seen = member.observation.as_ref().ok()?;
-    crate::v2_keys(client, &member.name(), &seen.url, &seen.last.status.version).await
+    let observation = member.observation.as_ref().ok()?;
+    crate::v2_keys(client, &member.name(), &observation.url, &observation.last.status.version).await
 }
 
 impl From<client::Error> for Failure {
@@ -117,7 +117,7 @@ async fn endpoint(
     let is_denied = identity.as_ref().is_err_and(|failure| failure.is_denied);
     let has_errors = status.as_ref().is_ok_and(|status| !status.errors.is_empty());
     let readings = if is_denied || has_errors { metrics(client, url).await.ok() } else { None };
-    let has_leader = readings.as_ref().and_then(|it| it.number("etcd_server_has_leader"));
+    let has_leader = readings.as_ref().and_then(|readings| readings.number("etcd_server_has_leader"));
     Endpoint {
         url: url.to_owned(),
         identity,
@@ -127,13 +127,13 @@ async fn endpoint(
 }
 
 /// The member list of the voter with the highest applied index.
-async fn newest_list(
+async fn newest_member_list(
     client: &Client,
     statuses: &Statuses,
     cluster_id: u64,
 ) -> Result<Vec<Entry>, Failure> {
-    let answered = statuses.iter().filter_map(|(url, status)| Some((url, status.as_ref().ok()?)));
-    let newest = answered
+    let reachable = statuses.iter().filter_map(|(url, status)| Some((url, status.as_ref().ok()?)));
+    let newest = reachable
         .filter(|(_, status)| Identity::of(status).cluster_id == cluster_id)
         .max_by_key(|(_, status)| (!status.is_learner, status.raft_applied_index));
     match newest {
@@ -173,14 +173,14 @@ struct LocatedMember {
 
 /// Chooses the URL of a member. An advertised one comes first, because a given endpoint may be a
 /// load balancer.
-fn find(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> LocatedMember {
-    let given = client.endpoints();
-    let own = Identity { cluster_id, member_id: entry.id };
+fn locate_member(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> LocatedMember {
+    let configured_urls = client.endpoints();
+    let expected = Identity { cluster_id, member_id: entry.id };
     let identity = |url: &String| statuses.get(url)?.as_ref().ok().map(Identity::of);
     let advertised = client_urls(client, &entry);
-    let others = advertised.iter().filter_map(|url| Some((url.clone(), identity(url)?)));
-    let wrong_urls = others.filter(|(_, found)| *found != own).collect();
-    let url = advertised.iter().chain(&given).find(|url| identity(url) == Some(own));
+    let identities = advertised.iter().filter_map(|url| Some((url.clone(), identity(url)?)));
+    let wrong_urls = identities.filter(|(_, actual)| *actual != expected).collect();
+    let url = advertised.iter().chain(&configured_urls).find(|url| identity(url) == Some(expected));
     let url = url.cloned().ok_or_else(|| match advertised.first() {
         Some(url) => match &statuses[url] {
             Ok(_) => Failure::new(format!("another member answers at {url}")),
@@ -192,23 +192,23 @@ fn find(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> 
 }
 
 /// Samples all members, waits, and samples them again.
-async fn observe(client: &Client, found: Vec<LocatedMember>, options: &Options) -> Vec<Member> {
-    let firsts = join_all(found.iter().map(|it| look(client, it.entry.id, it.url.clone()))).await;
+async fn observe(client: &Client, located: Vec<LocatedMember>, options: &Options) -> Vec<Member> {
+    let first_samples = join_all(located.iter().map(|member| sample_member(client, member.entry.id, member.url.clone()))).await;
     tokio::time::sleep(options.observation).await;
-    let finish = |(found, first): (LocatedMember, Result<(Instant, Sample), Failure>)| async move {
-        let LocatedMember { entry, wrong_urls, url } = found;
+    let finish = |(located, first): (LocatedMember, Result<(Instant, Sample), Failure>)| async move {
+        let LocatedMember { entry, wrong_urls, url } = located;
         let observation = async {
-            let (begun, first) = first?;
-            let (ended, last) = look(client, entry.id, url.clone()).await?;
-            Ok(Observation { url: url?, first, last, elapsed: ended - begun })
+            let (started_at, first) = first?;
+            let (ended_at, last) = sample_member(client, entry.id, url.clone()).await?;
+            Ok(Observation { url: url?, first, last, elapsed: ended_at - started_at })
         };
         Member { observation: observation.await, entry, wrong_urls }
     };
-    join_all(found.into_iter().zip(firsts).map(finish)).await
+    join_all(located.into_iter().zip(first_samples).map(finish)).await
 }
 
 /// Samples a member once. Also returns the time of its status.
-async fn look(
+async fn sample_member(
     client: &Client,
     id: u64,
     url: Result<String, Failure>,
@@ -220,19 +220,19 @@ async fn look(
         return Err(Failure::new(format!("different members answer at {url} in turn")));
     }
     let member = client.with_endpoint(&url)?;
-    let mut look = Sample { status, metrics: metrics(client, &url).await, list: None, read: None };
-    if !look.status.is_learner {
+    let mut sample = Sample { status, metrics: metrics(client, &url).await, list: None, read: None };
+    if !sample.status.is_learner {
         // The read comes first, so that the list is up to date after it.
-        if look.status.leader != 0 {
-            look.read = Some(member.member_list().await.map(drop).map_err(Failure::from));
+        if sample.status.leader != 0 {
+            sample.read = Some(member.member_list().await.map(drop).map_err(Failure::from));
         }
-        look.list = Some(list(&member).await);
+        sample.list = Some(list(&member).await);
     }
-    Ok((time, look))
+    Ok((time, sample))
 }
 
 pub(crate) async fn metrics(client: &Client, url: &str) -> Result<Readings, Failure> {
-    let missing = |why: String| Failure::new(format!("no metrics at {url}/metrics: {why}"));
+    let missing = |reason: String| Failure::new(format!("no metrics at {url}/metrics: {reason}"));
     let response = client.http(url, "/metrics", None).await;
     let response = response.map_err(|error| missing(Failure::from(error).text))?;
     Readings::from_response(response.status, &response.body).map_err(missing)

@@ -2,13 +2,13 @@
 //! the web UI.
 //!
 //! [`examine`] has two steps. `gather` queries the members and returns the cluster's state, without
-//! drawing conclusions. `judge` runs the checks on that state and returns a [`Report`], without a
+//! drawing conclusions. `checks` runs the checks on that state and returns a [`Report`], without a
 //! network or a clock. `docs/reference/doctor.md` lists the checks with their thresholds.
 
 mod check;
-mod facts;
+mod state;
 mod gather;
-mod judge;
+mod checks;
 mod no_space;
 mod releases;
 mod report;
@@ -19,11 +19,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use check::Check;
-pub use facts::parse_alarm;
+pub use state::parse_alarm;
 pub use gather::certificates::common_name_at;
-pub use judge::command_at;
+pub use checks::command_at;
 pub use no_space::{alarm_cause, no_space_causes};
-pub use releases::{Releases, ask_for_users, noticed_conditions};
+pub use releases::{Releases, query_auth_condition, observed_conditions};
 pub use report::{Finding, NotChecked, Report, Severity};
 pub use text::{comment, member_line};
 pub use v2::v2_keys;
@@ -65,6 +65,6 @@ impl Default for Options {
 /// they advertise. What fails becomes part of the report. This function is cancel safe.
 pub async fn examine(client: &client::Client, options: &Options) -> Report {
     // Boxed, so that the future of each caller stays small.
-    let facts = Box::pin(gather::gather(client, options)).await;
-    judge::run_checks(&facts, options, jiff::Timestamp::now().as_second())
+    let state = Box::pin(gather::gather(client, options)).await;
+    checks::run_checks(&state, options, jiff::Timestamp::now().as_second())
 }

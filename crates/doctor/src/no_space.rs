@@ -9,17 +9,17 @@ use futures_util::future::{join, join_all};
 use metrics::Readings;
 use metrics::quotas::Quotas;
 
-use crate::facts::{Identity, parse_alarm};
+use crate::state::{Identity, parse_alarm};
 use crate::gather;
 use crate::text::{prefix_usage, size};
 
 /// The maximum number of members, and of prefixes per member, that are reported.
-const NAMED_MAX: usize = 7;
+const REPORTED_MAX: usize = 7;
 /// From this percentage of its quota on, a database may have no space for a write.
 const FULL_PERCENT: i64 = 95;
 
 /// Whether a member's database and its disk are full.
-pub(crate) struct Fullness {
+pub(crate) struct SpaceStatus {
     quota: i64,
     /// The free bytes of the disk, if the member reports them.
     pub(crate) free: Option<i64>,
@@ -27,7 +27,7 @@ pub(crate) struct Fullness {
     pub(crate) is_disk_full: bool,
 }
 
-impl Fullness {
+impl SpaceStatus {
     pub(crate) fn of(status: &StatusResponse, metrics: Option<&Readings>) -> Self {
         let number = |name: &str| metrics?.number(name);
         let quota = match status.db_size_quota {
@@ -56,7 +56,7 @@ pub fn alarm_cause(
     let Some(status) = status else {
         return format!("NOSPACE is raised for {name}, which could not be asked for the cause");
     };
-    let Fullness { quota, free, is_at_quota, is_disk_full } = Fullness::of(status, metrics);
+    let SpaceStatus { quota, free, is_at_quota, is_disk_full } = SpaceStatus::of(status, metrics);
     let sizes = if quota > 0 {
         format!("{} of {}", size(status.db_size), size(quota))
     } else {
@@ -86,7 +86,7 @@ fn prefix_causes(name: &str, metrics: &Readings) -> Vec<String> {
     let describe = |quota| {
         format!("{name} has refused writes for the quota of the prefix {}", prefix_usage(quota))
     };
-    prefixes.iter().take(NAMED_MAX).map(describe).collect()
+    prefixes.iter().take(REPORTED_MAX).map(describe).collect()
 }
 
 /// A member's responses at a URL. The metrics need no authentication, so a user may get them
@@ -138,15 +138,15 @@ pub async fn no_space_causes(client: &Client) -> Vec<String> {
             causes.extend(prefix_causes(&name, metrics));
         }
     }
-    for id in alarmed.into_iter().take(NAMED_MAX) {
+    for id in alarmed.into_iter().take(REPORTED_MAX) {
         if responses.iter().all(|response| response.id() != Some(id))
-            && let Some(url) = member(id).and_then(|it| client.urls_of(it).into_iter().next())
+            && let Some(url) = member(id).and_then(|member| client.urls_of(member).into_iter().next())
         {
             responses.push(MemberSpace::fetch(client, url).await);
         }
-        let own = responses.iter().find(|response| response.id() == Some(id));
-        let status = own.and_then(|it| it.status.as_ref());
-        causes.push(alarm_cause(&name(id), status, own.and_then(|it| it.metrics.as_ref())));
+        let alarmed_member = responses.iter().find(|response| response.id() == Some(id));
+        let status = alarmed_member.and_then(|response| response.status.as_ref());
+        causes.push(alarm_cause(&name(id), status, alarmed_member.and_then(|response| response.metrics.as_ref())));
     }
     causes
 }

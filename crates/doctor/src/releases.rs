@@ -8,7 +8,7 @@ use cluster::Version;
 use cluster::releases::{Condition, UnsafeRelease, Verdict};
 use metrics::Readings;
 
-use crate::facts::Failure;
+use crate::state::Failure;
 
 const DISABLE: &str = "If authentication was turned on by mistake, `etcdctl auth disable` as the user root also lets you go on.";
 const STOP_ALL: &str =
@@ -20,7 +20,7 @@ const STOP_ALL: &str =
 pub struct Releases {
     /// A line for each rejected release, followed by one for each of its old behaviours that can
     /// affect this cluster.
-    pub refused: Vec<String>,
+    pub rejected: Vec<String>,
     /// Remedies for a rejected release, other than an upgrade.
     pub alternatives: Vec<&'static str>,
     /// A line for each patch release that is newer than the known ones.
@@ -31,10 +31,10 @@ pub struct Releases {
 
 impl Releases {
     /// Checks members by their names and the versions in their statuses, in a cluster that meets
-    /// the conditions `met`.
-    pub fn judge<'a>(
+    /// these `conditions`.
+    pub fn evaluate<'a>(
         members: impl IntoIterator<Item = (String, &'a str)>,
-        met: &[Condition],
+        conditions: &[Condition],
     ) -> Self {
         let mut by_release: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (name, release) in members {
@@ -45,8 +45,8 @@ impl Releases {
             names.sort_unstable();
             let names = names.join(", ");
             match parse(release) {
-                Some(version) => releases.add(&names, version, met),
-                None => releases.refused.push(format!(
+                Some(version) => releases.add(&names, version, conditions),
+                None => releases.rejected.push(format!(
                     "{names}: the version {release:?} names no release, so it is not known to be safe; run a release of etcd that reports its version"
                 )),
             }
@@ -54,8 +54,8 @@ impl Releases {
         releases
     }
 
-    fn add(&mut self, names: &str, version: Version, met: &[Condition]) {
-        match Verdict::of(version, met) {
+    fn add(&mut self, names: &str, version: Version, conditions: &[Condition]) {
+        match Verdict::of(version, conditions) {
             Verdict::Safe => {}
             Verdict::SafeWithout(assumed) => self.assumed.push(format!(
                 "{names}: etcd {version} is safe beside quorate as long as {}",
@@ -67,17 +67,17 @@ impl Releases {
                     false => format!("because {}, ", Condition::facts(&causes)),
                 };
                 let old = UnsafeRelease::of(version);
-                self.refused.extend(old.map(|old| format!("{names}: {because}{old}")));
-                self.refused.extend(rules.iter().map(|it| format!("etcd {version} {}", it.old_rule)));
+                self.rejected.extend(old.map(|old| format!("{names}: {because}{old}")));
+                self.rejected.extend(rules.iter().map(|rule| format!("etcd {version} {}", rule.old_rule)));
                 let alternative = if causes == [Condition::Users] { DISABLE } else { STOP_ALL };
                 if !self.alternatives.contains(&alternative) {
                     self.alternatives.push(alternative);
                 }
             }
-            Verdict::NewerPatch(known) => self.unknown.push(format!(
-                "{names}: etcd {version} is unknown to this etcdctl, which knows the rules of {known} and earlier; a patch release seldom changes them"
+            Verdict::NewerPatch(newest_known) => self.unknown.push(format!(
+                "{names}: etcd {version} is unknown to this etcdctl, which knows the rules of {newest_known} and earlier; a patch release seldom changes them"
             )),
-            Verdict::NewerMinor => self.refused.push(format!(
+            Verdict::NewerMinor => self.rejected.push(format!(
                 "{names}: etcd {version} is unknown to this etcdctl, and each minor release so far has applied some writes differently; use a newer quorate"
             )),
         }
@@ -96,7 +96,7 @@ fn parse(release: &str) -> Option<Version> {
 ///
 /// # Errors
 /// A message, if the voter's auth status cannot be determined.
-pub async fn ask_for_users(voter: &Client, releases: &[&str]) -> Result<Option<Condition>, String> {
+pub async fn query_auth_condition(voter: &Client, releases: &[&str]) -> Result<Option<Condition>, String> {
     if !may_query_auth(releases)? {
         return Ok(None);
     }
@@ -119,8 +119,8 @@ fn may_query_auth(releases: &[&str]) -> Result<bool, String> {
     }
     let mut minors = releases.iter().copied().filter_map(Version::parse_downgrade_target);
     if minors.any(|minor| minor < Version::STORAGE_MIN) {
-        let why = "cannot ask whether authentication is on until all members run etcd 3.5 or later";
-        return Err(why.to_owned());
+        let reason = "cannot ask whether authentication is on until all members run etcd 3.5 or later";
+        return Err(reason.to_owned());
     }
     Ok(true)
 }
@@ -128,7 +128,7 @@ fn may_query_auth(releases: &[&str]) -> Result<bool, String> {
 /// The conditions for which the member with these metrics finds another one unsafe. Only quorate
 /// sees them, in the Raft log.
 #[must_use]
-pub fn noticed_conditions(metrics: &Readings) -> Vec<Condition> {
+pub fn observed_conditions(metrics: &Readings) -> Vec<Condition> {
     let is_noticed = |condition: &Condition| {
         let mut labels = metrics.texts("etcd_server_unsafe_peers_by_condition", "condition");
         labels.any(|label| label == condition.label())
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_question_enters_the_log_of_a_cluster_that_may_have_etcd_3_4() {
+    fn auth_status_is_not_requested_from_a_cluster_that_may_have_etcd_3_4() {
         assert_eq!(may_query_auth(&["3.5.21", "3.5"]), Ok(true));
         assert_eq!(may_query_auth(&["3.4.23", "3.4"]), Ok(false));
         for old in ["3.4.23", "3.4"] {
@@ -155,8 +155,8 @@ mod tests {
     fn members_with_one_release_share_its_lines() {
         let members = [("c", "3.6.8"), ("b", "3.6.14"), ("a", "3.6.8"), ("d", ""), ("e", "3.7.0")];
         let members = members.map(|(name, release)| (name.to_owned(), release));
-        let releases = Releases::judge(members, &[Condition::Users]);
-        let [unnamed, old, rule] = &releases.refused[..] else { panic!("{releases:?}") };
+        let releases = Releases::evaluate(members, &[Condition::Users]);
+        let [unnamed, old, rule] = &releases.rejected[..] else { panic!("{releases:?}") };
         assert!(unnamed.starts_with("d: "), "{unnamed}");
         assert!(old.starts_with("a, c: because authentication is on, etcd 3.6.8"), "{old}");
         assert!(old.contains("3.6.14"), "{old}");

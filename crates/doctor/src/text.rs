@@ -46,14 +46,14 @@ pub(crate) fn span(seconds: i64) -> String {
 
 /// Formats a Unix time in UTC.
 pub(crate) fn date(seconds: i64) -> String {
-    jiff::Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |it| it.to_string())
+    jiff::Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |time| time.to_string())
 }
 
 /// A prefix, with what it uses of each limit.
 pub(crate) fn prefix_usage(quota: &PrefixQuota) -> String {
-    let figures = quota
+    let limits = quota
         .amounts()
         .into_iter()
         .filter_map(|(name, amount)| Some(format!("{name} {} of {}", amount.used, amount.limit?)));
-    format!("{}: {}", quota.prefix, figures.collect::<Vec<_>>().join(", "))
+    format!("{}: {}", quota.prefix, limits.collect::<Vec<_>>().join(", "))
 }

@@ -28,7 +28,7 @@ pub(crate) struct SecurityConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     /// The cluster that every command uses.
-    Own,
+    Primary,
     /// The cluster to which `make-mirror` writes. The names of its flags begin with `dest-`.
     Destination,
 }
@@ -40,7 +40,7 @@ impl Target {
     }
 
     fn flag(self, name: &str) -> String {
-        format!("{}{name}", if self == Self::Own { "" } else { "dest-" })
+        format!("{}{name}", if self == Self::Primary { "" } else { "dest-" })
     }
 }
 
@@ -50,7 +50,7 @@ impl SecurityConfig {
 
     /// Reads the flags, and prompts for the password if they do not contain it.
     pub(crate) fn read(input: &Input, target: Target) -> Result<Self, Exit> {
-        if target == Target::Own {
+        if target == Target::Primary {
             for name in ["cert", "key", "cacert"] {
                 if input.bytes(name).is_empty() && input.changed(name) {
                     return Err(Exit::arguments(format!(
@@ -66,8 +66,8 @@ impl SecurityConfig {
     /// this cluster.
     pub(crate) fn destination(&self, input: &Input) -> Result<Self, Exit> {
         let mut destination = Self::read(input, Target::Destination)?;
-        if let (Some(other), Some(own)) = (&mut destination.tls, &self.tls) {
-            other.share_pipes_with(own);
+        if let (Some(target), Some(source)) = (&mut destination.tls, &self.tls) {
+            target.share_pipes_with(source);
         }
         Ok(destination)
     }
@@ -83,15 +83,15 @@ impl SecurityConfig {
     }
 
     /// Whether the client has a token that does not contain a user name, such as a simple token.
-    pub(crate) fn has_nameless_token(&self) -> bool {
+    pub(crate) fn has_opaque_token(&self) -> bool {
         matches!(self.credentials, Credentials::Token(_)) && self.user_name().is_none()
     }
 
     /// The server at an endpoint, for the log.
     pub(crate) fn peer(&self, endpoint: &str) -> Peer {
         let lowercase = endpoint.to_ascii_lowercase();
-        let is = |schemes: [&str; 2]| schemes.iter().any(|scheme| lowercase.starts_with(scheme));
-        let speaks_tls = is(["https://", "unixs:"]) || self.tls.is_some() && !is(["http://"; 2]);
+        let has_scheme = |schemes: [&str; 2]| schemes.iter().any(|scheme| lowercase.starts_with(scheme));
+        let speaks_tls = has_scheme(["https://", "unixs:"]) || self.tls.is_some() && !has_scheme(["http://"; 2]);
         Peer { endpoint: endpoint.to_owned(), speaks_tls }
     }
 
@@ -112,7 +112,7 @@ impl SecurityConfig {
                 Err(Exit::arguments(MISMATCH))
             }
             Err(tls::Error::Content(_, text))
-                if ETCD_TEXTS.iter().any(|it| text.starts_with(it)) =>
+                if ETCD_ERROR_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) =>
             {
                 Err(Exit::arguments(text))
             }
@@ -123,19 +123,19 @@ impl SecurityConfig {
 
 const MISMATCH: &str = "tls: private key does not match public key";
 /// How etcd's other errors about files begin.
-const ETCD_TEXTS: [&str; 3] = ["tls: failed to ", "tls: found ", "x509: malformed"];
+const ETCD_ERROR_PREFIXES: [&str; 3] = ["tls: failed to ", "tls: found ", "x509: malformed"];
 
 fn tls(input: &Input, target: Target) -> Option<Options> {
-    let is_own = target == Target::Own;
+    let is_primary = target == Target::Primary;
     let [cert, key, cacert] = ["cert", "key", "cacert"].map(|name| target.text(input, name));
-    let skips = is_own && input.bool("insecure-skip-tls-verify");
+    let skip_verify = is_primary && input.bool("insecure-skip-tls-verify");
     // With SRV discovery, the servers' certificates must be valid for the domain.
-    let name = match is_own && !input.bool("insecure-discovery") {
+    let name = match is_primary && !input.bool("insecure-discovery") {
         true => input.text("discovery-srv"),
         false => String::new(),
     };
-    let is_plain = [&cert, &key, &cacert, &name].iter().all(|text| text.is_empty());
-    if is_plain && !skips && input.bool(&target.flag("insecure-transport")) {
+    let has_no_tls_flags = [&cert, &key, &cacert, &name].iter().all(|text| text.is_empty());
+    if has_no_tls_flags && !skip_verify && input.bool(&target.flag("insecure-transport")) {
         return None;
     }
     let path = |text: String| (!text.is_empty()).then(|| text.into());
@@ -144,13 +144,13 @@ fn tls(input: &Input, target: Target) -> Option<Options> {
     options.key = path(key);
     options.trusted_ca = path(cacert);
     options.server_name = (!name.is_empty()).then_some(name);
-    options.insecure_skip_verify = skips;
+    options.insecure_skip_verify = skip_verify;
     Some(options)
 }
 
 fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
     let (prompt, token) = match target {
-        Target::Own => ("Password: ", input.text("auth-jwt-token")),
+        Target::Primary => ("Password: ", input.text("auth-jwt-token")),
         Target::Destination => ("Destination Password: ", String::new()),
     };
     if !token.is_empty() {
@@ -183,8 +183,8 @@ mod tests {
     use cobra::Outcome;
 
     fn read(line: &str, target: Target) -> Result<SecurityConfig, Exit> {
-        let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-        let Outcome::Run(_, input) = PROGRAM.interpret(&words) else { panic!("{line}") };
+        let args: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+        let Outcome::Run(_, input) = PROGRAM.interpret(&args) else { panic!("{line}") };
         SecurityConfig::read(&input, target)
     }
 
@@ -193,12 +193,12 @@ mod tests {
     fn access(line: &str, target: Target) -> String {
         match read(line, target) {
             Ok(access) => {
-                let who = match &access.credentials {
+                let user = match &access.credentials {
                     Credentials::Anonymous => "nobody".to_owned(),
                     Credentials::Password { name, password } => format!("{name} {password}"),
                     Credentials::Token(token) => format!("token {token}"),
                 };
-                format!("{who}{}", if access.peer("a:1").speaks_tls { ", TLS" } else { "" })
+                format!("{user}{}", if access.peer("a:1").speaks_tls { ", TLS" } else { "" })
             }
             Err(exit) => format!("{} {}", exit.code, exit.message.unwrap_or_default()),
         }
@@ -221,12 +221,12 @@ mod tests {
             ("--cert=", "128 empty string is passed to --cert option"),
         ] {
             let line = format!("get k {flags}");
-            assert_eq!(access(line.trim(), Target::Own), expected, "{flags}");
+            assert_eq!(access(line.trim(), Target::Primary), expected, "{flags}");
         }
     }
 
     #[test]
-    fn a_login_or_a_token_names_the_user() {
+    fn credentials_or_a_token_name_the_user() {
         // The payloads of the tokens are {"exp":1,"username":"bob"}, {"username":7} and ["bob"].
         for (flags, expected) in [
             ("--user=ann:a:b", Some("ann")),
@@ -241,7 +241,7 @@ mod tests {
             ("--user=ann:", None),
             ("--insecure-skip-tls-verify", None),
         ] {
-            let name = read(&format!("ui {flags}"), Target::Own).ok().map(|it| it.user_name());
+            let name = read(&format!("ui {flags}"), Target::Primary).ok().map(|security| security.user_name());
             assert_eq!(name, Some(expected.map(str::to_owned)), "{flags}");
         }
     }

@@ -28,18 +28,18 @@ pub(crate) fn access_variables(input: &Input) -> Vec<String> {
 
 /// Adds the connection flags of this command line to each `etcdctl` command between backticks.
 pub(crate) fn complete(input: &Input, advice: &str) -> String {
-    let mut words = assignments(input, &ENDPOINT_FLAGS);
-    words.extend(assignments(input, &ACCESS_FLAGS));
-    words.push("etcdctl".to_owned());
-    advice.replace("`etcdctl ", &format!("`{} ", words.join(" ")))
+    let mut parts = assignments(input, &ENDPOINT_FLAGS);
+    parts.extend(assignments(input, &ACCESS_FLAGS));
+    parts.push("etcdctl".to_owned());
+    advice.replace("`etcdctl ", &format!("`{} ", parts.join(" ")))
 }
 
 /// An assignment for each of these flags that is on the command line. The operator's shell has the
 /// others already.
 fn assignments(input: &Input, flags: &[&str]) -> Vec<String> {
     let mut assignments = Vec::new();
-    for (flag, value, is_given) in input.inherited() {
-        if !is_given || !flags.contains(&flag) || env::var_os(variable(flag)).is_some() {
+    for (flag, value, is_set) in input.inherited() {
+        if !is_set || !flags.contains(&flag) || env::var_os(variable(flag)).is_some() {
             continue;
         }
         let text = match flag {

@@ -37,13 +37,13 @@ impl Exit {
 
 impl From<Error> for Exit {
     fn from(error: Error) -> Self {
-        Self::new(ERROR, as_in_etcd(error))
+        Self::new(ERROR, to_etcd_error(error))
     }
 }
 
 /// Returns the error with etcd's message. For a timeout, that omits the reason, which is in the
 /// log.
-pub(crate) fn as_in_etcd(error: Error) -> Error {
+pub(crate) fn to_etcd_error(error: Error) -> Error {
     match error {
         Error::DeadlineExceeded { .. } => Error::DeadlineExceeded { connection: None },
         error => error,

@@ -26,12 +26,12 @@ impl Object {
     }
 
     /// Adds a string, unless it is empty.
-    pub(crate) fn some_text(self, name: &str, value: &str) -> Self {
+    pub(crate) fn text_omitempty(self, name: &str, value: &str) -> Self {
         if value.is_empty() { self } else { self.text(name, value) }
     }
 
     /// Adds a number, unless it is zero.
-    pub(crate) fn some_number<N: Display + Default + PartialEq>(
+    pub(crate) fn number_omitempty<N: Display + Default + PartialEq>(
         self,
         name: &str,
         value: N,
@@ -40,17 +40,17 @@ impl Object {
     }
 
     /// Adds a boolean, unless it is false.
-    pub(crate) fn some_bool(self, name: &str, value: bool) -> Self {
+    pub(crate) fn bool_omitempty(self, name: &str, value: bool) -> Self {
         if value { self.raw(name, "true") } else { self }
     }
 
     /// Adds bytes in base64, unless they are empty.
-    pub(crate) fn some_bytes(self, name: &str, value: &[u8]) -> Self {
+    pub(crate) fn bytes_omitempty(self, name: &str, value: &[u8]) -> Self {
         if value.is_empty() { self } else { self.raw(name, &bytes(value)) }
     }
 
     /// Adds an array, unless it is empty.
-    pub(crate) fn some_array<T>(
+    pub(crate) fn array_omitempty<T>(
         self,
         name: &str,
         items: &[T],

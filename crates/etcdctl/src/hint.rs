@@ -22,7 +22,7 @@ const PROBED_MAX: usize = 3;
 
 /// Parts of etcd's error messages, and the hints for them.
 #[rustfmt::skip]
-const KNOWN: [(&str, &str); 7] = [
+const HINTS: [(&str, &str); 7] = [
     ("database space exceeded", "if `etcdctl alarm list` shows NOSPACE: `etcdctl doctor` prints the commands that end it; otherwise `etcdctl usage` shows the prefix that is full"),
     ("user name is empty", "authentication is on: give --user NAME[:PASSWORD]"),
     ("permission denied", "`etcdctl user get NAME` and `etcdctl role get ROLE` show the permissions"),
@@ -68,28 +68,28 @@ pub(crate) fn write(message: &str, session: &Session) {
         return;
     }
     let cause = session.connect_error();
-    let limit = session.dial_timeout().max(PROBE_TIMEOUT_MIN);
-    for line in hints(message, &session.reason(), cause.as_ref(), &session.peers(), limit) {
+    let probe_timeout = session.dial_timeout().max(PROBE_TIMEOUT_MIN);
+    for line in hints(message, &session.reason(), cause.as_ref(), &session.peers(), probe_timeout) {
         let line = advice::complete(&session.input, &line);
         let line = Paint::stderr().on(Style::Faint, &format!("Hint: {line}"));
         output::stderr(&format!("{line}\n"));
     }
 }
 
-/// `reason` is what the message omits, `cause` the last failure to connect, and `limit` the timeout
-/// of a probe's steps.
+/// `reason` is what the message omits, `cause` the last failure to connect, and `probe_timeout` the
+/// timeout of a probe's steps.
 fn hints(
     message: &str,
     reason: &str,
     cause: Option<&ConnectError>,
     peers: &[Peer],
-    limit: Duration,
+    probe_timeout: Duration,
 ) -> Vec<String> {
-    let quotes = |text: &str| message.contains(text) || reason.contains(text);
+    let mentions = |text: &str| message.contains(text) || reason.contains(text);
     // A command may go on after a failure to connect, and end with another error.
-    let cause = cause.filter(|cause| quotes(&cause.to_string()));
-    let known = KNOWN.iter().find(|(text, _)| quotes(text)).map(|(_, hint)| *hint);
-    if let Some(hint) = known.or_else(|| tls_hint(cause?.tls_failure()?)) {
+    let cause = cause.filter(|cause| mentions(&cause.to_string()));
+    let known_hint = HINTS.iter().find(|(text, _)| mentions(text)).map(|(_, hint)| *hint);
+    if let Some(hint) = known_hint.or_else(|| tls_hint(cause?.tls_failure()?)) {
         return vec![hint.to_owned()];
     }
     let wants_tls = cause.is_some_and(|cause| cause.kind() == ConnectErrorKind::WantsTls);
@@ -100,7 +100,7 @@ fn hints(
         .iter()
         .take(PROBED_MAX)
         .filter(|peer| !peer.endpoint.starts_with("unix"))
-        .map(|peer| look_at(peer, limit))
+        .map(|peer| describe_endpoint(peer, probe_timeout))
         .collect()
 }
 
@@ -128,11 +128,11 @@ fn tls_hint(failure: TlsFailure) -> Option<&'static str> {
 }
 
 /// Probes an endpoint, and describes what is listening there.
-fn look_at(peer: &Peer, limit: Duration) -> String {
+fn describe_endpoint(peer: &Peer, probe_timeout: Duration) -> String {
     let address = authority(&peer.endpoint);
     let runtime = Builder::new_current_thread().enable_all().build();
-    match runtime.and_then(|runtime| runtime.block_on(probe(address, limit))) {
-        Ok(found) => format!("{address} {}", found.hint(peer.speaks_tls)),
+    match runtime.and_then(|runtime| runtime.block_on(probe(address, probe_timeout))) {
+        Ok(result) => format!("{address} {}", result.hint(peer.speaks_tls)),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             format!(
                 "nothing listens at {address}: is the server running, and is this the address? See --endpoints"
@@ -143,27 +143,27 @@ fn look_at(peer: &Peer, limit: Duration) -> String {
 }
 
 /// Determines the kind of server with plain HTTP requests.
-async fn probe(address: &str, limit: Duration) -> io::Result<ProbeResult> {
-    let found = get(address, PeerPage::Version.path(), limit)
+async fn probe(address: &str, probe_timeout: Duration) -> io::Result<ProbeResult> {
+    let result = get(address, PeerPage::Version.path(), probe_timeout)
         .await?
-        .map_or(ProbeResult::NoResponse, |it| classify(&it));
-    if found != ProbeResult::ClientPort {
-        return Ok(found);
+        .map_or(ProbeResult::NoResponse, |response| classify(&response));
+    if result != ProbeResult::ClientPort {
+        return Ok(result);
     }
     // Both ports of a member serve `/version`, but only the peer port serves this path.
-    let response = get(address, PeerPage::Probe.path(), limit).await?.unwrap_or_default();
+    let response = get(address, PeerPage::Probe.path(), probe_timeout).await?.unwrap_or_default();
     let status = response.split(|byte| *byte == b' ').nth(1);
     Ok(if status == Some(b"200") { ProbeResult::PeerPort } else { ProbeResult::ClientPort })
 }
 
 /// The beginning of the response to a request, as far as it arrives in time. It is empty if the
 /// server has closed the connection instead, and `None` if nothing has happened.
-async fn get(address: &str, path: &str, limit: Duration) -> io::Result<Option<Vec<u8>>> {
-    let mut stream = dial::connect(address, limit).await?;
+async fn get(address: &str, path: &str, probe_timeout: Duration) -> io::Result<Option<Vec<u8>>> {
+    let mut stream = dial::connect(address, probe_timeout).await?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
     let mut bytes = Vec::new();
-    let ended = timeout(limit, stream.take(1 << 10).read_to_end(&mut bytes)).await;
-    Ok((ended.is_ok() || !bytes.is_empty()).then_some(bytes))
+    let read_result = timeout(probe_timeout, stream.take(1 << 10).read_to_end(&mut bytes)).await;
+    Ok((read_result.is_ok() || !bytes.is_empty()).then_some(bytes))
 }
 
 /// Determines the kind of server from its response to a `/version` request.
@@ -227,7 +227,7 @@ mod tests {
 
     /// The connection error for an untrusted server certificate.
     #[tokio::main(flavor = "current_thread")]
-    async fn distrust() -> ConnectError {
+    async fn untrusted() -> ConnectError {
         let scratch = testkit::Scratch::new("hint");
         let own = Options::self_signed(&scratch.join("tls"), &["127.0.0.1:1"], 1).expect("files");
         let acceptor = Acceptor::new(&own, &["h2"]).expect("good files");
@@ -263,10 +263,10 @@ mod tests {
         let full = hints("etcdserver: mvcc: database space exceeded", "", None, &[], PATIENCE);
         assert!(full.iter().any(|hint| hint.contains("etcdctl doctor")), "{full:?}");
         assert!(hints("key not found", "", None, &plain("127.0.0.1:1"), PATIENCE).is_empty());
-        let cause = distrust();
-        let why = cause.to_string();
-        let stranger = hints("context deadline exceeded", &why, Some(&cause), &[], PATIENCE);
-        assert!(stranger.len() == 1 && stranger[0].contains("--cacert"), "{stranger:?}");
+        let cause = untrusted();
+        let reason = cause.to_string();
+        let unknown_host = hints("context deadline exceeded", &reason, Some(&cause), &[], PATIENCE);
+        assert!(unknown_host.len() == 1 && unknown_host[0].contains("--cacert"), "{unknown_host:?}");
         assert!(hints("key not found", "", Some(&cause), &[], PATIENCE).is_empty());
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
@@ -278,12 +278,12 @@ mod tests {
             }
         });
         let peers = plain(&format!("http://{address}"));
-        let found = hints("context deadline exceeded", "", None, &peers, PATIENCE);
-        assert_eq!(found, [format!("{address} {}", ProbeResult::Tls.hint(false))]);
+        let result = hints("context deadline exceeded", "", None, &peers, PATIENCE);
+        assert_eq!(result, [format!("{address} {}", ProbeResult::Tls.hint(false))]);
         let closed = testkit::Port::reserve();
         let address = closed.address();
-        let found = hints("context deadline exceeded", "", None, &plain(&address), PATIENCE);
-        assert_eq!(found.len(), 1);
-        assert!(found[0].starts_with(&format!("nothing listens at {address}")), "{found:?}");
+        let result = hints("context deadline exceeded", "", None, &plain(&address), PATIENCE);
+        assert_eq!(result.len(), 1);
+        assert!(result[0].starts_with(&format!("nothing listens at {address}")), "{result:?}");
     }
 }

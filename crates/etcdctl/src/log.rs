@@ -9,7 +9,7 @@ use gotext::{log_time, quote};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::exit::as_in_etcd;
+use crate::exit::to_etcd_error;
 use crate::{output, printable};
 
 /// The location in etcd's source that a log line names; scripts may depend on it.
@@ -67,10 +67,10 @@ pub(crate) fn failed_call(
     cause: Option<&ConnectError>,
 ) {
     let address = authority(&peer.endpoint);
-    let (peer, status) = match (unconnected(error), error) {
-        (Some(why), _) => (
+    let (peer, status) = match (connection_failure(error), error) {
+        (Some(reason), _) => (
             "Peer{Addr: <nil>, LocalAddr: <nil>, AuthInfo: <nil>}".to_owned(),
-            balancer_error(why, cause),
+            balancer_error(reason, cause),
         ),
         (None, error) => {
             let numeric = address.replace("localhost:", "127.0.0.1:");
@@ -80,7 +80,7 @@ pub(crate) fn failed_call(
             (peer, message(error))
         }
     };
-    let code = if unconnected(error).is_some() { Code::DeadlineExceeded } else { error.code() };
+    let code = if connection_failure(error).is_some() { Code::DeadlineExceeded } else { error.code() };
     let status = format!("rpc error: code = {code} desc = {status}");
     let record = record("warn", logger, RETRY, "retrying of unary invoker failed")
         .text("target", &format!("etcd-endpoints://0xc000000000/{address}"))
@@ -92,24 +92,24 @@ pub(crate) fn failed_call(
 }
 
 /// Why there is no connection to an endpoint, if that made the RPC fail.
-fn unconnected(error: &Error) -> Option<&str> {
-    let Error::DeadlineExceeded { connection: Some(why) } = error else { return None };
+fn connection_failure(error: &Error) -> Option<&str> {
+    let Error::DeadlineExceeded { connection: Some(reason) } = error else { return None };
     // Otherwise, the message is the error of an attempt that reached a server.
-    let is_server_error = why.starts_with("etcdserver: ") || why.starts_with("rpc error: ");
-    (!is_server_error).then_some(why)
+    let is_server_error = reason.starts_with("etcdserver: ") || reason.starts_with("rpc error: ");
+    (!is_server_error).then_some(reason)
 }
 
 /// gRPC's error message for a missing connection, with the reason.
-fn balancer_error(why: &str, cause: Option<&ConnectError>) -> String {
-    let in_go = cause.and_then(|cause| {
+fn balancer_error(reason: &str, cause: Option<&ConnectError>) -> String {
+    let go_message = cause.and_then(|cause| {
         // The client adds a note to the cause if the RPC may have taken effect.
-        let note = why.strip_prefix(&cause.to_string())?;
+        let suffix = reason.strip_prefix(&cause.to_string())?;
         let network = if cause.is_unix_socket() { "unix" } else { "tcp" };
-        let detail = format!("{}{note}", cause.cause());
+        let detail = format!("{}{suffix}", cause.cause());
         connection_error(cause.kind(), network, cause.address(), &detail)
     });
-    let why = quote(in_go.unwrap_or_else(|| format!("transport: {why}")).as_bytes());
-    format!("latest balancer error: connection error: desc = {why}")
+    let reason = quote(go_message.unwrap_or_else(|| format!("transport: {reason}")).as_bytes());
+    format!("latest balancer error: connection error: desc = {reason}")
 }
 
 /// Whether a server returned this error, rather than the connection having failed.
@@ -119,9 +119,9 @@ pub(crate) fn is_server_error(error: &Error) -> bool {
 
 /// Logs that a stream could not be opened.
 pub(crate) fn failed_stream(logger: &str, error: &Error, cause: Option<&ConnectError>) {
-    let Some(why) = unconnected(error) else { return };
+    let Some(reason) = connection_failure(error) else { return };
     let status =
-        format!("rpc error: code = DeadlineExceeded desc = {}", balancer_error(why, cause));
+        format!("rpc error: code = DeadlineExceeded desc = {}", balancer_error(reason, cause));
     let message = "streamer failed to create ClientStream";
     write(record("error", logger, STREAM, message).text("error", &status));
 }
@@ -136,7 +136,7 @@ fn message(error: &Error) -> String {
     match error {
         Error::Status(status) | Error::NotSent(status) => status.message.to_string(),
         Error::Etcd(error) => error.message().to_owned(),
-        error => as_in_etcd(error.clone()).to_string(),
+        error => to_etcd_error(error.clone()).to_string(),
     }
 }
 
@@ -182,31 +182,31 @@ mod tests {
 
     #[test]
     fn logged_reasons_match_go() {
-        let in_go = |kind, network, address, detail| {
+        let go_message = |kind, network, address, detail| {
             connection_error(kind, network, address, detail).expect("Go's words")
         };
         assert_eq!(
-            in_go(K::Dial, "tcp", "127.0.0.1:1", "Connection refused (os error 111)"),
+            go_message(K::Dial, "tcp", "127.0.0.1:1", "Connection refused (os error 111)"),
             "transport: Error while dialing: dial tcp 127.0.0.1:1: connect: connection refused"
         );
         assert_eq!(
-            in_go(K::Dial, "unix", "a/b", "No such file or directory (os error 2)"),
+            go_message(K::Dial, "unix", "a/b", "No such file or directory (os error 2)"),
             "transport: Error while dialing: dial unix a/b: connect: no such file or directory"
         );
         assert_eq!(
-            in_go(K::Lookup, "tcp", "a:1", "lookup a on 127.0.0.1:53: no such host"),
+            go_message(K::Lookup, "tcp", "a:1", "lookup a on 127.0.0.1:53: no such host"),
             "transport: Error while dialing: dial tcp: lookup a on 127.0.0.1:53: no such host"
         );
         assert_eq!(
-            in_go(K::InvalidAddress, "tcp", "a", "missing port in address"),
+            go_message(K::InvalidAddress, "tcp", "a", "missing port in address"),
             "transport: Error while dialing: dial tcp: address a: missing port in address"
         );
         assert_eq!(
-            in_go(K::Handshake, "tcp", "a:1", "EOF"),
+            go_message(K::Handshake, "tcp", "a:1", "EOF"),
             "transport: authentication handshake failed: EOF"
         );
         assert_eq!(
-            in_go(K::Preface, "tcp", "a:1", "remote error: tls: certificate required"),
+            go_message(K::Preface, "tcp", "a:1", "remote error: tls: certificate required"),
             "error reading server preface: remote error: tls: certificate required"
         );
         assert_eq!(authority("unix://a/b"), "b");

@@ -6,7 +6,7 @@
 //!
 //! A command is a function that takes a session and may return an [`exit::Exit`]. It reads its
 //! flags and arguments, calls the server through `client`, and passes the result as an
-//! [`answer::CommandOutput`] to one of five printers.
+//! [`command_output::CommandOutput`] to one of five printers.
 //!
 //! The upstream commands print byte-identical output even on a terminal, where scripts read it
 //! under `kubectl exec -t`. Only the [`progress`] of a slow command is added. Colours and hints are
@@ -14,24 +14,24 @@
 
 mod access;
 mod advice;
-mod answer;
+mod command_output;
 mod command;
-mod debug_page;
+mod debug_endpoint;
 mod discovery;
 mod exit;
 mod gojson;
 mod hint;
 mod log;
-mod member_pages;
+mod member_responses;
 mod metrics;
 mod printable;
 mod printer;
 mod progress;
-mod server_program;
+mod server_binary;
 mod session;
 mod table;
 mod terminal;
-mod words;
+mod tokenizer;
 
 use std::process::ExitCode;
 
@@ -43,8 +43,8 @@ use crate::session::Session;
 
 fn main() -> ExitCode {
     stdio::stop::end_first_process_on_signal();
-    let words = stdio::words::arguments();
-    let arguments = words.get(1..).unwrap_or_default();
+    let argv = stdio::words::arguments();
+    let arguments = argv.get(1..).unwrap_or_default();
     if stdio::version::is_flag(arguments) {
         stdio::version::print_for_flag(&command::completion::version_lines());
         return ExitCode::SUCCESS;
@@ -64,13 +64,13 @@ fn main() -> ExitCode {
         }
         Outcome::Run(action, input) => {
             platform::keep_heap_trimmed();
-            let mut session = Session::new(input, words.clone());
+            let mut session = Session::new(input, argv.clone());
             match action(&mut session) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(Exit { code, message }) => {
                     if let Some(message) = message {
-                        let shown = advice::complete(&session.input, &message);
-                        output::stderr(&format!("Error: {shown}\n"));
+                        let text = advice::complete(&session.input, &message);
+                        output::stderr(&format!("Error: {text}\n"));
                         if session.input.bool("debug") || table::PROGRAM.is_extra(arguments) {
                             hint::write(&message, &session);
                         }

@@ -3,7 +3,7 @@
 use client::{Client, HttpResponse};
 use metrics::Readings;
 
-use crate::exit::as_in_etcd;
+use crate::exit::to_etcd_error;
 
 /// Scrapes and parses a member's metrics.
 ///
@@ -11,7 +11,7 @@ use crate::exit::as_in_etcd;
 /// The message to print if there is no valid response, in the words of upstream etcdctl.
 pub(crate) async fn fetch(client: &Client, endpoint: &str) -> Result<Readings, String> {
     // DIFF(etcd): upstream etcdctl ignores the user's CAs here.
-    read(client.http(endpoint, "/metrics", None).await.map_err(as_in_etcd))
+    read(client.http(endpoint, "/metrics", None).await.map_err(to_etcd_error))
 }
 
 /// Parses a `/metrics` response.

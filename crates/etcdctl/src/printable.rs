@@ -82,8 +82,8 @@ pub(crate) mod tests {
     /// Checks output without colours: it may have line ends, printable ASCII and the few other
     /// characters of ours.
     pub(crate) fn assert_harmless(output: &str) {
-        let is_ours = |c: char| matches!(c, '\n' | ' '..='~' | 'µ' | '…' | '─'..='┼');
-        assert!(output.chars().all(is_ours), "{output:?}");
+        let is_expected = |c: char| matches!(c, '\n' | ' '..='~' | 'µ' | '…' | '─'..='┼');
+        assert!(output.chars().all(is_expected), "{output:?}");
     }
 
     #[test]

@@ -11,7 +11,7 @@ mod tests;
 
 pub(crate) use simple::range_text;
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::{BAD_FEATURE, Exit};
 
 /// An output format, named as in `--write-out`.
@@ -67,7 +67,7 @@ impl Printer {
             Format::Protobuf => match protobuf::print(output) {
                 Ok(bytes) => Ok(bytes),
                 Err(None) => Err(unsupported("protobuf")),
-                Err(Some(why)) => Err(Exit::new(BAD_FEATURE, why)),
+                Err(Some(reason)) => Err(Exit::new(BAD_FEATURE, reason)),
             },
             Format::Table => table::print(output).ok_or_else(|| unsupported("table")),
         }

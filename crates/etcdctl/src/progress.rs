@@ -26,7 +26,7 @@ pub(crate) enum Unit {
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     bar: ProgressBar,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl Progress {
@@ -40,7 +40,7 @@ impl Progress {
 
     fn with_template(template: &str) -> Self {
         let style = ProgressStyle::with_template(template).expect("a template");
-        Self { bar: ProgressBar::hidden().with_style(style), begun: Instant::now() }
+        Self { bar: ProgressBar::hidden().with_style(style), started_at: Instant::now() }
     }
 
     pub(crate) fn set(&self, done: u64, total: u64) {
@@ -64,16 +64,16 @@ impl Progress {
     }
 
     fn show_if_slow(&self) {
-        if self.begun.elapsed() >= DELAY && self.bar.is_hidden() {
+        if self.started_at.elapsed() >= DELAY && self.bar.is_hidden() {
             self.bar.set_draw_target(ProgressDrawTarget::stderr());
         }
     }
 }
 
 /// Runs an operation whose progress is unknown.
-pub(crate) async fn with_spinner<T>(what: String, work: impl Future<Output = T>) -> T {
+pub(crate) async fn with_spinner<T>(message: String, work: impl Future<Output = T>) -> T {
     let progress = Progress::with_template("{spinner} {msg}, {elapsed}");
-    progress.bar.set_message(what);
+    progress.bar.set_message(message);
     let mut work = pin!(work);
     loop {
         if let Ok(result) = tokio::time::timeout(SPINNER_INTERVAL, &mut work).await {

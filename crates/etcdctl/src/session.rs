@@ -10,8 +10,8 @@ use cobra::Input;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::access::{Credentials, SecurityConfig, Target};
-use crate::answer::CommandOutput;
-use crate::exit::{BAD_CONNECTION, ERROR, Exit, as_in_etcd};
+use crate::command_output::CommandOutput;
+use crate::exit::{BAD_CONNECTION, ERROR, Exit, to_etcd_error};
 use crate::log::Peer;
 use crate::printer::{Format, Printer};
 use crate::{discovery, log, output};
@@ -30,7 +30,7 @@ const PREFIX: &str = "ETCDCTL";
 pub(crate) struct Session {
     pub(crate) input: Input,
     /// The whole command line, including the binary's name.
-    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) argv: Vec<Vec<u8>>,
     pub(crate) printer: Printer,
     endpoints: Vec<String>,
     access: SecurityConfig,
@@ -46,7 +46,7 @@ pub(crate) struct Session {
 pub(crate) struct Connector {
     config: Config,
     credentials: Credentials,
-    login_timeout: Duration,
+    auth_timeout: Duration,
     pub(crate) peer: Peer,
 }
 
@@ -54,15 +54,15 @@ impl Connector {
     /// Connects and authenticates.
     pub(crate) async fn client(self, logger: &str) -> client::Result<Client> {
         let client = Client::connect(self.config.clone()).await?;
-        self.log_in(client, logger).await
+        self.authenticate(client, logger).await
     }
 
     /// Authentication is a separate RPC, so that its failure can be logged, even if the reason is
     /// that authentication is disabled.
-    async fn log_in(self, client: Client, logger: &str) -> client::Result<Client> {
+    async fn authenticate(self, client: Client, logger: &str) -> client::Result<Client> {
         if let Credentials::Password { name, password } = self.credentials {
-            let hasty = client.with_timeout(self.login_timeout);
-            let failure = match hasty.change_user(name, password).await {
+            let timed_client = client.with_timeout(self.auth_timeout);
+            let failure = match timed_client.change_user(name, password).await {
                 Ok(true) => return Ok(client),
                 Ok(false) => Ok(client::Error::from(EtcdError::AuthNotEnabled)),
                 Err(error) => Err(error),
@@ -83,11 +83,11 @@ impl Connector {
 }
 
 impl Session {
-    pub(crate) fn new(input: Input, words: Vec<Vec<u8>>) -> Self {
+    pub(crate) fn new(input: Input, argv: Vec<Vec<u8>>) -> Self {
         let runtime = Builder::new_current_thread().enable_all().build();
         Self {
             input,
-            words,
+            argv,
             printer: Printer { format: Format::Simple, hex: false, values_only: false },
             endpoints: Vec::new(),
             access: SecurityConfig::NONE,
@@ -114,26 +114,26 @@ impl Session {
     }
 
     /// Reads the environment variables and the global flags, in the same order as upstream etcdctl.
-    /// `known` are the variables that the command reads itself.
-    pub(crate) fn configure(&mut self, known: &[&str]) -> Result<(), Exit> {
-        self.read_environment(known)?;
+    /// `command_variables` are the variables that the command reads itself.
+    pub(crate) fn configure(&mut self, command_variables: &[&str]) -> Result<(), Exit> {
+        self.read_environment(command_variables)?;
         if self.input.bool("debug") {
             for (name, value, _) in self.input.inherited() {
                 output::stderr(&format!(
                     "{}={}\n",
                     variable(name),
-                    shown(name, &value.to_string())
+                    redact(name, &value.to_string())
                 ));
             }
         }
-        let limit = self.dial_timeout() + self.timeout();
-        self.endpoints = discovery::endpoints(&self.input, limit)?;
-        self.access = SecurityConfig::read(&self.input, Target::Own)?;
+        let lookup_timeout = self.dial_timeout() + self.timeout();
+        self.endpoints = discovery::endpoints(&self.input, lookup_timeout)?;
+        self.access = SecurityConfig::read(&self.input, Target::Primary)?;
         self.printer = Printer::new(&self.input.text("write-out"), self.input.bool("hex"))?;
         Ok(())
     }
 
-    fn read_environment(&mut self, known: &[&str]) -> Result<(), Exit> {
+    fn read_environment(&mut self, command_variables: &[&str]) -> Result<(), Exit> {
         let variables: Vec<(String, Vec<u8>)> = env::vars_os()
             .map(|(name, value)| (name.to_string_lossy().into_owned(), value.into_encoded_bytes()))
             .collect();
@@ -156,7 +156,7 @@ impl Session {
         for (name, value) in &variables {
             let flag = flags.iter().find(|(flag, _)| *name == variable(flag));
             let is_set = flag.is_some_and(|(_, changed)| *changed);
-            let is_known = flag.is_some() || known.contains(&name.as_str());
+            let is_known = flag.is_some() || command_variables.contains(&name.as_str());
             if is_known && !is_set && !value.is_empty() {
                 continue;
             }
@@ -238,17 +238,17 @@ impl Session {
     ) -> Result<Client, Exit> {
         access.check()?;
         let connector = self.connector(endpoints, access);
-        self.wait(self.enter(connector))
+        self.wait(self.open_client(connector))
             .map_err(|error| Exit::new(BAD_CONNECTION, self.without_reason(error)))
     }
 
     /// Like [`Connector::client`]. The session keeps the client, to explain its failures to
     /// connect.
-    pub(crate) async fn enter(&self, connector: Connector) -> client::Result<Client> {
+    pub(crate) async fn open_client(&self, connector: Connector) -> client::Result<Client> {
         let client = Client::connect(connector.config.clone()).await?;
         self.earlier_connect_error.replace(self.connect_error());
         self.last_client.replace(Some(client.clone()));
-        connector.log_in(client, CLIENT_LOG).await
+        connector.authenticate(client, CLIENT_LOG).await
     }
 
     /// The client that was made last.
@@ -285,9 +285,9 @@ impl Session {
 
     fn connector(&self, endpoints: &[String], access: &SecurityConfig) -> Connector {
         let credentials = access.credentials.clone();
-        let login_timeout = self.dial_timeout();
+        let auth_timeout = self.dial_timeout();
         let peer = access.peer(endpoints.first().map(String::as_str).unwrap_or_default());
-        Connector { config: self.config(endpoints, access), credentials, login_timeout, peer }
+        Connector { config: self.config(endpoints, access), credentials, auth_timeout, peer }
     }
 
     fn config(&self, endpoints: &[String], access: &SecurityConfig) -> Config {
@@ -295,8 +295,8 @@ impl Session {
             Config::new(endpoints.iter().map(String::as_str)).dial_timeout(self.dial_timeout());
         // Servers reject more frequent pings, and Go's library does not send them more often
         // either.
-        let pause = self.duration("keepalive-time").max(Duration::from_secs(10));
-        config = config.keep_alive(pause, self.duration("keepalive-timeout"));
+        let keep_alive_interval = self.duration("keepalive-time").max(Duration::from_secs(10));
+        config = config.keep_alive(keep_alive_interval, self.duration("keepalive-timeout"));
         let bytes = |name| usize::try_from(self.input.int(name)).ok().filter(|&max| max > 0);
         let send = bytes("max-request-bytes");
         let receive = bytes("max-recv-bytes");
@@ -354,7 +354,7 @@ impl Session {
         if let client::Error::DeadlineExceeded { connection: Some(reason) } = &error {
             self.reason.replace(reason.clone());
         }
-        as_in_etcd(error)
+        to_etcd_error(error)
     }
 
     /// Why the last RPC timed out.
@@ -363,8 +363,8 @@ impl Session {
     }
 
     /// Prints a response in the selected format.
-    pub(crate) fn print(&self, answer: &CommandOutput<'_>) -> Result<(), Exit> {
-        output::stdout(&self.printer.print(answer)?);
+    pub(crate) fn print(&self, output: &CommandOutput<'_>) -> Result<(), Exit> {
+        output::stdout(&self.printer.print(output)?);
         Ok(())
     }
 
@@ -390,7 +390,7 @@ pub(crate) fn variable(flag: &str) -> String {
 
 /// The value of a flag as `--debug` shows it.
 /// DIFF(etcd): upstream etcdctl also shows passwords and tokens.
-fn shown(flag: &str, value: &str) -> String {
+fn redact(flag: &str, value: &str) -> String {
     const HIDDEN: &str = "***";
     match (flag, value.split_once(':')) {
         (_, _) if value.is_empty() => String::new(),

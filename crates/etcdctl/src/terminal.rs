@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::sync::mpsc;
 
 pub(crate) use self::native::Resizes;
-use self::native::SingleKeys;
+use self::native::CbreakMode;
 #[cfg(unix)]
 use self::unix as native;
 #[cfg(windows)]
@@ -85,19 +85,23 @@ pub(crate) fn read_password(
 
 /// Shows immediately that one of our own commands is running. etcd's commands use
 /// [`crate::progress`].
-pub(crate) fn spinner(what: String) -> ProgressBar {
-    const TURN: Duration = Duration::from_millis(100);
+pub(crate) fn spinner(message: String) -> ProgressBar {
+    const TICK_INTERVAL: Duration = Duration::from_millis(100);
     let spinner = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template("{spinner} {msg}, {elapsed}").expect("a template");
     spinner.set_style(style);
-    spinner.set_message(what);
-    spinner.enable_steady_tick(TURN);
+    spinner.set_message(message);
+    spinner.enable_steady_tick(TICK_INTERVAL);
     spinner
 }
 
 /// The usable columns of standard output; `None` unless it is a terminal.
 pub(crate) fn columns() -> Option<usize> {
-    io::stdout().is_terminal().then(|| size().0)
+    if !io::stdout().is_terminal() {
+        return None;
+    }
+    let (columns, _) = size();
+    Some(columns)
 }
 
 /// The usable columns and lines of the terminal. The last column is not used: after a full line,
@@ -110,7 +114,7 @@ fn size() -> (usize, usize) {
 /// A full-screen display, which restores the terminal's previous state when it is dropped.
 #[derive(Debug)]
 pub(crate) struct FullScreen {
-    _mode: SingleKeys,
+    _mode: CbreakMode,
     keys: mpsc::UnboundedReceiver<u8>,
 }
 
@@ -120,7 +124,7 @@ impl FullScreen {
         if !io::stdout().is_terminal() {
             return None;
         }
-        let mode = SingleKeys::begin()?;
+        let mode = CbreakMode::enable()?;
         output::stdout(b"\x1b[?1049h\x1b[?25l");
         Some(Self { _mode: mode, keys: read_keys() })
     }
@@ -134,13 +138,13 @@ impl FullScreen {
     /// always shown.
     pub(crate) fn show(&self, text: &str, footer: &str) {
         let (columns, lines) = size();
-        let room = lines.saturating_sub(footer.lines().count() + 1);
-        let shown = text.lines().take(room).chain([""]).chain(footer.lines()).take(lines);
-        let cut: Vec<String> = shown.map(|line| cut(line, columns)).collect();
+        let body_lines = lines.saturating_sub(footer.lines().count() + 1);
+        let visible = text.lines().take(body_lines).chain([""]).chain(footer.lines()).take(lines);
+        let truncate_line: Vec<String> = visible.map(|line| truncate_line(line, columns)).collect();
         // Wrapping is off meanwhile, so that a character that is wider than expected does not
         // scroll the screen.
-        let cut = cut.join("\x1b[K\r\n");
-        output::stdout(format!("\x1b[?7l\x1b[H{cut}\x1b[K\x1b[J\x1b[?7h").as_bytes());
+        let truncate_line = truncate_line.join("\x1b[K\r\n");
+        output::stdout(format!("\x1b[?7l\x1b[H{truncate_line}\x1b[K\x1b[J\x1b[?7h").as_bytes());
     }
 }
 
@@ -151,20 +155,20 @@ impl Drop for FullScreen {
 }
 
 /// Cuts a line to a number of columns, not counting escape sequences.
-fn cut(line: &str, columns: usize) -> String {
+fn truncate_line(line: &str, columns: usize) -> String {
     let mut out = String::new();
-    let mut room = columns;
+    let mut remaining = columns;
     let mut in_escape = false;
     for c in line.chars() {
         let is_escape = in_escape || c == '\x1b';
         in_escape = is_escape && c != 'm';
         if is_escape {
             out.push(c);
-        } else if let Some(left) = room.checked_sub(char_width(c)) {
+        } else if let Some(rest) = remaining.checked_sub(char_width(c)) {
             out.push(c);
-            room = left;
+            remaining = rest;
         } else {
-            room = 0;
+            remaining = 0;
         }
     }
     out
@@ -174,7 +178,7 @@ fn cut(line: &str, columns: usize) -> String {
 fn read_keys() -> mpsc::UnboundedReceiver<u8> {
     let (sender, keys) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
-        while let Some(key) = SingleKeys::read() {
+        while let Some(key) = CbreakMode::read() {
             if sender.send(key).is_err() {
                 return;
             }
@@ -185,15 +189,15 @@ fn read_keys() -> mpsc::UnboundedReceiver<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Paint, Style, cut};
+    use super::{Paint, Style, truncate_line};
 
     #[test]
     fn lines_are_truncated_by_visible_width() {
         let bad = Paint(true).on(Style::Bad, "four");
         assert_eq!(bad, "\x1b[31mfour\x1b[0m");
-        assert_eq!(cut(&format!("a{bad}b"), 3), "a\x1b[31mfo\x1b[0m");
-        assert_eq!(cut(&bad, 9), bad);
-        assert_eq!(cut("a鍵鍵b", 4), "a鍵");
+        assert_eq!(truncate_line(&format!("a{bad}b"), 3), "a\x1b[31mfo\x1b[0m");
+        assert_eq!(truncate_line(&bad, 9), bad);
+        assert_eq!(truncate_line("a鍵鍵b", 4), "a鍵");
         assert_eq!(Paint::NONE.on(Style::Bad, "four"), "four");
     }
 }

@@ -19,18 +19,18 @@ use rustls::{
 use tokio_rustls::TlsConnector;
 
 use super::URLS_MAX;
-use crate::facts::{Certificate, Failure, Member, Port};
+use crate::state::{Certificate, Failure, Member, Port};
 use crate::{Check, Options};
 
 const SCHEME: &str = "https://";
-const GIVEN_UP: Error = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
+const ABORT_HANDSHAKE: Error = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 
-pub(super) async fn gather(given: &[String], members: &[Member], options: &Options) -> Vec<Port> {
+pub(super) async fn gather(configured_urls: &[String], members: &[Member], options: &Options) -> Vec<Port> {
     let mut urls = BTreeSet::new();
-    let started = || members.iter().filter(|member| member.has_started()).map(|it| &it.entry);
+    let started = || members.iter().filter(|member| member.has_started()).map(|member| &member.entry);
     if !options.skip.contains(&Check::Certificates) {
         let advertised = started().flat_map(|entry| entry.client_urls.iter().take(URLS_MAX));
-        urls.extend(given.iter().chain(advertised).map(|url| (url.clone(), false)));
+        urls.extend(configured_urls.iter().chain(advertised).map(|url| (url.clone(), false)));
     }
     if !options.skip.contains(&Check::PeerCertificates) {
         let advertised = started().flat_map(|entry| entry.peer_urls.iter().take(URLS_MAX));
@@ -49,15 +49,15 @@ pub(super) async fn gather(given: &[String], members: &[Member], options: &Optio
 /// verified.
 ///
 /// # Errors
-/// If the listener presents no certificate within `limit`.
-pub async fn common_name_at(url: &str, limit: Duration) -> io::Result<String> {
-    let chain = tokio::time::timeout(limit, chain(url, limit)).await??;
-    Ok(chain.into_iter().next().map(|it| it.common_name).unwrap_or_default())
+/// If the listener presents no certificate within `timeout`.
+pub async fn common_name_at(url: &str, timeout: Duration) -> io::Result<String> {
+    let chain = tokio::time::timeout(timeout, chain(url, timeout)).await??;
+    Ok(chain.into_iter().next().map(|leaf| leaf.common_name).unwrap_or_default())
 }
 
-async fn chain(url: &str, limit: Duration) -> io::Result<Vec<Certificate>> {
+async fn chain(url: &str, timeout: Duration) -> io::Result<Vec<Certificate>> {
     let address = url.trim_start_matches(SCHEME).split('/').next().unwrap_or_default();
-    let socket = dial::connect(address, limit).await?;
+    let socket = dial::connect(address, timeout).await?;
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     // No SNI is sent for an IP address.
     let name = ServerName::try_from(host.to_owned());
@@ -101,7 +101,7 @@ impl ServerCertVerifier for Recorder {
     ) -> Result<ServerCertVerified, Error> {
         let chain = std::iter::once(leaf).chain(intermediates).take(x509::CERTIFICATES_MAX);
         self.0.get_or_init(|| chain.map(|der| der.to_vec()).collect());
-        Err(GIVEN_UP)
+        Err(ABORT_HANDSHAKE)
     }
 
     fn verify_tls12_signature(
@@ -110,7 +110,7 @@ impl ServerCertVerifier for Recorder {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(GIVEN_UP)
+        Err(ABORT_HANDSHAKE)
     }
 
     fn verify_tls13_signature(
@@ -119,7 +119,7 @@ impl ServerCertVerifier for Recorder {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(GIVEN_UP)
+        Err(ABORT_HANDSHAKE)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::{Client, EtcdError};
 use cluster::hashes::{Hash, NEWEST, hashed_revision, revision_to_ask};
 
-use crate::facts::{Failure, Hashes, LAG_BOUND, LAG_SECONDS, Member, Observation, knows_successor};
+use crate::state::{Failure, Hashes, LAG_BOUND, LAG_SECONDS, Member, Observation, knows_successor};
 use crate::text::size;
 use crate::{Check, Options};
 
@@ -17,16 +17,16 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     if options.skip.contains(&Check::Hashes) {
         return Hashes::Skipped("left out".to_owned());
     }
-    let observed = members.iter().filter_map(|it| Some((&it.entry, it.observation.as_ref().ok()?)));
-    let reached = observed.clone().map(|(_, seen)| seen.first.revision()).max().unwrap_or(0);
-    let mut asked: Vec<(u64, &Observation)> = observed
-        .filter(|(entry, seen)| !entry.is_learner || is_current_standby(seen, reached))
-        .map(|(entry, seen)| (entry.id, seen))
+    let observed = members.iter().filter_map(|member| Some((&member.entry, member.observation.as_ref().ok()?)));
+    let max_revision = observed.clone().map(|(_, observation)| observation.first.revision()).max().unwrap_or(0);
+    let mut targets: Vec<(u64, &Observation)> = observed
+        .filter(|(entry, observation)| !entry.is_learner || is_current_standby(observation, max_revision))
+        .map(|(entry, observation)| (entry.id, observation))
         .collect();
-    if asked.len() < 2 {
+    if targets.len() < 2 {
         return Hashes::Skipped("there are no two voters to compare".to_owned());
     }
-    let largest = asked.iter().map(|(_, seen)| seen.last.status.db_size_in_use).max();
+    let largest = targets.iter().map(|(_, observation)| observation.last.status.db_size_in_use).max();
     let limit = i64::try_from(options.hash_bytes_max).unwrap_or(i64::MAX);
     if let Some(bytes) = largest.filter(|bytes| *bytes > limit) {
         return Hashes::Skipped(format!(
@@ -35,55 +35,55 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
             size(limit)
         ));
     }
-    asked.sort_by_key(|(id, seen)| seen.last.status.leader == *id);
+    targets.sort_by_key(|(id, observation)| observation.last.status.leader == *id);
     let client = client.with_timeout(options.timeout.max(TIMEOUT_MIN));
     // The revision of a member without a leader may be long compacted.
-    let current = asked.iter().filter(|(_, seen)| seen.last.status.leader != 0);
-    let common = current.map(|(_, seen)| seen.last.revision()).min().unwrap_or(NEWEST);
-    let mut answers = fetch_sequentially(&client, &asked, common).await;
-    if answers.iter().any(|response| shows_compacted(response, common)) {
-        answers = fetch_sequentially(&client, &asked, NEWEST).await;
+    let current = targets.iter().filter(|(_, observation)| observation.last.status.leader != 0);
+    let common_revision = current.map(|(_, observation)| observation.last.revision()).min().unwrap_or(NEWEST);
+    let mut responses = fetch_sequentially(&client, &targets, common_revision).await;
+    if responses.iter().any(|response| shows_compacted(response, common_revision)) {
+        responses = fetch_sequentially(&client, &targets, NEWEST).await;
     }
-    let ids = asked.iter().map(|(id, _)| *id);
-    Hashes::Requested(ids.zip(answers.into_iter().map(|it| it.map_err(Failure::from))).collect())
+    let ids = targets.iter().map(|(id, _)| *id);
+    Hashes::Requested(ids.zip(responses.into_iter().map(|response| response.map_err(Failure::from))).collect())
 }
 
-/// Whether a response shows that the revision `asked` is compacted, which a status does not report.
-/// A member then returns an error, or returns the cached hash from before its compaction. After a
-/// restart that cached hash is lost, and its new hash is not comparable with it.
-fn shows_compacted(response: &client::Result<Hash>, asked: i64) -> bool {
+/// Whether a response shows that `revision` is compacted, which a status does not
+/// report. A member then returns an error, or returns the cached hash from before its compaction.
+/// After a restart that cached hash is lost, and its new hash is not comparable with it.
+fn shows_compacted(response: &client::Result<Hash>, revision: i64) -> bool {
     match response {
-        Ok(hash) => revision_to_ask(asked, hash.compact_revision) != asked,
+        Ok(hash) => revision_to_ask(revision, hash.compact_revision) != revision,
         Err(error) => error.is(EtcdError::Compacted),
     }
 }
 
 /// Whether a learner serves reads from its own data, and has `revision`. One that lags must not
 /// delay the comparison of the voters.
-fn is_current_standby(seen: &Observation, revision: i64) -> bool {
-    let Ok(metrics) = &seen.last.metrics else { return false };
+fn is_current_standby(observation: &Observation, revision: i64) -> bool {
+    let Ok(metrics) = &observation.last.metrics else { return false };
     let Some(lag) = metrics.value(LAG_SECONDS) else { return false };
     Some(lag) <= metrics.value(LAG_BOUND)
         && !knows_successor(metrics)
-        && seen.last.revision() >= revision
+        && observation.last.revision() >= revision
 }
 
 /// Queries the members sequentially, so that a quorum is never busy hashing.
 async fn fetch_sequentially(
     client: &Client,
-    asked: &[(u64, &Observation)],
+    targets: &[(u64, &Observation)],
     revision: i64,
 ) -> Vec<client::Result<Hash>> {
-    let mut answers = Vec::new();
-    for (_, seen) in asked {
-        answers.push(client.hash_kv(&seen.url, revision).await.map(|response| Hash {
+    let mut responses = Vec::new();
+    for (_, observation) in targets {
+        responses.push(client.hash_kv(&observation.url, revision).await.map(|response| Hash {
             value: response.hash,
             // A store that was never compacted reports -1 or 0.
             compact_revision: response.compact_revision.max(0),
             revision: hashed_revision(revision, response.header.unwrap_or_default().revision),
         }));
     }
-    answers
+    responses
 }
 
 #[cfg(test)]
@@ -91,9 +91,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_that_begins_at_the_asked_revision_shows_its_compaction() {
-        let shows = |asked, compact_revision| {
-            shows_compacted(&Ok(Hash { value: 7, compact_revision, revision: 3 }), asked)
+    fn a_hash_that_starts_at_the_requested_revision_shows_its_compaction() {
+        let shows = |requested, compact_revision| {
+            shows_compacted(&Ok(Hash { value: 7, compact_revision, revision: 3 }), requested)
         };
         assert!(shows(3, 3));
         assert!(!shows(3, 2) && !shows(3, 0) && !shows(NEWEST, 0));

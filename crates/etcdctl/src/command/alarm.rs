@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::AlarmMember;
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::Exit;
 use crate::session::Session;
 
@@ -10,13 +10,13 @@ pub(crate) fn disarm(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "alarm disarm command accepts no arguments")?;
     let client = session.timed_client()?;
     let all = AlarmMember::default();
-    let answer = session.rpc("Maintenance/Alarm", client.alarm_disarm(all))?;
-    session.print(&CommandOutput::Alarm(&answer))
+    let response = session.rpc("Maintenance/Alarm", client.alarm_disarm(all))?;
+    session.print(&CommandOutput::Alarm(&response))
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "alarm list command accepts no arguments")?;
     let client = session.timed_client()?;
-    let answer = session.rpc("Maintenance/Alarm", client.alarm_list())?;
-    session.print(&CommandOutput::Alarm(&answer))
+    let response = session.rpc("Maintenance/Alarm", client.alarm_list())?;
+    session.print(&CommandOutput::Alarm(&response))
 }

@@ -2,7 +2,7 @@
 
 use client::EtcdError;
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::Exit;
 use crate::output;
 use crate::session::Session;
@@ -37,6 +37,6 @@ pub(crate) fn disable(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn status(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "auth status command does not accept any arguments")?;
     let client = session.timed_client()?;
-    let answer = session.rpc("Auth/AuthStatus", client.auth_status())?;
-    session.print(&CommandOutput::AuthStatus(&answer))
+    let response = session.rpc("Auth/AuthStatus", client.auth_status())?;
+    session.print(&CommandOutput::AuthStatus(&response))
 }

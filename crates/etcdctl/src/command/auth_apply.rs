@@ -35,35 +35,35 @@ A new user without a passwordFile authenticates with a client certificate. An ex
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "auth apply needs a file as its argument")?;
-    let wanted = DesiredState::read(Path::new(&session.arg(0)));
-    let wanted = wanted.map_err(|why| Exit::new(INVALID_INPUT, why).printable())?;
+    let desired = DesiredState::read(Path::new(&session.arg(0)));
+    let desired = desired.map_err(|reason| Exit::new(INVALID_INPUT, reason).printable())?;
     let client = session.timed_client()?;
     let has_certificate = session.access().tls.as_ref().is_some_and(tls::Options::has_cert);
-    session.wait(apply(&client, &wanted, has_certificate)).map_err(Exit::printable)
+    session.wait(apply(&client, &desired, has_certificate)).map_err(Exit::printable)
 }
 
-async fn apply(client: &Client, wanted: &DesiredState, has_certificate: bool) -> Result<(), Exit> {
+async fn apply(client: &Client, desired: &DesiredState, has_certificate: bool) -> Result<(), Exit> {
     let users = client.user_list().await.map_err(|error| match error.is(EtcdError::UserEmpty) {
         true => Exit::new(ERROR, format!("{error}; authentication is on, so add --user root")),
         false => error.into(),
     })?;
     let users = users.users;
     if !users.iter().any(|name| name == ROOT) {
-        check_new_root(wanted.users.get(ROOT), has_certificate)
-            .map_err(|why| Exit::new(INVALID_INPUT, format!("{why}. Nothing was changed")))?;
+        check_new_root(desired.users.get(ROOT), has_certificate)
+            .map_err(|reason| Exit::new(INVALID_INPUT, format!("{reason}. Nothing was changed")))?;
     }
     let mut roles = client.role_list().await?.roles;
-    if !roles.iter().any(|role| role == ROOT) && wanted.users.contains_key(ROOT) {
+    if !roles.iter().any(|role| role == ROOT) && desired.users.contains_key(ROOT) {
         roles.push(ROOT.to_owned());
         client.role_add(ROOT).await?;
     }
-    let granted = wanted.users.values().flat_map(|user| &user.roles);
-    let mut unknown = granted.filter(|it| !roles.contains(it) && !wanted.roles.contains_key(*it));
+    let granted = desired.users.values().flat_map(|user| &user.roles);
+    let mut unknown = granted.filter(|role| !roles.contains(role) && !desired.roles.contains_key(*role));
     if let Some(role) = unknown.next() {
         let text = format!("the role {role:?} is neither in the file nor in the cluster");
         return Err(Exit::new(INVALID_INPUT, text));
     }
-    for (role, permissions) in &wanted.roles {
+    for (role, permissions) in &desired.roles {
         if !roles.contains(role) {
             client.role_add(role).await?;
             report(&format!("Role {role} created"));
@@ -71,7 +71,7 @@ async fn apply(client: &Client, wanted: &DesiredState, has_certificate: bool) ->
         set_permissions(client, role, permissions).await?;
     }
     let is_enabled = client.auth_status().await?.enabled;
-    for (name, user) in &wanted.users {
+    for (name, user) in &desired.users {
         let result = set_user(client, name, user, users.contains(name)).await;
         result.map_err(|error| Exit::new(ERROR, format!("user {name:?}: {error}")))?;
     }
@@ -94,22 +94,22 @@ fn check_new_root(root: Option<&User>, has_certificate: bool) -> Result<(), &'st
     }
 }
 
-async fn set_permissions(client: &Client, role: &str, wanted: &[Permission]) -> client::Result<()> {
-    let present = client.role_get(role).await?.perm;
-    let present: Vec<Permission> = present.into_iter().map(Permission::from).collect();
-    let range = |it: &Permission| KeyRange::range(it.key.clone(), it.end.clone());
+async fn set_permissions(client: &Client, role: &str, desired: &[Permission]) -> client::Result<()> {
+    let current = client.role_get(role).await?.perm;
+    let current: Vec<Permission> = current.into_iter().map(Permission::from).collect();
+    let range = |perm: &Permission| KeyRange::range(perm.key.clone(), perm.end.clone());
     // A grant replaces the permission on the same key range. Grants precede revocations, so that
     // clients never temporarily lose a permission that is kept.
-    let missing: Vec<_> = wanted.iter().filter(|it| !present.contains(it)).collect();
+    let missing: Vec<_> = desired.iter().filter(|perm| !current.contains(perm)).collect();
     for permission in &missing {
         client.role_grant_permission(role, range(permission), permission.access).await?;
     }
-    let is_wanted = |old: &Permission| wanted.iter().any(|it| it.has_keys_of(old));
-    let surplus: Vec<_> = present.iter().filter(|it| !is_wanted(it)).collect();
-    for permission in &surplus {
+    let is_desired = |old: &Permission| desired.iter().any(|perm| perm.has_same_range(old));
+    let extra: Vec<_> = current.iter().filter(|perm| !is_desired(perm)).collect();
+    for permission in &extra {
         client.role_revoke_permission(role, range(permission)).await?;
     }
-    if !missing.is_empty() || !surplus.is_empty() {
+    if !missing.is_empty() || !extra.is_empty() {
         report(&format!("Role {role} updated"));
     }
     Ok(())
@@ -130,12 +130,12 @@ async fn set_user(client: &Client, name: &str, user: &User, exists: bool) -> cli
             report(&format!("User {name} created"));
         }
     }
-    let present = client.user_get(name).await?.roles;
-    for role in user.roles.iter().filter(|role| !present.contains(role)) {
+    let current = client.user_get(name).await?.roles;
+    for role in user.roles.iter().filter(|role| !current.contains(role)) {
         client.user_grant_role(name, role).await?;
         report(&format!("Role {role} is granted to user {name}"));
     }
-    for role in present.iter().filter(|role| !user.roles.contains(role)) {
+    for role in current.iter().filter(|role| !user.roles.contains(role)) {
         client.user_revoke_role(name, role).await?;
         report(&format!("Role {role} is revoked from user {name}"));
     }
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_root_must_be_able_to_log_in() {
+    fn a_new_root_must_be_able_to_authenticate() {
         let root = |password: Option<&str>| User {
             password: password.map(str::to_owned),
             roles: Vec::new(),

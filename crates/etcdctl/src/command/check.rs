@@ -34,9 +34,17 @@ const PERF_TIME: Duration = Duration::from_secs(60);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes of keys, without the prefix, and of values.
-const PERF_SIZES: (usize, usize) = (256, 1024);
-const DATASCALE_SIZES: (usize, usize) = (512, 512);
+
+/// The sizes of the key-value pairs that a check writes.
+#[derive(Clone, Copy, Debug)]
+struct Sizes {
+    /// Without the prefix.
+    key_bytes: usize,
+    value_bytes: usize,
+}
+
+const PERF_SIZES: Sizes = Sizes { key_bytes: 256, value_bytes: 1024 };
+const DATASCALE_SIZES: Sizes = Sizes { key_bytes: 512, value_bytes: 512 };
 
 fn workload_of(session: &Session, loads: [Workload; 4]) -> Result<Workload, Exit> {
     let name = session.input.text("load");
@@ -58,12 +66,12 @@ struct Report {
 }
 
 impl Report {
-    fn add(&mut self, begun: Instant, result: client::Result<()>) {
+    fn add(&mut self, started_at: Instant, result: client::Result<()>) {
         match result {
-            Ok(()) => self.latencies.push(begun.elapsed().as_secs_f64()),
+            Ok(()) => self.latencies.push(started_at.elapsed().as_secs_f64()),
             Err(error) => {
                 let text = error.to_string();
-                match self.errors.iter_mut().find(|(known, _)| *known == text) {
+                match self.errors.iter_mut().find(|(message, _)| *message == text) {
                     Some((_, count)) => *count += 1,
                     None => self.errors.push((text, 1)),
                 }
@@ -75,7 +83,7 @@ impl Report {
         self.latencies.iter().copied().fold(0.0, f64::max)
     }
 
-    fn deviation(&self) -> f64 {
+    fn stddev(&self) -> f64 {
         let count = self.latencies.len().max(1) as f64;
         let mean = self.latencies.iter().sum::<f64>() / count;
         let squares: f64 = self.latencies.iter().map(|value| (value - mean).powi(2)).sum();
@@ -107,8 +115,8 @@ fn clients(session: &mut Session, load: Workload) -> Result<Vec<Client>, Exit> {
 /// Checks that no keys have the prefix, because all such keys are deleted at the end.
 fn check_empty(session: &Session, client: &Client, hint: &str) -> Result<(), Exit> {
     let prefix = session.input.bytes("prefix");
-    let answer = session.rpc("KV/Range", client.get(prefix).prefix().limit(1))?;
-    if answer.kvs.is_empty() {
+    let response = session.rpc("KV/Range", client.get(prefix).prefix().limit(1))?;
+    if response.kvs.is_empty() {
         return Ok(());
     }
     let quoted = gotext::quote(prefix);
@@ -131,9 +139,9 @@ pub(crate) fn perf(session: &mut Session) -> Result<(), Exit> {
     let load = workload_of(session, PERF)?;
     let clients = clients(session, load)?;
     check_empty(session, &clients[0], "'etcdctl del --prefix *'")?;
-    let begun = Instant::now();
-    let report = session.wait(put_for_a_while(session, &clients, load));
-    let seconds = begun.elapsed().as_secs_f64();
+    let started_at = Instant::now();
+    let report = session.wait(run_perf_load(session, &clients, load));
+    let seconds = started_at.elapsed().as_secs_f64();
     cleanup(session, &clients[0]);
     defragment_after(session, &clients[0])?;
     let rate = report.latencies.len() as f64 / seconds;
@@ -154,26 +162,26 @@ pub(crate) fn perf(session: &mut Session) -> Result<(), Exit> {
         format!("PASS: Slowest request took {slowest:.6}s"),
         format!("Slowest request took too long: {slowest:.6}s"),
     );
-    let deviation = report.deviation();
+    let stddev = report.stddev();
     print_line(
-        deviation <= 0.1,
-        format!("PASS: Stddev is {deviation:.6}s"),
-        format!("Stddev too high: {deviation:.6}s"),
+        stddev <= 0.1,
+        format!("PASS: Stddev is {stddev:.6}s"),
+        format!("Stddev too high: {stddev:.6}s"),
     );
     output::line(if passed { "PASS" } else { "FAIL" });
     if passed { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }
 
 /// Puts for a minute, at the rate of the load.
-async fn put_for_a_while(session: &Session, clients: &[Client], load: Workload) -> Report {
-    let begun = Instant::now();
+async fn run_perf_load(session: &Session, clients: &[Client], load: Workload) -> Report {
+    let started_at = Instant::now();
     let is_due = async move |number: u64| {
         let at = Duration::from_secs_f64(number as f64 / load.limit as f64);
         if at >= PERF_TIME {
             return false;
         }
-        tokio::time::sleep(at.saturating_sub(begun.elapsed())).await;
-        begun.elapsed() < PERF_TIME
+        tokio::time::sleep(at.saturating_sub(started_at.elapsed())).await;
+        started_at.elapsed() < PERF_TIME
     };
     let bar = Progress::new(PERF_TIME.as_secs());
     let show_seconds = bar.until(async {
@@ -187,13 +195,13 @@ async fn put_for_a_while(session: &Session, clients: &[Client], load: Workload) 
 
 /// Distributes puts over the clients. Each client sends its next put once that is due and the
 /// previous one has completed. `is_due` waits until the put with this number is due, or returns
-/// false after the last one. `done` follows each put.
+/// false after the last one. `on_put` follows each put.
 async fn put_all(
     session: &Session,
     clients: &[Client],
-    (key_bytes, value_bytes): (usize, usize),
+    Sizes { key_bytes, value_bytes }: Sizes,
     is_due: impl AsyncFn(u64) -> bool + Clone + 'static,
-    done: impl Fn() + Clone + 'static,
+    on_put: impl Fn() + Clone + 'static,
 ) -> Report {
     let prefix = session.input.bytes("prefix").to_vec();
     let seed = u64::from(process::id()) << 32;
@@ -204,7 +212,7 @@ async fn put_all(
         let client = client.clone();
         let prefix = prefix.clone();
         let is_due = is_due.clone();
-        let done = done.clone();
+        let on_put = on_put.clone();
         let report = Rc::clone(&report);
         let next = Rc::clone(&next);
         tasks.spawn_local(async move {
@@ -213,11 +221,11 @@ async fn put_all(
                 if !is_due(number).await {
                     return;
                 }
-                let sent = Instant::now();
+                let sent_at = Instant::now();
                 let key = key(&prefix, key_bytes, seed + number);
                 let result = client.put(key, vec![0; value_bytes]).await;
-                report.borrow_mut().add(sent, result.map(drop));
-                done();
+                report.borrow_mut().add(sent_at, result.map(drop));
+                on_put();
             }
         });
     }
@@ -229,8 +237,8 @@ fn cleanup(session: &Session, client: &Client) {
     let client = client.with_timeout(CLEANUP_TIMEOUT);
     let prefix = session.input.bytes("prefix");
     match session.rpc("KV/DeleteRange", client.delete(prefix).prefix()) {
-        Ok(answer) => {
-            let revision = answer.header.map_or(0, |header| header.revision);
+        Ok(response) => {
+            let revision = response.header.map_or(0, |header| header.revision);
             if session.input.bool("auto-compact")
                 && let Err(exit) = compact(session, &client, revision)
             {
@@ -270,8 +278,8 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
     let clients = clients(session, load)?;
     check_empty(session, &clients[0], "etcdctl del --prefix *")?;
     let memory = |when: &str| {
-        session.wait(resident_bytes(&clients[0], &session.endpoints()[0])).map_err(|why| {
-            output::line(&why);
+        session.wait(resident_bytes(&clients[0], &session.endpoints()[0])).map_err(|reason| {
+            output::line(&reason);
             output::line(&format!(
                 "FAIL: Could not read process_resident_memory_bytes {when} the put operations."
             ));
@@ -290,9 +298,9 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
     let report = session.wait(bar.until(puts));
     let after = memory("after")?;
     let prefix = session.input.bytes("prefix");
-    let answer = session.rpc("KV/DeleteRange", clients[0].delete(prefix).prefix())?;
+    let response = session.rpc("KV/DeleteRange", clients[0].delete(prefix).prefix())?;
     if session.input.bool("auto-compact") {
-        let revision = answer.header.map_or(0, |header| header.revision);
+        let revision = response.header.map_or(0, |header| header.revision);
         compact(session, &clients[0], revision)?;
     }
     defragment_after(session, &clients[0])?;
@@ -338,6 +346,6 @@ mod tests {
         let counts: Vec<u64> = report.errors.iter().map(|(_, count)| *count).collect();
         assert_eq!(counts, [2, 1]);
         report.latencies = vec![1.0, 3.0];
-        assert_eq!((report.slowest(), report.deviation()), (3.0, 1.0));
+        assert_eq!((report.slowest(), report.stddev()), (3.0, 1.0));
     }
 }

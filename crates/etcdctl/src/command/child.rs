@@ -11,7 +11,8 @@ use crate::exit::ERROR;
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Failure {
     pub(super) code: u8,
-    pub(super) why: String,
+    #[serde(rename = "why")]
+    pub(super) message: String,
 }
 
 /// Returns `None` if the command has succeeded.
@@ -23,21 +24,21 @@ pub(super) fn failure(program: &[u8], status: io::Result<ExitStatus>) -> Option<
         Ok(status) => Some(match status.code() {
             Some(code) => Failure {
                 code: u8::try_from(code).unwrap_or(ERROR),
-                why: format!("exit status {code}"),
+                message: format!("exit status {code}"),
             },
-            None => Failure { code: u8::MAX, why: format!("signal: {}", signal_name(status)) },
+            None => Failure { code: u8::MAX, message: format!("signal: {}", signal_name(status)) },
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound && !is_path => {
             let variable = if cfg!(windows) { "%PATH%" } else { "$PATH" };
             Some(Failure {
                 code: ERROR,
-                why: format!("exec: {name}: executable file not found in {variable}"),
+                message: format!("exec: {name}: executable file not found in {variable}"),
             })
         }
         Err(error) => {
             let path = String::from_utf8_lossy(program);
-            let what = gotext::os_error(&error);
-            Some(Failure { code: ERROR, why: format!("fork/exec {path}: {what}") })
+            let reason = gotext::os_error(&error);
+            Some(Failure { code: ERROR, message: format!("fork/exec {path}: {reason}") })
         }
     }
 }

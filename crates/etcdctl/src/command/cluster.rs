@@ -4,7 +4,7 @@ use super::kv::is_serializable;
 use client::Client;
 use client::cluster::Member;
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::{ERROR, Exit};
 use crate::output;
 use crate::session::Session;
@@ -16,9 +16,9 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
         _ => {
             let mut message = "too many arguments".to_owned();
             for index in 0..session.args().len() {
-                let word = session.arg(index);
-                if word.to_lowercase().starts_with("http") {
-                    message += &format!(", did you mean --peer-urls={word}");
+                let arg = session.arg(index);
+                if arg.to_lowercase().starts_with("http") {
+                    message += &format!(", did you mean --peer-urls={arg}");
                 }
             }
             return Err(Exit::arguments(message));
@@ -28,20 +28,20 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     let (urls, list) = peer_urls(session)?;
     let client = session.timed_client()?;
     for url in &list {
-        check_url(url).map_err(|why| Exit::new(ERROR, format!("{why}: {url}")))?;
+        check_url(url).map_err(|reason| Exit::new(ERROR, format!("{reason}: {url}")))?;
     }
-    let answer = if session.input.bool("learner") {
+    let response = if session.input.bool("learner") {
         session.rpc("Cluster/MemberAdd", client.member_add_as_learner(list))?
     } else {
         session.rpc("Cluster/MemberAdd", client.member_add(list))?
     };
-    session.print(&CommandOutput::MemberAdd(&answer))?;
+    session.print(&CommandOutput::MemberAdd(&response))?;
     if !session.is_simple() {
         return Ok(());
     }
-    let id = answer.member.as_ref().map_or(0, |member| member.id);
+    let id = response.member.as_ref().map_or(0, |member| member.id);
     let mut cluster = Vec::new();
-    for member in &answer.members {
+    for member in &response.members {
         let name = if member.id == id { &name } else { &member.name };
         cluster.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
@@ -79,9 +79,9 @@ fn check_url(url: &str) -> Result<(), &'static str> {
         None => (rest, ""),
     };
     let host = address.rsplit_once(':').map(|(host, _)| host);
-    let is_plain =
+    let is_valid_host =
         |host: &str| !host.contains(':') || (host.starts_with('[') && host.ends_with(']'));
-    if !host.is_some_and(is_plain) {
+    if !host.is_some_and(is_valid_host) {
         return Err("URL address does not have the form \"host:port\"");
     }
     if path.is_empty() { Ok(()) } else { Err("URL must not contain a path") }
@@ -90,41 +90,41 @@ fn check_url(url: &str) -> Result<(), &'static str> {
 fn member_id(session: &Session) -> Result<u64, Exit> {
     session.expect_args(1, "member ID is not provided")?;
     gotext::parse_uint(&session.arg(0), 16)
-        .map_err(|why| Exit::arguments(format!("bad member ID arg ({why}), expecting ID in Hex")))
+        .map_err(|reason| Exit::arguments(format!("bad member ID arg ({reason}), expecting ID in Hex")))
 }
 
 pub(crate) fn remove(session: &mut Session) -> Result<(), Exit> {
     let id = member_id(session)?;
     let client = session.timed_client()?;
-    let answer = session.rpc("Cluster/MemberRemove", client.member_remove(id))?;
-    session.print(&CommandOutput::MemberRemove(id, &answer))
+    let response = session.rpc("Cluster/MemberRemove", client.member_remove(id))?;
+    session.print(&CommandOutput::MemberRemove(id, &response))
 }
 
 pub(crate) fn update(session: &mut Session) -> Result<(), Exit> {
     let id = member_id(session)?;
     let (_, urls) = peer_urls(session)?;
     let client = session.timed_client()?;
-    let answer = session.rpc("Cluster/MemberUpdate", client.member_update(id, urls))?;
-    session.print(&CommandOutput::MemberUpdate(id, &answer))
+    let response = session.rpc("Cluster/MemberUpdate", client.member_update(id, urls))?;
+    session.print(&CommandOutput::MemberUpdate(id, &response))
 }
 
 pub(crate) fn promote(session: &mut Session) -> Result<(), Exit> {
     let id = member_id(session)?;
     let client = session.timed_client()?;
-    let answer = session.rpc("Cluster/MemberPromote", client.member_promote(id))?;
-    session.print(&CommandOutput::MemberPromote(id, &answer))
+    let response = session.rpc("Cluster/MemberPromote", client.member_promote(id))?;
+    session.print(&CommandOutput::MemberPromote(id, &response))
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     // In this error, upstream etcdctl prints the flag of `get`, which has its default value here.
     let serializable = is_serializable(&session.input.text("consistency"), "l")?;
     let client = session.timed_client()?;
-    let answer = if serializable {
+    let response = if serializable {
         session.rpc("Cluster/MemberList", client.member_list_serializable())?
     } else {
         session.rpc("Cluster/MemberList", client.member_list())?
     };
-    session.print(&CommandOutput::MemberList(&answer))
+    session.print(&CommandOutput::MemberList(&response))
 }
 
 pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
@@ -139,8 +139,8 @@ pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
         let status = session.rpc("Maintenance/Status", client.status(endpoint))?;
         let member = status.header.map_or(0, |header| header.member_id);
         if member == status.leader {
-            let answer = session.rpc("Maintenance/MoveLeader", client.move_leader(target))?;
-            return session.print(&CommandOutput::MoveLeader(member, target, &answer));
+            let response = session.rpc("Maintenance/MoveLeader", client.move_leader(target))?;
+            return session.print(&CommandOutput::MoveLeader(member, target, &response));
         }
     }
     let endpoints = session.endpoints().join(" ");
@@ -156,9 +156,9 @@ pub(crate) fn members(session: &Session) -> Result<(Client, Vec<Member>), Exit> 
         .connect(session.endpoints())
         .map_err(|exit| Exit { code: ERROR, ..exit })?
         .with_timeout(session.timeout());
-    let answer = session.rpc("Cluster/MemberList", client.member_list()).map_err(|error| {
-        let what = "failed to fetch endpoints from etcd cluster member list";
-        Exit::new(ERROR, format!("{what}: {error}"))
+    let response = session.rpc("Cluster/MemberList", client.member_list()).map_err(|error| {
+        let context = "failed to fetch endpoints from etcd cluster member list";
+        Exit::new(ERROR, format!("{context}: {error}"))
     })?;
-    Ok((client, answer.members))
+    Ok((client, response.members))
 }

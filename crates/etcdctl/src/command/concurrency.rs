@@ -4,7 +4,7 @@ use client::concurrency::{Election, Mutex};
 use client::{Client, GetResponse, ResponseHeader};
 
 use super::job::Job;
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::{ERROR, Exit};
 use crate::session::Session;
 
@@ -20,49 +20,49 @@ pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
     let command = session.args()[1..].to_vec();
     session.wait(async {
         let mut stop = Stop::new()?;
-        let held = stop.begin(client.session().ttl(ttl)).await?;
-        let mut mutex = Mutex::new(&held, &name);
+        let lease_session = stop.open_session(client.session().ttl(ttl)).await?;
+        let mut mutex = Mutex::new(&lease_session, &name);
         let locked = tokio::select! {
             locked = mutex.lock() => Some(locked),
             () = stop.wait() => None,
         };
-        let Some(locked) = locked else { return canceled(held).await };
+        let Some(locked) = locked else { return canceled(lease_session).await };
         locked?;
         if let Some((program, arguments)) = command.split_first() {
             let job = Job { program, arguments, mutex: &mutex };
-            let failed = if session.input.bool("keep-running") {
-                job.run_to_end().await
+            let job_failure = if session.input.bool("keep-running") {
+                job.run_unsupervised().await
             } else {
-                job.run_while(&held).await?
+                job.run_while_locked(&lease_session).await?
             };
             let unlocked = mutex.unlock().await;
-            return match failed {
-                Some(failure) => Err(Exit::new(failure.code, failure.why)),
+            return match job_failure {
+                Some(failure) => Err(Exit::new(failure.code, failure.message)),
                 None => unlocked.map_err(Exit::from),
             };
         }
-        show(session, &client, mutex.key().to_vec(), "lock lost on init").await?;
+        print_key(session, &client, mutex.key().to_vec(), "lock lost on init").await?;
         tokio::select! {
             () = stop.wait() => mutex.unlock().await.map_err(Exit::from),
-            () = held.done() => Err(Exit::new(ERROR, "session expired")),
+            () = lease_session.done() => Err(Exit::new(ERROR, "session expired")),
         }
     })
 }
 
 /// Prints a key that was just written.
-async fn show(session: &Session, client: &Client, key: Vec<u8>, lost: &str) -> Result<(), Exit> {
-    let answer = client.get(key).await?;
-    if answer.kvs.is_empty() && !lost.is_empty() {
-        return Err(Exit::new(ERROR, lost));
+async fn print_key(session: &Session, client: &Client, key: Vec<u8>, missing_message: &str) -> Result<(), Exit> {
+    let response = client.get(key).await?;
+    if response.kvs.is_empty() && !missing_message.is_empty() {
+        return Err(Exit::new(ERROR, missing_message));
     }
-    session.print(&CommandOutput::Get(&answer))
+    session.print(&CommandOutput::Get(&response))
 }
 
-/// Ends the session after an interrupt while waiting. Revoking the lease also removes the place in
-/// the queue.
-async fn canceled(held: client::concurrency::Session) -> Result<(), Exit> {
+/// Ends the session after an interrupt while waiting. Revoking the lease also removes the waiter
+/// from the queue.
+async fn canceled(lease_session: client::concurrency::Session) -> Result<(), Exit> {
     // If this fails, the lease expires by itself.
-    let _ = held.close().await;
+    let _ = lease_session.close().await;
     Err(Exit::new(ERROR, "context canceled"))
 }
 
@@ -87,10 +87,10 @@ pub(crate) fn elect(session: &mut Session) -> Result<(), Exit> {
 
 async fn observe(session: &Session, client: &Client, name: &str) -> Result<(), Exit> {
     let mut stop = Stop::new()?;
-    let held = stop.begin(client.session()).await?;
+    let lease_session = stop.open_session(client.session()).await?;
     // The header of the member that responds, for the formats that print it.
     let header = client.get(name).count_only().await?.header.unwrap_or_default();
-    let mut observer = Election::new(&held, name).observe();
+    let mut observer = Election::new(&lease_session, name).observe();
     loop {
         let leader = tokio::select! {
             leader = observer.next() => leader,
@@ -98,9 +98,9 @@ async fn observe(session: &Session, client: &Client, name: &str) -> Result<(), E
         };
         let leader = leader.map_err(|_| Exit::new(ERROR, "elect: observer lost"))?;
         let header = ResponseHeader { revision: leader.mod_revision, ..header };
-        let answer =
+        let response =
             GetResponse { header: Some(header), kvs: vec![leader], ..GetResponse::default() };
-        session.print(&CommandOutput::Get(&answer))?;
+        session.print(&CommandOutput::Get(&response))?;
     }
 }
 
@@ -111,19 +111,19 @@ async fn campaign(
     proposal: Vec<u8>,
 ) -> Result<(), Exit> {
     let mut stop = Stop::new()?;
-    let held = stop.begin(client.session()).await?;
-    let mut election = Election::new(&held, name);
+    let lease_session = stop.open_session(client.session()).await?;
+    let mut election = Election::new(&lease_session, name);
     let elected = tokio::select! {
         elected = election.campaign(proposal) => Some(elected),
         () = stop.wait() => None,
     };
-    let Some(elected) = elected else { return canceled(held).await };
+    let Some(elected) = elected else { return canceled(lease_session).await };
     elected?;
     let key = election.lead().map(|(key, _)| key.to_vec()).unwrap_or_default();
-    show(session, client, key, "").await?;
+    print_key(session, client, key, "").await?;
     tokio::select! {
         () = stop.wait() => election.resign().await.map_err(Exit::from),
-        () = held.done() => Err(Exit::new(ERROR, "elect: session expired")),
+        () = lease_session.done() => Err(Exit::new(ERROR, "elect: session expired")),
     }
 }
 
@@ -136,12 +136,12 @@ impl Stop {
     }
 
     /// Opens a session. Without a response from a server, this can be interrupted.
-    async fn begin(
+    async fn open_session(
         &mut self,
         session: client::concurrency::SessionBuilder,
     ) -> Result<client::concurrency::Session, Exit> {
         tokio::select! {
-            held = session.into_future() => Ok(held?),
+            lease_session = session.into_future() => Ok(lease_session?),
             () = self.wait() => Err(Exit::new(ERROR, "context canceled")),
         }
     }

@@ -60,12 +60,12 @@ const FLAGS: &[Flag] = &[
 ];
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let report = examine(session).map_err(unknown)?;
-    show(session, &report, &view::verdict(&report))
+    let report = examine(session).map_err(with_unknown_code)?;
+    print_report(session, &report, &view::summary(&report))
 }
 
 /// Monitoring must not mistake a failure of the command for a finding.
-fn unknown(exit: Exit) -> Exit {
+fn with_unknown_code(exit: Exit) -> Exit {
     Exit { code: UNKNOWN, ..exit }
 }
 
@@ -125,9 +125,9 @@ fn connect(session: &Session) -> Result<Client, Exit> {
             let client = session.anonymous_client_at(first)?;
             // The client starts a task for each new endpoint.
             session.wait(async { client.set_endpoints(endpoints) })?;
-            let why = escape(&message.unwrap_or_default());
+            let reason = escape(&message.unwrap_or_default());
             output::stderr(&format!(
-                "Warning: continuing without a login, which has failed: {why}\n"
+                "Warning: continuing without a login, which has failed: {reason}\n"
             ));
             Ok(client)
         }
@@ -135,10 +135,10 @@ fn connect(session: &Session) -> Result<Client, Exit> {
     }
 }
 
-/// Prints a report, and exits with its exit code. `verdict` is the last line of the text format.
-fn show(session: &Session, report: &Report, verdict: &str) -> Result<(), Exit> {
+/// Prints a report, and exits with its exit code. `summary` is the last line of the text format.
+fn print_report(session: &Session, report: &Report, summary: &str) -> Result<(), Exit> {
     if session.is_simple() {
-        output::stdout(view::text(report, verdict, terminal::Paint::stdout()).as_bytes());
+        output::stdout(view::text(report, summary, terminal::Paint::stdout()).as_bytes());
     } else {
         let json = serde_json::to_string(report).expect("a report has only texts and lists");
         output::line(&escape_json(&json));

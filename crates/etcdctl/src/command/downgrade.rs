@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::Exit;
 use crate::session::Session;
 
@@ -36,6 +36,6 @@ fn query(
     version: &str,
 ) -> Result<(), Exit> {
     let client = session.timed_client()?;
-    let answer = session.rpc("Maintenance/Downgrade", client.downgrade(action, version))?;
-    session.print(&CommandOutput::Downgrade(name, &answer))
+    let response = session.rpc("Maintenance/Downgrade", client.downgrade(action, version))?;
+    session.print(&CommandOutput::Downgrade(name, &response))
 }

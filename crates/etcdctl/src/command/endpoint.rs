@@ -6,8 +6,8 @@ use api::etcdserverpb::AlarmType;
 use client::{Client, EtcdError};
 
 use super::cluster;
-use crate::answer::{CommandOutput, Health};
-use crate::exit::{ERROR, Exit, as_in_etcd};
+use crate::command_output::{CommandOutput, Health};
+use crate::exit::{ERROR, Exit, to_etcd_error};
 use crate::log;
 use crate::output;
 use crate::progress::with_spinner;
@@ -16,7 +16,8 @@ use crate::session::{CLIENT_LOG, Connector, NAMED_LOG, Session};
 /// The endpoints of the flag, or those of all members with `--cluster`.
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     if session.input.bool("cluster") {
-        Ok(cluster::members(session)?.1.into_iter().flat_map(|member| member.client_urls).collect())
+        let (_, members) = cluster::members(session)?;
+        Ok(members.into_iter().flat_map(|member| member.client_urls).collect())
     } else if !session.input.text("discovery-srv").is_empty() {
         // DIFF(etcd): upstream etcdctl looks up the SRV records, and then uses `--endpoints`
         // anyway.
@@ -44,31 +45,31 @@ pub(crate) fn safe_endpoints(session: &Session) -> Result<Vec<String>, Exit> {
     Ok(urls)
 }
 
-fn since(begun: Instant) -> String {
-    gotext::std_duration(begun.elapsed())
+fn since(started_at: Instant) -> String {
+    gotext::std_duration(started_at.elapsed())
 }
 
 pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
     session.configure(&[])?;
     let endpoints = endpoints(session)?;
-    let entries = endpoints.into_iter().map(|endpoint| {
-        let entry = session.connector_for(&endpoint)?;
-        Ok((endpoint, entry))
+    let connectors = endpoints.into_iter().map(|endpoint| {
+        let connector = session.connector_for(&endpoint)?;
+        Ok((endpoint, connector))
     });
-    let entries = entries.collect::<Result<Vec<_>, Exit>>()?;
-    let healths = session.wait(async {
-        let mut asked = tokio::task::JoinSet::new();
-        for (endpoint, entry) in entries {
+    let connectors = connectors.collect::<Result<Vec<_>, Exit>>()?;
+    let results = session.wait(async {
+        let mut tasks = tokio::task::JoinSet::new();
+        for (endpoint, connector) in connectors {
             let timeout = session.timeout();
-            asked.spawn(async move { look(endpoint, entry, timeout).await });
+            tasks.spawn(async move { check_health(endpoint, connector, timeout).await });
         }
         // The results are in the order in which the endpoints respond.
-        asked.join_all().await
+        tasks.join_all().await
     });
     if !session.is_simple() {
-        session.print(&CommandOutput::Health(&healths))?;
+        session.print(&CommandOutput::Health(&results))?;
     } else {
-        for health in &healths {
+        for health in &results {
             session.print(&CommandOutput::Health(std::slice::from_ref(health)))?;
             if !health.error.is_empty() {
                 let text = format!(
@@ -79,7 +80,7 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
             }
         }
     }
-    if healths.iter().any(|health| !health.error.is_empty()) {
+    if results.iter().any(|health| !health.error.is_empty()) {
         return Err(Exit::new(ERROR, "unhealthy cluster"));
     }
     Ok(())
@@ -87,23 +88,23 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
 
 /// Checks an endpoint by reading a key, which need not exist: any response shows that the cluster
 /// can reach consensus.
-async fn look(endpoint: String, entry: Connector, timeout: Duration) -> Health {
+async fn check_health(endpoint: String, connector: Connector, timeout: Duration) -> Health {
     let mut health = Health { endpoint, healthy: false, took: String::new(), error: String::new() };
-    let peer = entry.peer.clone();
-    let client = match entry.client(NAMED_LOG).await {
+    let peer = connector.peer.clone();
+    let client = match connector.client(NAMED_LOG).await {
         Ok(client) => client.with_timeout(timeout),
-        Err(error) => return Health { error: as_in_etcd(error).to_string(), ..health },
+        Err(error) => return Health { error: to_etcd_error(error).to_string(), ..health },
     };
-    let logged = |method: &str, error: &client::Error| {
+    let log_failure = |method: &str, error: &client::Error| {
         log::failed_call(NAMED_LOG, &peer, method, error, client.last_connect_error().as_ref());
     };
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let response = client.get("health").await;
-    health.took = since(begun);
+    health.took = since(started_at);
     if let Err(error) = response {
-        logged("/etcdserverpb.KV/Range", &error);
+        log_failure("/etcdserverpb.KV/Range", &error);
         if !error.is(EtcdError::PermissionDenied) {
-            health.error = as_in_etcd(error).to_string();
+            health.error = to_etcd_error(error).to_string();
             return health;
         }
     }
@@ -120,7 +121,7 @@ async fn look(endpoint: String, entry: Connector, timeout: Duration) -> Health {
             }
         }
         Err(error) => {
-            logged("/etcdserverpb.Maintenance/Alarm", &error);
+            log_failure("/etcdserverpb.Maintenance/Alarm", &error);
             health.error = "Unable to fetch the alarm list".to_owned();
         }
     }
@@ -131,11 +132,11 @@ async fn look(endpoint: String, entry: Connector, timeout: Duration) -> Health {
 type Responses<T> = Vec<(String, T)>;
 
 /// Queries each endpoint in turn. Returns the responses and the last error; every error is printed
-/// as one about `what`.
+/// as one about `subject`.
 fn query_each<T>(
     session: &Session,
     method: &str,
-    what: &str,
+    subject: &str,
     call: impl AsyncFn(&Client, &str) -> client::Result<T>,
 ) -> Result<(Responses<T>, Option<client::Error>), Exit> {
     let mut responses = Vec::new();
@@ -146,7 +147,7 @@ fn query_each<T>(
         match response {
             Ok(response) => responses.push((endpoint, response)),
             Err(error) => {
-                let text = format!("Failed to get the {what} of endpoint {endpoint} ({error})\n");
+                let text = format!("Failed to get the {subject} of endpoint {endpoint} ({error})\n");
                 output::stderr(&text);
                 failure = Some(error);
             }
@@ -177,10 +178,10 @@ pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
     let mut failed = false;
     for endpoint in endpoints(session)? {
         let client = session.client_at(&endpoint)?;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let call = with_spinner(format!("defragmenting {endpoint}"), client.defragment(&endpoint));
         let result = session.rpc_at(CLIENT_LOG, &endpoint, "Maintenance/Defragment", call);
-        let took = since(begun);
+        let took = since(started_at);
         match result {
             Ok(_) => output::line(&format!(
                 "Finished defragmenting etcd member[{endpoint}]. took {took}"

@@ -48,7 +48,7 @@ enum Outcome {
 
 impl Job<'_> {
     /// Runs the job whatever happens to the lock.
-    pub(super) async fn run_to_end(&self) -> Option<Failure> {
+    pub(super) async fn run_unsupervised(&self) -> Option<Failure> {
         let mut command = self.command();
         // Another thread waits, because the lease must be kept alive at the same time.
         let status = tokio::task::spawn_blocking(move || command.status()).await;
@@ -60,20 +60,20 @@ impl Job<'_> {
     /// # Errors
     /// If the lease was lost or about to expire. The lock must not be released then, since a
     /// process may have survived.
-    pub(super) async fn run_while(&self, held: &Session) -> Result<Option<Failure>, Exit> {
-        let lost = |what: &str| {
+    pub(super) async fn run_while_locked(&self, lease_session: &Session) -> Result<Option<Failure>, Exit> {
+        let lost = |consequence: &str| {
             let cause = "session expired: the lock's lease was revoked or not renewed in time";
-            Err(Exit::new(ERROR, format!("{cause}, {what}")))
+            Err(Exit::new(ERROR, format!("{cause}, {consequence}")))
         };
-        let mut schedule = Schedule { expiry: uptime(), ttl: held.ttl() };
+        let mut schedule = Schedule { expiry: uptime(), ttl: lease_session.ttl() };
         while schedule.terminate_at() <= uptime() {
-            let Some(expiry) = held.renewed_beyond(schedule.expiry).await else {
+            let Some(expiry) = lease_session.renewed_beyond(schedule.expiry).await else {
                 return lost("so the command was not started");
             };
             schedule.expiry = expiry;
         }
-        match native::run(self, held, schedule).await {
-            Ok(Outcome::Finished(_)) if held.is_done() => {
+        match native::run(self, lease_session, schedule).await {
+            Ok(Outcome::Finished(_)) if lease_session.is_done() => {
                 lost("so the command may have run without the lock")
             }
             Ok(Outcome::Finished(failure)) => Ok(failure),

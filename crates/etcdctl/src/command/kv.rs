@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::{Delete, Get, Kv, Op, Put, SortOrder, SortTarget};
 use cobra::{Flag, Input, Kind};
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::output;
 use crate::printer::Format;
@@ -53,7 +53,7 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     range(&session.input, Get::new).map(drop)?;
     let client = session.timed_client()?;
     let get = range(&session.input, |key| client.get(key))?;
-    let answer = if session.input.bool("stream") {
+    let response = if session.input.bool("stream") {
         session.wait(collect(get))?
     } else {
         session.rpc("KV/Range", get)?
@@ -67,20 +67,20 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
         }
         session.printer.values_only = true;
     }
-    session.print(&CommandOutput::Get(&answer))
+    session.print(&CommandOutput::Get(&response))
 }
 
 /// Combines the chunks of a streamed range into one response.
 async fn collect(get: Get<client::Client>) -> client::Result<api::etcdserverpb::RangeResponse> {
     let mut stream = get.stream().await?;
-    let mut whole = api::etcdserverpb::RangeResponse::default();
-    while let Some(part) = stream.next().await? {
-        whole.header = part.header.or(whole.header);
-        whole.more |= part.more;
-        whole.count = whole.count.max(part.count);
-        whole.kvs.extend(part.kvs);
+    let mut merged = api::etcdserverpb::RangeResponse::default();
+    while let Some(chunk) = stream.next().await? {
+        merged.header = chunk.header.or(merged.header);
+        merged.more |= chunk.more;
+        merged.count = merged.count.max(chunk.count);
+        merged.kvs.extend(chunk.kvs);
     }
-    Ok(whole)
+    Ok(merged)
 }
 
 /// Makes a range request from flags and arguments.
@@ -92,7 +92,7 @@ pub(crate) fn range<C>(input: &Input, get: impl FnOnce(Vec<u8>) -> Get<C>) -> Re
     };
     let prefix = input.bool("prefix");
     let from_key = input.bool("from-key");
-    refuse_both(prefix, from_key)?;
+    check_prefix_and_from_key(prefix, from_key)?;
     if input.bool("keys-only") && input.bool("count-only") {
         return Err(Exit::arguments(
             "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
@@ -103,7 +103,7 @@ pub(crate) fn range<C>(input: &Input, get: impl FnOnce(Vec<u8>) -> Get<C>) -> Re
         get = get.serializable();
     }
     if let Some(end) = input.args.get(1) {
-        refuse_end(prefix, from_key)?;
+        check_range_end(prefix, from_key)?;
         get = get.range(end.clone());
     }
     get = get.limit(input.int("limit"));
@@ -124,10 +124,10 @@ pub(crate) fn range<C>(input: &Input, get: impl FnOnce(Vec<u8>) -> Get<C>) -> Re
     if input.bool("count-only") {
         get = get.count_only();
     }
-    bounds(input, get)
+    with_revision_filters(input, get)
 }
 
-fn bounds<C>(input: &Input, mut get: Get<C>) -> Result<Get<C>, Exit> {
+fn with_revision_filters<C>(input: &Input, mut get: Get<C>) -> Result<Get<C>, Exit> {
     let limits = |min: &str, max: &str, names: [&str; 2]| {
         let min = input.int(min);
         let max = input.int(max);
@@ -176,7 +176,7 @@ fn target(text: &str) -> Result<SortTarget, Exit> {
     }
 }
 
-fn refuse_both(prefix: bool, from_key: bool) -> Result<(), Exit> {
+fn check_prefix_and_from_key(prefix: bool, from_key: bool) -> Result<(), Exit> {
     if prefix && from_key {
         return Err(Exit::arguments(
             "`--prefix` and `--from-key` cannot be set at the same time, choose one",
@@ -185,7 +185,7 @@ fn refuse_both(prefix: bool, from_key: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-fn refuse_end(prefix: bool, from_key: bool) -> Result<(), Exit> {
+fn check_range_end(prefix: bool, from_key: bool) -> Result<(), Exit> {
     if prefix || from_key {
         return Err(Exit::arguments(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
@@ -194,24 +194,24 @@ fn refuse_end(prefix: bool, from_key: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Whether the consistency is serializable, so that a member serves the read locally. `shown` is
-/// the value in the error message.
-pub(crate) fn is_serializable(consistency: &str, shown: &str) -> Result<bool, Exit> {
+/// Whether the consistency is serializable, so that a member serves the read locally.
+/// `reported_value` is the value in the error message.
+pub(crate) fn is_serializable(consistency: &str, reported_value: &str) -> Result<bool, Exit> {
     match consistency {
         "s" => Ok(true),
         "l" => Ok(false),
         _ => {
-            let quoted = gotext::quote(shown.as_bytes());
+            let quoted = gotext::quote(reported_value.as_bytes());
             Err(Exit::new(BAD_FEATURE, format!("unknown consistency flag {quoted}")))
         }
     }
 }
 
 pub(crate) fn put(session: &mut Session) -> Result<(), Exit> {
-    let put = write(&session.input, read_value)?;
+    let put = put_request(&session.input, read_value)?;
     let client = session.timed_client()?;
-    let answer = session.rpc("KV/Put", async { client.execute(Op::Put(put)).await?.try_into() })?;
-    session.print(&CommandOutput::Put(&answer))
+    let response = session.rpc("KV/Put", async { client.execute(Op::Put(put)).await?.try_into() })?;
+    session.print(&CommandOutput::Put(&response))
 }
 
 /// Reads all of standard input.
@@ -223,12 +223,12 @@ fn read_value() -> Vec<u8> {
     }
 }
 
-/// Makes a put request from flags and arguments. `missing` provides the value if there is no
-/// argument for it.
-pub(crate) fn write(input: &Input, missing: impl FnOnce() -> Vec<u8>) -> Result<Put, Exit> {
-    let needs =
+/// Makes a put request from flags and arguments. `read_missing_value` provides the value if there
+/// is no argument for it.
+pub(crate) fn put_request(input: &Input, read_missing_value: impl FnOnce() -> Vec<u8>) -> Result<Put, Exit> {
+    let usage_error =
         || Exit::arguments("put command needs 1 argument and input from stdin or 2 arguments");
-    let key = input.args.first().ok_or_else(needs)?;
+    let key = input.args.first().ok_or_else(usage_error)?;
     let ignore_value = input.bool("ignore-value");
     let value = match input.args.get(1) {
         Some(_) if ignore_value => {
@@ -238,13 +238,13 @@ pub(crate) fn write(input: &Input, missing: impl FnOnce() -> Vec<u8>) -> Result<
         }
         Some(value) => value.clone(),
         None if ignore_value => Vec::new(),
-        None => match missing() {
-            value if value.is_empty() => return Err(needs()),
+        None => match read_missing_value() {
+            value if value.is_empty() => return Err(usage_error()),
             value => value,
         },
     };
     let lease = gotext::parse_int(&input.text("lease"), 16)
-        .map_err(|why| Exit::arguments(format!("bad lease ID ({why}), expecting ID in Hex")))?;
+        .map_err(|reason| Exit::arguments(format!("bad lease ID ({reason}), expecting ID in Hex")))?;
     let mut put = Put::new(key.clone(), value).lease(lease);
     if input.bool("prev-kv") {
         put = put.prev_kv();
@@ -259,16 +259,16 @@ pub(crate) fn write(input: &Input, missing: impl FnOnce() -> Vec<u8>) -> Result<
 }
 
 pub(crate) fn delete(session: &mut Session) -> Result<(), Exit> {
-    let delete = removal(&session.input)?;
+    let delete = delete_request(&session.input)?;
     let client = session.timed_client()?;
-    let answer = session
+    let response = session
         .rpc("KV/DeleteRange", async { client.execute(Op::Delete(delete)).await?.try_into() })?;
-    session.print(&CommandOutput::Delete(&answer))
+    session.print(&CommandOutput::Delete(&response))
 }
 
 /// Makes a delete request from flags and arguments. For a range without `--range`, it first waits
 /// so that the user can cancel.
-pub(crate) fn removal(input: &Input) -> Result<Delete, Exit> {
+pub(crate) fn delete_request(input: &Input) -> Result<Delete, Exit> {
     let (key, end) = match input.args.as_slice() {
         [key] => (key, None),
         [key, end] => (key, Some(end)),
@@ -280,10 +280,10 @@ pub(crate) fn removal(input: &Input) -> Result<Delete, Exit> {
     };
     let prefix = input.bool("prefix");
     let from_key = input.bool("from-key");
-    refuse_both(prefix, from_key)?;
+    check_prefix_and_from_key(prefix, from_key)?;
     let mut delete = Delete::new(key.clone());
     if let Some(end) = end {
-        refuse_end(prefix, from_key)?;
+        check_range_end(prefix, from_key)?;
         delete = delete.range(end.clone());
         if !input.bool("range") {
             output::stderr(&format!(
@@ -308,7 +308,7 @@ pub(crate) fn removal(input: &Input) -> Result<Delete, Exit> {
 
 pub(crate) fn compact(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "compaction command needs 1 argument")?;
-    let revision = gotext::parse_int(&session.arg(0), 10).map_err(|why| Exit::new(ERROR, why))?;
+    let revision = gotext::parse_int(&session.arg(0), 10).map_err(|reason| Exit::new(ERROR, reason))?;
     let physical = session.input.bool("physical");
     let client = session.timed_client()?;
     session.rpc("KV/Compact", client.compact(revision, physical))?;

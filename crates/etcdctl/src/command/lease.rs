@@ -1,6 +1,6 @@
 //! The command `lease`: grant, revoke, timetolive, list, keep-alive.
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::output;
 use crate::session::Session;
@@ -8,22 +8,22 @@ use crate::session::Session;
 pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "lease grant command needs TTL argument")?;
     let ttl = gotext::parse_int(&session.arg(0), 10)
-        .map_err(|why| Exit::arguments(format!("bad TTL ({why})")))?;
+        .map_err(|reason| Exit::arguments(format!("bad TTL ({reason})")))?;
     let client = session.timed_client()?;
-    let answer = session
+    let response = session
         .rpc("Lease/LeaseGrant", client.lease_grant(ttl))
         .map_err(|error| Exit::new(ERROR, format!("failed to grant lease ({error})")))?;
-    session.print(&CommandOutput::Grant(&answer))
+    session.print(&CommandOutput::Grant(&response))
 }
 
 pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "lease revoke command needs 1 argument")?;
     let id = id(&session.arg(0))?;
     let client = session.timed_client()?;
-    let answer = session
+    let response = session
         .rpc("Lease/LeaseRevoke", client.lease_revoke(id))
         .map_err(|error| Exit::new(ERROR, format!("failed to revoke lease ({error})")))?;
-    session.print(&CommandOutput::Revoke(id, &answer))
+    session.print(&CommandOutput::Revoke(id, &response))
 }
 
 pub(crate) fn time_to_live(session: &mut Session) -> Result<(), Exit> {
@@ -32,18 +32,18 @@ pub(crate) fn time_to_live(session: &mut Session) -> Result<(), Exit> {
     // As in upstream etcdctl, the client is made before the ID is checked.
     let client = session.client()?;
     let id = id(&session.arg(0))?;
-    let answer = session
+    let response = session
         .rpc("Lease/LeaseTimeToLive", client.lease_time_to_live(id, keys))
         .map_err(|error| Exit::new(BAD_CONNECTION, error))?;
-    session.print(&CommandOutput::TimeToLive(&answer, keys))
+    session.print(&CommandOutput::TimeToLive(&response, keys))
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     let client = session.client()?;
-    let answer = session
+    let response = session
         .rpc("Lease/LeaseLeases", client.leases())
         .map_err(|error| Exit::new(BAD_CONNECTION, error))?;
-    session.print(&CommandOutput::Leases(&answer))
+    session.print(&CommandOutput::Leases(&response))
 }
 
 pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
@@ -51,20 +51,20 @@ pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
     let id = id(&session.arg(0))?;
     let client = session.client()?;
     if session.input.bool("once") {
-        let answer = session
+        let response = session
             .wait(client.lease_keep_alive_once(id))
             .map_err(|error| Exit::new(BAD_CONNECTION, error))?;
-        return session.print(&CommandOutput::KeepAlive(&answer));
+        return session.print(&CommandOutput::KeepAlive(&response));
     }
-    let why = session.wait(async {
-        let mut renewals = client.lease_keep_alive(id);
+    let reason = session.wait(async {
+        let mut keep_alives = client.lease_keep_alive(id);
         // Whatever ends the keep-alives, the lease is not kept alive any more.
         loop {
-            match renewals.next().await.unwrap_or(Err(client::Error::KeepAliveHalted)) {
-                Ok(answer) => {
-                    output::stdout(&session.printer.print(&CommandOutput::KeepAlive(&answer))?)
+            match keep_alives.next().await.unwrap_or(Err(client::Error::KeepAliveHalted)) {
+                Ok(response) => {
+                    output::stdout(&session.printer.print(&CommandOutput::KeepAlive(&response))?)
                 }
-                Err(why) => return Ok::<_, Exit>(why),
+                Err(reason) => return Ok::<_, Exit>(reason),
             }
         }
     })?;
@@ -72,10 +72,10 @@ pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
         output::line(&format!("lease {id:016x} expired or revoked."));
     }
     // DIFF(etcd): etcd exits with 0, so neither a script nor systemd learns of the loss.
-    Err(Exit::new(ERROR, format!("lease {id:016x} is no longer kept alive ({why})")))
+    Err(Exit::new(ERROR, format!("lease {id:016x} is no longer kept alive ({reason})")))
 }
 
 fn id(text: &str) -> Result<i64, Exit> {
     gotext::parse_int(text, 16)
-        .map_err(|why| Exit::arguments(format!("bad lease ID arg ({why}), expecting ID in Hex")))
+        .map_err(|reason| Exit::arguments(format!("bad lease ID arg ({reason}), expecting ID in Hex")))
 }

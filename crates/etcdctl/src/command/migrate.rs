@@ -1,12 +1,12 @@
 //! The commands `migrate shadow` and `migrate plan`, for migration from etcd and rollback. Upstream
 //! etcdctl does not have them.
 //!
-//! Both begin with a [`survey`] of the members, and compare their [`hashes`].
+//! Both begin with a [`members`] of the members, and compare their [`hashes`].
 
 pub(super) mod hashes;
 mod plan;
 mod shadow;
-pub(super) mod survey;
+pub(super) mod members;
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const FLAGS: &[Flag] = &[
 ];
 
 /// The polling interval.
-const POLL_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the global flags. Returns whether the result is printed as JSON.
 fn configure(session: &mut Session) -> Result<bool, Exit> {

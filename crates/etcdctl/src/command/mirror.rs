@@ -55,10 +55,10 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         timeout: session.timeout(),
         total: Cell::new(0),
     };
-    let begin = (input.int("rev") - 1).max(0);
+    let start_revision = (input.int("rev") - 1).max(0);
     session.wait(async {
         tokio::select! {
-            result = mirror.run(&source, begin) => result,
+            result = mirror.run(&source, start_revision) => result,
             never = mirror.report_progress() => never,
         }
     })
@@ -77,14 +77,14 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// Copies all keys, and then every change. If `begin` is a revision, it copies only the changes
-    /// after it.
-    async fn run(&self, source: &Client, begin: i64) -> Result<(), Exit> {
-        let mut syncer = Syncer::new(source, self.prefix.clone()).revision(begin);
-        if begin == 0 {
+    /// Copies all keys, and then every change. If `start_revision` is a revision, it copies only
+    /// the changes after it.
+    async fn run(&self, source: &Client, start_revision: i64) -> Result<(), Exit> {
+        let mut syncer = Syncer::new(source, self.prefix.clone()).revision(start_revision);
+        if start_revision == 0 {
             let mut base = syncer.sync_base().await?;
-            while let Some(part) = base.next().await? {
-                for kv in part.kvs {
+            while let Some(chunk) = base.next().await? {
+                for kv in chunk.kvs {
                     if let Err(error) = self.destination.put(self.rename(&kv.key), kv.value).await {
                         let missing = format!("the keys from {} on", gotext::quote(&kv.key));
                         return Err(self.explain(error, &missing, "without --rev").await);

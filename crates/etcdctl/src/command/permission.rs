@@ -3,15 +3,15 @@
 use api::authpb::permission::Type;
 use client::auth::KeyRange;
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::Exit;
 use crate::printer::range_text;
 use crate::session::Session;
 
 fn role(session: &Session, command: &str) -> Result<String, Exit> {
     if session.args().len() != 1 {
-        let sentence = format!("role {command} command requires role name as its argument");
-        return Err(Exit::arguments(sentence));
+        let message = format!("role {command} command requires role name as its argument");
+        return Err(Exit::arguments(message));
     }
     Ok(session.arg(0))
 }
@@ -19,29 +19,29 @@ fn role(session: &Session, command: &str) -> Result<String, Exit> {
 pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
     let role = role(session, "add")?;
     let client = session.client()?;
-    let answer = session.rpc("Auth/RoleAdd", client.role_add(&role))?;
-    session.print_done(format!("Role {role} created"), answer.header)
+    let response = session.rpc("Auth/RoleAdd", client.role_add(&role))?;
+    session.print_done(format!("Role {role} created"), response.header)
 }
 
 pub(crate) fn delete(session: &mut Session) -> Result<(), Exit> {
     let role = role(session, "delete")?;
     let client = session.client()?;
-    let answer = session.rpc("Auth/RoleDelete", client.role_delete(&role))?;
-    session.print_done(format!("Role {role} deleted"), answer.header)
+    let response = session.rpc("Auth/RoleDelete", client.role_delete(&role))?;
+    session.print_done(format!("Role {role} deleted"), response.header)
 }
 
 pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     let role = role(session, "get")?;
     let client = session.client()?;
-    let answer = session.rpc("Auth/RoleGet", client.role_get(&role))?;
-    session.print(&CommandOutput::RoleGet(&role, &answer))
+    let response = session.rpc("Auth/RoleGet", client.role_get(&role))?;
+    session.print(&CommandOutput::RoleGet(&role, &response))
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "role list command requires no arguments")?;
     let client = session.client()?;
-    let answer = session.rpc("Auth/RoleList", client.role_list())?;
-    session.print(&CommandOutput::RoleList(&answer))
+    let response = session.rpc("Auth/RoleList", client.role_list())?;
+    session.print(&CommandOutput::RoleList(&response))
 }
 
 pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
@@ -63,8 +63,8 @@ pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
     let (key, end) = keys(session, &session.args()[2..])?;
     let client = session.client()?;
     let call = client.role_grant_permission(&role, KeyRange::range(key, end), kind);
-    let answer = session.rpc("Auth/RoleGrantPermission", call)?;
-    session.print_done(format!("Role {role} updated"), answer.header)
+    let response = session.rpc("Auth/RoleGrantPermission", call)?;
+    session.print_done(format!("Role {role} updated"), response.header)
 }
 
 pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
@@ -74,16 +74,16 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
         ));
     }
     let role = session.arg(0);
-    let shown = session.args()[1].clone();
+    let key_arg = session.args()[1].clone();
     let (key, end) = keys(session, &session.args()[1..])?;
     let client = session.client()?;
     let call = client.role_revoke_permission(&role, KeyRange::range(key, end.clone()));
-    let answer = session.rpc("Auth/RoleRevokePermission", call)?;
+    let response = session.rpc("Auth/RoleRevokePermission", call)?;
     let kind = if end.is_empty() { "key " } else { "range " };
-    let range = range_text(&shown, &end);
+    let range = range_text(&key_arg, &end);
     let suffix = format!(" is revoked from role {role}");
     let line = [&b"Permission of "[..], kind.as_bytes(), &range, suffix.as_bytes()].concat();
-    session.print_done(line, answer.header)
+    session.print_done(line, response.header)
 }
 
 /// Returns the key and the end of the range that the arguments and flags specify.

@@ -10,7 +10,7 @@ use api::etcdserverpb::Member;
 use client::{Client, Code};
 use cobra::{Command, Flag, Kind};
 
-use self::plan::{Health, Seat, Step};
+use self::plan::{Health, Pod, Step};
 use super::cluster::NO_URL;
 use crate::exit::{ERROR, Exit};
 use crate::session::{Action, Session};
@@ -37,24 +37,24 @@ const LONG: &str = "Removes the members whose ordinal is <count> or more, one at
                     moved to one of them. The command adds no members, and is safe to retry.\n";
 
 /// The delay before a blocked step is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Why a step was not taken.
 enum Failure {
     /// A transient failure.
-    HeldUp(String),
+    Transient(String),
     /// This needs an operator.
-    Refused(String),
+    Fatal(String),
 }
 
 impl Failure {
-    fn of(what: &str, error: &client::Error) -> Self {
-        let text = format!("{what}: {error}");
+    fn of(context: &str, error: &client::Error) -> Self {
+        let text = format!("{context}: {error}");
         match error.code() {
             Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument => {
-                Self::Refused(format!("{text}. Run this command as a user with the role root"))
+                Self::Fatal(format!("{text}. Run this command as a user with the role root"))
             }
-            _ => Self::HeldUp(text),
+            _ => Self::Transient(text),
         }
     }
 }
@@ -63,23 +63,23 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let count = count(session)?;
     let max_wait = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
     session.configure(&[])?;
-    if plan::all_stay(session.input.list("pods"), count) {
+    if plan::none_removed(session.input.list("pods"), count) {
         output::line(&format!("No pod has an ordinal of {count} or more"));
         return Ok(());
     }
     let cluster = session.connect(session.endpoints()).map_err(|exit| {
-        let why = exit.message.unwrap_or_default();
+        let cause = exit.message.unwrap_or_default();
         let advice = "Check the credentials, and that the cluster has a quorum";
-        Exit::new(exit.code, format!("cannot connect: {why}. {advice}. No member was removed"))
+        Exit::new(exit.code, format!("cannot connect: {cause}. {advice}. No member was removed"))
     })?;
     let cluster = cluster.with_timeout(session.timeout());
-    let mut stepped_at = Instant::now();
+    let mut last_step_at = Instant::now();
     let mut last_reason = String::new();
     loop {
-        let reason = match take_step(session, &cluster, count) {
+        let reason = match run_step(session, &cluster, count) {
             Ok(Some(done)) => {
                 output::line(&printable::escape(&done));
-                stepped_at = Instant::now();
+                last_step_at = Instant::now();
                 continue;
             }
             Ok(None) => {
@@ -88,8 +88,8 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                 ));
                 return Ok(());
             }
-            Err(Failure::HeldUp(reason)) if stepped_at.elapsed() < max_wait => reason,
-            Err(Failure::HeldUp(reason) | Failure::Refused(reason)) => {
+            Err(Failure::Transient(reason)) if last_step_at.elapsed() < max_wait => reason,
+            Err(Failure::Transient(reason) | Failure::Fatal(reason)) => {
                 let text = format!("{reason}. Keep all pods until this command has succeeded");
                 return Err(Exit::new(ERROR, text).printable());
             }
@@ -98,7 +98,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
             output::stderr(&format!("Waiting: {}\n", printable::escape(&reason)));
             last_reason = reason;
         }
-        thread::sleep(RETRY_PAUSE);
+        thread::sleep(RETRY_DELAY);
     }
 }
 
@@ -116,74 +116,74 @@ fn count(session: &Session) -> Result<usize, Exit> {
 
 /// Rereads the cluster's state, and makes one change. Returns what it has done, or `None` if
 /// nothing is left to do.
-fn take_step(session: &Session, cluster: &Client, count: usize) -> Result<Option<String>, Failure> {
+fn run_step(session: &Session, cluster: &Client, count: usize) -> Result<Option<String>, Failure> {
     let list = session.wait(cluster.member_list());
     let list = list.map_err(|error| Failure::of("no member with a quorum answers", &error))?;
-    let ordinals = plan::ordinals(&list.members).map_err(Failure::Refused)?;
+    let ordinals = plan::ordinals(&list.members).map_err(Failure::Fatal)?;
     if ordinals.iter().all(|ordinal| *ordinal < count) {
         return Ok(None);
     }
-    let mut seats = Vec::new();
+    let mut pods = Vec::new();
     let mut clients = Vec::new();
     for (member, ordinal) in list.members.iter().zip(ordinals) {
-        let (health, client) = match examine(session, cluster, member) {
+        let (health, client) = match check_health(session, cluster, member) {
             Ok((health, client)) => (health, Some(client)),
-            Err(Failure::HeldUp(why)) => (Health::Down(why), None),
-            Err(refused) => return Err(refused),
+            Err(Failure::Transient(reason)) => (Health::Down(reason), None),
+            Err(fatal) => return Err(fatal),
         };
-        seats.push(Seat { member, ordinal, health });
+        pods.push(Pod { member, ordinal, health });
         clients.push(client);
     }
     let client_at =
         |index: usize| clients[index].as_ref().expect("the plan asks only members that answer");
-    match plan::next_step(&seats, count).map_err(Failure::HeldUp)? {
+    match plan::next_step(&pods, count).map_err(Failure::Transient)? {
         Step::MoveLeader { from, to } => {
-            let change = format!("the leadership from {} to {}", seats[from], seats[to]);
-            let moved = session.wait(client_at(from).move_leader(seats[to].member.id));
+            let change = format!("the leadership from {} to {}", pods[from], pods[to]);
+            let moved = session.wait(client_at(from).move_leader(pods[to].member.id));
             moved.map_err(|error| Failure::of(&format!("cannot move {change}"), &error))?;
             Ok(Some(format!("Moved {change}")))
         }
-        Step::Remove { seat, leader } => {
-            let seat = &seats[seat];
-            let removed = session.wait(client_at(leader).member_remove(seat.member.id));
-            removed.map_err(|error| Failure::of(&format!("cannot remove {seat} yet"), &error))?;
-            Ok(Some(format!("Removed {seat}")))
+        Step::Remove { pod, leader } => {
+            let pod = &pods[pod];
+            let removed = session.wait(client_at(leader).member_remove(pod.member.id));
+            removed.map_err(|error| Failure::of(&format!("cannot remove {pod} yet"), &error))?;
+            Ok(Some(format!("Removed {pod}")))
         }
     }
 }
 
 /// Queries a member's health, at the first of its client URLs that reaches it.
-fn examine(
+fn check_health(
     session: &Session,
     cluster: &Client,
     member: &Member,
 ) -> Result<(Health, Client), Failure> {
     let has_started = !member.is_learner && !member.client_urls.is_empty();
-    let why = if has_started { format!("it {NO_URL}") } else { "it has not started".to_owned() };
-    let mut result = Err(Failure::HeldUp(why));
+    let reason = if has_started { format!("it {NO_URL}") } else { "it has not started".to_owned() };
+    let mut result = Err(Failure::Transient(reason));
     if member.is_learner {
         return result;
     }
     for url in &cluster.urls_of(member) {
-        result = examine_at(session, member.id, url);
-        if !matches!(result, Err(Failure::HeldUp(_))) {
+        result = check_health_at(session, member.id, url);
+        if !matches!(result, Err(Failure::Transient(_))) {
             break;
         }
     }
     result
 }
 
-fn examine_at(session: &Session, id: u64, url: &str) -> Result<(Health, Client), Failure> {
+fn check_health_at(session: &Session, id: u64, url: &str) -> Result<(Health, Client), Failure> {
     let client = session.client_at(url);
     let client = client
-        .map_err(|exit| Failure::HeldUp(format!("{url}: {}", exit.message.unwrap_or_default())))?;
+        .map_err(|exit| Failure::Transient(format!("{url}: {}", exit.message.unwrap_or_default())))?;
     // This read is linearizable, so the member has caught up with a quorum.
     let list = session.wait(client.member_list()).map_err(|error| Failure::of(url, &error))?;
     let status = session.wait(client.status(url)).map_err(|error| Failure::of(url, &error))?;
     // A URL may be that of a service for all members.
-    if [list.header, status.header].iter().any(|it| it.is_none_or(|it| it.member_id != id)) {
-        return Err(Failure::HeldUp(format!("another member answers at {url}")));
+    if [list.header, status.header].iter().any(|header| header.is_none_or(|header| header.member_id != id)) {
+        return Err(Failure::Transient(format!("another member answers at {url}")));
     }
     let alarm = status.errors.into_iter().next();
-    Ok((Health::Up { leads: status.leader == id, alarm }, client))
+    Ok((Health::Up { is_leader: status.leader == id, alarm }, client))
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::debug_page::DebugEndpoint;
+use crate::debug_endpoint::DebugEndpoint;
 use crate::exit::{ERROR, Exit};
-use crate::member_pages::{MemberResponse, Row, print, query_each};
+use crate::member_responses::{MemberResponse, Row, print, query_each};
 use crate::output;
 use crate::printable::escape;
 use crate::printer::Format;
@@ -73,49 +73,49 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     let format = session.printer.format;
     let rows: Vec<Row<'_>> = responses.iter().map(row).collect();
     output::stdout(print(&responses, &HEADER, &rows, format).as_bytes());
-    for MemberResponse { endpoint, page } in &responses {
+    for MemberResponse { endpoint, body: report } in &responses {
         // An alarm has advice, which is too long for a cell or for the end of a line.
-        if let Some(alarm) = &page.alarm
+        if let Some(alarm) = &report.alarm
             && !matches!(format, Format::Json)
         {
             output::line(&escape(&format!("{endpoint}: ALARM: {alarm}")));
         }
     }
     result?;
-    match responses.iter().filter(|response| response.page.alarm.is_some()).count() {
+    match responses.iter().filter(|response| response.body.alarm.is_some()).count() {
         0 => Ok(()),
         1 => Err(Exit::new(ERROR, "a member needs an operator")),
         count => Err(Exit::new(ERROR, format!("{count} members need an operator"))),
     }
 }
 
-fn row(MemberResponse { endpoint, page }: &MemberResponse<Report>) -> Row<'_> {
-    let of_audit = |field: fn(&Audit) -> String| page.last_audit.as_ref().map(field);
+fn row(MemberResponse { endpoint, body: report }: &MemberResponse<Report>) -> Row<'_> {
+    let of_audit = |field: fn(&Audit) -> String| report.last_audit.as_ref().map(field);
     let cells = [
-        Some(page.member_id.clone()),
-        Some(page.mode.clone()),
+        Some(report.member_id.clone()),
+        Some(report.mode.clone()),
         of_audit(|audit| audit.time.clone()),
         of_audit(|audit| audit.revision.to_string()),
         of_audit(|audit| audit.verdict.clone()),
-        Some(page.replacements.to_string()),
-        page.last_replacement.as_ref().map(|replacement| replacement.old_id.clone()),
-        Some(page.alarm.is_some().to_string()),
+        Some(report.replacements.to_string()),
+        report.last_replacement.as_ref().map(|replacement| replacement.old_id.clone()),
+        Some(report.alarm.is_some().to_string()),
     ];
-    Row { endpoint, line: line(page), cells: cells.map(Option::unwrap_or_default).into() }
+    Row { endpoint, line: line(report), cells: cells.map(Option::unwrap_or_default).into() }
 }
 
-fn line(page: &Report) -> String {
-    let Report { member_id, mode, replacements, .. } = page;
+fn line(report: &Report) -> String {
+    let Report { member_id, mode, replacements, .. } = report;
     if mode == "off" {
         return format!("{member_id}, self-heal off (see --self-heal and --self-heal-dry-run)");
     }
-    let audit = match &page.last_audit {
+    let audit = match &report.last_audit {
         Some(Audit { time, revision, verdict }) => {
             format!("last audit {verdict} at {time} (revision {revision})")
         }
         None => "no audit yet".to_owned(),
     };
-    let last = page.last_replacement.as_ref().map(|replacement| {
+    let last = report.last_replacement.as_ref().map(|replacement| {
         let Replacement { old_id, new_id, reason, verified_at } = replacement;
         let verified = match verified_at {
             Some(time) => format!("verified at {time}"),
@@ -124,7 +124,7 @@ fn line(page: &Report) -> String {
         format!(" (last: {old_id} by {new_id}, {verified}: {reason})")
     });
     let last = last.unwrap_or_default();
-    let repairs = match page.repairs {
+    let repairs = match report.repairs {
         Repairs { pages: 0, databases: 0 } => String::new(),
         Repairs { pages, databases } => {
             format!(", mended pages: {pages}, copied databases: {databases}")

@@ -10,9 +10,9 @@ use gotext::quote;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::debug_page::DebugEndpoint;
+use crate::debug_endpoint::DebugEndpoint;
 use crate::exit::Exit;
-use crate::member_pages::query_each;
+use crate::member_responses::query_each;
 use crate::output;
 use crate::printer::Format;
 use crate::session::Session;
@@ -82,7 +82,7 @@ pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "settings list command accepts no arguments")?;
     let (mut responses, result) = query_each::<Listing>(session, &DEBUG_ENDPOINT, None)?;
     if !session.input.bool("all") {
-        responses.iter_mut().for_each(|response| response.page.need_restart.clear());
+        responses.iter_mut().for_each(|response| response.body.need_restart.clear());
     }
     output::stdout(view::listings(&responses, session.printer.format).as_bytes());
     result
@@ -95,19 +95,19 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     }
     let (mut responses, result) = query_each::<Listing>(session, &DEBUG_ENDPOINT, None)?;
     let is_known = |name: &&String| {
-        responses.iter().any(|response| response.page.names().any(|it| it == *name))
+        responses.iter().any(|response| response.body.names().any(|other| other == *name))
     };
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         result?;
-        let known = responses.iter().flat_map(|response| response.page.names());
-        let meant = cobra::closest(name, known.map(|known| (known, known)));
+        let known_names = responses.iter().flat_map(|response| response.body.names());
+        let suggestion = cobra::closest(name, known_names.map(|known_names| (known_names, known_names)));
         let advice =
-            meant.map_or_else(|| SEE_LIST.to_owned(), |meant| format!("did you mean {meant}?"));
+            suggestion.map_or_else(|| SEE_LIST.to_owned(), |suggestion| format!("did you mean {suggestion}?"));
         return Err(Exit::arguments(format!("unknown setting {name:?}; {advice}")).printable());
     }
     for response in &mut responses {
-        response.page.settings.retain(|setting| names.contains(&setting.name));
-        response.page.need_restart.retain(|name| names.contains(name));
+        response.body.settings.retain(|setting| names.contains(&setting.name));
+        response.body.need_restart.retain(|name| names.contains(name));
     }
     output::stdout(view::listings(&responses, session.printer.format).as_bytes());
     result
@@ -117,7 +117,7 @@ pub(crate) fn set(session: &mut Session) -> Result<(), Exit> {
     let body = change_body(session, json!({ "set": assignments(session.args())? }));
     let (responses, result) = query_each::<Changes>(session, &DEBUG_ENDPOINT, Some(&body))?;
     output::stdout(view::changes(&responses, session.printer.format).as_bytes());
-    if responses.iter().any(|response| !response.page.changed.is_empty()) {
+    if responses.iter().any(|response| !response.body.changed.is_empty()) {
         match session.printer.format {
             Format::Json => output::stderr(&format!("{LASTS_UNTIL_RESTART}\n")),
             _ => output::line(LASTS_UNTIL_RESTART),
@@ -146,12 +146,12 @@ fn change_body(session: &Session, mut change: Value) -> String {
 /// Parses arguments of the forms `NAME=VALUE` and `--NAME=VALUE`.
 fn assignments(args: &[Vec<u8>]) -> Result<BTreeMap<&str, &str>, Exit> {
     if args.is_empty() {
-        let what = "settings set command needs at least one NAME=VALUE";
-        return Err(Exit::arguments(format!("{what}; {SEE_LIST}")));
+        let message = "settings set command needs at least one NAME=VALUE";
+        return Err(Exit::arguments(format!("{message}; {SEE_LIST}")));
     }
     let mut values = BTreeMap::new();
     for arg in args {
-        let invalid = |why: &str| Exit::arguments(format!("{} {why}", quote(arg)));
+        let invalid = |reason: &str| Exit::arguments(format!("{} {reason}", quote(arg)));
         let text = str::from_utf8(arg).map_err(|_| invalid("is not valid UTF-8"))?;
         let pair = text.trim_start_matches('-').split_once('=');
         let Some((name, value)) = pair.filter(|(name, _)| !name.is_empty()) else {

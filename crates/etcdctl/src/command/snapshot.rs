@@ -7,7 +7,7 @@ use client::{Client, Error};
 use stdio::words::os_str;
 
 use super::concurrency::Stop;
-use crate::exit::{Exit, INTERRUPTED, as_in_etcd};
+use crate::exit::{Exit, INTERRUPTED, to_etcd_error};
 use crate::log;
 use crate::output;
 use crate::progress::{Progress, Unit};
@@ -24,17 +24,17 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         false => client,
     };
     let file = PathBuf::from(&os_str(&session.args()[0]));
-    let part = format!("{path}.part");
+    let part_path = format!("{path}.part");
     let info = |logger, caller, message| log::record("info", logger, caller, message);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let bar = Progress::new("snapshot", Unit::Bytes);
-    let mut has_begun = false;
+    let mut has_started = false;
     let mut stop = session.wait(async { Stop::new() })?;
     let saved = session.wait(async {
         let saving = client.snapshot_save(&file, |progress| {
-            if !has_begun {
-                has_begun = true;
-                log_created(&part);
+            if !has_started {
+                has_started = true;
+                log_created(&part_path);
                 log_opened();
                 let record = info("", "snapshot/v3_snapshot.go:96", "fetching snapshot");
                 log::write(record.text("endpoint", &endpoint));
@@ -50,10 +50,10 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     bar.finish();
     // DIFF(etcd): upstream etcdctl exits immediately and leaves the partial file.
     let saved = saved.ok_or_else(|| Exit::new(INTERRUPTED, "interrupted"))?;
-    let saved = saved.map_err(|error| report_failure(&client, error, &part, has_begun))?;
+    let saved = saved.map_err(|error| report_failure(&client, error, &part_path, has_started))?;
     let closing = "completed snapshot read; closing";
     log::write(info(NAMED_LOG, "v3@v3.7.5/maintenance.go:302", closing));
-    let took = gotext::std_duration(begun.elapsed());
+    let took = gotext::std_duration(started_at.elapsed());
     let record = info("", "snapshot/v3_snapshot.go:111", "fetched snapshot")
         .text("endpoint", &endpoint)
         .text("size", &gotext::size(saved.size_bytes))
@@ -81,9 +81,9 @@ fn only_endpoint(session: &Session) -> Result<String, Exit> {
     Err(Exit::new(INTERRUPTED, text))
 }
 
-fn log_created(part: &str) {
+fn log_created(part_path: &str) {
     let record = log::record("info", "", "snapshot/v3_snapshot.go:83", "created temporary db file");
-    log::write(record.text("path", part));
+    log::write(record.text("path", part_path));
 }
 
 fn log_opened() {
@@ -91,37 +91,37 @@ fn log_opened() {
     log::write(log::record("info", NAMED_LOG, "v3@v3.7.5/maintenance.go:236", text));
 }
 
-/// Logs what upstream etcdctl logs for a failed download into the file `part`, and returns the
+/// Logs what upstream etcdctl logs for a failed download into the file `part_path`, and returns the
 /// command's error.
-fn report_failure(client: &Client, error: Error, part: &str, has_begun: bool) -> Exit {
-    if !has_begun && !matches!(error, Error::Io { .. }) {
-        log_created(part);
+fn report_failure(client: &Client, error: Error, part_path: &str, has_started: bool) -> Exit {
+    if !has_started && !matches!(error, Error::Io { .. }) {
+        log_created(part_path);
         log::failed_stream(NAMED_LOG, &error, client.last_connect_error().as_ref());
     }
     if !log::is_server_error(&error) {
         return Exit::new(INTERRUPTED, reason(error));
     }
     // etcd's library considers the stream open before the server has sent anything.
-    if !has_begun {
+    if !has_started {
         log_opened();
     }
-    let why = log::status(&error);
+    let status = log::status(&error);
     let text = "failed to receive from snapshot stream; closing";
     let record = log::record("warn", NAMED_LOG, "v3@v3.7.5/maintenance.go:304", text);
-    log::write(record.text("error", &why));
-    Exit::new(INTERRUPTED, why)
+    log::write(record.text("error", &status));
+    Exit::new(INTERRUPTED, status)
 }
 
 /// The error message, with OS errors formatted as in Go.
 fn reason(error: Error) -> String {
     let (action, error) = match error {
         Error::Io { action, error } => (action, error),
-        error => return as_in_etcd(error).to_string(),
+        error => return to_etcd_error(error).to_string(),
     };
     let text = error.to_string().to_lowercase();
     let text = text.split(" (os error").next().unwrap_or_default();
-    let words: Vec<&str> = action.split(' ').collect();
-    match words.as_slice() {
+    let tokens: Vec<&str> = action.split(' ').collect();
+    match tokens.as_slice() {
         ["could", "not", "open", path] => format!("{action} (open {path}: {text})"),
         ["could", "not", "rename", from, "to", to] => {
             format!("{action} (rename {from} {to}: {text})")

@@ -38,7 +38,7 @@ const ENDPOINTS_VARIABLE: &str =
     "If ETCDCTL_ENDPOINTS is exported, change that variable instead of giving --endpoints";
 
 /// The delay before a blocked step is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The time after which the same reason to wait is shown again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -53,17 +53,17 @@ fn add_sentence(text: &str, sentence: &str) -> String {
     format!("{text}{period} {sentence}")
 }
 
-fn failure(why: impl Display) -> Exit {
-    Exit::new(ERROR, why).printable()
+fn failure(reason: impl Display) -> Exit {
+    Exit::new(ERROR, reason).printable()
 }
 
 /// The error for a command that has changed nothing.
-fn unchanged(why: impl Display) -> Exit {
-    failure(format!("{why}. This command has changed nothing"))
+fn unchanged(reason: impl Display) -> Exit {
+    failure(format!("{reason}. This command has changed nothing"))
 }
 
-fn names<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> String {
-    seats.into_iter().map(Seat::to_string).collect::<Vec<_>>().join(", ")
+fn names<'a>(members: impl IntoIterator<Item = &'a Seat>) -> String {
+    members.into_iter().map(Seat::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// A standby's staleness. It is an upper bound, so it is rounded up.
@@ -74,21 +74,21 @@ fn age_text(age: Duration) -> String {
 /// Reports why a step is blocked, times out after `--wait`, and tracks whether the command has
 /// changed anything.
 struct Progress {
-    limit: Duration,
-    stepped_at: Instant,
-    shown: Option<(String, Instant)>,
+    step_timeout: Duration,
+    last_step_at: Instant,
+    last_report: Option<(String, Instant)>,
     /// Set before each request that may change something.
-    has_acted: bool,
+    has_changes: bool,
 }
 
 impl Progress {
     fn new(session: &Session) -> Self {
-        let limit = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
-        Self { limit, stepped_at: Instant::now(), shown: None, has_acted: false }
+        let step_timeout = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
+        Self { step_timeout, last_step_at: Instant::now(), last_report: None, has_changes: false }
     }
 
-    fn failure(&self, why: impl Display) -> Exit {
-        if self.has_acted { failure(why) } else { unchanged(why) }
+    fn failure(&self, reason: impl Display) -> Exit {
+        if self.has_changes { failure(reason) } else { unchanged(reason) }
     }
 
     /// Prompts the operator to confirm what was printed, unless `--yes` is given. Returns whether
@@ -98,31 +98,31 @@ impl Progress {
             return Ok(false);
         }
         output::stderr("Type yes to go on: ");
-        let mut answer = String::new();
-        if io::stdin().read_line(&mut answer).is_err() || answer.trim() != "yes" {
+        let mut input = String::new();
+        if io::stdin().read_line(&mut input).is_err() || input.trim() != "yes" {
             return Err(self.failure("not confirmed; type yes, or add --yes"));
         }
-        self.stepped_at = Instant::now();
+        self.last_step_at = Instant::now();
         Ok(true)
     }
 
-    fn on_step(&mut self, done: &str) {
-        print_line(done);
-        self.stepped_at = Instant::now();
+    fn on_step(&mut self, message: &str) {
+        print_line(message);
+        self.last_step_at = Instant::now();
     }
 
     fn wait(&mut self, reason: &str) -> Result<(), Exit> {
-        if self.stepped_at.elapsed() >= self.limit {
+        if self.last_step_at.elapsed() >= self.step_timeout {
             return Err(self.failure(format!(
                 "stopped after --wait; the command can be repeated. Held up by: {reason}"
             )));
         }
-        let shown = self.shown.as_ref();
-        if shown.is_none_or(|(last, at)| last != reason || at.elapsed() > REMINDER_INTERVAL) {
+        let last_report = self.last_report.as_ref();
+        if last_report.is_none_or(|(last, at)| last != reason || at.elapsed() > REMINDER_INTERVAL) {
             output::stderr(&format!("Waiting: {}\n", printable::escape(reason)));
-            self.shown = Some((reason.to_owned(), Instant::now()));
+            self.last_report = Some((reason.to_owned(), Instant::now()));
         }
-        thread::sleep(RETRY_PAUSE);
+        thread::sleep(RETRY_DELAY);
         Ok(())
     }
 }
@@ -132,7 +132,7 @@ mod tests {
     use super::add_sentence;
 
     #[test]
-    fn a_question_gets_no_period() {
+    fn a_question_mark_gets_no_period() {
         assert_eq!(add_sentence("Is it up?", "Wait"), "Is it up? Wait");
         assert_eq!(add_sentence("It is down", "Wait"), "It is down. Wait");
     }

@@ -5,8 +5,8 @@
 //! `/debug/busy`.
 
 mod busy;
-mod choice;
-mod feed;
+mod selection;
+mod sampler;
 mod layout;
 mod overview;
 
@@ -17,8 +17,8 @@ use cobra::{Flag, Kind};
 use jiff::tz::TimeZone;
 
 use self::busy::Report;
-use self::choice::{Choice, Screen, Sort};
-use self::feed::Feed;
+use self::selection::{Selection, Screen, Sort};
+use self::sampler::Sampler;
 use self::layout::Canvas;
 use self::overview::ClusterView;
 use super::concurrency::Stop;
@@ -59,28 +59,29 @@ impl Member {
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "top command accepts no arguments")?;
-    let pause = u64::try_from(session.input.nanos("interval")).unwrap_or_default();
-    if pause == 0 {
+    let interval = u64::try_from(session.input.nanos("interval")).unwrap_or_default();
+    if interval == 0 {
         return Err(Exit::arguments("--interval must be greater than 0"));
     }
-    let choice = Choice::read(&session.input)?;
+    let selection = Selection::read(&session.input)?;
     session.configure(&[])?;
     let format = session.printer.format;
     if matches!(format, Format::Fields | Format::Protobuf) {
-        let what = "only simple, table and json are supported as output formats";
-        return Err(Exit::new(BAD_FEATURE, what));
+        let message = "only simple, table and json are supported as output formats";
+        return Err(Exit::new(BAD_FEATURE, message));
     }
     let endpoints = safe_endpoints(session).map_err(Exit::printable)?;
-    let members = endpoints.into_iter().map(|at| Member::connect(session, at)).collect();
-    let top = Top { members, pause: Duration::from_nanos(pause), zone: TimeZone::system() };
+    let members = endpoints.into_iter().map(|endpoint| Member::connect(session, endpoint)).collect();
+    let top = Top { members, interval: Duration::from_nanos(interval), zone: TimeZone::system() };
     let once = session.input.bool("once");
     let is_json = format == Format::Json;
     session.wait(async {
         let mut stop = Stop::new()?;
         let work = async {
-            match (!once && !is_json).then(FullScreen::open).flatten() {
-                Some(display) => top.interact(display, choice).await,
-                None => top.print(choice, is_json, once).await,
+            let display = if once || is_json { None } else { FullScreen::open() };
+            match display {
+                Some(display) => top.interact(display, selection).await,
+                None => top.print(selection, is_json, once).await,
             }
         };
         tokio::select! {
@@ -93,7 +94,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
 /// The running command.
 struct Top {
     members: Vec<Member>,
-    pause: Duration,
+    interval: Duration,
     zone: TimeZone,
 }
 
@@ -105,27 +106,27 @@ enum Sample {
 
 impl Top {
     /// Prints one screen after each interval.
-    async fn print(&self, choice: Choice, is_json: bool, once: bool) -> Result<(), Exit> {
-        let mut feed = match choice.screen {
-            Screen::Overview => Feed::overview(&self.members, self.pause),
-            _ => Feed::busy(&self.members, self.pause),
+    async fn print(&self, selection: Selection, is_json: bool, once: bool) -> Result<(), Exit> {
+        let mut sampler = match selection.screen {
+            Screen::Overview => Sampler::overview(&self.members, self.interval),
+            _ => Sampler::busy(&self.members, self.interval),
         };
         loop {
-            let sample = feed.next().await;
-            if matches!(&sample, Sample::Overview(picture) if !picture.has_rates()) {
+            let sample = sampler.next().await;
+            if matches!(&sample, Sample::Overview(view) if !view.has_rates()) {
                 continue;
             }
             if is_json {
                 output::line(&printable::escape_json(&match &sample {
-                    Sample::Overview(picture) => overview::view::json(picture),
-                    Sample::Busy(report) => busy::view::json(report, choice),
+                    Sample::Overview(view) => overview::view::json(view),
+                    Sample::Busy(report) => busy::view::json(report, selection),
                 }));
             } else {
-                output::stdout(self.text(&sample, choice).as_bytes());
+                output::stdout(self.text(&sample, selection).as_bytes());
             }
             match sample {
                 _ if !once => {}
-                Sample::Busy(report) if report.answered == 0 => return Err(Exit::silent(ERROR)),
+                Sample::Busy(report) if report.responding == 0 => return Err(Exit::silent(ERROR)),
                 _ => return Ok(()),
             }
         }
@@ -133,52 +134,52 @@ impl Top {
 
     /// Fills the terminal until the user quits. The members are sampled in tasks, so that a key
     /// acts immediately even while a member does not respond.
-    async fn interact(&self, mut display: FullScreen, mut choice: Choice) -> Result<(), Exit> {
+    async fn interact(&self, mut display: FullScreen, mut selection: Selection) -> Result<(), Exit> {
         let mut resized = Resizes::new().map_err(|error| Exit::new(ERROR, error))?;
         // The overview is always sampled, since its rates need two samples. Hot spots are read only
         // while they are shown, since a member counts its watchers and leases for each request.
-        let mut overview = Feed::overview(&self.members, self.pause);
-        let mut busy = Feed::idle();
-        let mut picture = None;
+        let mut overview = Sampler::overview(&self.members, self.interval);
+        let mut busy = Sampler::idle();
+        let mut view = None;
         let mut report = None;
-        let mut has_shown = false;
-        let mut quits = false;
+        let mut has_rendered = false;
+        let mut quit_requested = false;
         loop {
-            let is_overview = choice.screen == Screen::Overview;
+            let is_overview = selection.screen == Screen::Overview;
             if is_overview {
-                busy = Feed::idle();
+                busy = Sampler::idle();
                 report = None;
             } else if busy.is_idle() {
-                busy = Feed::busy(&self.members, self.pause);
+                busy = Sampler::busy(&self.members, self.interval);
             }
-            let sample = if is_overview { picture.as_ref() } else { report.as_ref() };
-            has_shown |= sample.is_some();
+            let sample = if is_overview { view.as_ref() } else { report.as_ref() };
+            has_rendered |= sample.is_some();
             let text = match sample {
-                Some(sample) => self.text(sample, choice),
+                Some(sample) => self.text(sample, selection),
                 None => "asking the members…".to_owned(),
             };
-            display.show(&text, &choice.help(Paint::stdout()));
+            display.show(&text, &selection.help(Paint::stdout()));
             // Input that is typed ahead, as by a script, still gets the first sample.
-            if quits && has_shown {
+            if quit_requested && has_rendered {
                 return Ok(());
             }
             tokio::select! {
-                sample = overview.next() => picture = Some(sample),
+                sample = overview.next() => view = Some(sample),
                 sample = busy.next() => report = Some(sample),
                 () = resized.next() => {}
-                key = display.keys().recv(), if !quits => match key {
-                    Some(b'q' | b'Q') | None => quits = true,
-                    Some(key) => choice.press(key),
+                key = display.keys().recv(), if !quit_requested => match key {
+                    Some(b'q' | b'Q') | None => quit_requested = true,
+                    Some(key) => selection.press(key),
                 },
             }
         }
     }
 
-    fn text(&self, sample: &Sample, choice: Choice) -> String {
+    fn text(&self, sample: &Sample, selection: Selection) -> String {
         let canvas = Canvas { columns: terminal::columns(), paint: Paint::stdout() };
         match sample {
-            Sample::Overview(picture) => overview::view::text(picture, self.pause, canvas),
-            Sample::Busy(report) => busy::view::text(report, choice, canvas, &self.zone),
+            Sample::Overview(view) => overview::view::text(view, self.interval, canvas),
+            Sample::Busy(report) => busy::view::text(report, selection, canvas, &self.zone),
         }
     }
 }

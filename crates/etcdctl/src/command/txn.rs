@@ -6,9 +6,9 @@ use client::{Compare, Comparison, Get, Op};
 use cobra::{Command, Outcome, Program};
 
 use super::kv;
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::{Exit, INVALID_INPUT};
-use crate::words::{self, Condition};
+use crate::tokenizer::{self, Condition};
 use crate::{output, session::Session};
 
 /// The operations that a line can contain.
@@ -76,8 +76,8 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     while let Some(line) = read_line(&mut input)? {
         txn = txn.otherwise(operation(&line)?);
     }
-    let answer = session.rpc("KV/Txn", txn)?;
-    session.print(&CommandOutput::Txn(&answer))
+    let response = session.rpc("KV/Txn", txn)?;
+    session.print(&CommandOutput::Txn(&response))
 }
 
 /// Reads a line and trims it; `None` for an empty line, which ends a section.
@@ -93,14 +93,14 @@ fn read_line(input: &mut impl BufRead) -> Result<Option<Vec<u8>>, Exit> {
 }
 
 fn compare(line: &[u8]) -> Result<Compare, Exit> {
-    let invalid = |why: String| Exit::new(INVALID_INPUT, why);
-    let shown = String::from_utf8_lossy(line);
-    let Condition { target, key, operator, value } = words::condition(line).map_err(invalid)?;
+    let invalid = |reason: String| Exit::new(INVALID_INPUT, reason);
+    let line_text = String::from_utf8_lossy(line);
+    let Condition { target, key, operator, value } = tokenizer::condition(line).map_err(invalid)?;
     let number = |base| {
         gotext::parse_int(&String::from_utf8_lossy(&value), base)
-            .map_err(|_| invalid(format!("invalid txn compare request: {shown}")))
+            .map_err(|_| invalid(format!("invalid txn compare request: {line_text}")))
     };
-    let is = || match operator.as_slice() {
+    let comparison = || match operator.as_slice() {
         b"=" => Ok(Comparison::Equal),
         b"!=" => Ok(Comparison::NotEqual),
         b">" => Ok(Comparison::Greater),
@@ -108,47 +108,47 @@ fn compare(line: &[u8]) -> Result<Compare, Exit> {
         // DIFF(etcd): upstream etcdctl panics here.
         operator => {
             let operator = String::from_utf8_lossy(operator);
-            Err(invalid(format!("malformed comparison: {shown} (unknown operator {operator})")))
+            Err(invalid(format!("malformed comparison: {line_text} (unknown operator {operator})")))
         }
     };
     match target.as_slice() {
         b"ver" | b"version" => {
             let version = number(10)?;
-            Ok(Compare::version(key, is()?, version))
+            Ok(Compare::version(key, comparison()?, version))
         }
         b"c" | b"create" => {
             let revision = number(10)?;
-            Ok(Compare::create_revision(key, is()?, revision))
+            Ok(Compare::create_revision(key, comparison()?, revision))
         }
         b"m" | b"mod" => {
             let revision = number(10)?;
-            Ok(Compare::mod_revision(key, is()?, revision))
+            Ok(Compare::mod_revision(key, comparison()?, revision))
         }
-        b"val" | b"value" => Ok(Compare::value(key, is()?, value.clone())),
+        b"val" | b"value" => Ok(Compare::value(key, comparison()?, value.clone())),
         // DIFF(etcd): upstream etcdctl panics at any comparison of a lease.
         b"lease" => {
             let id = number(16)?;
-            Ok(Compare::lease(key, is()?, id))
+            Ok(Compare::lease(key, comparison()?, id))
         }
         target => {
             let target = String::from_utf8_lossy(target);
-            Err(invalid(format!("malformed comparison: {shown} (unknown target {target})")))
+            Err(invalid(format!("malformed comparison: {line_text} (unknown target {target})")))
         }
     }
 }
 
 fn operation(line: &[u8]) -> Result<Op, Exit> {
-    let shown = String::from_utf8_lossy(line);
-    let invalid = |what: &str| Exit::new(INVALID_INPUT, format!("invalid txn {what}: {shown}"));
-    let words = words::split(line)?;
-    if words.len() < 2 {
+    let line_text = String::from_utf8_lossy(line);
+    let invalid = |kind: &str| Exit::new(INVALID_INPUT, format!("invalid txn {kind}: {line_text}"));
+    let tokens = tokenizer::split(line)?;
+    if tokens.len() < 2 {
         return Err(invalid("compare request"));
     }
-    match LINE.interpret(&words) {
+    match LINE.interpret(&tokens) {
         // The value is not read from standard input, since that contains the lines.
-        Outcome::Run(Kind::Put, input) => Ok(kv::write(&input, Vec::new)?.into()),
+        Outcome::Run(Kind::Put, input) => Ok(kv::put_request(&input, Vec::new)?.into()),
         Outcome::Run(Kind::Get, input) => Ok(kv::range(&input, Get::new)?.into()),
-        Outcome::Run(Kind::Delete, input) => Ok(kv::removal(&input)?.into()),
+        Outcome::Run(Kind::Delete, input) => Ok(kv::delete_request(&input)?.into()),
         Outcome::Print(text) => {
             // Only the usage is printed, without the error message before it.
             let usage = text.stderr.find("\nUsage:").map(|at| &text.stderr[at + 1..]);

@@ -31,7 +31,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         return Err(Exit::arguments("--manage-users needs --write"));
     }
     let client = session.client()?;
-    if manage_users && session.access().has_nameless_token() {
+    if manage_users && session.access().has_opaque_token() {
         return Err(Exit::arguments(
             "--manage-users must know the page's own user, so that it cannot lock you out, and this token names none. Log in with --user",
         ));
@@ -48,9 +48,9 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     session.wait(async {
         let mut stop = Stop::new()?;
         let server = Server::bind(client.clone(), options).await.map_err(|error| {
-            let is_taken =
+            let is_port_unavailable =
                 matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
-            let advice = if is_taken { "; choose another --port, or leave it out" } else { "" };
+            let advice = if is_port_unavailable { "; choose another --port, or leave it out" } else { "" };
             Exit::new(ERROR, format!("cannot listen on 127.0.0.1:{port}: {error}{advice}"))
         })?;
         let mode = match (write, manage_users) {
@@ -73,12 +73,12 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
 
 /// The web UI is served anyway: it connects as soon as a member is up.
 async fn warn_if_unreachable(client: &Client) {
-    let answer = client.member_list_serializable().await;
-    let Err(error) = answer else { return };
+    let response = client.member_list_serializable().await;
+    let Err(error) = response else { return };
     if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) {
-        let what = format!("no member answers at {} ({error})", client.endpoints().join(","));
+        let problem = format!("no member answers at {} ({error})", client.endpoints().join(","));
         let advice =
             "The page keeps trying. Check --endpoints, and --cacert, --cert and --key for TLS.";
-        output::stderr(&format!("Warning: {}.\n{advice}\n", escape(&what)));
+        output::stderr(&format!("Warning: {}.\n{advice}\n", escape(&problem)));
     }
 }

@@ -51,15 +51,15 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let client = session.client()?;
     let format = session.printer.format;
     if matches!(format, Format::Fields | Format::Protobuf) {
-        let what = "only simple, table and json are supported as output formats";
-        return Err(Exit::new(BAD_FEATURE, what));
+        let description = "only simple, table and json are supported as output formats";
+        return Err(Exit::new(BAD_FEATURE, description));
     }
 
     let bar = Progress::new("reading keys", Unit::Count);
     let progress = |done, total| bar.set(done, total);
-    let measuring =
+    let scan =
         usage::measure(&client, session.timeout(), session.user_name(), &request, progress);
-    let result = session.wait(measuring);
+    let result = session.wait(scan);
     bar.finish();
     let usage = result.map_err(|message| Exit::new(ERROR, message).printable())?;
 
@@ -76,7 +76,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
 }
 
 fn count(session: &Session, flag: &str, max: usize) -> Result<usize, Exit> {
-    let count = usize::try_from(session.input.int(flag)).ok().filter(|it| (1..=max).contains(it));
+    let count = usize::try_from(session.input.int(flag)).ok().filter(|count| (1..=max).contains(count));
     count.ok_or_else(|| Exit::arguments(format!("--{flag} must be between 1 and {max}")))
 }
 
@@ -91,15 +91,15 @@ fn as_text(session: &Session, usage: &Usage, rows: &[Row]) -> String {
     let line = |[bytes, share, keys, writes]: [&str; 4], name: &str| {
         format!("{bytes:>7}  {share:>5}  {keys:>9}  {writes:>10}  {name}\n")
     };
-    let figures = |sums: Sums, name: &str| {
+    let columns = |sums: Sums, name: &str| {
         let share = percent(sums.bytes, usage.total.bytes);
         line([&size(sums.bytes), &share, &sums.keys.to_string(), &sums.writes.to_string()], name)
     };
     let mut out = line(["SIZE", "SHARE", "KEYS", "WRITES"], "FOLDER OR KEY");
     for row in rows {
-        out += &figures(row.sums, &("  ".repeat(row.level) + &row.text()));
+        out += &columns(row.sums, &("  ".repeat(row.level) + &row.text()));
     }
-    out += &figures(usage.total, &format!("total at revision {}", usage.revision));
+    out += &columns(usage.total, &format!("total at revision {}", usage.revision));
     if usage.restricted {
         out += "Only the keys that this user may read are counted.\n";
     }
@@ -131,8 +131,8 @@ fn quota_lines(quotas: &Quotas) -> String {
         let rest = if quota.prefix.ends_with('*') { ", keys in no child" } else { "" };
         let used = format!("{}%", quota.percent());
         let keys = amount(quota.keys, |keys| keys.to_string());
-        let figures = [&*used, &amount(quota.bytes, size), &keys, &amount(quota.written, size)];
-        out += &line(figures, &(escape(&quota.prefix) + rest + remark));
+        let columns = [&*used, &amount(quota.bytes, size), &keys, &amount(quota.written, size)];
+        out += &line(columns, &(escape(&quota.prefix) + rest + remark));
     }
     if quotas.counting {
         out += "The member still counts the stored keys, so these figures may be too low.\n";
@@ -159,13 +159,13 @@ fn file_lines(session: &Session, file: &File) -> String {
         None => vec![(in_use, "all keys, their history and overhead")],
     };
     parts.push((file.free, "free space; `etcdctl defrag` gives it back"));
-    for (bytes, what) in parts {
-        let what = crate::advice::complete(&session.input, what);
-        out += &format!("{:>7}  {:>5}  {what}\n", size(bytes), percent(bytes, file.size));
+    for (bytes, description) in parts {
+        let description = crate::advice::complete(&session.input, description);
+        out += &format!("{:>7}  {:>5}  {description}\n", size(bytes), percent(bytes, file.size));
     }
     out
 }
 
-fn percent(part: u64, whole: u64) -> String {
-    format!("{:.0}%", 100.0 * part as f64 / whole.max(1) as f64)
+fn percent(part: u64, total: u64) -> String {
+    format!("{:.0}%", 100.0 * part as f64 / total.max(1) as f64)
 }

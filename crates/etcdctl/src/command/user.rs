@@ -2,14 +2,14 @@
 
 use std::io::{self, BufRead as _};
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::exit::Exit;
 use crate::session::Session;
-use crate::{output, terminal, words};
+use crate::{output, terminal, tokenizer};
 
-/// Returns the only argument, or an error with the message `sentence`.
-fn only_argument(session: &Session, sentence: &str) -> Result<String, Exit> {
-    session.expect_args(1, sentence)?;
+/// Returns the only argument, or an error with the message `message`.
+fn only_argument(session: &Session, message: &str) -> Result<String, Exit> {
+    session.expect_args(1, message)?;
     Ok(session.arg(0))
 }
 
@@ -31,11 +31,11 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
         }
     };
     let client = session.client()?;
-    let answer = match password {
+    let response = match password {
         Some(password) => session.rpc("Auth/UserAdd", client.user_add(&user, password))?,
         None => session.rpc("Auth/UserAdd", client.user_add_without_password(&user))?,
     };
-    session.print_done(format!("User {user} created"), answer.header)
+    session.print_done(format!("User {user} created"), response.header)
 }
 
 /// Reads a new password: typed twice, or with `--interactive=false` the first word of a line on
@@ -45,19 +45,19 @@ fn password(session: &Session, user: &str) -> Result<String, Exit> {
         let mut line = Vec::new();
         // If nothing can be read, the password is empty, and the server decides about it.
         let _ = io::stdin().lock().read_until(b'\n', &mut line);
-        let mut words = line.split(|byte| words::is_blank(*byte));
-        let word = words.find(|word| !word.is_empty()).unwrap_or_default();
-        return Ok(String::from_utf8_lossy(word).into_owned());
+        let mut tokens = line.split(|byte| tokenizer::is_blank(*byte));
+        let token = tokens.find(|token| !token.is_empty()).unwrap_or_default();
+        return Ok(String::from_utf8_lossy(token).into_owned());
     }
-    let ask = |prompt: String| {
+    let read_password = |prompt: String| {
         let failed = |error| Exit::arguments(format!("failed to ask password: {error}"));
         terminal::read_password(&prompt, failed)
     };
-    let first = ask(format!("Password of {user}: "))?;
+    let first = read_password(format!("Password of {user}: "))?;
     if first.is_empty() {
         return Err(Exit::arguments("empty password"));
     }
-    let second = ask(format!("Type password of {user} again for confirmation: "))?;
+    let second = read_password(format!("Type password of {user} again for confirmation: "))?;
     if first != second {
         return Err(Exit::arguments("given passwords are different"));
     }
@@ -67,19 +67,19 @@ fn password(session: &Session, user: &str) -> Result<String, Exit> {
 pub(crate) fn delete(session: &mut Session) -> Result<(), Exit> {
     let user = only_argument(session, "user delete command requires user name as its argument")?;
     let client = session.client()?;
-    let answer = session.rpc("Auth/UserDelete", client.user_delete(&user))?;
-    session.print_done(format!("User {user} deleted"), answer.header)
+    let response = session.rpc("Auth/UserDelete", client.user_delete(&user))?;
+    session.print_done(format!("User {user} deleted"), response.header)
 }
 
 pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     let user = only_argument(session, "user get command requires user name as its argument")?;
     let client = session.client()?;
-    let answer = session.rpc("Auth/UserGet", client.user_get(&user))?;
+    let response = session.rpc("Auth/UserGet", client.user_get(&user))?;
     if !session.input.bool("detail") {
-        return session.print(&CommandOutput::UserGet(&user, &answer));
+        return session.print(&CommandOutput::UserGet(&user, &response));
     }
     output::line(&format!("User: {user}"));
-    for role in &answer.roles {
+    for role in &response.roles {
         output::line("");
         let permissions = session.rpc("Auth/RoleGet", client.role_get(role))?;
         session.print(&CommandOutput::RoleGet(role, &permissions))?;
@@ -90,8 +90,8 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "user list command requires no arguments")?;
     let client = session.client()?;
-    let answer = session.rpc("Auth/UserList", client.user_list())?;
-    session.print(&CommandOutput::UserList(&answer))
+    let response = session.rpc("Auth/UserList", client.user_list())?;
+    session.print(&CommandOutput::UserList(&response))
 }
 
 pub(crate) fn passwd(session: &mut Session) -> Result<(), Exit> {
@@ -99,26 +99,26 @@ pub(crate) fn passwd(session: &mut Session) -> Result<(), Exit> {
     let password = password(session, &user)?;
     let client = session.client()?;
     let call = client.user_change_password(user, password);
-    let answer = session.rpc("Auth/UserChangePassword", call)?;
-    session.print_done("Password updated", answer.header)
+    let response = session.rpc("Auth/UserChangePassword", call)?;
+    session.print_done("Password updated", response.header)
 }
 
 pub(crate) fn grant_role(session: &mut Session) -> Result<(), Exit> {
-    let sentence = "user grant command requires user name and role name as its argument";
-    session.expect_args(2, sentence)?;
+    let message = "user grant command requires user name and role name as its argument";
+    session.expect_args(2, message)?;
     let user = session.arg(0);
     let role = session.arg(1);
     let client = session.client()?;
-    let answer = session.rpc("Auth/UserGrantRole", client.user_grant_role(&user, &role))?;
-    session.print_done(format!("Role {role} is granted to user {user}"), answer.header)
+    let response = session.rpc("Auth/UserGrantRole", client.user_grant_role(&user, &role))?;
+    session.print_done(format!("Role {role} is granted to user {user}"), response.header)
 }
 
 pub(crate) fn revoke_role(session: &mut Session) -> Result<(), Exit> {
-    let sentence = "user revoke-role requires user name and role name as its argument";
-    session.expect_args(2, sentence)?;
+    let message = "user revoke-role requires user name and role name as its argument";
+    session.expect_args(2, message)?;
     let user = session.arg(0);
     let role = session.arg(1);
     let client = session.client()?;
-    let answer = session.rpc("Auth/UserRevokeRole", client.user_revoke_role(&user, &role))?;
-    session.print_done(format!("Role {role} is revoked from user {user}"), answer.header)
+    let response = session.rpc("Auth/UserRevokeRole", client.user_revoke_role(&user, &role))?;
+    session.print_done(format!("Role {role} is revoked from user {user}"), response.header)
 }

@@ -11,12 +11,12 @@ use stdio::words::os_str;
 use tokio::sync::mpsc;
 
 use super::child::{self, Failure};
-use crate::answer::{CommandOutput, Watched};
+use crate::command_output::{CommandOutput, WatchOutput};
 use crate::exit::{ERROR, Exit, INTERRUPTED, INVALID_INPUT};
 use crate::printer::Printer;
 use crate::session::Session;
 use crate::table::PROGRAM;
-use crate::{log, output, words};
+use crate::{log, output, tokenizer};
 
 pub(crate) const FLAGS: &[Flag] = &[
     Flag::switch("interactive", "Interactive mode").short('i'),
@@ -29,7 +29,7 @@ pub(crate) const FLAGS: &[Flag] = &[
 const KEY: &str = "ETCDCTL_WATCH_KEY";
 const RANGE_END: &str = "ETCDCTL_WATCH_RANGE_END";
 
-const NUMBER: &str = "bad number of arguments";
+const BAD_ARGUMENT_COUNT: &str = "bad number of arguments";
 const CONFLICT: &str = "bad number of arguments (found conflicting environment key)";
 const NO_COMMAND: &str = "bad number of arguments (found separator --, but no commands)";
 
@@ -44,7 +44,7 @@ struct Environment {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Arguments {
     watch: Vec<Vec<u8>>,
-    run: Vec<Vec<u8>>,
+    exec: Vec<Vec<u8>>,
 }
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
@@ -57,18 +57,18 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     if session.input.bool("interactive") {
         return interactive(session, &environment);
     }
-    let arguments = arguments(&session.words, session.args(), &environment);
+    let arguments = arguments(&session.argv, session.args(), &environment);
     let arguments = arguments.map_err(Exit::arguments)?;
     session.configure(&[KEY, RANGE_END])?;
     let client = session.connect(session.endpoints())?;
     let watch = request(&client, &session.input, &arguments.watch).map_err(Exit::arguments)?;
-    session.wait(follow(watch, session.printer, &arguments.run))?;
+    session.wait(print_events(watch, session.printer, &arguments.exec))?;
     Err(Exit::new(INTERRUPTED, "watch is canceled by the server"))
 }
 
 /// Makes a watch request from flags and arguments.
 fn request(client: &Client, input: &Input, arguments: &[Vec<u8>]) -> Result<Watch, &'static str> {
-    let key = arguments.first().ok_or(NUMBER)?;
+    let key = arguments.first().ok_or(BAD_ARGUMENT_COUNT)?;
     let client = client.with_require_leader();
     let mut watch = client.watch(key.clone()).start_revision(input.int("rev"));
     if let [_, end] = arguments {
@@ -90,36 +90,36 @@ fn request(client: &Client, input: &Input, arguments: &[Vec<u8>]) -> Result<Watc
 }
 
 /// Prints events until the watch ends.
-async fn follow(watch: Watch, printer: Printer, run: &[Vec<u8>]) -> Result<(), Exit> {
+async fn print_events(watch: Watch, printer: Printer, exec: &[Vec<u8>]) -> Result<(), Exit> {
     let mut watcher: Watcher = match watch.await {
         Ok(watcher) => watcher,
-        Err(error) => return ended(&error, printer),
+        Err(error) => return report_cancellation(&error, printer),
     };
     while let Some(response) = watcher.next().await {
         let response = match response {
             Ok(response) => response,
-            Err(error) => return ended(&error, printer),
+            Err(error) => return report_cancellation(&error, printer),
         };
         if response.is_progress_notify() {
             output::line(&format!("progress notify: {}", response.header.revision));
         }
-        let watched = Watched {
+        let watch_output = WatchOutput {
             header: response.header,
             events: response.events,
             created: response.created,
-            ..Watched::default()
+            ..WatchOutput::default()
         };
-        output::stdout(&printer.print(&CommandOutput::Watch(&watched))?);
-        if !run.is_empty() {
-            for event in &watched.events {
-                execute(run, watched.header.revision, event)?;
+        output::stdout(&printer.print(&CommandOutput::Watch(&watch_output))?);
+        if !exec.is_empty() {
+            for event in &watch_output.events {
+                execute(exec, watch_output.header.revision, event)?;
             }
         }
     }
     Ok(())
 }
 
-const REFUSALS: [EtcdError; 4] = [
+const AUTH_ERRORS: [EtcdError; 4] = [
     EtcdError::PermissionDenied,
     EtcdError::InvalidAuthToken,
     EtcdError::AuthOldRevision,
@@ -127,22 +127,22 @@ const REFUSALS: [EtcdError; 4] = [
 ];
 
 /// Prints why the watch has ended.
-fn ended(error: &Error, printer: Printer) -> Result<(), Exit> {
-    let mut watched = Watched { canceled: true, ..Watched::default() };
+fn report_cancellation(error: &Error, printer: Printer) -> Result<(), Exit> {
+    let mut watch_output = WatchOutput { canceled: true, ..WatchOutput::default() };
     if let Error::Compacted { revision } = error {
-        watched.compact_revision = *revision;
+        watch_output.compact_revision = *revision;
     }
     // If the user may not watch, the reason is printed as a gRPC status.
-    let is_status = matches!(error, Error::Etcd(error) if REFUSALS.contains(error));
-    let why = if is_status { log::status(error) } else { error.to_string() };
-    output::stderr(&format!("watch was canceled ({why})\n"));
-    output::stdout(&printer.print(&CommandOutput::Watch(&watched))?);
+    let is_status = matches!(error, Error::Etcd(error) if AUTH_ERRORS.contains(error));
+    let reason = if is_status { log::status(error) } else { error.to_string() };
+    output::stderr(&format!("watch was canceled ({reason})\n"));
+    output::stdout(&printer.print(&CommandOutput::Watch(&watch_output))?);
     Ok(())
 }
 
 /// Runs the user's command for an event.
-fn execute(run: &[Vec<u8>], revision: i64, event: &client::Event) -> Result<(), Exit> {
-    let Some((program, arguments)) = run.split_first() else { return Ok(()) };
+fn execute(exec: &[Vec<u8>], revision: i64, event: &client::Event) -> Result<(), Exit> {
+    let Some((program, arguments)) = exec.split_first() else { return Ok(()) };
     let kv = event.kv.clone().unwrap_or_default();
     let kind = event.r#type().as_str_name();
     let status = Process::new(os_str(program))
@@ -155,9 +155,9 @@ fn execute(run: &[Vec<u8>], revision: i64, event: &client::Event) -> Result<(), 
         .status();
     match child::failure(program, status) {
         None => Ok(()),
-        Some(Failure { why, .. }) => {
-            let words: Vec<String> = run.iter().map(|word| gotext::quote(word)).collect();
-            output::stderr(&format!("command [{}] error ({why})\n", words.join(" ")));
+        Some(Failure { message, .. }) => {
+            let quoted: Vec<String> = exec.iter().map(|word| gotext::quote(word)).collect();
+            output::stderr(&format!("command [{}] error ({message})\n", quoted.join(" ")));
             Err(Exit::silent(ERROR))
         }
     }
@@ -170,13 +170,13 @@ fn arguments(
     args: &[Vec<u8>],
     environment: &Environment,
 ) -> Result<Arguments, &'static str> {
-    let begin = line.iter().position(|word| word == b"watch").map_or(0, |at| at + 1);
-    let raw = &line[begin..];
-    let separator = raw.iter().position(|word| word == b"--");
+    let start = line.iter().position(|arg| arg == b"watch").map_or(0, |at| at + 1);
+    let raw = &line[start..];
+    let separator = raw.iter().position(|arg| arg == b"--");
     let has_key = !environment.key.is_empty();
     match separator {
         Some(at) if at + 1 == raw.len() => return Err(NO_COMMAND),
-        None if raw.is_empty() && !has_key => return Err(NUMBER),
+        None if raw.is_empty() && !has_key => return Err(BAD_ARGUMENT_COUNT),
         None if !args.is_empty() && has_key => return Err(CONFLICT),
         Some(at) if has_key && args.len() > raw.len() - at - 1 => return Err(CONFLICT),
         _ => {}
@@ -193,36 +193,36 @@ fn combine(raw: &[Vec<u8>], args: &[Vec<u8>], environment: &Environment) -> Argu
         }
     }
     watch.extend_from_slice(args);
-    let Some(at) = raw.iter().position(|word| word == b"--") else {
-        return Arguments { watch, run: Vec::new() };
+    let Some(at) = raw.iter().position(|arg| arg == b"--") else {
+        return Arguments { watch, exec: Vec::new() };
     };
-    let run = raw[at + 1..].to_vec();
+    let exec = raw[at + 1..].to_vec();
     // The watch's arguments end where the command begins: at the last word that equals the
     // command's first word.
-    let first = run.first().map(Vec::as_slice).unwrap_or_default();
-    watch.truncate(watch.iter().rposition(|word| word == first).unwrap_or_default());
-    Arguments { watch, run }
+    let first = exec.first().map(Vec::as_slice).unwrap_or_default();
+    watch.truncate(watch.iter().rposition(|arg| arg == first).unwrap_or_default());
+    Arguments { watch, exec }
 }
 
 /// Parses a `watch` line of the interactive mode.
-fn typed(words: &[Vec<u8>], environment: &Environment) -> Result<(Arguments, Input), Exit> {
-    let words = &words[1..];
-    if words.last().is_some_and(|word| word == b"--")
-        && words.iter().position(|w| w == b"--") == Some(words.len() - 1)
+fn parse_watch_line(tokens: &[Vec<u8>], environment: &Environment) -> Result<(Arguments, Input), Exit> {
+    let tokens = &tokens[1..];
+    if tokens.last().is_some_and(|token| token == b"--")
+        && tokens.iter().position(|w| w == b"--") == Some(tokens.len() - 1)
     {
         return Err(Exit::arguments(NO_COMMAND));
     }
     let watch = PROGRAM.root.subcommands.iter().find(|command| command.name() == "watch");
     let command = watch.expect("the table has this command");
-    let input = PROGRAM.parse(command, words).map_err(Exit::arguments)?;
-    let separated = words.iter().any(|word| word == b"--");
-    if !separated && environment.key.is_empty() && input.args.is_empty() {
-        return Err(Exit::arguments(NUMBER));
+    let input = PROGRAM.parse(command, tokens).map_err(Exit::arguments)?;
+    let has_separator = tokens.iter().any(|token| token == b"--");
+    if !has_separator && environment.key.is_empty() && input.args.is_empty() {
+        return Err(Exit::arguments(BAD_ARGUMENT_COUNT));
     }
-    if !separated && !environment.key.is_empty() && !input.args.is_empty() {
+    if !has_separator && !environment.key.is_empty() && !input.args.is_empty() {
         return Err(Exit::arguments(CONFLICT));
     }
-    Ok((combine(words, &input.args, environment), input))
+    Ok((combine(tokens, &input.args, environment), input))
 }
 
 fn interactive(session: &mut Session, environment: &Environment) -> Result<(), Exit> {
@@ -230,40 +230,40 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
     let client = session.connect(session.endpoints())?;
     let printer = session.printer;
     session.wait(async {
-        let (ends, mut ended) = mpsc::unbounded_channel();
+        let (exit_tx, mut exit_rx) = mpsc::unbounded_channel();
         let mut lines = read_lines();
         loop {
             // The end of standard input and a failed command make the process exit; the end of a
             // watch does not.
             let line = tokio::select! {
                 line = lines.recv() => line,
-                Some(exit) = ended.recv() => return Err(exit),
+                Some(exit) = exit_rx.recv() => return Err(exit),
             };
             let line = line
                 .ok_or_else(|| Exit::new(INVALID_INPUT, "error reading watch request line: EOF"))?;
-            let words = words::split(&line)?;
-            let shown = String::from_utf8_lossy(&line);
-            match words.first().map(Vec::as_slice) {
+            let tokens = tokenizer::split(&line)?;
+            let line_text = String::from_utf8_lossy(&line);
+            match tokens.first().map(Vec::as_slice) {
                 None => output::stderr(&format!(
-                    "Invalid command: {shown} (watch and progress supported)\n"
+                    "Invalid command: {line_text} (watch and progress supported)\n"
                 )),
-                Some(b"watch") if words.len() < 2 && environment.key.is_empty() => {
+                Some(b"watch") if tokens.len() < 2 && environment.key.is_empty() => {
                     output::stderr(&format!(
-                        "Invalid command {shown} (command type or key is not provided)\n"
+                        "Invalid command {line_text} (command type or key is not provided)\n"
                     ));
                 }
                 Some(b"watch") => {
-                    let (arguments, input) = typed(&words, environment)?;
+                    let (arguments, input) = parse_watch_line(&tokens, environment)?;
                     match request(&client, &input, &arguments.watch) {
-                        Err(why) => {
-                            output::stderr(&format!("Invalid command {shown} ({why})\n"));
+                        Err(reason) => {
+                            output::stderr(&format!("Invalid command {line_text} ({reason})\n"));
                         }
                         Ok(watch) => {
-                            let ends = ends.clone();
+                            let exit_tx = exit_tx.clone();
                             tokio::spawn(async move {
-                                if let Err(exit) = follow(watch, printer, &arguments.run).await {
+                                if let Err(exit) = print_events(watch, printer, &arguments.exec).await {
                                     // If the receiver is gone, the process is exiting.
-                                    let _ = ends.send(exit);
+                                    let _ = exit_tx.send(exit);
                                 }
                             });
                         }
@@ -271,7 +271,7 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
                 }
                 Some(b"progress") => client.with_require_leader().request_progress(),
                 Some(_) => {
-                    output::stderr(&format!("Invalid command {shown} (only support watch)\n"));
+                    output::stderr(&format!("Invalid command {line_text} (only support watch)\n"));
                 }
             }
         }
@@ -314,7 +314,7 @@ mod tests {
             ("etcdctl watch foo bar", "foo bar", &none, Ok(("foo bar", ""))),
             ("etcdctl watch foo --rev 1 -- echo hi", "foo echo hi", &none, Ok(("foo", "echo hi"))),
             ("etcdctl watch foo --", "foo", &none, Err(super::NO_COMMAND)),
-            ("etcdctl watch", "", &none, Err(super::NUMBER)),
+            ("etcdctl watch", "", &none, Err(super::BAD_ARGUMENT_COUNT)),
             ("etcdctl watch", "", &key("k", ""), Ok(("k", ""))),
             ("etcdctl watch", "", &key("k", "l"), Ok(("k l", ""))),
             ("etcdctl watch foo", "foo", &key("k", ""), Err(super::CONFLICT)),
@@ -328,7 +328,7 @@ mod tests {
             ),
         ] {
             let expected =
-                expected.map(|(watch, run)| Arguments { watch: list(watch), run: list(run) });
+                expected.map(|(watch, run)| Arguments { watch: list(watch), exec: list(run) });
             assert_eq!(arguments(&list(line), &list(args), environment), expected, "{line}");
         }
     }

@@ -8,7 +8,7 @@ use api::mvccpb::KeyValue;
 use gotext::quote;
 
 use super::simple::{alarm_name, event_name};
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 
 /// Appends `"Name" : value`; writing to a vector cannot fail.
 macro_rules! field {
@@ -37,9 +37,9 @@ impl Fields {
             CommandOutput::Get(output) => self.get(output),
             CommandOutput::Delete(output) => self.delete(output),
             CommandOutput::Txn(output) => self.txn(output),
-            CommandOutput::Watch(watched) => {
-                self.header(Some(&watched.header));
-                for event in &watched.events {
+            CommandOutput::Watch(watch) => {
+                self.header(Some(&watch.header));
+                for event in &watch.events {
                     field!(self.out, "Type", "{}", event_name(event.r#type()));
                     event.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
                     self.pair("", &event.kv.clone().unwrap_or_default());

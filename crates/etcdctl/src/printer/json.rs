@@ -6,7 +6,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 
-use crate::answer::CommandOutput;
+use crate::command_output::CommandOutput;
 use crate::gojson::{self, Object, array};
 
 pub(super) fn print(hex: bool, output: &CommandOutput<'_>) -> Vec<u8> {
@@ -21,13 +21,13 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
         CommandOutput::Get(output) => get(output),
         CommandOutput::Delete(output) => delete(output),
         CommandOutput::Txn(output) => txn(output),
-        CommandOutput::Watch(watched) => Object::new()
-            .raw("Header", &header(&watched.header))
-            .raw("Events", &some_array(&watched.events, event))
-            .raw("CompactRevision", &watched.compact_revision.to_string())
-            .raw("Canceled", &watched.canceled.to_string())
-            .raw("Created", &watched.created.to_string())
-            .text("CancelReason", &watched.cancel_reason)
+        CommandOutput::Watch(watch) => Object::new()
+            .raw("Header", &header(&watch.header))
+            .raw("Events", &array_or_null(&watch.events, event))
+            .raw("CompactRevision", &watch.compact_revision.to_string())
+            .raw("Canceled", &watch.canceled.to_string())
+            .raw("Created", &watch.created.to_string())
+            .text("CancelReason", &watch.cancel_reason)
             .end(),
         CommandOutput::Grant(output) => embedded(output.header.as_ref())
             .raw("ID", &output.id.to_string())
@@ -43,7 +43,7 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
             .raw("id", &output.id.to_string())
             .raw("ttl", &output.ttl.to_string())
             .raw("granted-ttl", &output.granted_ttl.to_string())
-            .raw("keys", &some_array(&output.keys, |key| gojson::bytes(key)))
+            .raw("keys", &array_or_null(&output.keys, |key| gojson::bytes(key)))
             .end(),
         CommandOutput::Leases(output) => {
             let lease =
@@ -62,16 +62,16 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
         }
         CommandOutput::MoveLeader(_, _, output) => only_header(output.header.as_ref()),
         CommandOutput::Downgrade(_, output) => {
-            with_header(output.header.as_ref()).some_text("version", &output.version).end()
+            with_header(output.header.as_ref()).text_omitempty("version", &output.version).end()
         }
         CommandOutput::Alarm(output) => {
             let alarm = |alarm: &pb::AlarmMember| {
                 Object::new()
-                    .some_number("memberID", alarm.member_id)
-                    .some_number("alarm", alarm.alarm)
+                    .number_omitempty("memberID", alarm.member_id)
+                    .number_omitempty("alarm", alarm.alarm)
                     .end()
             };
-            with_header(output.header.as_ref()).some_array("alarms", &output.alarms, alarm).end()
+            with_header(output.header.as_ref()).array_omitempty("alarms", &output.alarms, alarm).end()
         }
         _ => auth(output),
     }
@@ -82,36 +82,36 @@ fn auth(output: &CommandOutput<'_>) -> String {
     match *output {
         CommandOutput::Done(_, header) => only_header(header.as_ref()),
         CommandOutput::RoleGet(_, output) => {
-            with_header(output.header.as_ref()).some_array("perm", &output.perm, permission).end()
+            with_header(output.header.as_ref()).array_omitempty("perm", &output.perm, permission).end()
         }
         CommandOutput::RoleList(output) => {
-            with_header(output.header.as_ref()).some_array("roles", &output.roles, text).end()
+            with_header(output.header.as_ref()).array_omitempty("roles", &output.roles, text).end()
         }
         CommandOutput::UserGet(_, output) => {
-            with_header(output.header.as_ref()).some_array("roles", &output.roles, text).end()
+            with_header(output.header.as_ref()).array_omitempty("roles", &output.roles, text).end()
         }
         CommandOutput::UserList(output) => {
-            with_header(output.header.as_ref()).some_array("users", &output.users, text).end()
+            with_header(output.header.as_ref()).array_omitempty("users", &output.users, text).end()
         }
         CommandOutput::AuthStatus(output) => with_header(output.header.as_ref())
-            .some_bool("enabled", output.enabled)
-            .some_number("authRevision", output.auth_revision)
+            .bool_omitempty("enabled", output.enabled)
+            .number_omitempty("authRevision", output.auth_revision)
             .end(),
         _ => unreachable!("the caller handles the other variants"),
     }
 }
 
 /// A list that is `null` if it is empty, as for a Go field without "omitempty".
-fn some_array<T>(items: &[T], show: impl Fn(&T) -> String) -> String {
+fn array_or_null<T>(items: &[T], show: impl Fn(&T) -> String) -> String {
     if items.is_empty() { "null".to_owned() } else { array(items, show) }
 }
 
 fn header_fields(object: Object, header: &pb::ResponseHeader) -> Object {
     object
-        .some_number("cluster_id", header.cluster_id)
-        .some_number("member_id", header.member_id)
-        .some_number("revision", header.revision)
-        .some_number("raft_term", header.raft_term)
+        .number_omitempty("cluster_id", header.cluster_id)
+        .number_omitempty("member_id", header.member_id)
+        .number_omitempty("revision", header.revision)
+        .number_omitempty("raft_term", header.raft_term)
 }
 
 fn header(header: &pb::ResponseHeader) -> String {
@@ -136,17 +136,17 @@ fn only_header(header: Option<&pb::ResponseHeader>) -> String {
 
 fn pair(kv: &KeyValue) -> String {
     Object::new()
-        .some_bytes("key", &kv.key)
-        .some_number("create_revision", kv.create_revision)
-        .some_number("mod_revision", kv.mod_revision)
-        .some_number("version", kv.version)
-        .some_bytes("value", &kv.value)
-        .some_number("lease", kv.lease)
+        .bytes_omitempty("key", &kv.key)
+        .number_omitempty("create_revision", kv.create_revision)
+        .number_omitempty("mod_revision", kv.mod_revision)
+        .number_omitempty("version", kv.version)
+        .bytes_omitempty("value", &kv.value)
+        .number_omitempty("lease", kv.lease)
         .end()
 }
 
 fn event(event: &Event) -> String {
-    let mut object = Object::new().some_number("type", event.r#type);
+    let mut object = Object::new().number_omitempty("type", event.r#type);
     if let Some(kv) = &event.kv {
         object = object.raw("kv", &pair(kv));
     }
@@ -166,16 +166,16 @@ fn put(response: &pb::PutResponse) -> String {
 
 fn get(response: &pb::RangeResponse) -> String {
     with_header(response.header.as_ref())
-        .some_array("kvs", &response.kvs, pair)
-        .some_bool("more", response.more)
-        .some_number("count", response.count)
+        .array_omitempty("kvs", &response.kvs, pair)
+        .bool_omitempty("more", response.more)
+        .number_omitempty("count", response.count)
         .end()
 }
 
 fn delete(response: &pb::DeleteRangeResponse) -> String {
     with_header(response.header.as_ref())
-        .some_number("deleted", response.deleted)
-        .some_array("prev_kvs", &response.prev_kvs, pair)
+        .number_omitempty("deleted", response.deleted)
+        .array_omitempty("prev_kvs", &response.prev_kvs, pair)
         .end()
 }
 
@@ -194,21 +194,21 @@ fn txn(output: &pb::TxnResponse) -> String {
         Object::new().raw("Response", &response).end()
     };
     with_header(output.header.as_ref())
-        .some_bool("succeeded", output.succeeded)
-        .some_array("responses", &output.responses, op)
+        .bool_omitempty("succeeded", output.succeeded)
+        .array_omitempty("responses", &output.responses, op)
         .end()
 }
 
 fn permission(permission: &Permission) -> String {
     Object::new()
-        .some_number("permType", permission.perm_type)
-        .some_bytes("key", &permission.key)
-        .some_bytes("range_end", &permission.range_end)
+        .number_omitempty("permType", permission.perm_type)
+        .bytes_omitempty("key", &permission.key)
+        .bytes_omitempty("range_end", &permission.range_end)
         .end()
 }
 
 fn member(member: &pb::Member) -> String {
-    member_fields(Object::new().some_number("ID", member.id), member)
+    member_fields(Object::new().number_omitempty("ID", member.id), member)
 }
 
 fn member_hex(member: &pb::Member) -> String {
@@ -218,10 +218,10 @@ fn member_hex(member: &pb::Member) -> String {
 fn member_fields(object: Object, member: &pb::Member) -> String {
     let text = |text: &String| gojson::text(text);
     object
-        .some_text("name", &member.name)
-        .some_array("peerURLs", &member.peer_urls, text)
-        .some_array("clientURLs", &member.client_urls, text)
-        .some_bool("isLearner", member.is_learner)
+        .text_omitempty("name", &member.name)
+        .array_omitempty("peerURLs", &member.peer_urls, text)
+        .array_omitempty("clientURLs", &member.client_urls, text)
+        .bool_omitempty("isLearner", member.is_learner)
         .end()
 }
 
@@ -242,14 +242,14 @@ fn members(hex: bool, output: &CommandOutput<'_>) -> String {
         if let Some(added) = added {
             object = object.raw("member", &member(added));
         }
-        return object.some_array("members", members, member).end();
+        return object.array_omitempty("members", members, member).end();
     }
     let header = header.unwrap_or_default();
     let header = Object::new()
         .text("cluster_id", &format!("{:x}", header.cluster_id))
         .text("member_id", &format!("{:x}", header.member_id))
-        .some_number("revision", header.revision)
-        .some_number("raft_term", header.raft_term)
+        .number_omitempty("revision", header.revision)
+        .number_omitempty("raft_term", header.raft_term)
         .end();
     let mut object = Object::new().raw("header", &header);
     if let Some(added) = added {
@@ -260,22 +260,22 @@ fn members(hex: bool, output: &CommandOutput<'_>) -> String {
 
 fn endpoints(output: &CommandOutput<'_>) -> String {
     match *output {
-        CommandOutput::Health(list) => some_array(list, |health| {
+        CommandOutput::Health(list) => array_or_null(list, |health| {
             Object::new()
                 .text("endpoint", &health.endpoint)
                 .raw("health", &health.healthy.to_string())
                 .text("took", &health.took)
-                .some_text("error", &health.error)
+                .text_omitempty("error", &health.error)
                 .end()
         }),
-        CommandOutput::Status(list) => some_array(list, |(endpoint, output)| {
+        CommandOutput::Status(list) => array_or_null(list, |(endpoint, output)| {
             Object::new().text("Endpoint", endpoint).raw("Status", &status(output)).end()
         }),
-        CommandOutput::HashKv(list) => some_array(list, |(endpoint, output)| {
+        CommandOutput::HashKv(list) => array_or_null(list, |(endpoint, output)| {
             let hash = with_header(output.header.as_ref())
-                .some_number("hash", output.hash)
-                .some_number("compact_revision", output.compact_revision)
-                .some_number("hash_revision", output.hash_revision)
+                .number_omitempty("hash", output.hash)
+                .number_omitempty("compact_revision", output.compact_revision)
+                .number_omitempty("hash_revision", output.hash_revision)
                 .end();
             Object::new().text("Endpoint", endpoint).raw("HashKV", &hash).end()
         }),
@@ -286,21 +286,21 @@ fn endpoints(output: &CommandOutput<'_>) -> String {
 fn status(response: &pb::StatusResponse) -> String {
     let text = |text: &String| gojson::text(text);
     let mut object = with_header(response.header.as_ref())
-        .some_text("version", &response.version)
-        .some_number("dbSize", response.db_size)
-        .some_number("leader", response.leader)
-        .some_number("raftIndex", response.raft_index)
-        .some_number("raftTerm", response.raft_term)
-        .some_number("raftAppliedIndex", response.raft_applied_index)
-        .some_array("errors", &response.errors, text)
-        .some_number("dbSizeInUse", response.db_size_in_use)
-        .some_bool("isLearner", response.is_learner)
-        .some_text("storageVersion", &response.storage_version)
-        .some_number("dbSizeQuota", response.db_size_quota);
+        .text_omitempty("version", &response.version)
+        .number_omitempty("dbSize", response.db_size)
+        .number_omitempty("leader", response.leader)
+        .number_omitempty("raftIndex", response.raft_index)
+        .number_omitempty("raftTerm", response.raft_term)
+        .number_omitempty("raftAppliedIndex", response.raft_applied_index)
+        .array_omitempty("errors", &response.errors, text)
+        .number_omitempty("dbSizeInUse", response.db_size_in_use)
+        .bool_omitempty("isLearner", response.is_learner)
+        .text_omitempty("storageVersion", &response.storage_version)
+        .number_omitempty("dbSizeQuota", response.db_size_quota);
     if let Some(downgrade) = &response.downgrade_info {
         let info = Object::new()
-            .some_bool("enabled", downgrade.enabled)
-            .some_text("targetVersion", &downgrade.target_version)
+            .bool_omitempty("enabled", downgrade.enabled)
+            .text_omitempty("targetVersion", &downgrade.target_version)
             .end();
         object = object.raw("downgradeInfo", &info);
     }

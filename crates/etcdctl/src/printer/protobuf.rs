@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use prost::Message;
 
-use crate::answer::{CommandOutput, Watched};
+use crate::command_output::{CommandOutput, WatchOutput};
 
 /// Serializes the response. The error has the reason, if upstream etcdctl prints one.
 pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Option<String>> {
@@ -12,7 +12,7 @@ pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Option<String
         CommandOutput::Get(message) => message,
         CommandOutput::Delete(message) => message,
         CommandOutput::Txn(message) => message,
-        CommandOutput::Watch(watched) => return Ok(watch(watched).encode_to_vec()),
+        CommandOutput::Watch(response) => return Ok(watch(response).encode_to_vec()),
         CommandOutput::MemberAdd(message) => message,
         CommandOutput::MemberRemove(_, message) => message,
         CommandOutput::MemberUpdate(_, message) => message,
@@ -55,13 +55,13 @@ impl<M: Message> Encode for M {
     }
 }
 
-fn watch(watched: &Watched) -> pb::WatchResponse {
+fn watch(watch: &WatchOutput) -> pb::WatchResponse {
     pb::WatchResponse {
-        header: Some(watched.header),
-        events: watched.events.clone(),
-        compact_revision: watched.compact_revision,
-        canceled: watched.canceled,
-        created: watched.created,
+        header: Some(watch.header),
+        events: watch.events.clone(),
+        compact_revision: watch.compact_revision,
+        canceled: watch.canceled,
+        created: watch.created,
         ..pb::WatchResponse::default()
     }
 }

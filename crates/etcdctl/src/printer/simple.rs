@@ -10,7 +10,7 @@ use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 
 use super::{Printer, table};
-use crate::answer::{CommandOutput, Health};
+use crate::command_output::{CommandOutput, Health};
 
 /// Appends a line; writing to a vector cannot fail.
 macro_rules! line {
@@ -27,8 +27,8 @@ pub(super) fn print(printer: Printer, output: &CommandOutput<'_>) -> Vec<u8> {
         CommandOutput::Get(output) => pairs(printer, out, &output.kvs),
         CommandOutput::Delete(output) => delete(printer, out, output),
         CommandOutput::Txn(output) => txn(printer, out, output),
-        CommandOutput::Watch(watched) => {
-            for event in &watched.events {
+        CommandOutput::Watch(watch) => {
+            for event in &watch.events {
                 line!(out, "{}", event_name(event.r#type()));
                 pairs(printer, out, event.prev_kv.as_slice());
                 pairs(printer, out, &[event.kv.clone().unwrap_or_default()]);
@@ -75,8 +75,8 @@ pub(super) fn print(printer: Printer, output: &CommandOutput<'_>) -> Vec<u8> {
         CommandOutput::MoveLeader(from, to, _) => {
             line!(out, "Leadership transferred from {from:x} to {to:x}");
         }
-        CommandOutput::Downgrade(what, output) => {
-            line!(out, "Downgrade {what} success, cluster version {}", output.version);
+        CommandOutput::Downgrade(action, output) => {
+            line!(out, "Downgrade {action} success, cluster version {}", output.version);
         }
         CommandOutput::Alarm(output) => {
             output.alarms.iter().for_each(|alarm| alarm_line(out, alarm))
@@ -214,14 +214,14 @@ pub(super) fn alarm_name(number: i32) -> String {
 fn permissions(out: &mut Vec<u8>, role: &str, response: &pb::AuthRoleGetResponse) {
     line!(out, "Role {role}");
     let everything = role == "root" && response.perm.is_empty();
-    for (title, wanted) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
+    for (title, access) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         line!(out, "{title}");
         if everything {
             line!(out, "\t[, <open ended>");
         }
-        let fits =
-            |perm: &&Permission| perm.perm_type() == wanted || perm.perm_type() == Type::Readwrite;
-        response.perm.iter().filter(fits).for_each(|perm| permission(out, perm));
+        let grants_access =
+            |perm: &&Permission| perm.perm_type() == access || perm.perm_type() == Type::Readwrite;
+        response.perm.iter().filter(grants_access).for_each(|perm| permission(out, perm));
     }
 }
 

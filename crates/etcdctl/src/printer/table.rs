@@ -3,7 +3,7 @@
 use api::etcdserverpb as pb;
 use gotext::size;
 
-use crate::answer::{CommandOutput, Health};
+use crate::command_output::{CommandOutput, Health};
 
 pub(super) type Rows = Vec<Vec<String>>;
 
@@ -33,7 +33,7 @@ const STATUS: &[&str] = &[
 pub(super) fn print(output: &CommandOutput<'_>) -> Option<Vec<u8>> {
     let (header, rows) = match output {
         CommandOutput::MemberList(list) => (MEMBERS, members(list)),
-        CommandOutput::Health(list) => (HEALTH, healths(list)),
+        CommandOutput::Health(list) => (HEALTH, health_rows(list)),
         CommandOutput::Status(list) => (STATUS, statuses(list)),
         CommandOutput::HashKv(list) => (HASHES, hashes(list)),
         _ => return None,
@@ -55,7 +55,7 @@ pub(super) fn members(list: &pb::MemberListResponse) -> Rows {
     list.members.iter().map(row).collect()
 }
 
-fn healths(list: &[Health]) -> Rows {
+fn health_rows(list: &[Health]) -> Rows {
     let row = |health: &Health| {
         let Health { endpoint, healthy, took, error } = health;
         vec![endpoint.clone(), healthy.to_string(), took.clone(), error.clone()]

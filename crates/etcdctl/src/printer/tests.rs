@@ -4,7 +4,7 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::{Event, KeyValue};
 
 use super::{Format, Printer};
-use crate::answer::{CommandOutput, Health, Watched};
+use crate::command_output::{CommandOutput, Health, WatchOutput};
 
 const FORMATS: [Format; 5] =
     [Format::Simple, Format::Fields, Format::Json, Format::Protobuf, Format::Table];
@@ -138,10 +138,10 @@ fn a_transaction() {
 #[test]
 fn a_watch() {
     let event = Event { r#type: 1, kv: Some(kv()), prev_kv: None };
-    let watched =
-        Watched { header: header().unwrap_or_default(), events: vec![event], ..Watched::default() };
+    let watch =
+        WatchOutput { header: header().unwrap_or_default(), events: vec![event], ..WatchOutput::default() };
     check(
-        &CommandOutput::Watch(&watched),
+        &CommandOutput::Watch(&watch),
         &[Format::Simple, Format::Json],
         false,
         r#"

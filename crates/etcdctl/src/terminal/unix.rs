@@ -17,18 +17,18 @@ pub(super) fn size() -> Option<(u16, u16)> {
 
 /// While this guard exists, input is unbuffered and not echoed. Keys that send signals still do so.
 #[derive(Debug)]
-pub(super) struct SingleKeys {
-    before: Termios,
+pub(super) struct CbreakMode {
+    original: Termios,
 }
 
-impl SingleKeys {
+impl CbreakMode {
     /// `None` unless standard input is a terminal.
-    pub(super) fn begin() -> Option<Self> {
-        let before = tcgetattr(io::stdin()).ok()?;
-        let mut mode = before.clone();
+    pub(super) fn enable() -> Option<Self> {
+        let original = tcgetattr(io::stdin()).ok()?;
+        let mut mode = original.clone();
         mode.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON);
         tcsetattr(io::stdin(), OptionalActions::Drain, &mode).ok()?;
-        Some(Self { before })
+        Some(Self { original })
     }
 
     /// Waits for a key; `None` at the end of the input.
@@ -38,10 +38,10 @@ impl SingleKeys {
     }
 }
 
-impl Drop for SingleKeys {
+impl Drop for CbreakMode {
     fn drop(&mut self) {
         // If this fails, the terminal is gone and need not be restored.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Drain, &self.before);
+        let _ = tcsetattr(io::stdin(), OptionalActions::Drain, &self.original);
     }
 }
 

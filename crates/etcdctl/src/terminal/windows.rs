@@ -22,11 +22,11 @@ pub(super) fn size() -> Option<(u16, u16)> {
 
 /// Receives keys one by one, without showing them. The console needs no other mode for that.
 #[derive(Debug)]
-pub(super) struct SingleKeys;
+pub(super) struct CbreakMode;
 
-impl SingleKeys {
+impl CbreakMode {
     /// `None` unless standard input is a console that interprets escape sequences.
-    pub(super) fn begin() -> Option<Self> {
+    pub(super) fn enable() -> Option<Self> {
         (io::stdin().is_terminal() && has_colours(&io::stdout())).then_some(Self)
     }
 

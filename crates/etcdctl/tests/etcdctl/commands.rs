@@ -61,7 +61,7 @@ fn an_unknown_subcommand_is_named_with_what_was_meant() {
 }
 
 #[test]
-fn the_doctor_reports_after_a_failed_login_with_any_number_of_endpoints() {
+fn the_doctor_reports_after_failed_authentication_with_any_number_of_endpoints() {
     for endpoints in ["unix:///missing/a", "unix:///missing/a,unix:///missing/b"] {
         let timeouts = ["--dial-timeout=100ms", "--command-timeout=100ms", "--observe=1s"];
         let run = etcdctl(

@@ -46,18 +46,18 @@ fn run(name: &str, arguments: &[&str]) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn check(shell: &str, line: &str, offered: &[String], expected: &[&str]) {
-    let has = |word: &&str| offered.iter().any(|candidate| candidate == word);
-    assert!(expected.iter().all(has), "{shell}: {line:?} offers {offered:?}");
-    assert!(!expected.is_empty() || offered.is_empty(), "{shell}: {line:?} offers {offered:?}");
+fn check(shell: &str, line: &str, candidates: &[String], expected: &[&str]) {
+    let has = |word: &&str| candidates.iter().any(|candidate| candidate == word);
+    assert!(expected.iter().all(has), "{shell}: {line:?} offers {candidates:?}");
+    assert!(!expected.is_empty() || candidates.is_empty(), "{shell}: {line:?} offers {candidates:?}");
 }
 
 #[test]
 fn bash_offers_what_fits() {
     let registered = "source <(etcdctl completion bash); complete -p etcdctl";
     let Some(how) = run("bash", &["--norc", "-c", registered]) else { return };
-    let words: Vec<&str> = how.split_whitespace().collect();
-    let ["complete", options @ .., "-F", function, "etcdctl"] = words.as_slice() else {
+    let args: Vec<&str> = how.split_whitespace().collect();
+    let ["complete", options @ .., "-F", function, "etcdctl"] = args.as_slice() else {
         panic!("not registered: {how}");
     };
     assert!(options.is_empty(), "{how}");
@@ -73,9 +73,9 @@ fn bash_offers_what_fits() {
             printf '%s\\n' \"${{COMPREPLY[@]}}\""
         );
         let found = run("bash", &["--norc", "-c", &script]).expect("it was there a moment ago");
-        let offered: Vec<String> =
+        let candidates: Vec<String> =
             found.lines().filter(|word| !word.is_empty()).map(str::to_owned).collect();
-        check("bash", line, &offered, expected);
+        check("bash", line, &candidates, expected);
     }
     // Bash splits words at `=`, and replaces only the part after it.
     let split = format!(
@@ -92,8 +92,8 @@ fn fish_offers_what_fits() {
     for (line, expected) in LINES {
         let script = format!("etcdctl completion fish | source; complete -C '{line}'");
         let Some(found) = run("fish", &["--no-config", "-c", &script]) else { return };
-        let words = found.lines().filter_map(|line| line.split('\t').next());
-        check("fish", line, &words.map(str::to_owned).collect::<Vec<_>>(), expected);
+        let args = found.lines().filter_map(|line| line.split('\t').next());
+        check("fish", line, &args.map(str::to_owned).collect::<Vec<_>>(), expected);
     }
 }
 

@@ -7,7 +7,7 @@ use dial::mock::{record, serve};
 use dial::srv;
 
 /// A port that never responds, and its URL.
-fn silent_port() -> (TcpListener, String) {
+fn unresponsive_port() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     (listener, url)
@@ -15,7 +15,7 @@ fn silent_port() -> (TcpListener, String) {
 
 #[test]
 fn srv_records_replace_the_endpoints() {
-    let [(listener, found), (_listener, given)] = [silent_port(), silent_port()];
+    let [(listener, found), (_listener, given)] = [unresponsive_port(), unresponsive_port()];
     let port = listener.local_addr().expect("an address").port();
     let dns = serve([("_etcd-client-b._tcp.a.test", record("127.0.0.1", port))]).expect("a server");
     let errors = |flags: &[&str]| {
@@ -43,7 +43,7 @@ fn srv_records_replace_the_endpoints() {
 }
 
 #[test]
-fn a_silent_name_server_does_not_outlast_the_time_limits() {
+fn an_unresponsive_name_server_does_not_outlast_the_timeouts() {
     let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
         .env_clear()

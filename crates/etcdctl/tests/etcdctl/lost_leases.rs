@@ -34,10 +34,10 @@ impl Holder {
             command.args(["--", "sh", "-c", job]).process_group(0);
             let mut etcdctl = Process::spawn(&mut command).expect("etcdctl runs");
             let line = etcdctl.wait_for_line(|line| line.starts_with("started "));
-            let words: Vec<&str> = line.expect("no hang")?.split(' ').collect();
-            let lease = words[1].to_owned();
-            let job = words[2].parse().expect("a PID");
-            let parent_of_job = words[3].parse().expect("a PID");
+            let args: Vec<&str> = line.expect("no hang")?.split(' ').collect();
+            let lease = args[1].to_owned();
+            let job = args[2].parse().expect("a PID");
+            let parent_of_job = args[3].parse().expect("a PID");
             Some(Self { etcdctl, lease, job, parent_of_job })
         })
     }
@@ -57,30 +57,30 @@ impl Holder {
 
 /// A job that ignores SIGTERM. On Linux it has a child, an orphan, and an orphan in another
 /// session.
-fn stubborn_job() -> String {
+fn sigterm_ignoring_job() -> String {
     let others =
         if platform::is_linux() { "sleep 600 & (sleep 600 &); (setsid sleep 600 &);" } else { "" };
     format!("trap '' TERM HUP; {others} {STARTED}; exec sleep 600")
 }
 
 #[test]
-fn a_job_whose_lease_is_revoked_is_asked_to_end_and_then_killed() {
+fn a_job_whose_lease_is_revoked_gets_sigterm_and_then_sigkill() {
     let cluster = Cluster::start("lost-lock", 1, &embedded::config());
     let endpoint = cluster.endpoint(0);
-    let polite =
+    let handles_sigterm =
         Holder::start(&endpoint, &["a"], &format!("trap 'echo asked >&2' TERM; {STARTED}; {IDLE}"));
-    let stubborn = Holder::start(&endpoint, &["b"], &stubborn_job());
-    for holder in [&polite, &stubborn] {
+    let ignores_sigterm = Holder::start(&endpoint, &["b"], &sigterm_ignoring_job());
+    for holder in [&handles_sigterm, &ignores_sigterm] {
         assert_eq!(at(&[&endpoint], &format!("lease revoke {}", holder.lease)).code, 0);
     }
-    assert!(polite.expect_expiry().lines.iter().any(|line| line == "asked"));
-    stubborn.expect_expiry();
+    assert!(handles_sigterm.expect_expiry().lines.iter().any(|line| line == "asked"));
+    ignores_sigterm.expect_expiry();
 }
 
 #[test]
 fn a_job_ends_when_the_cluster_is_gone() {
     let mut cluster = Cluster::start("lock-alone", 1, &embedded::config());
-    let holder = Holder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &stubborn_job());
+    let holder = Holder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
     cluster.stop(0);
     holder.expect_expiry();
 }
@@ -88,7 +88,7 @@ fn a_job_ends_when_the_cluster_is_gone() {
 #[test]
 fn a_job_ends_while_etcdctl_is_stopped() {
     let cluster = Cluster::start("lock-stopped", 1, &embedded::config());
-    let holder = Holder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &stubborn_job());
+    let holder = Holder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
     holder.etcdctl.signal(Signal::STOP).expect("a signal");
     testkit::eventually("the job ends", || signal_id(holder.job, Signal::CONT).err());
     holder.etcdctl.signal(Signal::CONT).expect("a signal");
@@ -98,7 +98,7 @@ fn a_job_ends_while_etcdctl_is_stopped() {
 #[test]
 fn no_process_of_a_job_is_left_whichever_process_is_killed() {
     let cluster = Cluster::start("lock-killed", 1, &embedded::config());
-    let start = |name| Holder::start(&cluster.endpoint(0), &[name, "--ttl=600"], &stubborn_job());
+    let start = |name| Holder::start(&cluster.endpoint(0), &[name, "--ttl=600"], &sigterm_ignoring_job());
     let [killed, whole_group, crashed] = ["a", "b", "c"].map(start);
     killed.etcdctl.signal(Signal::KILL).expect("a signal");
     signal_id(crashed.job, Signal::KILL).expect("a signal");

@@ -22,7 +22,7 @@ impl Mock {
     }
 
     /// A server that closes each connection without a response, like a member that dies.
-    pub(crate) fn dying() -> Self {
+    pub(crate) fn failing() -> Self {
         Self::raw(String::new())
     }
 

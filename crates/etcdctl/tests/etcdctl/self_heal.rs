@@ -54,13 +54,13 @@ fn each_format_shows_the_last_audit_and_the_replacements() {
 #[test]
 fn an_alarm_is_shown_in_full_and_fails_the_command() {
     let alarm = "restore this member from a backup; ".repeat(20);
-    let sound = Mock::new(200, replaced("", None));
+    let healthy = Mock::new(200, replaced("", None));
     let alarmed = Mock::new(200, replaced("", Some(&alarm)));
     for format in ["simple", "table", "json"] {
         let line = format!("endpoint self-heal -w {format}");
-        let run = at(&[&alarmed.endpoint, &sound.endpoint], &line);
+        let run = at(&[&alarmed.endpoint, &healthy.endpoint], &line);
         assert_eq!((run.code, run.stderr.as_str()), (1, "Error: a member needs an operator\n"));
-        assert!(run.stdout.contains(&alarm) && run.stdout.contains(&sound.endpoint), "{run:?}");
+        assert!(run.stdout.contains(&alarm) && run.stdout.contains(&healthy.endpoint), "{run:?}");
     }
 }
 
@@ -74,14 +74,14 @@ fn members_without_audits_say_why_and_do_not_hide_the_others() {
 
     let etcd = Mock::new(404, "404 page not found");
     let other = Mock::new(200, "{}");
-    for (endpoint, why) in [
+    for (endpoint, reason) in [
         (&etcd.endpoint, "like Go's etcd: such a member reports no audits"),
         (&other.endpoint, "/debug/self-heal is not valid"),
         (&down(), "cannot be reached"),
     ] {
         let run = at(&[endpoint, &new.endpoint], "endpoint self-heal");
         assert_eq!(run.code, 1);
-        assert!(run.stderr.contains(why) && run.stdout.contains("no audit yet"), "{run:?}");
+        assert!(run.stderr.contains(reason) && run.stdout.contains("no audit yet"), "{run:?}");
     }
 }
 

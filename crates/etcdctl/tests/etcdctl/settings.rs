@@ -91,8 +91,8 @@ fn reload_names_what_needs_a_restart() {
 
 #[test]
 fn force_is_passed_on_and_unknown_keys_are_named() {
-    let answer = json!({"changed": [], "need_restart": [], "unknown_keys": ["log-levle"]});
-    let member = Mock::new(200, answer);
+    let response = json!({"changed": [], "need_restart": [], "unknown_keys": ["log-levle"]});
+    let member = Mock::new(200, response);
     let a = &member.endpoint;
     let sent = |line: &str| {
         let run = at(&[a], line);
@@ -115,7 +115,7 @@ fn a_failing_member_does_not_stop_the_others() {
         (Mock::new(404, ""), "--enable-debug-pages=false"),
         (Mock::new(403, "use --allow-tls-path-changes\n"), "(403): use --allow-tls-path-changes\n"),
         (Mock::new(401, ""), "give --user root"),
-        (Mock::dying(), "the change may have taken effect"),
+        (Mock::failing(), "the change may have taken effect"),
     ];
     let mut cases: Vec<_> = bad.iter().map(|(mock, text)| (mock.endpoint.clone(), *text)).collect();
     cases.push((down(), "Is the server running"));
@@ -128,7 +128,7 @@ fn a_failing_member_does_not_stop_the_others() {
 }
 
 #[test]
-fn a_wrong_command_line_or_login_sends_nothing() {
+fn a_wrong_command_line_or_password_sends_nothing() {
     let member = changing("debug", &[]);
     for (line, code) in [
         ("set", 128),

@@ -43,10 +43,10 @@ fn a_terminal_gets_the_same_lines_as_a_pipe() {
         format!("{down} endpoint health"),
         format!("{down} defrag"),
     ] {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut shown = output(TERMINAL, &line);
         // On a busy machine, a command may be slow enough for a line of progress.
-        if begun.elapsed() >= Duration::from_secs(2) {
+        if started_at.elapsed() >= Duration::from_secs(2) {
             shown.retain(|line| !line.contains('\r'));
         }
         assert!(!shown.is_empty(), "{line}");

@@ -44,7 +44,7 @@ REQUESTS   BYTES  TIME  SHARE  PREFIX
 }
 
 #[test]
-fn a_member_without_figures_gets_one_line_with_advice() {
+fn a_member_without_statistics_gets_one_line_with_advice() {
     let good = member("1", "/a");
     let bad = [
         (Mock::new(404, "404 page not found\n"), "like Go's etcd: only the overview"),
@@ -53,7 +53,7 @@ fn a_member_without_figures_gets_one_line_with_advice() {
         (Mock::new(500, "two\nlines"), "see the member's log"),
         (Mock::new(200, "<html>"), "/debug/busy is not valid"),
         (Mock::new(200, " ".repeat(5 << 20)), "larger than"),
-        (Mock::dying(), "check that this is a client port"),
+        (Mock::failing(), "check that this is a client port"),
     ];
     let mut cases: Vec<_> = bad.iter().map(|(mock, text)| (mock.endpoint.clone(), *text)).collect();
     cases.push((down(), "Is the server running"));
@@ -70,12 +70,12 @@ fn a_member_without_figures_gets_one_line_with_advice() {
 #[test]
 fn hostile_names_and_errors_are_escaped_in_every_format() {
     let one = member("1", HOSTILE);
-    let refusing = Mock::new(403, HOSTILE);
+    let rejecting = Mock::new(403, HOSTILE);
     for screen in ["keys", "prefixes", "clients", "slowest", "watchers", "leases"] {
         for format in ["simple", "json"] {
             let line = format!("top --once --screen {screen} -w {format}");
             at(&[&one.endpoint], &line).assert_harmless();
-            at(&[&refusing.endpoint], &line).assert_harmless();
+            at(&[&rejecting.endpoint], &line).assert_harmless();
         }
     }
     let run = at(&[&one.endpoint], "top --once --screen keys -w json");
@@ -84,7 +84,7 @@ fn hostile_names_and_errors_are_escaped_in_every_format() {
 }
 
 #[test]
-fn the_overview_reads_metrics_even_if_the_login_fails() {
+fn the_overview_reads_metrics_even_if_authentication_fails() {
     let member = Mock::new(200, "etcd_server_proposals_pending 7\n");
     let run =
         at(&[&member.endpoint], "top --once --interval 1ms -w json --user a:b --dial-timeout 10ms");
@@ -95,7 +95,7 @@ fn the_overview_reads_metrics_even_if_the_login_fails() {
 }
 
 #[test]
-fn wrong_choices_are_refused() {
+fn invalid_choices_are_rejected() {
     for (flags, text) in [
         ("--screen hot", "must be one of overview, keys,"),
         ("--screen keys --sort size", "must be one of requests, bytes, time"),

@@ -34,7 +34,7 @@ pub(super) struct Permission {
 }
 
 impl Permission {
-    pub(super) fn has_keys_of(&self, other: &Self) -> bool {
+    pub(super) fn has_same_range(&self, other: &Self) -> bool {
         self.key == other.key && self.end == other.end
     }
 }
@@ -86,7 +86,7 @@ impl DesiredState {
     /// Reads the file. The paths of passwords are relative to its directory.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let dir = path.parent().unwrap_or(Path::new(""));
-        Self::parse(&read_text(path)?, dir).map_err(|why| format!("{}: {why}", path.display()))
+        Self::parse(&read_text(path)?, dir).map_err(|reason| format!("{}: {reason}", path.display()))
     }
 
     fn parse(text: &str, dir: &Path) -> Result<Self, String> {
@@ -95,7 +95,7 @@ impl DesiredState {
                 true => format!("the file must be JSON: {error}"),
                 false => error.to_string(),
             })?;
-        let mut wanted = Self { users: BTreeMap::new(), roles: BTreeMap::new() };
+        let mut desired = Self { users: BTreeMap::new(), roles: BTreeMap::new() };
         for (name, UserEntry { password_file, mut roles }) in document.users {
             if name == ROOT {
                 roles.push(ROOT.to_owned());
@@ -103,14 +103,14 @@ impl DesiredState {
             roles.sort_unstable();
             roles.dedup();
             let password = password_file.map(|file| read_password(&dir.join(file))).transpose()?;
-            wanted.users.insert(name, User { password, roles });
+            desired.users.insert(name, User { password, roles });
         }
         for (name, entries) in document.roles {
             let permissions =
-                permissions(entries).map_err(|why| format!("role {name:?}: {why}"))?;
-            wanted.roles.insert(name, permissions);
+                permissions(entries).map_err(|reason| format!("role {name:?}: {reason}"))?;
+            desired.roles.insert(name, permissions);
         }
-        Ok(wanted)
+        Ok(desired)
     }
 }
 
@@ -132,7 +132,7 @@ fn permissions(entries: Vec<PermissionEntry>) -> Result<Vec<Permission>, &'stati
             Access::ReadWrite => PermissionType::Readwrite,
         };
         let permission = Permission { access, key, end };
-        if permissions.iter().any(|other| other.has_keys_of(&permission)) {
+        if permissions.iter().any(|other| other.has_same_range(&permission)) {
             return Err("two permissions have the same keys; use one with the access readwrite");
         }
         permissions.push(permission);
@@ -156,7 +156,7 @@ fn read_text(path: &Path) -> Result<String, String> {
         }
         Ok(_) => encoding::decode(&bytes)
             .map(String::from)
-            .map_err(|why| format!("{}: {why}", path.display())),
+            .map_err(|reason| format!("{}: {reason}", path.display())),
         Err(error) => Err(format!("cannot read {}: {error}", path.display())),
     }
 }
@@ -173,11 +173,11 @@ mod tests {
     fn keys_and_prefixes_become_ranges_and_root_keeps_its_role() {
         let text = r#"{"users": {"root": {}}, "roles": {"r": [
             {"access": "read", "key": "a"}, {"access": "write", "prefix": "a"}, {"access": "readwrite", "prefix": ""}]}}"#;
-        let wanted = parse(text).expect("a valid file");
+        let desired = parse(text).expect("a valid file");
         let ranges: Vec<_> =
-            wanted.roles["r"].iter().map(|it| [&it.key[..], &it.end[..]].join(&b' ')).collect();
+            desired.roles["r"].iter().map(|perm| [&perm.key[..], &perm.end[..]].join(&b' ')).collect();
         assert_eq!(ranges, [&b"a "[..], b"a b", b"\0 \0"]);
-        assert_eq!(wanted.users[ROOT].roles, [ROOT]);
+        assert_eq!(desired.users[ROOT].roles, [ROOT]);
     }
 
     #[test]
@@ -188,15 +188,15 @@ mod tests {
             |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ];
-        for (encode, mark) in encodings.into_iter().flat_map(|it| [(it, ""), (it, "\u{feff}")]) {
+        for (encode, mark) in encodings.into_iter().flat_map(|encode| [(encode, ""), (encode, "\u{feff}")]) {
             for (name, text) in
                 [("users", r#"{"users": {"a": {"passwordFile": "secret"}}}"#), ("secret", "süß")]
             {
                 let bytes = encode(&format!("{mark}{text}\r\n"));
                 std::fs::write(scratch.join(name), bytes).expect("written");
             }
-            let wanted = DesiredState::read(&scratch.join("users")).expect("valid files");
-            assert_eq!(wanted.users["a"].password.as_deref(), Some("süß"));
+            let desired = DesiredState::read(&scratch.join("users")).expect("valid files");
+            assert_eq!(desired.users["a"].password.as_deref(), Some("süß"));
         }
     }
 

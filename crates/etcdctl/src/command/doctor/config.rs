@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::exit::{ERROR, Exit};
 use crate::printable::escape;
-use crate::server_program;
+use crate::server_binary;
 use crate::session::{Action, Session};
 use crate::table::text;
 
@@ -49,7 +49,7 @@ const CHECK: &str = "settings";
 
 /// The output of `etcd check-config`.
 #[derive(Deserialize)]
-struct Verdict {
+struct CheckConfigOutput {
     starts: bool,
     problems: Vec<Problem>,
 }
@@ -63,7 +63,7 @@ struct Problem {
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let Verdict { starts, problems } = run_server_check(session).map_err(super::unknown)?;
+    let CheckConfigOutput { starts, problems } = run_server_check(session).map_err(super::with_unknown_code)?;
     let mut findings: Vec<Finding> = problems.iter().map(finding).collect();
     findings.sort_by_key(|finding| finding.severity != Severity::Critical);
     let reason = "only a start shows whether the data, the ports, the log files and the other members can be used";
@@ -72,11 +72,11 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         findings,
         not_checked: vec![NotChecked { check: "start", reason: reason.to_owned(), skipped: true }],
     };
-    let verdict = match starts {
+    let summary = match starts {
         true => "The server accepts these settings.",
         false => "The server would not start with these settings.",
     };
-    super::show(session, &report, verdict)
+    super::print_report(session, &report, summary)
 }
 
 fn finding(problem: &Problem) -> Finding {
@@ -88,32 +88,32 @@ fn finding(problem: &Problem) -> Finding {
         check: CHECK,
         severity: if problem.stops_start { Severity::Critical } else { Severity::Warning },
         summary: escape(&problem.message),
-        evidence: problem.details.iter().map(|it| escape(it)).collect::<Vec<_>>().join("\n"),
+        evidence: problem.details.iter().map(|detail| escape(detail)).collect::<Vec<_>>().join("\n"),
         remedy: doctor::comment(&escape(advice)),
     }
 }
 
-fn run_server_check(session: &mut Session) -> Result<Verdict, Exit> {
+fn run_server_check(session: &mut Session) -> Result<CheckConfigOutput, Exit> {
     super::configure(session)?;
     let arguments = arguments(session)?;
     let server = find_server(&session.input.text("server"))?;
     let failed =
-        |why: String| Exit::new(ERROR, format!("{} check-config: {why}", server.display()));
+        |reason: String| Exit::new(ERROR, format!("{} check-config: {reason}", server.display()));
     let mut command = process::Command::new(&server);
     let output = command.arg("check-config").args(arguments).stdin(Stdio::inherit()).output();
     let output = output.map_err(|error| failed(error.to_string()))?;
     serde_json::from_slice(&output.stdout)
-        .map_err(|_| failed(why_no_result(output.status.code(), &output.stderr)).printable())
+        .map_err(|_| failed(explain_missing_result(output.status.code(), &output.stderr)).printable())
 }
 
 /// Explains a run of `etcd check-config` that has printed no result. A release without that command
 /// takes the word for an invalid flag, and exits with 1. A release that has the command exits with
 /// 1 only after printing a result.
-fn why_no_result(exit_code: Option<i32>, stderr: &[u8]) -> String {
-    let said = String::from_utf8_lossy(stderr);
-    match exit_code == Some(1) || said.trim().is_empty() {
+fn explain_missing_result(exit_code: Option<i32>, stderr: &[u8]) -> String {
+    let stderr_text = String::from_utf8_lossy(stderr);
+    match exit_code == Some(1) || stderr_text.trim().is_empty() {
         true => "no verdict; use the server of this release".to_owned(),
-        false => said.trim().to_owned(),
+        false => stderr_text.trim().to_owned(),
     }
 }
 
@@ -129,16 +129,16 @@ fn arguments(session: &Session) -> Result<Vec<String>, Exit> {
         std::fs::metadata(&path).map_err(|error| Exit::arguments(format!("{path}: {error}")))?;
         arguments.push(format!("--config-file={path}"));
     }
-    for (index, word) in session.args().iter().enumerate() {
-        let word = String::from_utf8(word.clone())
+    for (index, arg) in session.args().iter().enumerate() {
+        let arg = String::from_utf8(arg.clone())
             .map_err(|_| Exit::arguments("the member's flags are not in UTF-8"))?;
         // A copied command line begins with the binary.
-        let is_program = index == 0 && !word.starts_with('-');
-        if !is_program {
-            arguments.push(word);
+        let is_binary = index == 0 && !arg.starts_with('-');
+        if !is_binary {
+            arguments.push(arg);
         }
     }
-    let has_variables = env::vars_os().any(|(name, _)| is_of_server(&name));
+    let has_variables = env::vars_os().any(|(name, _)| is_server_variable(&name));
     if arguments.is_empty() && !has_variables {
         return Err(Exit::arguments(
             "there is nothing to check: give --unit, --pod, --pid, --env-file, --config-file, or the member's flags after --",
@@ -147,22 +147,22 @@ fn arguments(session: &Session) -> Result<Vec<String>, Exit> {
     Ok(arguments)
 }
 
-fn is_of_server(variable: &std::ffi::OsStr) -> bool {
+fn is_server_variable(variable: &std::ffi::OsStr) -> bool {
     variable.as_encoded_bytes().starts_with(b"ETCD_")
 }
 
 /// Finds quorate's server binary. Before a migration, the first `etcd` on PATH is usually
 /// upstream's.
-fn find_server(given: &str) -> Result<PathBuf, Exit> {
-    if !given.is_empty() {
-        let refusal = || Exit::arguments(format!("--server: {given:?} is not quorate's server"));
-        return Some(PathBuf::from(given)).filter(|path| is_ours(path)).ok_or_else(refusal);
+fn find_server(configured: &str) -> Result<PathBuf, Exit> {
+    if !configured.is_empty() {
+        let invalid = || Exit::arguments(format!("--server: {configured:?} is not quorate's server"));
+        return Some(PathBuf::from(configured)).filter(|path| is_quorate_binary(path)).ok_or_else(invalid);
     }
-    let beside = env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
+    let exe_dir = env::current_exe().ok().and_then(|exe| Some(exe.parent()?.to_owned()));
     let path = env::var_os("PATH").unwrap_or_default();
-    let dirs = beside.into_iter().chain(env::split_paths(&path)).filter(|it| it.is_absolute());
-    let mut programs = dirs.map(|dir| dir.join(format!("etcd{}", env::consts::EXE_SUFFIX)));
-    programs.find(|program| is_ours(program)).ok_or_else(|| {
+    let dirs = exe_dir.into_iter().chain(env::split_paths(&path)).filter(|dir| dir.is_absolute());
+    let mut binaries = dirs.map(|dir| dir.join(format!("etcd{}", env::consts::EXE_SUFFIX)));
+    binaries.find(|binary| is_quorate_binary(binary)).ok_or_else(|| {
         Exit::arguments(
             "quorate's server is neither beside this program nor on PATH; name it with --server",
         )
@@ -170,20 +170,20 @@ fn find_server(given: &str) -> Result<PathBuf, Exit> {
 }
 
 /// A binary that cannot be run is skipped, like upstream etcd.
-fn is_ours(program: &Path) -> bool {
-    server_program::is_quorate(program).unwrap_or(false)
+fn is_quorate_binary(binary: &Path) -> bool {
+    server_binary::is_quorate(binary).unwrap_or(false)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::why_no_result;
+    use super::explain_missing_result;
 
     #[test]
     fn the_exit_code_tells_an_old_server_from_an_unreadable_source() {
         let too_old = "no verdict; use the server of this release";
-        assert_eq!(why_no_result(Some(1), b"failed to verify flags\n"), too_old);
-        assert_eq!(why_no_result(None, b""), too_old);
+        assert_eq!(explain_missing_result(Some(1), b"failed to verify flags\n"), too_old);
+        assert_eq!(explain_missing_result(None, b""), too_old);
         let unreadable = "check-config.env: no such file or directory";
-        assert_eq!(why_no_result(Some(2), unreadable.as_bytes()), unreadable);
+        assert_eq!(explain_missing_result(Some(2), unreadable.as_bytes()), unreadable);
     }
 }

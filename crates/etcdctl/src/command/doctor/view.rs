@@ -6,7 +6,7 @@ use crate::terminal::{Paint, Style};
 
 /// The findings, the skipped checks, the passed checks and the summary. The report's strings are
 /// already escaped.
-pub(super) fn text(report: &Report, verdict: &str, paint: Paint) -> String {
+pub(super) fn text(report: &Report, summary: &str, paint: Paint) -> String {
     let mut lines = Vec::new();
     for finding in &report.findings {
         lines.extend(finding_lines(finding, paint));
@@ -21,7 +21,7 @@ pub(super) fn text(report: &Report, verdict: &str, paint: Paint) -> String {
     if !report.passed.is_empty() {
         lines.push(paint.on(Style::Good, &format!("Passed: {}", report.passed.join(", "))));
     }
-    lines.push(paint.on(Style::Bold, verdict));
+    lines.push(paint.on(Style::Bold, summary));
     lines.join("\n") + "\n"
 }
 
@@ -43,19 +43,19 @@ fn finding_lines(finding: &Finding, paint: Paint) -> Vec<String> {
 /// them.
 fn by_reason(report: &Report, skipped: bool) -> Vec<(&str, Vec<&str>)> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
-    for note in report.not_checked.iter().filter(|note| note.skipped == skipped) {
-        match groups.iter_mut().find(|(reason, _)| *reason == note.reason) {
-            Some((_, checks)) => checks.push(note.check),
-            None => groups.push((&note.reason, vec![note.check])),
+    for not_checked in report.not_checked.iter().filter(|not_checked| not_checked.skipped == skipped) {
+        match groups.iter_mut().find(|(reason, _)| *reason == not_checked.reason) {
+            Some((_, checks)) => checks.push(not_checked.check),
+            None => groups.push((&not_checked.reason, vec![not_checked.check])),
         }
     }
     groups
 }
 
 /// One line about a cluster.
-pub(super) fn verdict(report: &Report) -> String {
-    let count = |severity| report.findings.iter().filter(|it| it.severity == severity).count();
-    let is_complete = report.not_checked.iter().all(|note| note.skipped);
+pub(super) fn summary(report: &Report) -> String {
+    let count = |severity| report.findings.iter().filter(|finding| finding.severity == severity).count();
+    let is_complete = report.not_checked.iter().all(|not_checked| not_checked.skipped);
     let counts = [Severity::Critical, Severity::Warning, Severity::Info].map(count);
     match (counts, is_complete) {
         ([0, 0, 0], true) => "No problem was found.".to_owned(),

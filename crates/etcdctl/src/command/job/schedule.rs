@@ -25,23 +25,23 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn terminate_at(self) -> Duration {
-        self.last_moment().saturating_sub(self.grace())
+        self.kill_deadline().saturating_sub(self.grace())
     }
 
     /// When to kill a job that received SIGTERM at this time.
     #[cfg(unix)]
     pub(super) fn kill_at(self, terminated_at: Duration) -> Duration {
-        self.last_moment().min(terminated_at + self.grace())
+        self.kill_deadline().min(terminated_at + self.grace())
     }
 
     /// Waits until the job must be terminated.
     pub(super) async fn elapsed(self) {
-        while let Some(left) = self.terminate_at().checked_sub(uptime()) {
-            tokio::time::sleep(left.min(SLEEP_MAX)).await;
+        while let Some(remaining) = self.terminate_at().checked_sub(uptime()) {
+            tokio::time::sleep(remaining.min(SLEEP_MAX)).await;
         }
     }
 
-    fn last_moment(self) -> Duration {
+    fn kill_deadline(self) -> Duration {
         self.expiry.saturating_sub(MARGIN_MIN.max(self.ttl / 20))
     }
 
@@ -55,7 +55,7 @@ mod tests {
     use super::{Duration, GRACE_MAX, MARGIN_MIN, Schedule};
 
     #[test]
-    fn signals_come_after_two_missed_renewals_and_before_the_expiry() {
+    fn signals_come_after_two_missed_keep_alives_and_before_the_expiry() {
         for ttl in [1, 2, 3, 5, 10, 60, 9_000_000_000].map(Duration::from_secs) {
             let schedule = Schedule { expiry: ttl, ttl };
             let terminate_at = schedule.terminate_at();

@@ -34,9 +34,9 @@ pub(crate) const ARGUMENT: &str = "__supervise";
 
 /// One end of the socket between etcdctl and the supervisor. If the other process is gone,
 /// `receive` reports that.
-pub(super) struct Link(Lines<BufReader<UnixStream>>);
+pub(super) struct Channel(Lines<BufReader<UnixStream>>);
 
-impl Link {
+impl Channel {
     pub(super) fn new(socket: net::UnixStream) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         Ok(Self(BufReader::new(UnixStream::from_std(socket)?).lines()))
@@ -69,14 +69,14 @@ pub(crate) fn main(program: &[u8], arguments: &[Vec<u8>]) -> ExitCode {
 }
 
 async fn serve(program: &[u8], arguments: &[Vec<u8>]) -> io::Result<()> {
-    let mut link = Link::new(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+    let mut channel = Channel::new(io::stdin().as_fd().try_clone_to_owned()?.into())?;
     let children = signal(SignalKind::child())?;
     // Like etcdctl, this process survives SIGINT and SIGTERM, which systemd sends to all processes
     // of a service.
     let _stop = stdio::stop::Stop::new()?;
-    let schedule: Schedule = link.receive().await.ok_or(io::ErrorKind::UnexpectedEof)?;
+    let schedule: Schedule = channel.receive().await.ok_or(io::ErrorKind::UnexpectedEof)?;
     if schedule.terminate_at() <= uptime() {
-        link.send(&Outcome::Ended).await;
+        channel.send(&Outcome::Ended).await;
         return Ok(());
     }
     platform::adopt_orphans();
@@ -85,7 +85,7 @@ async fn serve(program: &[u8], arguments: &[Vec<u8>]) -> io::Result<()> {
     let tree = match platform::end_with_parent(&mut command).spawn() {
         Ok(child) => Tree::new(Pid::from_child(&child)),
         Err(error) => {
-            link.send(&Outcome::Finished(failure(program, Err(error)))).await;
+            channel.send(&Outcome::Finished(failure(program, Err(error)))).await;
             return Ok(());
         }
     };
@@ -93,12 +93,12 @@ async fn serve(program: &[u8], arguments: &[Vec<u8>]) -> io::Result<()> {
     setsid()?;
     // This handler comes after the spawn, so that the job inherits the effect of `nohup`.
     let _hangup = signal(SignalKind::hangup())?;
-    Supervisor { link, schedule, children, tree }.run(program).await;
+    Supervisor { channel, schedule, children, tree }.run(program).await;
     Ok(())
 }
 
 struct Supervisor {
-    link: Link,
+    channel: Channel,
     schedule: Schedule,
     children: Signal,
     tree: Tree,
@@ -112,13 +112,13 @@ impl Supervisor {
         if status.is_some_and(|status| status.code().is_some()) {
             // A job that exits may have started a daemon on purpose. The daemon survives if etcdctl
             // is still running, because etcdctl then kills this process.
-            self.link.send(&outcome).await;
+            self.channel.send(&outcome).await;
             while self.wait_for_exit().await.is_some() {}
-            self.tree.end(self.schedule);
-        } else if self.tree.end(self.schedule) {
-            self.link.send(&outcome).await;
+            self.tree.terminate(self.schedule);
+        } else if self.tree.terminate(self.schedule) {
+            self.channel.send(&outcome).await;
         } else {
-            self.link.send(&Outcome::Survived).await;
+            self.channel.send(&Outcome::Survived).await;
         }
     }
 
@@ -127,7 +127,7 @@ impl Supervisor {
         loop {
             tokio::select! {
                 biased;
-                schedule = self.link.receive() => self.schedule = schedule?,
+                schedule = self.channel.receive() => self.schedule = schedule?,
                 () = self.schedule.elapsed() => return None,
                 _ = self.children.recv() => if let Some(status) = self.tree.status() {
                     return Some(status);

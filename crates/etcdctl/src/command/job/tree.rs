@@ -38,7 +38,7 @@ impl Tree {
 
     /// Sends SIGTERM to all processes, and SIGKILL after the grace period. Returns whether all have
     /// exited.
-    pub(super) fn end(&mut self, schedule: Schedule) -> bool {
+    pub(super) fn terminate(&mut self, schedule: Schedule) -> bool {
         let kill_at = schedule.kill_at(uptime());
         if uptime() < kill_at {
             // A stopped process handles SIGTERM only when it continues.

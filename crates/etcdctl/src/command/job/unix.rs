@@ -10,13 +10,13 @@ use client::concurrency::Session;
 use stdio::words::os_str;
 
 use super::schedule::Schedule;
-use super::supervisor::{self, Link};
+use super::supervisor::{self, Channel};
 use super::tree::Tree;
 use super::{Job, Outcome};
 
 pub(super) async fn run(
     job: &Job<'_>,
-    held: &Session,
+    lease_session: &Session,
     mut schedule: Schedule,
 ) -> io::Result<Outcome> {
     // If the supervisor is killed, this process terminates the job. It cannot if a shell's `exec`
@@ -25,18 +25,18 @@ pub(super) async fn run(
     if can_take_over {
         platform::adopt_orphans();
     }
-    let (ours, theirs) = UnixStream::pair()?;
-    let mut link = Link::new(ours)?;
-    let mut supervisor = spawn_supervisor(job, theirs)?;
+    let (parent_socket, child_socket) = UnixStream::pair()?;
+    let mut channel = Channel::new(parent_socket)?;
+    let mut supervisor = spawn_supervisor(job, child_socket)?;
     let outcome = loop {
-        link.send(&schedule).await;
+        channel.send(&schedule).await;
         let expiry = tokio::select! {
-            outcome = link.receive() => break outcome,
-            expiry = held.renewed_beyond(schedule.expiry) => expiry,
+            outcome = channel.receive() => break outcome,
+            expiry = lease_session.renewed_beyond(schedule.expiry) => expiry,
         };
         let Some(expiry) = expiry else {
-            link.finish_sending().await;
-            break link.receive().await;
+            channel.finish_sending().await;
+            break channel.receive().await;
         };
         schedule.expiry = expiry;
     };
@@ -44,7 +44,7 @@ pub(super) async fn run(
     // etcdctl. Both calls fail only if it is gone.
     let _ = supervisor.kill();
     let _ = supervisor.wait();
-    if outcome.is_none() && can_take_over && !Tree::default().end(schedule) {
+    if outcome.is_none() && can_take_over && !Tree::default().terminate(schedule) {
         return Ok(Outcome::Survived);
     }
     outcome.ok_or_else(|| io::Error::other("its supervisor has died"))

@@ -11,7 +11,7 @@ use crate::command::child::failure;
 
 pub(super) async fn run(
     job: &Job<'_>,
-    held: &Session,
+    lease_session: &Session,
     mut schedule: Schedule,
 ) -> io::Result<Outcome> {
     let mut child = match job.command().spawn() {
@@ -25,7 +25,7 @@ pub(super) async fn run(
         let expiry = tokio::select! {
             biased;
             status = &mut waiting => return Ok(Outcome::Finished(failure(job.program, status?))),
-            expiry = held.renewed_beyond(schedule.expiry) => expiry,
+            expiry = lease_session.renewed_beyond(schedule.expiry) => expiry,
             () = schedule.elapsed() => None,
         };
         let Some(expiry) = expiry else { break };

@@ -8,7 +8,7 @@ pub(super) use cluster::hashes::Hash;
 use cluster::hashes::{NEWEST, revision_to_ask};
 use tokio::time::{Instant, sleep};
 
-use super::POLL_PAUSE;
+use super::POLL_INTERVAL;
 
 /// The timeout of one hash, for which a member reads its whole database.
 pub(super) const HASH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -40,14 +40,14 @@ pub(crate) enum HashResult {
     Equal,
     Differs(String),
     /// A compaction came between the two hashes.
-    Overtaken,
+    Compacted,
     Unknown(String),
 }
 
 pub(crate) struct Comparison {
     pub(super) revision: i64,
     /// In the order of the members.
-    pub(crate) verdicts: Vec<HashResult>,
+    pub(crate) results: Vec<HashResult>,
 }
 
 /// Compares `others` with `reference`, at its current revision. They hash one after the other, so
@@ -59,17 +59,17 @@ pub(crate) async fn compare(
 ) -> Result<Comparison, String> {
     let mut attempts = 0;
     loop {
-        let expected = reference.hash(NEWEST).await.map_err(|error| no_hash(reference, &error))?;
-        let mut verdicts = Vec::new();
+        let expected = reference.hash(NEWEST).await.map_err(|error| hash_error_message(reference, &error))?;
+        let mut results = Vec::new();
         for other in others {
-            verdicts.push(check_replica(reference, expected, *other, max_wait).await);
+            results.push(check_replica(reference, expected, *other, max_wait).await);
         }
         attempts += 1;
-        let differs = verdicts.iter().any(|verdict| matches!(verdict, HashResult::Differs(_)));
-        if differs || attempts == ATTEMPTS_MAX || !verdicts.contains(&HashResult::Overtaken) {
-            return Ok(Comparison { revision: expected.revision, verdicts });
+        let differs = results.iter().any(|result| matches!(result, HashResult::Differs(_)));
+        if differs || attempts == ATTEMPTS_MAX || !results.contains(&HashResult::Compacted) {
+            return Ok(Comparison { revision: expected.revision, results });
         }
-        sleep(POLL_PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -80,29 +80,29 @@ async fn check_replica(
     max_wait: Duration,
 ) -> HashResult {
     let revision = expected.revision;
-    let asked = revision_to_ask(revision, expected.compact_revision);
+    let requested_revision = revision_to_ask(revision, expected.compact_revision);
     let deadline = Instant::now() + max_wait;
-    let found = loop {
-        match other.hash(asked).await {
-            Ok(found) => break found,
-            Err(HashError::Compacted) => return HashResult::Overtaken,
-            Err(HashError::Future) if Instant::now() < deadline => sleep(POLL_PAUSE).await,
+    let actual = loop {
+        match other.hash(requested_revision).await {
+            Ok(actual) => break actual,
+            Err(HashError::Compacted) => return HashResult::Compacted,
+            Err(HashError::Future) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
             Err(HashError::Future) => return check_missing_hash(reference, other, revision).await,
-            Err(error) => return HashResult::Unknown(no_hash(other, &error)),
+            Err(error) => return HashResult::Unknown(hash_error_message(other, &error)),
         }
     };
     // A store that was never compacted reports -1 or 0.
-    let [found, expected] = [found, expected]
+    let [actual, expected] = [actual, expected]
         .map(|hash| Hash { compact_revision: hash.compact_revision.max(0), ..hash });
-    if found == expected {
+    if actual == expected {
         HashResult::Equal
-    } else if !found.is_comparable(expected) {
-        HashResult::Overtaken
+    } else if !actual.is_comparable(expected) {
+        HashResult::Compacted
     } else {
         HashResult::Differs(format!(
             "at revision {revision}, {} has the hash {} and {} has {}",
             other.name(),
-            found.value,
+            actual.value,
             reference.name(),
             expected.value
         ))
@@ -117,9 +117,9 @@ async fn check_missing_hash(
     revision: i64,
 ) -> HashResult {
     let name = other.name();
-    if let (Ok(wanted), Ok(applied)) =
+    if let (Ok(reference_applied), Ok(applied)) =
         (reference.applied_index().await, other.applied_index().await)
-        && applied >= wanted
+        && applied >= reference_applied
         && other.hash(revision).await == Err(HashError::Future)
     {
         let reference = reference.name();
@@ -130,22 +130,22 @@ async fn check_missing_hash(
     HashResult::Unknown(format!("{name} has not reached revision {revision}"))
 }
 
-fn no_hash(replica: &impl Replica, error: &HashError) -> String {
-    let why = match error {
+fn hash_error_message(replica: &impl Replica, error: &HashError) -> String {
+    let reason = match error {
         HashError::Compacted => "the revision is compacted",
         HashError::Future => "it does not have the revision",
-        HashError::Failed(why) => why,
+        HashError::Failed(reason) => reason,
     };
-    format!("{} gives no hash: {why}", replica.name())
+    format!("{} gives no hash: {reason}", replica.name())
 }
 
 impl HashResult {
     /// Why `name` is not known to be equal; `None` if it is.
-    pub(crate) fn complaint(&self, name: &str) -> Option<String> {
+    pub(crate) fn failure_reason(&self, name: &str) -> Option<String> {
         match self {
             Self::Equal => None,
             Self::Differs(text) | Self::Unknown(text) => Some(text.clone()),
-            Self::Overtaken => Some(format!("compactions overtook the comparison with {name}")),
+            Self::Compacted => Some(format!("compactions overtook the comparison with {name}")),
         }
     }
 }
@@ -159,7 +159,7 @@ mod tests {
     /// Returns these responses in order, and then repeats the last one.
     struct Scripted {
         applied: u64,
-        answers: RefCell<Vec<Result<Hash, HashError>>>,
+        responses: RefCell<Vec<Result<Hash, HashError>>>,
     }
 
     impl Replica for Scripted {
@@ -172,8 +172,8 @@ mod tests {
         }
 
         async fn hash(&self, _: i64) -> Result<Hash, HashError> {
-            let mut answers = self.answers.borrow_mut();
-            if answers.len() > 1 { answers.remove(0) } else { answers[0].clone() }
+            let mut responses = self.responses.borrow_mut();
+            if responses.len() > 1 { responses.remove(0) } else { responses[0].clone() }
         }
     }
 
@@ -181,23 +181,23 @@ mod tests {
         Ok(Hash { value, revision: 9, compact_revision })
     }
 
-    async fn verdict(applied: u64, answers: &[Result<Hash, HashError>]) -> HashResult {
-        let reference = Scripted { applied: 20, answers: vec![hash(1, 5)].into() };
-        let other = Scripted { applied, answers: answers.to_vec().into() };
-        compare(&reference, &[&other], Duration::ZERO).await.expect("a hash").verdicts.remove(0)
+    async fn result(applied: u64, responses: &[Result<Hash, HashError>]) -> HashResult {
+        let reference = Scripted { applied: 20, responses: vec![hash(1, 5)].into() };
+        let other = Scripted { applied, responses: responses.to_vec().into() };
+        compare(&reference, &[&other], Duration::ZERO).await.expect("a hash").results.remove(0)
     }
 
     #[tokio::test]
     async fn only_hashes_after_the_same_compaction_can_differ() {
-        assert!(matches!(verdict(20, &[hash(2, 5)]).await, HashResult::Differs(_)));
-        assert_eq!(verdict(20, &[hash(2, 7)]).await, HashResult::Overtaken);
-        let answers = [hash(2, 3), Err(HashError::Compacted), hash(1, 5)];
-        assert_eq!(verdict(20, &answers).await, HashResult::Equal);
+        assert!(matches!(result(20, &[hash(2, 5)]).await, HashResult::Differs(_)));
+        assert_eq!(result(20, &[hash(2, 7)]).await, HashResult::Compacted);
+        let responses = [hash(2, 3), Err(HashError::Compacted), hash(1, 5)];
+        assert_eq!(result(20, &responses).await, HashResult::Equal);
     }
 
     #[tokio::test]
     async fn a_missing_revision_is_a_difference_only_after_the_same_log() {
-        assert!(matches!(verdict(19, &[Err(HashError::Future)]).await, HashResult::Unknown(_)));
-        assert!(matches!(verdict(20, &[Err(HashError::Future)]).await, HashResult::Differs(_)));
+        assert!(matches!(result(19, &[Err(HashError::Future)]).await, HashResult::Unknown(_)));
+        assert!(matches!(result(20, &[Err(HashError::Future)]).await, HashResult::Differs(_)));
     }
 }

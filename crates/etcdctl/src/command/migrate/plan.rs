@@ -19,9 +19,9 @@ use metrics::Readings;
 use serde::Serialize;
 
 use self::checks::Check;
-use self::steps::{Goal, Server, Step};
+use self::steps::{Goal, MemberServer, Server, Step};
 use super::hashes::Replica as _;
-use super::survey::{self, MetricsUrls, Node, OLDEST, Roster, SHADOW_NAME};
+use super::members::{self, MetricsUrls, Node, OLDEST, Membership, SHADOW_NAME};
 use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_ARGUMENTS, ERROR, Exit};
 use crate::printable::{escape, escape_json};
@@ -53,7 +53,7 @@ const STOP: &str = "Do not replace a member until these problems are solved.";
 /// the second build of 0.2.0.
 const GAUGE_SINCE_0_3: &str = "etcd_server_scrub_reads_cache";
 /// The delay before the checks are retried.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The result, with the field names of the JSON output.
 #[derive(Serialize)]
@@ -68,17 +68,16 @@ struct Plan {
     advice: String,
     /// Whether all checks pass, apart from the release check, whose result a retry cannot change.
     #[serde(skip)]
-    is_settled: bool,
+    is_healthy: bool,
 }
 
 /// What the members report about themselves.
 struct Responses<'a> {
     /// The members that were reached.
     nodes: Vec<Node>,
-    /// Each member with its server and the version in its status.
-    servers: Vec<(&'a Member, Server, Option<String>)>,
+    servers: Vec<MemberServer<'a>>,
     /// Why a member was not reached or identified.
-    silent: Vec<String>,
+    failures: Vec<String>,
     /// The highest cluster version that a member knows.
     version: Option<Version>,
 }
@@ -92,16 +91,16 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let spinner = terminal::spinner("Checking the members".to_owned());
     let plan = loop {
         // During an election, even authentication fails.
-        let plan = survey::connect(session)
-            .and_then(|client| session.wait(Box::pin(make(session, &client, &metrics_urls, goal))));
+        let plan = members::connect(session)
+            .and_then(|client| session.wait(Box::pin(make_plan(session, &client, &metrics_urls, goal))));
         let is_final = match &plan {
-            Ok(plan) => plan.is_settled,
+            Ok(plan) => plan.is_healthy,
             Err(exit) => exit.code == BAD_ARGUMENTS,
         };
         if is_final || Instant::now() >= deadline {
             break plan;
         }
-        thread::sleep(RETRY_PAUSE);
+        thread::sleep(RETRY_DELAY);
     };
     spinner.finish_and_clear();
     let plan = plan.map_err(Exit::printable)?;
@@ -115,12 +114,12 @@ fn run(session: &mut Session) -> Result<(), Exit> {
 fn read_goal(session: &Session) -> Result<Goal, Exit> {
     let text = session.input.text("back-to");
     match (session.input.changed("back-to"), session.input.bool("close")) {
-        (false, false) => Ok(Goal::Move),
-        (false, true) => Ok(Goal::Close),
+        (false, false) => Ok(Goal::Migrate),
+        (false, true) => Ok(Goal::Finalize),
         (true, true) => Err(Exit::arguments("--back-to and --close exclude each other")),
         (true, false) => Version::parse_downgrade_target(&text)
             .filter(|version| (OLDEST..=steps::NEWEST).contains(version))
-            .map(|minor| Goal::Back(Version::parse(&text).unwrap_or_else(|| oldest_safe(minor))))
+            .map(|minor| Goal::Rollback(Version::parse(&text).unwrap_or_else(|| oldest_safe(minor))))
             .ok_or_else(|| {
                 let oldest = OLDEST.major_minor();
                 let newest = steps::NEWEST.major_minor();
@@ -131,56 +130,56 @@ fn read_goal(session: &Session) -> Result<Goal, Exit> {
     }
 }
 
-async fn make(
+async fn make_plan(
     session: &Session,
     client: &Client,
     metrics_urls: &MetricsUrls,
     goal: Goal,
 ) -> Result<Plan, Exit> {
-    let Roster { cluster_id, members } = Roster::read(client).await?;
+    let Membership { cluster_id, members } = Membership::read(client).await?;
     let (shadows, members): (Vec<_>, Vec<_>) =
         members.into_iter().partition(|member| member.name == SHADOW_NAME);
-    let Responses { nodes, servers, silent, version } =
+    let Responses { nodes, servers, failures, version } =
         Box::pin(query_members(session, client, &members, metrics_urls)).await;
     let leader = nodes.iter().find(|node| node.status.leader == node.member.id);
     let steps = steps::order(servers, leader.map(|node| node.member.id), goal);
     let caught_up = checks::caught_up(&nodes, session.timeout()).await;
     let hashes = checks::hashes(session, &nodes).await;
-    let lacks_hashes = hashes.skipped.is_some();
+    let hashes_skipped = hashes.skipped.is_some();
     let mut checks = vec![
-        Check::new("all members answer", silent),
+        Check::new("all members answer", failures),
         checks::leader(&nodes, leader),
         checks::alarms(&nodes),
         caught_up,
         hashes,
         agreement::lists(&nodes, session.timeout()).await,
         agreement::users(&nodes, session.timeout()).await,
-        Check::new("no shadow is left", shadows.iter().map(survey::about_other_shadow)),
+        Check::new("no shadow is left", shadows.iter().map(members::other_shadow_message)),
         checks::version(&nodes, &steps, version, goal),
     ];
-    if !matches!(goal, Goal::Back(_)) {
+    if !matches!(goal, Goal::Rollback(_)) {
         checks.extend(checks::v2_keys(&nodes, session.input.bool("drop-v2-keys")).await);
     }
     let planned = match goal {
-        Goal::Back(release) => Some(release),
-        Goal::Move | Goal::Close => None,
+        Goal::Rollback(release) => Some(release),
+        Goal::Migrate | Goal::Finalize => None,
     };
-    let met = match Box::pin(survey::conditions(&Vec::from_iter(&nodes), planned)).await {
-        Ok(met) => met,
-        Err(why) => {
-            checks.push(Check::new("the use of authentication is known", [why]));
+    let conditions = match Box::pin(members::conditions(&Vec::from_iter(&nodes), planned)).await {
+        Ok(conditions) => conditions,
+        Err(reason) => {
+            checks.push(Check::new("the use of authentication is known", [reason]));
             Vec::new()
         }
     };
     let is_allowed = session.input.bool(ALLOW_UNSAFE_RELEASE.name);
-    let releases = releases::check(&steps, goal, &met, is_allowed);
-    let is_settled = checks.iter().all(|check| check.problems.is_empty());
-    let go_on = is_settled && releases.problems.is_empty();
-    let next = steps.iter().find(|step| go_on && !step.done);
+    let releases = releases::check(&steps, goal, &conditions, is_allowed);
+    let is_healthy = checks.iter().all(|check| check.problems.is_empty());
+    let can_proceed = is_healthy && releases.problems.is_empty();
+    let next = steps.iter().find(|step| can_proceed && !step.done);
     let mut advice = match (version, &releases.remedy) {
-        (Some(version), _) if go_on => steps::advice(&steps, next, version, goal),
+        (Some(version), _) if can_proceed => steps::advice(&steps, next, version, goal),
         // An upgrade stops a member too, so it needs the same health as a replacement.
-        (_, Some(upgrade)) if is_settled => upgrade.clone(),
+        (_, Some(upgrade)) if is_healthy => upgrade.clone(),
         _ => {
             let mut sentences = vec![STOP];
             sentences.extend(checks.iter().filter_map(|check| check.remedy.as_deref()));
@@ -188,7 +187,7 @@ async fn make(
             sentences.join(" ")
         }
     };
-    if is_settled && lacks_hashes {
+    if is_healthy && hashes_skipped {
         advice += " The hashes were not compared, so the members' keys may differ; --max-hash-bytes=0 compares them.";
     }
     checks.push(releases);
@@ -198,9 +197,9 @@ async fn make(
         next: next.map(|step| step.name.clone()),
         steps,
         checks,
-        go_on,
+        go_on: can_proceed,
         advice,
-        is_settled,
+        is_healthy,
     })
 }
 
@@ -212,37 +211,37 @@ async fn query_members<'a>(
 ) -> Responses<'a> {
     let mut nodes = Vec::new();
     let mut servers = Vec::new();
-    let mut silent = Vec::new();
+    let mut failures = Vec::new();
     let mut version = None;
     for member in members {
         let mut server = Server::Unknown;
         let mut release = None;
-        match Node::reach(session, client, member, metrics_urls).await {
+        match Node::connect(session, client, member, metrics_urls).await {
             Ok(node) => {
                 match identify(&node).await {
-                    Ok((found, cluster_version)) => {
-                        server = found;
+                    Ok((identified, cluster_version)) => {
+                        server = identified;
                         version = version.max(cluster_version);
                     }
-                    Err(why) => silent.push(why),
+                    Err(reason) => failures.push(reason),
                 }
                 release = Some(node.status.version.clone());
                 nodes.push(node);
             }
-            Err(why) => silent.push(why),
+            Err(reason) => failures.push(reason),
         }
-        servers.push((member, server, release));
+        servers.push(MemberServer { member, server, release });
     }
-    Responses { nodes, servers, silent, version }
+    Responses { nodes, servers, failures, version }
 }
 
 /// The server that a member runs, and the cluster version that it knows.
 async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
-    let unknown = |why: &str| {
+    let unknown = |reason: &str| {
         let name = node.name();
-        format!("cannot read the metrics of {name}: {why}; name their URL with --metrics-urls")
+        format!("cannot read the metrics of {name}: {reason}; name their URL with --metrics-urls")
     };
-    let readings = node.readings().await.map_err(|why| unknown(&why))?;
+    let readings = node.readings().await.map_err(|reason| unknown(&reason))?;
     let server = match readings.is_quorate() {
         Some(true) => Server::Quorate {
             max_cluster_version: version_in(&readings, "etcd_server_max_cluster_version"),
@@ -254,7 +253,7 @@ async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
     let version = match version_in(&readings, "etcd_cluster_version") {
         // If etcd 3.5 or 3.6 joined from a snapshot, it lacks this metric until it restarts.
         None => node.cluster_version().await,
-        known => known,
+        version_metric => version_metric,
     };
     Ok((server, version))
 }
@@ -279,7 +278,7 @@ impl Plan {
         let rows: Vec<_> = (1..).zip(&self.steps).map(row).collect();
         text += &gotext::table(&["step", "member", "id", "role", "runs", "state"], &rows);
         for Check { name, problems, skipped, allowed, unknown, assumed, .. } in &self.checks {
-            let verdict = match skipped {
+            let status = match skipped {
                 Some(_) => "skipped",
                 None if !allowed.is_empty() => "allowed",
                 None if !problems.is_empty() => "FAILED",
@@ -287,7 +286,7 @@ impl Plan {
                 None if !assumed.is_empty() => "assumed",
                 None => "ok",
             };
-            text += &format!("{verdict:<7} {name}\n");
+            text += &format!("{status:<7} {name}\n");
             for problem in
                 problems.iter().chain(skipped).chain(allowed).chain(unknown).chain(assumed)
             {

@@ -1,19 +1,19 @@
 //! The command `migrate shadow`: runs quorate as a learner of a cluster, compares it with the
 //! members, and removes it.
 //!
-//! The order of the steps leaves nothing unrecorded when the command is killed: the [`folder`] with
+//! The order of the steps leaves nothing unrecorded when the command is killed: the [`dir`] with
 //! its record comes first, then the [`learner`], then the [`server`]. At the end the learner is
 //! removed first, and the directory last.
 
-mod callers;
-mod folder;
+mod peer_auth;
+mod dir;
 mod interrupts;
 mod learner;
 mod options;
 mod ranges;
 mod report;
 mod server;
-mod trial;
+mod run;
 
 use std::cell::RefCell;
 use std::io::{self, Write as _};
@@ -25,14 +25,14 @@ use cluster::releases::Condition;
 use cobra::Command;
 use doctor::Releases;
 
-use self::folder::{Record, ShadowDir};
+use self::dir::{Record, ShadowDir};
 use self::interrupts::Interrupts;
 use self::options::Options;
-use self::ranges::Login;
+use self::ranges::ShadowAuth;
 use self::report::Report;
 use self::server::Server;
-use self::trial::Trial;
-use super::survey::{self, MetricsUrls, Node, Roster, SHADOW_NAME, label};
+use self::run::ShadowRun;
+use super::members::{self, MetricsUrls, Node, Membership, SHADOW_NAME, label};
 use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::output;
@@ -68,14 +68,14 @@ fn run(session: &mut Session) -> Result<(), Exit> {
 
 fn clean_up(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(0, "migrate shadow --clean-up accepts no arguments")?;
-    let path = options::folder(session)?;
+    let path = options::dir(session)?;
     super::configure(session)?;
-    let client = survey::connect(session)?;
+    let client = members::connect(session)?;
     session.wait(Box::pin(async {
         if !learner::remove_leftover(&client, &path).await? {
             print_line(&format!("No shadow has left anything in {}.", path.display()));
         }
-        refuse_other_shadow(&Roster::read(&client).await?.members)
+        check_no_other_shadow(&Membership::read(&client).await?.members)
     }))
 }
 
@@ -83,112 +83,112 @@ fn shadow(session: &mut Session) -> Result<(), Exit> {
     let options = Options::read(session)?;
     let metrics_urls = MetricsUrls::read(session)?;
     let is_json = super::configure(session)?;
-    let client = survey::connect(session)?;
+    let client = members::connect(session)?;
     let mut report = Report::default();
     let result =
-        session.wait(Box::pin(try_out(session, &client, &options, &metrics_urls, &mut report)));
+        session.wait(Box::pin(run_shadow(session, &client, &options, &metrics_urls, &mut report)));
     if report.has_rounds() {
         output::stdout(report.print(is_json).as_bytes());
     }
     report.conclude(result?)?;
     let flag = ALLOW_UNSAFE_RELEASE.name;
-    if report.noticed.is_empty() || session.input.bool(flag) {
+    if report.conditions.is_empty() || session.input.bool(flag) {
         return Ok(());
     }
     Err(failure(format!(
         "the data is equal, but the members' releases are not safe beside quorate, because {}. Upgrade them (see \"Safe releases\" in docs/tasks/migration.md), or accept the risk with --{flag}",
-        Condition::facts(&report.noticed)
+        Condition::facts(&report.conditions)
     )))
 }
 
 /// How a shadow run ended, if there was no error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum RunEnd {
     Finished,
     Interrupted,
 }
 
-async fn try_out(
+async fn run_shadow(
     session: &Session,
     client: &Client,
     options: &Options,
     metrics_urls: &MetricsUrls,
     report: &mut Report,
-) -> Result<End, Exit> {
-    learner::remove_leftover(client, &options.folder).await?;
-    let roster = Roster::read(client).await?;
-    check_can_add_learner(&roster.members, options)?;
-    let voters = reach_voters(session, client, &roster.members, metrics_urls).await?;
-    check_releases(session, client, &roster.members, &voters, metrics_urls).await?;
-    let callers_flag = callers::flag(&roster.members, options, session.timeout()).await?;
-    let login = Login::choose(client, session.access()).await?;
-    let without_hashes = survey::too_large_to_hash(session, &voters);
+) -> Result<RunEnd, Exit> {
+    learner::remove_leftover(client, &options.dir).await?;
+    let membership = Membership::read(client).await?;
+    check_can_add_learner(&membership.members, options)?;
+    let voters = connect_to_voters(session, client, &membership.members, metrics_urls).await?;
+    check_releases(session, client, &membership.members, &voters, metrics_urls).await?;
+    let allowed_cn_flag = peer_auth::flag(&membership.members, options, session.timeout()).await?;
+    let auth = ShadowAuth::choose(client, session.access()).await?;
+    let hash_skip_reason = members::too_large_to_hash(session, &voters);
     // While this process holds the port, a learner with this URL cannot belong to another server.
     let address = options.listen_url.address();
-    let port = TcpListener::bind(address).map_err(|error| {
+    let listener = TcpListener::bind(address).map_err(|error| {
         failure(format!("cannot listen on {address}: {error}; choose another --peer-url"))
     })?;
 
     let mut interrupts = Interrupts::catch().map_err(failure)?;
     let peer_url = options.peer_url.to_string();
-    let mut record = Record { cluster_id: roster.cluster_id, peer_url, member_id: None };
-    let folder = ShadowDir::create(&options.folder, &record)?;
+    let mut record = Record { cluster_id: membership.cluster_id, peer_url, member_id: None };
+    let dir = ShadowDir::create(&options.dir, &record)?;
     let (id, members) = match learner::add(client, &record.peer_url).await {
         Ok(added) => added,
-        Err(learner::NotAdded::Refused(why)) => return folder.remove().and(Err(failure(why))),
-        Err(learner::NotAdded::InDoubt(why)) => return Err(left_behind(&why)),
+        Err(learner::AddError::Rejected(reason)) => return dir.remove().and(Err(failure(reason))),
+        Err(learner::AddError::Indeterminate(reason)) => return Err(cleanup_error(&reason)),
     };
     print_line(&format!("Added the learner {id:x} at {}.", record.peer_url));
     record.member_id = Some(id);
 
     let mut server = None;
     let work = async {
-        folder.write(&record)?;
-        learner::wait_until_known(&voters).await;
-        drop(port);
+        dir.write(&record)?;
+        learner::wait_until_applied(&voters).await;
+        drop(listener);
         let server =
-            server.insert(Server::start(options, callers_flag, &folder, &login, id, &members)?);
+            server.insert(Server::start(options, allowed_cn_flag, &dir, &auth, id, &members)?);
         print_line(&format!("Started quorate as process {}.", server.process_id()));
         let voters = &voters;
-        let login = &login;
-        let silent = RefCell::default();
-        let trial = Trial { options, server, voters, login, without_hashes, silent };
+        let auth = &auth;
+        let unresponsive = RefCell::default();
+        let run = ShadowRun { options, server, voters, auth, hash_skip_reason, unresponsive };
         tokio::select! {
-            result = trial.run(session.timeout(), report) => result.map(|()| End::Finished),
-            why = server.wait_for_end(options) => Err(failure(why)),
+            result = run.run(session.timeout(), report) => result.map(|()| RunEnd::Finished),
+            reason = server.wait_for_exit(options) => Err(failure(reason)),
         }
     };
     let result = tokio::select! {
         result = Box::pin(work) => result,
-        () = interrupts.wait() => Ok(End::Interrupted),
+        () = interrupts.wait() => Ok(RunEnd::Interrupted),
     };
 
     // The server runs until then: if another tool has promoted it, the removal may need its vote.
     let clients = std::iter::once(client).chain(voters.iter().map(|voter| &voter.client));
     let removed = learner::remove(&clients.collect::<Vec<_>>(), id).await;
     drop(server);
-    let cleaned = match removed {
-        Ok(()) => folder.remove(),
-        Err(why) => folder.remove_data().and(Err(left_behind(&why))),
+    let cleanup = match removed {
+        Ok(()) => dir.remove(),
+        Err(reason) => dir.remove_data().and(Err(cleanup_error(&reason))),
     };
-    match (&result, &cleaned) {
+    match (&result, &cleanup) {
         (_, Ok(())) => print_line(&format!("Removed the learner {id:x} and its copy of the data.")),
         (Err(first), Err(_)) => print_line(first.message.as_deref().unwrap_or_default()),
         (Ok(_), Err(_)) => {}
     }
-    cleaned.and(result)
+    cleanup.and(result)
 }
 
 /// Fails early if the cluster would reject the learner. Even a rejected request stays in its Raft
 /// log.
 fn check_can_add_learner(members: &[Member], options: &Options) -> Result<(), Exit> {
-    refuse_other_shadow(members)?;
+    check_no_other_shadow(members)?;
     let url = options.peer_url.as_str();
-    if let Some(owner) = members.iter().find(|it| it.peer_urls.iter().any(|other| other == url)) {
+    if let Some(owner) = members.iter().find(|member| member.peer_urls.iter().any(|other| other == url)) {
         let owner = label(owner);
         return Err(failure(format!("{url} belongs to {owner}; choose another --peer-url")));
     }
-    let learners: Vec<String> = members.iter().filter(|it| it.is_learner).map(label).collect();
+    let learners: Vec<String> = members.iter().filter(|member| member.is_learner).map(label).collect();
     if learners.len() >= options.max_learners {
         return Err(failure(format!(
             "the cluster has no room for another learner beside {}. Promote or remove that one; or, if the members allow more, give their --max-learners",
@@ -198,25 +198,25 @@ fn check_can_add_learner(members: &[Member], options: &Options) -> Result<(), Ex
     Ok(())
 }
 
-fn refuse_other_shadow(members: &[Member]) -> Result<(), Exit> {
+fn check_no_other_shadow(members: &[Member]) -> Result<(), Exit> {
     match members.iter().find(|member| member.name == SHADOW_NAME) {
-        Some(shadow) => Err(failure(survey::about_other_shadow(shadow))),
+        Some(shadow) => Err(failure(members::other_shadow_message(shadow))),
         None => Ok(()),
     }
 }
 
 /// Connects to all voters, so that no load is added to an unhealthy cluster.
-async fn reach_voters(
+async fn connect_to_voters(
     session: &Session,
     client: &Client,
     members: &[Member],
     metrics_urls: &MetricsUrls,
 ) -> Result<Vec<Node>, Exit> {
-    let unhealthy = |why: &str| failure(format!("a shadow needs a healthy cluster, but {why}"));
+    let unhealthy = |reason: &str| failure(format!("a shadow needs a healthy cluster, but {reason}"));
     let mut voters = Vec::new();
     for member in members.iter().filter(|member| !member.is_learner) {
-        let voter = Node::reach(session, client, member, metrics_urls).await;
-        let voter = voter.map_err(|why| unhealthy(&why))?;
+        let voter = Node::connect(session, client, member, metrics_urls).await;
+        let voter = voter.map_err(|reason| unhealthy(&reason))?;
         voter.check_release().map_err(failure)?;
         if let Some(error) = voter.status.errors.first() {
             let name = label(member);
@@ -243,19 +243,19 @@ async fn check_releases(
     let mut learners = Vec::new();
     let mut lines = Vec::new();
     for member in members.iter().filter(|member| member.is_learner) {
-        match Node::reach(session, client, member, metrics_urls).await {
+        match Node::connect(session, client, member, metrics_urls).await {
             Ok(learner) => {
                 learner.check_release().map_err(failure)?;
                 learners.push(learner);
             }
-            Err(why) => lines.push(format!("the release of a learner is unknown: {why}")),
+            Err(reason) => lines.push(format!("the release of a learner is unknown: {reason}")),
         }
     }
     let nodes: Vec<&Node> = voters.iter().chain(&learners).collect();
-    let met = Box::pin(survey::conditions(&nodes, None)).await.map_err(failure)?;
+    let conditions = Box::pin(members::conditions(&nodes, None)).await.map_err(failure)?;
     let releases = nodes.iter().map(|node| (label(&node.member), node.status.version.as_str()));
-    let Releases { refused, alternatives, unknown, assumed } = Releases::judge(releases, &met);
-    lines.extend(refused);
+    let Releases { rejected, alternatives, unknown, assumed } = Releases::evaluate(releases, &conditions);
+    lines.extend(rejected);
     for line in lines.iter().chain(&unknown).chain(&assumed) {
         print_line(line);
     }
@@ -271,14 +271,14 @@ async fn check_releases(
     }
 }
 
-fn left_behind(why: &str) -> Exit {
+fn cleanup_error(reason: &str) -> Exit {
     failure(format!(
-        "{why}. When the cluster is healthy, run `etcdctl migrate shadow --clean-up` with the same --work-dir"
+        "{reason}. When the cluster is healthy, run `etcdctl migrate shadow --clean-up` with the same --work-dir"
     ))
 }
 
-fn failure(why: impl std::fmt::Display) -> Exit {
-    Exit::new(ERROR, why)
+fn failure(reason: impl std::fmt::Display) -> Exit {
+    Exit::new(ERROR, reason)
 }
 
 /// Reports progress. Unlike other output, this does not exit when its pipe is closed, because

@@ -8,29 +8,29 @@ use api::etcdserverpb::Member;
 /// What a member reports about itself.
 pub(super) enum Health {
     /// It has completed a linearizable read.
-    Up { leads: bool, alarm: Option<String> },
+    Up { is_leader: bool, alarm: Option<String> },
     /// It has not, for this reason.
     Down(String),
 }
 
-/// A member with its place in the StatefulSet.
-pub(super) struct Seat<'a> {
+/// A member with its ordinal in the StatefulSet.
+pub(super) struct Pod<'a> {
     pub(super) member: &'a Member,
     pub(super) ordinal: usize,
     pub(super) health: Health,
 }
 
-impl fmt::Display for Seat<'_> {
+impl fmt::Display for Pod<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({:x})", pod_name(self.member), self.member.id)
     }
 }
 
-/// One change. The numbers are indexes of seats.
+/// One change. The numbers are indexes of pods.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     MoveLeader { from: usize, to: usize },
-    Remove { seat: usize, leader: usize },
+    Remove { pod: usize, leader: usize },
 }
 
 /// A member's name. An unstarted member has none, but the host of its peer URL begins with its pod
@@ -43,14 +43,14 @@ fn pod_name(member: &Member) -> &str {
 /// The name of a pod's StatefulSet, and the pod's ordinal.
 fn split_name(name: &str) -> (&str, Option<usize>) {
     let (stem, digits) = name.rsplit_once('-').unwrap_or_default();
-    (stem, digits.parse::<usize>().ok().filter(|it| it.to_string() == digits))
+    (stem, digits.parse::<usize>().ok().filter(|ordinal| ordinal.to_string() == digits))
 }
 
 /// Whether these pods, each as `NAME` or `NAME=URL`, are known to stay. Kubernetes leaves an
 /// unresolved variable reference unexpanded, so any other value means that they are not known.
-pub(super) fn all_stay(pods: &[String], count: usize) -> bool {
+pub(super) fn none_removed(pods: &[String], count: usize) -> bool {
     let ordinal = |pod: &String| split_name(pod.split('=').next()?).1;
-    !pods.is_empty() && pods.iter().all(|pod| ordinal(pod).is_some_and(|it| it < count))
+    !pods.is_empty() && pods.iter().all(|pod| ordinal(pod).is_some_and(|index| index < count))
 }
 
 /// The ordinal of each member. Fails unless their names can be those of one StatefulSet.
@@ -60,9 +60,10 @@ pub(super) fn ordinals(members: &[Member]) -> Result<Vec<usize>, String> {
     for member in members {
         let name = pod_name(member);
         let (stem, ordinal) = split_name(name);
-        match ordinal.filter(|it| *set_name.get_or_insert(stem) == stem && !ordinals.contains(it)) {
-            Some(ordinal) => ordinals.push(ordinal),
-            None => {
+        let is_same_set = *set_name.get_or_insert(stem) == stem;
+        match ordinal {
+            Some(ordinal) if is_same_set && !ordinals.contains(&ordinal) => ordinals.push(ordinal),
+            _ => {
                 let names: Vec<&str> = members.iter().map(pod_name).collect();
                 return Err(format!(
                     "the members {names:?} are not named like the pods of one StatefulSet: NAME-0, NAME-1 and so on. \
@@ -74,36 +75,37 @@ pub(super) fn ordinals(members: &[Member]) -> Result<Vec<usize>, String> {
     Ok(ordinals)
 }
 
-/// The next step towards `count` members, or what blocks it. Some seat must have an ordinal of
+/// The next step towards `count` members, or what blocks it. Some pod must have an ordinal of
 /// `count` or more.
-pub(super) fn next_step(seats: &[Seat<'_>], count: usize) -> Result<Step, String> {
-    let position = |ordinal| seats.iter().position(|seat| seat.ordinal == ordinal);
+pub(super) fn next_step(pods: &[Pod<'_>], count: usize) -> Result<Step, String> {
+    let position = |ordinal| pods.iter().position(|pod| pod.ordinal == ordinal);
     for ordinal in 0..count {
-        let Some(seat) = position(ordinal).map(|index| &seats[index]) else {
+        let Some(pod) = position(ordinal).map(|index| &pods[index]) else {
             return Err(format!(
                 "the member with the ordinal {ordinal} would stay, but has not joined"
             ));
         };
-        match &seat.health {
-            _ if seat.member.is_learner => {
-                return Err(format!("{seat} would stay, but is still a learner"));
+        match &pod.health {
+            _ if pod.member.is_learner => {
+                return Err(format!("{pod} would stay, but is still a learner"));
             }
-            Health::Down(why) | Health::Up { alarm: Some(why), .. } => {
-                return Err(format!("{seat} would stay, but is not healthy: {why}"));
+            Health::Down(reason) | Health::Up { alarm: Some(reason), .. } => {
+                return Err(format!("{pod} would stay, but is not healthy: {reason}"));
             }
             Health::Up { alarm: None, .. } => {}
         }
     }
-    let leads = |seat: &Seat<'_>| matches!(seat.health, Health::Up { leads: true, .. });
-    let leader = seats.iter().position(leads).ok_or("no member that answers is the leader")?;
-    if seats[leader].ordinal >= count {
+    let is_leader = |pod: &Pod<'_>| matches!(pod.health, Health::Up { is_leader: true, .. });
+    let leader = pods.iter().position(is_leader).ok_or("no member that answers is the leader")?;
+    if pods[leader].ordinal >= count {
         return Ok(Step::MoveLeader { from: leader, to: position(0).expect("checked above") });
     }
     // Members that are down are removed first. The quorum could otherwise come to depend on them.
-    let leaving = seats.iter().enumerate().filter(|(_, seat)| seat.ordinal >= count);
+    let leaving = pods.iter().enumerate().filter(|(_, pod)| pod.ordinal >= count);
     let first = leaving
-        .min_by_key(|(_, seat)| (matches!(seat.health, Health::Up { .. }), Reverse(seat.ordinal)));
-    Ok(Step::Remove { seat: first.expect("a member has to go").0, leader })
+        .min_by_key(|(_, pod)| (matches!(pod.health, Health::Up { .. }), Reverse(pod.ordinal)));
+    let (pod, _) = first.expect("a member has to go");
+    Ok(Step::Remove { pod, leader })
 }
 
 #[cfg(test)]
@@ -122,25 +124,25 @@ mod tests {
             ..named(&format!("e-{ordinal}"))
         };
         let members: Vec<Member> = states.chars().enumerate().map(member).collect();
-        let seats =
-            members.iter().zip(states.chars()).enumerate().filter(|(_, (_, it))| *it != '-');
-        let seats = seats.map(|(ordinal, (member, state))| {
+        let pods =
+            members.iter().zip(states.chars()).enumerate().filter(|(_, (_, state))| *state != '-');
+        let pods = pods.map(|(ordinal, (member, state))| {
             let health = match state {
                 'd' | 'n' => Health::Down("timeout".to_owned()),
                 _ => Health::Up {
-                    leads: state == 'L',
+                    is_leader: state == 'L',
                     alarm: (state == 'a').then(|| "NOSPACE".to_owned()),
                 },
             };
-            Seat { member, ordinal, health }
+            Pod { member, ordinal, health }
         });
-        next_step(&seats.collect::<Vec<_>>(), count)
+        next_step(&pods.collect::<Vec<_>>(), count)
     }
 
     #[test]
     fn only_a_list_of_pods_that_all_stay_spares_the_members() {
         let stay = |pods: &[&str]| {
-            all_stay(&pods.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>(), 3)
+            none_removed(&pods.iter().map(|pod| (*pod).to_owned()).collect::<Vec<_>>(), 3)
         };
         assert!(stay(&["a-0=http://a-0.b-7:2380", "a-2"]));
         for pods in [&[][..], &["$(PODS)"], &[""], &["a-0", "a-3=http://a-1"], &["a-0", "b"]] {
@@ -151,8 +153,8 @@ mod tests {
     #[test]
     fn the_leadership_moves_first_and_members_that_are_down_go_before_the_others() {
         assert_eq!(step("fffLf", 3), Ok(Step::MoveLeader { from: 3, to: 0 }));
-        assert_eq!(step("fLfff", 3), Ok(Step::Remove { seat: 4, leader: 1 }));
-        assert_eq!(step("Ldf", 1), Ok(Step::Remove { seat: 1, leader: 0 }));
+        assert_eq!(step("fLfff", 3), Ok(Step::Remove { pod: 4, leader: 1 }));
+        assert_eq!(step("Ldf", 1), Ok(Step::Remove { pod: 1, leader: 0 }));
     }
 
     #[test]

@@ -27,7 +27,7 @@ const LONG: &str = "Lists the puts and deletions after <revision> on the most up
                     The list is reported as complete only if the old members have a quorum, and still list the standby that took over.\n";
 
 const USAGE: &str = "standby lost needs the old cluster's id, a revision and a standby's id, as `etcdctl standby status` prints them";
-const NO_WITNESS: &str = "no old member can be read. They need a quorum for a login, and to serve after a restart, so start a majority. \
+const NO_READABLE_MEMBER: &str = "no old member can be read. They need a quorum for a login, and to serve after a restart, so start a majority. \
                           If that is impossible, `etcdutl dump-logs DATA_DIR` prints the last writes in a member's log. A start with \
                           --force-new-cluster on a copy of the directory serves them, but not writes that only other voters have";
 
@@ -37,35 +37,35 @@ const PAGE_KEYS: i64 = 500;
 /// Explains how to run this command after a failover.
 pub(super) fn advice(session: &Session, plan: &Plan) -> String {
     let Plan { old_cluster_id, kept_revision, source, left_behind, .. } = plan;
-    let voters = left_behind.iter().filter(|seat| !seat.is_learner);
-    let urls: Vec<&str> = voters.flat_map(|seat| &seat.client_urls).map(String::as_str).collect();
+    let voters = left_behind.iter().filter(|member| !member.is_learner);
+    let urls: Vec<&str> = voters.flat_map(|member| &member.client_urls).map(String::as_str).collect();
     // The plans of earlier releases do not record the old members.
     let endpoints = if urls.is_empty() { "OLD_MEMBERS".to_owned() } else { urls.join(",") };
-    let words = format!("standby lost {old_cluster_id:x} {kept_revision} {source:x}");
-    let command = doctor::command_at(&endpoints, &access_variables(&session.input), &words);
+    let args = format!("standby lost {old_cluster_id:x} {kept_revision} {source:x}");
+    let command = doctor::command_at(&endpoints, &access_variables(&session.input), &args);
     format!("To list the lost writes: {command}")
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let Arguments { cluster_id, kept, source } =
+    let Arguments { cluster_id, failover_revision, source } =
         arguments(session).ok_or_else(|| Exit::arguments(USAGE))?;
     session.configure(&[])?;
-    let (witnesses, clients): (Vec<Witness>, Vec<Client>) =
+    let (reports, clients): (Vec<Witness>, Vec<Client>) =
         query_all(session, cluster_id)?.into_iter().unzip();
-    let verdict = Verdict::new(&witnesses, kept, source).ok_or_else(|| failure(NO_WITNESS))?;
-    let last = witnesses[verdict.witness].revision;
-    if last > kept {
-        print_writes(session, &clients[verdict.witness], kept, last)?;
+    let assessment = Verdict::new(&reports, failover_revision, source).ok_or_else(|| failure(NO_READABLE_MEMBER))?;
+    let last_revision = reports[assessment.witness].revision;
+    if last_revision > failover_revision {
+        print_writes(session, &clients[assessment.witness], failover_revision, last_revision)?;
     }
-    note(&match verdict.is_proved {
-        true if last > kept => format!("The old cluster ends at revision {last} so far"),
-        true => format!("These members have no write after revision {kept}"),
-        false => format!("This command sees only the revisions up to {last}"),
+    print_notice(&match assessment.is_proved {
+        true if last_revision > failover_revision => format!("The old cluster ends at revision {last_revision} so far"),
+        true => format!("These members have no write after revision {failover_revision}"),
+        false => format!("This command sees only the revisions up to {last_revision}"),
     });
-    verdict.doubts.iter().for_each(|doubt| note(&format!("Warning: {doubt}")));
-    note("Changes of leases, users and roles have no revision, so this command does not list them");
+    assessment.doubts.iter().for_each(|warning| print_notice(&format!("Warning: {warning}")));
+    print_notice("Changes of leases, users and roles have no revision, so this command does not list them");
     // An empty list with exit code 0 would imply that nothing was lost.
-    if last <= kept && verdict.is_suspect() {
+    if last_revision <= failover_revision && assessment.is_suspect() {
         return Err(failure("it is not known which writes are lost; the lines above say why"));
     }
     Ok(())
@@ -75,7 +75,7 @@ struct Arguments {
     /// The ID of the old cluster.
     cluster_id: u64,
     /// The last revision that survived the failover.
-    kept: i64,
+    failover_revision: i64,
     /// The ID of the standby whose data the new cluster started from.
     source: Option<u64>,
 }
@@ -87,29 +87,29 @@ fn arguments(session: &Session) -> Option<Arguments> {
         3 => Some(id(2)?),
         _ => return None,
     };
-    let kept = session.arg(1).parse::<i64>().ok().filter(|revision| *revision > 0)?;
-    Some(Arguments { cluster_id: id(0)?, kept, source })
+    let failover_revision = session.arg(1).parse::<i64>().ok().filter(|revision| *revision > 0)?;
+    Some(Arguments { cluster_id: id(0)?, failover_revision, source })
 }
 
 /// Prints a line that is not part of the list.
-fn note(line: &str) {
+fn print_notice(line: &str) {
     output::stderr(&(printable::escape(line) + "\n"));
 }
 
 /// The endpoints that respond, each with a client.
 fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)>, Exit> {
-    let mut found = Vec::new();
+    let mut reports = Vec::new();
     for endpoint in session.endpoints() {
-        let asked = session.client_at(endpoint).and_then(|client| {
+        let result = session.client_at(endpoint).and_then(|client| {
             let status = session.wait(client.status(endpoint))?;
             Ok((status.header.unwrap_or_default(), client))
         });
-        match asked {
+        match result {
             Ok((header, client)) if header.cluster_id == cluster_id => {
                 let current = session.wait(read_current(&client));
                 let revision = current.as_ref().map_or(header.revision, |(revision, _)| *revision);
                 let members = current.map(|(_, members)| members);
-                found.push((Witness { name: endpoint.clone(), revision, members }, client));
+                reports.push((Witness { name: endpoint.clone(), revision, members }, client));
             }
             Ok(_) => {
                 return Err(failure(format!(
@@ -117,12 +117,12 @@ fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)
                 )));
             }
             Err(exit) => {
-                let why = exit.message.unwrap_or_default();
-                note(&format!("{endpoint} gives no answer or no login, and may have more: {why}"));
+                let reason = exit.message.unwrap_or_default();
+                print_notice(&format!("{endpoint} gives no answer or no login, and may have more: {reason}"));
             }
         }
     }
-    Ok(found)
+    Ok(reports)
 }
 
 /// The revision and the IDs of the members after a linearizable read.
@@ -132,53 +132,54 @@ async fn read_current(client: &Client) -> Option<(i64, Vec<u64>)> {
     Some((revision, list.members.iter().map(|member| member.id).collect()))
 }
 
-fn print_writes(session: &Session, client: &Client, kept: i64, last: i64) -> Result<(), Exit> {
-    note(&format!("Only the old members have the revisions {} to {last}", kept + 1));
-    if session.wait(print_events(session, client, kept, last))? {
+fn print_writes(session: &Session, client: &Client, failover_revision: i64, last_revision: i64) -> Result<(), Exit> {
+    print_notice(&format!("Only the old members have the revisions {} to {last_revision}", failover_revision + 1));
+    if session.wait(print_events(session, client, failover_revision, last_revision))? {
         return Ok(());
     }
-    note(
+    print_notice(
         "Their history is compacted. Deletions and earlier values are missing from this list of changed keys",
     );
-    Ok(session.wait(print_changed_keys(client, kept, last))?)
+    Ok(session.wait(print_changed_keys(client, failover_revision, last_revision))?)
 }
 
-/// Prints the events after `kept`, at least up to `last`. Returns false if they are compacted.
+/// Prints the events after `failover_revision`, at least up to `last_revision`. Returns false if
+/// they are compacted.
 async fn print_events(
     session: &Session,
     client: &Client,
-    kept: i64,
-    last: i64,
+    failover_revision: i64,
+    last_revision: i64,
 ) -> Result<bool, Exit> {
-    let mut watcher = client.watch("").prefix().start_revision(kept + 1).await?;
-    let mut printed = kept;
-    while printed < last {
+    let mut watcher = client.watch("").prefix().start_revision(failover_revision + 1).await?;
+    let mut printed_revision = failover_revision;
+    while printed_revision < last_revision {
         let response = match timeout(session.timeout(), watcher.next()).await {
             Ok(Some(Err(client::Error::Compacted { .. }))) => return Ok(false),
             Ok(Some(response)) => response?,
             Ok(None) | Err(_) => {
                 return Err(failure(format!(
-                    "the list breaks off after revision {printed}. Check the member, or raise --command-timeout"
+                    "the list breaks off after revision {printed_revision}. Check the member, or raise --command-timeout"
                 )));
             }
         };
         for event in &response.events {
             let Some(kv) = &event.kv else { continue };
             print(event.r#type(), kv);
-            printed = kv.mod_revision;
+            printed_revision = kv.mod_revision;
         }
     }
     Ok(true)
 }
 
-async fn print_changed_keys(client: &Client, kept: i64, last: i64) -> client::Result<()> {
+async fn print_changed_keys(client: &Client, failover_revision: i64, last_revision: i64) -> client::Result<()> {
     let mut from = vec![0];
     loop {
         let page =
-            client.get(from).from_key().revision(last).serializable().limit(PAGE_KEYS).await?;
+            client.get(from).from_key().revision(last_revision).serializable().limit(PAGE_KEYS).await?;
         page.kvs
             .iter()
-            .filter(|kv| kv.mod_revision > kept)
+            .filter(|kv| kv.mod_revision > failover_revision)
             .for_each(|kv| print(EventType::Put, kv));
         if !page.more {
             return Ok(());

@@ -15,9 +15,9 @@ use super::{
 };
 use crate::access::Credentials;
 use crate::command::migrate::hashes::{self, HashResult};
-use crate::command::migrate::survey::Node;
+use crate::command::migrate::members::Node;
 use crate::exit::Exit;
-use crate::member_pages::MemberResponse;
+use crate::member_responses::MemberResponse;
 use crate::session::{Action, CLIENT_LOG, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
@@ -37,10 +37,10 @@ const LONG: &str = "Promotes the standbys in --endpoints, transfers leadership t
                     If the command is interrupted, the cluster stays available; run it again with the same endpoints.\n";
 
 const IF_DATA_DIFFERS: &str = "Run `etcdctl doctor --max-hash-bytes=0` to see which member is wrong, and replace that member before you move; see 'If a standby has other data' in docs/tasks/standby.md";
-const IF_LOGIN_IS_SLOW: &str = "If a login has timed out, raise --dial-timeout";
+const IF_AUTH_IS_SLOW: &str = "If a login has timed out, raise --dial-timeout";
 
 /// A member that has just completed a linearizable read.
-struct Current {
+struct LiveMember {
     node: Node,
     leader: u64,
     listing: Listing,
@@ -51,18 +51,18 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let mut round = site.query_all(&Round::default());
     round.print_failures();
     let input = &site.session.input;
-    let plan = Move::new(&round.survey(), input.list("without"), input.bool("allow-fewer"));
-    let logs_in = matches!(site.session.access().credentials, Credentials::Password { .. });
-    let mut plan = plan.map_err(|refusal| unchanged(explain(&refusal, logs_in)))?;
+    let plan = Move::new(&round.site_state(), input.list("without"), input.bool("allow-fewer"));
+    let uses_password = matches!(site.session.access().credentials, Credentials::Password { .. });
+    let mut plan = plan.map_err(|rejection| unchanged(explain(&rejection, uses_password)))?;
     let mut progress = Progress::new(site.session);
     let mut is_confirmed = plan.leaving.is_empty();
     let mut unchecked = plan.staying.clone();
     loop {
-        let survey = round.survey();
-        survey.check_space().map_err(|concern| progress.failure(concern))?;
-        let current = site.session.wait(find_current(&site, &round, plan.participants(&survey)));
-        let view = view_of(&current);
-        match plan.next_step(&survey, &view) {
+        let state = round.site_state();
+        state.check_space().map_err(|concern| progress.failure(concern))?;
+        let live = site.session.wait(query_live_members(&site, &round, plan.participants(&state)));
+        let view = view_of(&live);
+        match plan.next_step(&state, &view) {
             Ok(Some(_)) if !is_confirmed => {
                 print_line(&format!("Voters afterwards: {}", names(&plan.staying)));
                 print_line(&format!(
@@ -74,40 +74,40 @@ fn run(session: &mut Session) -> Result<(), Exit> {
             }
             Ok(Some(_)) if !unchecked.is_empty() => {
                 let voter = reference(&plan, &view);
-                unchecked.retain(|seat| seat.id != voter);
-                compare_data(site.session, &current, voter, &mut unchecked, &mut progress)?;
+                unchecked.retain(|member| member.id != voter);
+                compare_data(site.session, &live, voter, &mut unchecked, &mut progress)?;
             }
             Ok(Some(step)) => {
-                progress.has_acted = true;
-                match site.session.wait(take(
+                progress.has_changes = true;
+                match site.session.wait(execute_step(
                     &step,
                     &site,
                     &round,
-                    &current[&view.leader].node.client,
+                    &live[&view.leader].node.client,
                 )) {
                     Ok(done) => progress.on_step(&done),
                     Err(reason) => progress.wait(&reason)?,
                 }
             }
             Ok(None) => break,
-            Err(refusal) if refusal.holds_move_up() => {
-                progress.wait(&explain(&refusal, logs_in))?
+            Err(rejection) if rejection.holds_move_up() => {
+                progress.wait(&explain(&rejection, uses_password))?
             }
-            Err(refusal) => return Err(progress.failure(refusal)),
+            Err(rejection) => return Err(progress.failure(rejection)),
         }
         round = site.query_all(&round);
     }
-    print_ending(&plan, &round, progress.has_acted);
+    print_summary(&plan, &round, progress.has_changes);
     Ok(())
 }
 
-/// Adds advice about the command line to a refusal. A member at which authentication times out
+/// Adds advice about the command line to a rejection. A member at which authentication times out
 /// counts as one that does not respond.
-fn explain(refusal: &Refusal, logs_in: bool) -> String {
-    let text = refusal.to_string();
-    match refusal {
+fn explain(rejection: &Refusal, uses_password: bool) -> String {
+    let text = rejection.to_string();
+    match rejection {
         Refusal::TooFew(_) => add_sentence(&text, ENDPOINTS_VARIABLE),
-        _ if logs_in && refusal.holds_move_up() => add_sentence(&text, IF_LOGIN_IS_SLOW),
+        _ if uses_password && rejection.holds_move_up() => add_sentence(&text, IF_AUTH_IS_SLOW),
         _ => text,
     }
 }
@@ -116,7 +116,7 @@ fn explain(refusal: &Refusal, logs_in: bool) -> String {
 /// preferred, because etcd applies no writes while it computes a hash.
 fn reference(plan: &Move, view: &View) -> u64 {
     let current = view.current.iter().map(|listing| listing.id);
-    let leaving = current.filter(|id| plan.leaving.iter().any(|seat| seat.id == *id));
+    let leaving = current.filter(|id| plan.leaving.iter().any(|member| member.id == *id));
     leaving.min_by_key(|id| *id == view.leader).unwrap_or(view.leader)
 }
 
@@ -124,34 +124,34 @@ fn reference(plan: &Move, view: &View) -> u64 {
 /// Each has a comparison of its own, so that only two hashes must fit between two compactions.
 fn compare_data(
     session: &Session,
-    current: &BTreeMap<u64, Current>,
+    live: &BTreeMap<u64, LiveMember>,
     voter: u64,
     unchecked: &mut Vec<Seat>,
     progress: &mut Progress,
 ) -> Result<(), Exit> {
-    while let Some(seat) = unchecked.first() {
-        let others = [&current[&seat.id].node];
-        let comparison = hashes::compare(&current[&voter].node, &others, session.timeout());
-        let verdict = match session.wait(comparison) {
-            Ok(mut comparison) => comparison.verdicts.remove(0),
-            Err(why) => HashResult::Unknown(why),
+    while let Some(member) = unchecked.first() {
+        let others = [&live[&member.id].node];
+        let comparison = hashes::compare(&live[&voter].node, &others, session.timeout());
+        let result = match session.wait(comparison) {
+            Ok(mut comparison) => comparison.results.remove(0),
+            Err(message) => HashResult::Unknown(message),
         };
-        if let HashResult::Differs(how) = verdict {
-            let why = format!("the data of {seat} differs from a voter's: {how}");
-            return Err(progress.failure(format!("{why}. {IF_DATA_DIFFERS}")));
+        if let HashResult::Differs(detail) = result {
+            let message = format!("the data of {member} differs from a voter's: {detail}");
+            return Err(progress.failure(format!("{message}. {IF_DATA_DIFFERS}")));
         }
-        if let Some(reason) = verdict.complaint(&seat.to_string()) {
+        if let Some(reason) = result.failure_reason(&member.to_string()) {
             return progress.wait(&reason);
         }
-        progress.on_step(&format!("Checked the hash of {seat}"));
+        progress.on_step(&format!("Checked the hash of {member}"));
         unchecked.remove(0);
     }
     Ok(())
 }
 
-fn print_ending(plan: &Move, round: &Round, has_acted: bool) {
+fn print_summary(plan: &Move, round: &Round, has_changes: bool) {
     print_line(&format!("The move is complete: the voters are {}", names(&plan.staying)));
-    if !has_acted {
+    if !has_changes {
         print_line(
             "They were the only voters before this command. If you have just added them as standbys, they run on old data directories: stop them, and give them no client.",
         );
@@ -171,83 +171,83 @@ fn print_ending(plan: &Move, round: &Round, has_acted: bool) {
     }
 }
 
-async fn take(
+async fn execute_step(
     step: &Step,
     site: &Site<'_>,
     round: &Round,
     leader: &Client,
 ) -> Result<String, String> {
-    let (done, result) = match step {
+    let (message, result) = match step {
         Step::Announce(announcement, ids) => {
-            for MemberResponse { endpoint, page } in
+            for MemberResponse { endpoint, body } in
                 ids.iter().filter_map(|id| round.response_of(*id))
             {
                 let announced = site.announce(endpoint, announcement).await;
-                announced.map_err(|why| {
-                    format!("{} has not noted the move: {why}", page.report.name())
+                announced.map_err(|reason| {
+                    format!("{} has not noted the move: {reason}", body.report.name())
                 })?;
             }
             (format!("Announced the move to {}", names(&announcement.staying)), Ok(()))
         }
-        Step::Promote(seat) => {
-            (format!("Promoted {seat}"), leader.member_promote(seat.id).await.map(drop))
+        Step::Promote(member) => {
+            (format!("Promoted {member}"), leader.member_promote(member.id).await.map(drop))
         }
-        Step::Lead(seat) => {
-            (format!("Moved the leadership to {seat}"), leader.move_leader(seat.id).await.map(drop))
+        Step::Lead(member) => {
+            (format!("Moved the leadership to {member}"), leader.move_leader(member.id).await.map(drop))
         }
-        Step::Remove(seat) => {
-            (format!("Removed {seat}"), leader.member_remove_for_good(seat.id).await.map(drop))
+        Step::Remove(member) => {
+            (format!("Removed {member}"), leader.member_remove_for_good(member.id).await.map(drop))
         }
     };
     result
-        .map(|()| done)
+        .map(|()| message)
         .map_err(|error| format!("the leader has not taken the next step: {error}"))
 }
 
-fn view_of(current: &BTreeMap<u64, Current>) -> View {
-    let leader = current.values().find(|member| member.leader == member.listing.id);
+fn view_of(live: &BTreeMap<u64, LiveMember>) -> View {
+    let leader = live.values().find(|member| member.leader == member.listing.id);
     View {
-        current: current.values().map(|member| member.listing.clone()).collect(),
+        current: live.values().map(|member| member.listing.clone()).collect(),
         leader: leader.map_or(0, |member| member.leader),
     }
 }
 
 /// Waiting for a member that is down makes the other responses stale, so those members are queried
 /// again.
-async fn find_current(
+async fn query_live_members(
     site: &Site<'_>,
     round: &Round,
-    mut seats: Vec<Seat>,
-) -> BTreeMap<u64, Current> {
+    mut members: Vec<Seat>,
+) -> BTreeMap<u64, LiveMember> {
     loop {
-        let current = examine_all(site, round, &seats).await;
-        let asked = seats.len();
-        seats.retain(|seat| current.contains_key(&seat.id));
-        if seats.len() == asked {
-            return current;
+        let live = query_members(site, round, &members).await;
+        let queried = members.len();
+        members.retain(|member| live.contains_key(&member.id));
+        if members.len() == queried {
+            return live;
         }
     }
 }
 
-async fn examine_all(site: &Site<'_>, round: &Round, seats: &[Seat]) -> BTreeMap<u64, Current> {
-    let examine = async |seat: &Seat| {
-        let given = round.response_of(seat.id).map(|answer| answer.endpoint.clone());
-        let member = Member { client_urls: seat.client_urls.clone(), ..Member::default() };
-        let mut urls: Vec<String> = given.into_iter().chain(site.client.urls_of(&member)).collect();
+async fn query_members(site: &Site<'_>, round: &Round, members: &[Seat]) -> BTreeMap<u64, LiveMember> {
+    let query = async |target: &Seat| {
+        let configured_url = round.response_of(target.id).map(|response| response.endpoint.clone());
+        let member = Member { client_urls: target.client_urls.clone(), ..Member::default() };
+        let mut urls: Vec<String> = configured_url.into_iter().chain(site.client.urls_of(&member)).collect();
         urls.dedup();
         for url in urls {
-            if let Some(current) = examine_at(site.session, seat, &url).await {
-                return Some((seat.id, current));
+            if let Some(current) = query_member_at(site.session, target, &url).await {
+                return Some((target.id, current));
             }
         }
         None
     };
-    join_all(seats.iter().map(examine)).await.into_iter().flatten().collect()
+    join_all(members.iter().map(query)).await.into_iter().flatten().collect()
 }
 
-async fn examine_at(session: &Session, seat: &Seat, url: &str) -> Option<Current> {
-    let id = seat.id;
-    let member = Member { id, name: seat.name.clone(), ..Member::default() };
+async fn query_member_at(session: &Session, target: &Seat, url: &str) -> Option<LiveMember> {
+    let id = target.id;
+    let member = Member { id, name: target.name.clone(), ..Member::default() };
     let client = session.connector_for(url).ok()?.client(CLIENT_LOG).await.ok()?;
     let client = client.with_timeout(session.timeout());
     let read = client.get("health").await.ok()?;
@@ -255,19 +255,19 @@ async fn examine_at(session: &Session, seat: &Seat, url: &str) -> Option<Current
     let status = client.status(url).await.ok()?;
     // A URL may be that of a service for all members.
     let headers = [read.header, list.header, status.header];
-    let is_same = headers.iter().all(|it| it.is_some_and(|header| header.member_id == id));
+    let is_same = headers.iter().all(|header| header.is_some_and(|h| h.member_id == id));
     let cluster_id = list.header?.cluster_id;
-    let seat = |Member { id, name, peer_urls, is_learner, .. }| Seat {
+    let target = |Member { id, name, peer_urls, is_learner, .. }| Seat {
         id,
         name,
         peer_urls,
         is_learner,
         ..Seat::default()
     };
-    let listing = Listing { id, cluster_id, members: list.members.into_iter().map(seat).collect() };
+    let listing = Listing { id, cluster_id, members: list.members.into_iter().map(target).collect() };
     let leader = status.leader;
     let node = Node::new(session, member, status, client, url);
-    is_same.then_some(Current { node, leader, listing })
+    if is_same { Some(LiveMember { node, leader, listing }) } else { None }
 }
 
 #[cfg(test)]
@@ -275,10 +275,10 @@ mod tests {
     use super::{Refusal, explain};
 
     #[test]
-    fn a_refusal_names_the_setting_that_can_cause_it() {
-        for logs_in in [false, true] {
-            assert_eq!(explain(&Refusal::NoQuorum, logs_in).contains("--dial-timeout"), logs_in);
-            assert!(explain(&Refusal::TooFew(1), logs_in).contains("ETCDCTL_ENDPOINTS"));
+    fn a_rejection_names_the_setting_that_can_cause_it() {
+        for uses_password in [false, true] {
+            assert_eq!(explain(&Refusal::NoQuorum, uses_password).contains("--dial-timeout"), uses_password);
+            assert!(explain(&Refusal::TooFew(1), uses_password).contains("ETCDCTL_ENDPOINTS"));
         }
     }
 }

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use super::{add_sentence, print_line};
 use crate::access::{Credentials, SecurityConfig};
-use crate::debug_page::DebugEndpoint;
+use crate::debug_endpoint::DebugEndpoint;
 use crate::exit::Exit;
-use crate::member_pages::MemberResponse;
+use crate::member_responses::MemberResponse;
 use crate::session::Session;
 use crate::{output, printable};
 
@@ -26,7 +26,7 @@ const IF_LOST: &str = "It may be restarting. Only if it is lost for good, drop i
 
 /// The timeout for a member that was unreachable in the last round. Each step of a failover incurs
 /// it.
-const SILENT_AGAIN: Duration = Duration::from_secs(5);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The standbys that the operator has named.
 pub(super) struct Site<'a> {
@@ -34,16 +34,16 @@ pub(super) struct Site<'a> {
     /// It does not authenticate, since that needs a quorum.
     pub(super) client: Client,
     /// The user name and password, which are sent with each request instead.
-    login: Value,
+    credentials: Value,
 }
 
 /// The endpoints' responses.
 #[derive(Default)]
 pub(super) struct Round {
-    pub(super) answers: Vec<MemberResponse<ReportPage>>,
+    pub(super) responses: Vec<MemberResponse<ReportPage>>,
     /// The others, each with the reason.
     pub(super) failures: Vec<(String, String)>,
-    heard: Vec<Heard>,
+    probes: Vec<Heard>,
 }
 
 impl<'a> Site<'a> {
@@ -51,7 +51,7 @@ impl<'a> Site<'a> {
         session
             .expect_args(0, "this command takes no arguments; name the standbys in --endpoints")?;
         session.configure(&[])?;
-        let (credentials, login) = match &session.access().credentials {
+        let (credentials, password_json) = match &session.access().credentials {
             Credentials::Password { name, password } => {
                 (Credentials::Anonymous, json!({ "name": name, "password": password }))
             }
@@ -59,7 +59,7 @@ impl<'a> Site<'a> {
         };
         let access = SecurityConfig { credentials, ..session.access().clone() };
         let client = session.connect_as(session.endpoints(), &access)?;
-        Ok(Self { session, client: client.with_timeout(session.timeout()), login })
+        Ok(Self { session, client: client.with_timeout(session.timeout()), credentials: password_json })
     }
 
     pub(super) fn query_standbys(&self) -> Round {
@@ -70,18 +70,18 @@ impl<'a> Site<'a> {
     /// site that is unreachable, so the members that were listed in the `last` round are queried at
     /// the same time as the standbys.
     pub(super) fn query_all(&self, last: &Round) -> Round {
-        let known = self.urls_to_query(last);
-        let limit = |url: &String| {
-            let was_silent = known.contains(url) && last.heard.iter().all(|it| it.url != *url);
-            self.session.timeout().min(if was_silent { SILENT_AGAIN } else { Duration::MAX })
+        let previous_urls = self.urls_to_query(last);
+        let timeout_for = |url: &String| {
+            let was_unreachable = previous_urls.contains(url) && last.probes.iter().all(|probe| probe.url != *url);
+            self.session.timeout().min(if was_unreachable { UNREACHABLE_TIMEOUT } else { Duration::MAX })
         };
-        let hear = |url: &String| self.hear(url.clone(), limit(url));
-        let (reports, mut heard) =
-            self.session.wait(join(self.reports(), join_all(known.iter().map(hear))));
-        let listed = self.urls_to_query(&self.round(reports.clone()));
-        heard.extend(self.session.wait(join_all(listed.difference(&known).map(hear))));
-        let heard = heard.into_iter().flatten().filter(|it| listed.contains(&it.url)).collect();
-        Round { heard, ..self.round(reports) }
+        let probe_url = |url: &String| self.probe(url.clone(), timeout_for(url));
+        let (reports, mut probes) =
+            self.session.wait(join(self.reports(), join_all(previous_urls.iter().map(probe_url))));
+        let listed_urls = self.urls_to_query(&self.round(reports.clone()));
+        probes.extend(self.session.wait(join_all(listed_urls.difference(&previous_urls).map(probe_url))));
+        let probes = probes.into_iter().flatten().filter(|probe| listed_urls.contains(&probe.url)).collect();
+        Round { probes, ..self.round(reports) }
     }
 
     /// The response of each endpoint, with the time of its arrival.
@@ -96,26 +96,26 @@ impl<'a> Site<'a> {
         let mut round = Round::default();
         for (endpoint, result) in self.session.endpoints().iter().cloned().zip(reports) {
             match result {
-                Ok((mut page, arrival)) => {
-                    page.report.age =
-                        page.report.age.map(|age| age.saturating_add(arrival.elapsed()));
-                    round.answers.push(MemberResponse { endpoint, page });
+                Ok((mut body, arrival)) => {
+                    body.report.age =
+                        body.report.age.map(|age| age.saturating_add(arrival.elapsed()));
+                    round.responses.push(MemberResponse { endpoint, body });
                 }
-                Err(why) => round.failures.push((endpoint, why)),
+                Err(reason) => round.failures.push((endpoint, reason)),
             }
         }
         round
     }
 
     fn urls_to_query(&self, round: &Round) -> BTreeSet<String> {
-        let others = Member { client_urls: round.survey().urls_to_ask(), ..Member::default() };
+        let others = Member { client_urls: round.site_state().urls_to_ask(), ..Member::default() };
         self.client.urls_of(&others).into_iter().collect()
     }
 
-    async fn hear(&self, url: String, limit: Duration) -> Option<Heard> {
+    async fn probe(&self, url: String, timeout: Duration) -> Option<Heard> {
         // Unlike an RPC, this fails immediately if there is no connection.
         if let Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) =
-            self.client.with_timeout(limit).http(&url, "/version", None).await
+            self.client.with_timeout(timeout).http(&url, "/version", None).await
         {
             return None;
         }
@@ -124,13 +124,13 @@ impl<'a> Site<'a> {
             Err(Error::Etcd(_)) => None,
             Err(_) => return None,
         };
-        let member_id = header.map(|it| it.member_id);
-        Some(Heard { url, member_id, cluster_id: header.map(|it| it.cluster_id) })
+        let member_id = header.map(|header| header.member_id);
+        Some(Heard { url, member_id, cluster_id: header.map(|header| header.cluster_id) })
     }
 
     /// Submits a plan to a member, and returns its decision. After an error the member may have
     /// accepted it.
-    pub(super) fn offer(&self, endpoint: &str, plan: &Plan) -> Result<Result<(), Refusal>, String> {
+    pub(super) fn submit_plan(&self, endpoint: &str, plan: &Plan) -> Result<Result<(), Refusal>, String> {
         self.session.wait(self.post(endpoint, json!({ "takeover": plan })))
     }
 
@@ -148,21 +148,21 @@ impl<'a> Site<'a> {
         endpoint: &str,
         mut body: Value,
     ) -> Result<T, String> {
-        body["login"] = self.login.clone();
+        body["login"] = self.credentials.clone();
         let body = body.to_string();
         match self.client.http(endpoint, DEBUG_ENDPOINT.path, Some(&body)).await {
             Ok(response) if response.status == 404 => {
                 Err("is not a standby: it runs without --standby, or this port has no KV API"
                     .to_owned())
             }
-            Ok(response) if response.status == 401 && !self.login.is_null() => {
+            Ok(response) if response.status == 401 && !self.credentials.is_null() => {
                 Err("refuses the name or the password of --user (401)".to_owned())
             }
             Ok(response) if response.status == 503 => Err(BUSY.to_owned()),
             result @ Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) => {
                 DEBUG_ENDPOINT
                     .interpret(result, endpoint)
-                    .map_err(|why| add_sentence(&why, IF_LOST))
+                    .map_err(|reason| add_sentence(&reason, IF_LOST))
             }
             result => DEBUG_ENDPOINT.interpret(result, endpoint),
         }
@@ -170,26 +170,26 @@ impl<'a> Site<'a> {
 }
 
 impl Round {
-    pub(super) fn survey(&self) -> Survey {
-        let reports = self.answers.iter().map(|answer| answer.page.report.clone()).collect();
-        let pages = self.answers.iter().map(|answer| &answer.page);
-        let shortages = pages.filter_map(|page| Some((page.report.id, page.shortage?))).collect();
-        Survey { reports, gaps: self.failures.len(), heard: self.heard.clone(), shortages }
+    pub(super) fn site_state(&self) -> Survey {
+        let reports = self.responses.iter().map(|response| response.body.report.clone()).collect();
+        let bodies = self.responses.iter().map(|response| &response.body);
+        let shortages = bodies.filter_map(|body| Some((body.report.id, body.shortage?))).collect();
+        Survey { reports, gaps: self.failures.len(), heard: self.probes.clone(), shortages }
     }
 
     pub(super) fn response_of(&self, id: u64) -> Option<&MemberResponse<ReportPage>> {
-        self.answers.iter().find(|answer| answer.page.report.id == id)
+        self.responses.iter().find(|response| response.body.report.id == id)
     }
 
     /// Prints the endpoints that clients should use after this final round.
     pub(super) fn print_endpoints(&self) {
-        let endpoints: Vec<&str> = self.answers.iter().map(|it| it.endpoint.as_str()).collect();
+        let endpoints: Vec<&str> = self.responses.iter().map(|response| response.endpoint.as_str()).collect();
         print_line(&format!("Give clients only these endpoints: {}", endpoints.join(",")));
     }
 
     pub(super) fn print_failures(&self) {
-        for (endpoint, why) in &self.failures {
-            output::stderr(&format!("{}: {why}\n", printable::escape(endpoint)));
+        for (endpoint, reason) in &self.failures {
+            output::stderr(&format!("{}: {reason}\n", printable::escape(endpoint)));
         }
     }
 }

@@ -6,9 +6,9 @@ use cluster::standby::{Concern, Report, ReportPage, Shortage};
 use cobra::Command;
 
 use super::site::Site;
-use super::{ENDPOINTS_VARIABLE, RETRY_PAUSE, add_sentence, age_text, lost, print_line};
+use super::{ENDPOINTS_VARIABLE, RETRY_DELAY, add_sentence, age_text, lost, print_line};
 use crate::exit::{ERROR, Exit};
-use crate::member_pages::{MemberResponse, Row, print};
+use crate::member_responses::{MemberResponse, Row, print};
 use crate::session::{Action, Session};
 use crate::{output, printable};
 
@@ -25,20 +25,20 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
     let session = site.session;
     let mut round = site.query_standbys();
-    if round.survey().concerns().iter().any(Concern::may_pass) {
-        thread::sleep(RETRY_PAUSE);
+    if round.site_state().concerns().iter().any(Concern::may_pass) {
+        thread::sleep(RETRY_DELAY);
         round = site.query_standbys();
     }
-    let rows: Vec<Row<'_>> = round.answers.iter().map(row).collect();
-    output::stdout(print(&round.answers, &HEADER, &rows, session.printer.format).as_bytes());
-    let takeover = round.answers.iter().find_map(|answer| answer.page.report.founding());
+    let rows: Vec<Row<'_>> = round.responses.iter().map(row).collect();
+    output::stdout(print(&round.responses, &HEADER, &rows, session.printer.format).as_bytes());
+    let takeover = round.responses.iter().find_map(|response| response.body.report.founding());
     if let Some(plan) = takeover
         && session.is_simple()
     {
         print_line(&format!("This cluster comes from a takeover. {}", lost::advice(session, plan)));
     }
     round.print_failures();
-    let concerns = round.survey().concerns();
+    let concerns = round.site_state().concerns();
     for concern in &concerns {
         let mut text = concern.to_string();
         if matches!(concern, Concern::Apart(..) | Concern::UnfinishedMove(_)) {
@@ -49,15 +49,15 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     if round.failures.is_empty() && concerns.is_empty() { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }
 
-pub(super) fn row(MemberResponse { endpoint, page }: &MemberResponse<ReportPage>) -> Row<'_> {
-    let report = &page.report;
-    let is_learner = report.seat(report.id).is_none_or(|seat| seat.is_learner);
+pub(super) fn row(MemberResponse { endpoint, body }: &MemberResponse<ReportPage>) -> Row<'_> {
+    let report = &body.report;
+    let is_learner = report.seat(report.id).is_none_or(|member| member.is_learner);
     let role = if is_learner { "standby" } else { "voter" };
     let state = match report {
         Report { is_damaged: true, .. } => format!("damaged {role}"),
         Report { successor: Some(_), .. } => format!("{role} of the old cluster"),
-        _ if page.shortage == Some(Shortage::Disk) => format!("{role} with a full disk"),
-        Report { has_quorum: true, .. } if page.shortage == Some(Shortage::Quota) => {
+        _ if body.shortage == Some(Shortage::Disk) => format!("{role} with a full disk"),
+        Report { has_quorum: true, .. } if body.shortage == Some(Shortage::Quota) => {
             format!("{role} over its quota")
         }
         Report { has_quorum: true, .. } => role.to_owned(),

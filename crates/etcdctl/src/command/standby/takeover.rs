@@ -14,7 +14,7 @@ use super::{
 };
 use crate::advice;
 use crate::exit::Exit;
-use crate::member_pages::MemberResponse;
+use crate::member_responses::MemberResponse;
 use crate::session::{Action, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
@@ -34,45 +34,45 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let seed = RandomState::new().hash_one(std::process::id());
     print_line("Asking the standbys, and looking for the first site");
     let mut round = site.query_all(&Round::default());
-    round.answers.iter().for_each(|answer| print_line(&format!("  {}", status::row(answer).line)));
+    round.responses.iter().for_each(|response| print_line(&format!("  {}", status::row(response).line)));
     round.print_failures();
-    let without = site.session.input.list("without");
-    let mut takeover = Takeover::begin(&round.survey(), without, seed).map_err(unchanged)?;
+    let excluded = site.session.input.list("without");
+    let mut takeover = Takeover::begin(&round.site_state(), excluded, seed).map_err(unchanged)?;
     if takeover.is_founded() {
         let source = takeover.plan().source_name();
         print_line(&format!("A takeover with the data of {source} has begun already."));
     }
     let mut progress = Progress::new(site.session);
     loop {
-        let survey = round.survey();
-        match takeover.next_step(&survey) {
+        let state = round.site_state();
+        match takeover.next_step(&state) {
             Ok(Step::Confirm(losses)) => {
                 if !takeover.is_founded() {
-                    print_plan(takeover.plan(), &survey);
+                    print_plan(takeover.plan(), &state);
                 }
                 losses.iter().for_each(|loss| print_line(&loss.to_string()));
                 if !progress.confirm(site.session)? {
                     continue;
                 }
             }
-            Ok(Step::Offer(id)) => offer(&site, &takeover, &round, id, &mut progress)?,
+            Ok(Step::Offer(id)) => submit_plan(&site, &takeover, &round, id, &mut progress)?,
             Ok(Step::Wait) => progress.wait(&reason_to_wait(&round))?,
-            Ok(Step::Done(ending)) => {
-                print_ending(site.session, &takeover, &ending, &round);
+            Ok(Step::Done(outcome)) => {
+                print_summary(site.session, &takeover, &outcome, &round);
                 return Ok(());
             }
-            Err(refusal) => {
-                if refusal == Refusal::Unanswered {
+            Err(rejection) => {
+                if rejection == Refusal::Unanswered {
                     round.print_failures();
                 }
-                return Err(progress.failure(refusal));
+                return Err(progress.failure(rejection));
             }
         }
         round = site.query_all(&round);
     }
 }
 
-fn print_plan(plan: &Plan, survey: &Survey) {
+fn print_plan(plan: &Plan, state: &Survey) {
     let source = plan.source_name();
     print_line(&format!(
         "No answer from {}. They will never be members again.",
@@ -84,7 +84,7 @@ fn print_plan(plan: &Plan, survey: &Survey) {
             "With fewer than three voters, any one failure stops the cluster. Add members soon.",
         );
     }
-    print_line(&match survey.report(plan.source).and_then(|report| report.age) {
+    print_line(&match state.report(plan.source).and_then(|report| report.age) {
         Some(age) => {
             let time = Timestamp::now().checked_sub(age).unwrap_or(Timestamp::MIN);
             let time = gotext::rfc3339(time, &TimeZone::UTC);
@@ -97,43 +97,43 @@ fn print_plan(plan: &Plan, survey: &Survey) {
     );
 }
 
-fn offer(
+fn submit_plan(
     site: &Site<'_>,
     takeover: &Takeover,
     round: &Round,
     id: u64,
     progress: &mut Progress,
 ) -> Result<(), Exit> {
-    let MemberResponse { endpoint, page } =
+    let MemberResponse { endpoint, body } =
         round.response_of(id).expect("steps name members that answer");
     let plan = takeover.plan();
-    progress.has_acted = true;
-    match site.offer(endpoint, plan) {
+    progress.has_changes = true;
+    match site.submit_plan(endpoint, plan) {
         Ok(Ok(())) => {
-            let deed = if id == plan.source { "founds the new cluster" } else { "follows" };
-            progress.on_step(&format!("{} {deed}", page.report.name()));
+            let action = if id == plan.source { "founds the new cluster" } else { "follows" };
+            progress.on_step(&format!("{} {action}", body.report.name()));
             Ok(())
         }
-        Ok(Err(refusal)) if takeover.ends_with(id, &refusal) => Err(failure(refusal)),
-        Ok(Err(refusal)) => {
-            progress.wait(&format!("{} does not follow: {refusal}", page.report.name()))
+        Ok(Err(rejection)) if takeover.ends_with(id, &rejection) => Err(failure(rejection)),
+        Ok(Err(rejection)) => {
+            progress.wait(&format!("{} does not follow: {rejection}", body.report.name()))
         }
-        Err(why) => progress.wait(&format!("{endpoint}: {why}")),
+        Err(reason) => progress.wait(&format!("{endpoint}: {reason}")),
     }
 }
 
 fn reason_to_wait(round: &Round) -> String {
-    let silent: Vec<&str> = round.failures.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
-    match silent.is_empty() {
+    let unresponsive: Vec<&str> = round.failures.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
+    match unresponsive.is_empty() {
         true => "the new cluster has no leader yet".to_owned(),
         false => format!(
             "no answer yet from {}. A member is silent while it copies the data. If it has ended, see its log; to go on without it, drop it from --endpoints and name it in --without",
-            silent.join(", ")
+            unresponsive.join(", ")
         ),
     }
 }
 
-fn print_ending(session: &Session, takeover: &Takeover, ending: &Ending, round: &Round) {
+fn print_summary(session: &Session, takeover: &Takeover, outcome: &Ending, round: &Round) {
     let Plan { cluster_id, new_revision, .. } = takeover.plan();
     print_line(&format!(
         "The takeover is complete: cluster {cluster_id:x} serves from revision {new_revision} on."
@@ -143,20 +143,20 @@ fn print_ending(session: &Session, takeover: &Takeover, ending: &Ending, round: 
         "Name only these members in their --initial-cluster. One that loses its disk needs that once the first site is back.",
     );
     let advise = |line: &str| print_line(&advice::complete(&session.input, line));
-    for seat in &ending.left_out {
+    for member in &outcome.left_out {
         advise(&format!(
-            "{seat} was left out, and still counts as a voter. Start it and run this command with its endpoint, too, or run `etcdctl member remove {:x}`.",
-            seat.id
+            "{member} was left out, and still counts as a voter. Start it and run this command with its endpoint, too, or run `etcdctl member remove {:x}`.",
+            member.id
         ));
     }
-    if !ending.left_behind.is_empty() {
+    if !outcome.left_behind.is_empty() {
         print_line(&format!(
             "Keep clients away from {}. To bring one back, move its data directory away, and add it with `etcdctl member add`.",
-            names(&ending.left_behind)
+            names(&outcome.left_behind)
         ));
     }
-    ending.losses.iter().for_each(|loss| print_line(&loss.to_string()));
-    if round.answers.iter().any(|answer| answer.page.report.has_alarm) {
+    outcome.losses.iter().for_each(|loss| print_line(&loss.to_string()));
+    if round.responses.iter().any(|response| response.body.report.has_alarm) {
         advise(
             "An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.",
         );

@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::Member;
-use super::choice::Sort;
-use super::feed::query_all;
-use crate::debug_page::{self, DebugEndpoint};
+use super::selection::Sort;
+use super::sampler::query_all;
+use crate::debug_endpoint::{self, DebugEndpoint};
 
 const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
     path: "/debug/busy",
@@ -96,6 +96,13 @@ struct Leases {
     keys: u64,
 }
 
+/// The leases of a prefix, and their keys. They are ordered by the number of leases first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct LeaseCounts {
+    leases: u64,
+    keys: u64,
+}
+
 /// One member's response.
 #[derive(Debug, Deserialize)]
 struct Page {
@@ -146,7 +153,7 @@ impl Loads {
 #[derive(Debug, Default)]
 pub(super) struct Report {
     /// The number of members whose statistics are included.
-    pub(super) answered: usize,
+    pub(super) responding: usize,
     failures: Vec<Failure>,
     /// The longest window of a member.
     window_seconds: f64,
@@ -165,56 +172,56 @@ pub(super) async fn fetch(members: &[Member]) -> Report {
 }
 
 async fn query(Member { endpoint, client, .. }: Member) -> (String, Result<Page, String>) {
-    let page = match client {
+    let response = match client {
         Ok(client) => DEBUG_ENDPOINT.query(&client, &endpoint, None).await,
-        Err(exit) => Err(debug_page::without_client(&exit)),
+        Err(exit) => Err(debug_endpoint::without_client(&exit)),
     };
-    (endpoint, page)
+    (endpoint, response)
 }
 
 impl Report {
-    fn merge(pages: Vec<(String, Result<Page, String>)>) -> Self {
+    fn merge(responses: Vec<(String, Result<Page, String>)>) -> Self {
         let mut report = Self::default();
         let mut members = BTreeSet::new();
         let mut watchers: BTreeMap<String, u64> = BTreeMap::new();
-        let mut leases: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-        for (endpoint, page) in pages {
-            let page = match page {
-                Ok(page) => page,
+        let mut leases: BTreeMap<String, LeaseCounts> = BTreeMap::new();
+        for (endpoint, response) in responses {
+            let response = match response {
+                Ok(response) => response,
                 Err(error) => {
                     report.failures.push(Failure { endpoint, error });
                     continue;
                 }
             };
             // A member with several client URLs counts once.
-            if !members.insert(page.member_id) {
+            if !members.insert(response.member_id) {
                 continue;
             }
-            report.window_seconds = report.window_seconds.max(page.window_seconds);
-            report.total.add(page.total);
-            report.keys.add(page.keys);
-            report.prefixes.add(page.prefixes);
-            report.clients.add(page.clients);
-            for request in page.slowest.into_iter().take(ROWS_MAX) {
+            report.window_seconds = report.window_seconds.max(response.window_seconds);
+            report.total.add(response.total);
+            report.keys.add(response.keys);
+            report.prefixes.add(response.prefixes);
+            report.clients.add(response.clients);
+            for request in response.slowest.into_iter().take(ROWS_MAX) {
                 report.slowest.push(SlowRequest { endpoint: endpoint.clone(), ..request });
             }
-            for row in page.watchers {
+            for row in response.watchers {
                 let sum = watchers.entry(row.prefix).or_default();
                 *sum = sum.saturating_add(row.watchers);
             }
-            for row in page.leases {
+            for row in response.leases {
                 // The members' counts differ only while one of them lags behind.
-                let most = leases.entry(row.prefix).or_default();
-                *most = (*most).max((row.leases, row.keys));
+                let max_counts = leases.entry(row.prefix).or_default();
+                *max_counts = (*max_counts).max(LeaseCounts { leases: row.leases, keys: row.keys });
             }
         }
-        report.answered = members.len();
+        report.responding = members.len();
         report.slowest.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
         report.slowest.truncate(ROWS_MAX);
         report.watchers =
             largest(watchers).map(|(prefix, watchers)| Watchers { prefix, watchers }).collect();
         report.leases = largest(leases)
-            .map(|(prefix, (leases, keys))| Leases { prefix, leases, keys })
+            .map(|(prefix, LeaseCounts { leases, keys })| Leases { prefix, leases, keys })
             .collect();
         report
     }

@@ -10,7 +10,7 @@ use metrics::Readings;
 use tokio::time::Instant;
 
 use super::Member;
-use super::feed::query_all;
+use super::sampler::query_all;
 
 /// A sample of a member's state.
 #[derive(Clone, Debug)]
@@ -40,12 +40,12 @@ impl ClusterView {
     pub(super) async fn update(&mut self, members: &[Member]) {
         let now = query_all(members, MemberSample::take).await;
         self.before = std::mem::replace(&mut self.now, now);
-        let known = |look: &MemberSample| look.id().is_none_or(|id| self.names.contains_key(&id));
-        if self.now.iter().all(known) {
+        let has_name = |sample: &MemberSample| sample.id().is_none_or(|id| self.names.contains_key(&id));
+        if self.now.iter().all(has_name) {
             return;
         }
-        for (member, look) in members.iter().zip(&self.now) {
-            if let (Ok(client), Ok(_)) = (&member.client, &look.status)
+        for (member, sample) in members.iter().zip(&self.now) {
+            if let (Ok(client), Ok(_)) = (&member.client, &sample.status)
                 && let Ok(response) = client.member_list_serializable().await
             {
                 self.names = response.members.into_iter().map(|m| (m.id, m.name)).collect();

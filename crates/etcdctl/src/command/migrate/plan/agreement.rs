@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::checks::{self, Check};
-use crate::command::migrate::POLL_PAUSE;
+use crate::command::migrate::POLL_INTERVAL;
 use crate::command::migrate::hashes::Replica as _;
-use crate::command::migrate::survey::{Node, explain};
+use crate::command::migrate::members::{Node, explain};
 
 /// The maximum number of query rounds before concurrent changes are reported as the cause of
 /// failure.
@@ -51,7 +51,7 @@ async fn check(
         let mut responses = Responses::new();
         for node in nodes {
             let name = node.name();
-            let response = read(node).await.map_err(|why| format!("cannot ask {name}: {why}"))?;
+            let response = read(node).await.map_err(|reason| format!("cannot ask {name}: {reason}"))?;
             responses.push((name, response));
         }
         responses.sort_unstable();
@@ -61,16 +61,16 @@ async fn check(
         let mut applied = 0;
         for node in nodes {
             let status = node.current_status().await;
-            let status = status.map_err(|why| format!("cannot ask {}: {why}", node.name()))?;
+            let status = status.map_err(|reason| format!("cannot ask {}: {reason}", node.name()))?;
             applied = applied.max(status.raft_index).max(status.raft_applied_index);
         }
-        let behind = checks::wait_for_index(nodes.iter().copied(), applied, max_wait).await;
-        sleep(POLL_PAUSE).await;
-        behind.into_iter().next().map_or(Ok(()), |why| Err(format!("not compared, because {why}")))
+        let lagging = checks::wait_for_index(nodes.iter().copied(), applied, max_wait).await;
+        sleep(POLL_INTERVAL).await;
+        lagging.into_iter().next().map_or(Ok(()), |reason| Err(format!("not compared, because {reason}")))
     };
     match compare(query, catch_up).await {
         Ok(differences) => Check::of_differences(name, differences),
-        Err(why) => Check::new(name, [why]),
+        Err(reason) => Check::new(name, [reason]),
     }
 }
 
@@ -79,14 +79,14 @@ async fn compare(
     mut query: impl AsyncFnMut() -> Result<Responses, String>,
     catch_up: impl AsyncFn() -> Result<(), String>,
 ) -> Result<Vec<String>, String> {
-    let mut earlier = None;
+    let mut previous = None;
     for _ in 0..ROUNDS_MAX {
         let responses = query().await?;
-        let found = differences(&responses);
-        if found.is_empty() || earlier.as_ref() == Some(&responses) {
-            return Ok(found);
+        let diffs = differences(&responses);
+        if diffs.is_empty() || previous.as_ref() == Some(&responses) {
+            return Ok(diffs);
         }
-        earlier = Some(responses);
+        previous = Some(responses);
         catch_up().await?;
     }
     Err("changes overtook the comparison; run this command again".to_owned())
@@ -112,7 +112,7 @@ mod tests {
     async fn outcome(rounds: &[[&str; 2]], catches_up: bool) -> Option<Vec<String>> {
         let mut rounds = rounds.iter();
         let query = async || {
-            let facts = rounds.next().expect("a round").map(|it| it.chars().map(String::from));
+            let facts = rounds.next().expect("a round").map(|facts| facts.chars().map(String::from));
             Ok(["a", "b"].map(String::from).into_iter().zip(facts.map(Iterator::collect)).collect())
         };
         compare(query, async || catches_up.then_some(()).ok_or_else(String::new)).await.ok()

@@ -8,9 +8,9 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::steps::{Goal, NEWEST, Server, Step};
-use crate::command::migrate::POLL_PAUSE;
+use crate::command::migrate::POLL_INTERVAL;
 use crate::command::migrate::hashes::{self, HashResult, Replica as _};
-use crate::command::migrate::survey::{Node, too_large_to_hash};
+use crate::command::migrate::members::{Node, too_large_to_hash};
 use crate::session::Session;
 
 /// A condition. It holds if there are no problems.
@@ -60,10 +60,10 @@ pub(super) fn leader(nodes: &[Node], leader: Option<&Node>) -> Check {
     let Some(leader) = leader else {
         return Check::new(NAME, ["no member that answers is the leader".to_owned()]);
     };
-    let strays = nodes.iter().filter(|node| node.status.leader != leader.member.id);
+    let non_followers = nodes.iter().filter(|node| node.status.leader != leader.member.id);
     Check::new(
         NAME,
-        strays.map(|node| format!("{} does not follow {}", node.name(), leader.name())),
+        non_followers.map(|node| format!("{} does not follow {}", node.name(), leader.name())),
     )
 }
 
@@ -72,14 +72,17 @@ pub(super) fn leader(nodes: &[Node], leader: Option<&Node>) -> Check {
 pub(super) async fn v2_keys(nodes: &[Node], may_be_lost: bool) -> Option<Check> {
     const NAME: &str = "no keys of the API v2 are lost";
     const REMEDY: &str = "quorate does not keep keys of the API v2, and they do not return with etcd. Save them, and bring their clients to the API v3. Then delete them and their folders, or add --drop-v2-keys.";
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for node in nodes {
-        found.extend(node.v2_keys().await);
+        problems.extend(node.v2_keys().await);
     }
-    (!found.is_empty()).then(|| match may_be_lost {
-        true => Check { allowed: found, ..Check::new(NAME, []) },
-        false => Check { remedy: Some(REMEDY.to_owned()), ..Check::new(NAME, found) },
-    })
+    if problems.is_empty() {
+        None
+    } else if may_be_lost {
+        Some(Check { allowed: problems, ..Check::new(NAME, []) })
+    } else {
+        Some(Check { remedy: Some(REMEDY.to_owned()), ..Check::new(NAME, problems) })
+    }
 }
 
 pub(super) fn alarms(nodes: &[Node]) -> Check {
@@ -94,9 +97,12 @@ pub(super) fn alarms(nodes: &[Node]) -> Check {
     let explained =
         alarms.iter().map(|alarm| format!("{alarm}; `etcdctl doctor` names the remedy"));
     let is_raised = |kind: &str| alarms.iter().any(|alarm| alarm.ends_with(kind));
-    let remedy = match is_raised("alarm:CORRUPT") {
-        true => Some(CORRUPT.to_owned()),
-        false => is_raised("alarm:NOSPACE").then(|| NOSPACE.to_owned()),
+    let remedy = if is_raised("alarm:CORRUPT") {
+        Some(CORRUPT.to_owned())
+    } else if is_raised("alarm:NOSPACE") {
+        Some(NOSPACE.to_owned())
+    } else {
+        None
     };
     Check { remedy, ..Check::new("no alarm is raised", explained) }
 }
@@ -120,9 +126,9 @@ pub(super) async fn wait_for_index(
         let problem = loop {
             match node.applied_index().await {
                 Ok(applied) if applied >= committed => break None,
-                Ok(_) if Instant::now() < deadline => sleep(POLL_PAUSE).await,
+                Ok(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Ok(applied) => break Some(format!("is {} entries behind", committed - applied)),
-                Err(why) => break Some(format!("does not answer: {why}")),
+                Err(reason) => break Some(format!("does not answer: {reason}")),
             }
         };
         problems.extend(problem.map(|problem| format!("{} {problem}", node.name())));
@@ -133,8 +139,8 @@ pub(super) async fn wait_for_index(
 /// Compares the voters. Learners do not serve `HashKV`.
 pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
     const NAME: &str = "the hashes are equal";
-    if let Some(why) = too_large_to_hash(session, nodes) {
-        return Check { skipped: Some(why), ..Check::new(NAME, []) };
+    if let Some(reason) = too_large_to_hash(session, nodes) {
+        return Check { skipped: Some(reason), ..Check::new(NAME, []) };
     }
     let voters: Vec<&Node> = nodes.iter().filter(|node| !node.member.is_learner).collect();
     let Some((reference, others)) = voters.split_first() else {
@@ -142,12 +148,12 @@ pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
     };
     match hashes::compare(*reference, others, session.timeout()).await {
         Ok(comparison) => {
-            let verdicts = others.iter().zip(&comparison.verdicts);
+            let results = others.iter().zip(&comparison.results);
             let problems =
-                verdicts.clone().filter_map(|(node, verdict)| verdict.complaint(&node.name()));
-            match comparison.verdicts.iter().any(|it| matches!(it, HashResult::Differs(_))) {
+                results.clone().filter_map(|(node, result)| result.failure_reason(&node.name()));
+            match comparison.results.iter().any(|result| matches!(result, HashResult::Differs(_))) {
                 true => {
-                    let equal = verdicts.filter(|(_, verdict)| **verdict == HashResult::Equal);
+                    let equal = results.filter(|(_, result)| **result == HashResult::Equal);
                     let equal = equal.map(|(node, _)| {
                         format!("{} has the same hash as {}", node.name(), reference.name())
                     });
@@ -156,7 +162,7 @@ pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
                 false => Check::new(NAME, problems),
             }
         }
-        Err(why) => Check::new(NAME, [why]),
+        Err(reason) => Check::new(NAME, [reason]),
     }
 }
 
@@ -167,8 +173,8 @@ pub(super) fn version(
     goal: Goal,
 ) -> Check {
     let name = match goal {
-        Goal::Move if version.is_none_or(|it| it < NEWEST) => "the version is held",
-        Goal::Move | Goal::Close | Goal::Back(_) => "the version fits",
+        Goal::Migrate if version.is_none_or(|version| version < NEWEST) => "the version is held",
+        Goal::Migrate | Goal::Finalize | Goal::Rollback(_) => "the version fits",
     };
     let mut problems: Vec<String> =
         nodes.iter().filter_map(|node| node.check_release().err()).collect();
@@ -180,10 +186,10 @@ pub(super) fn version(
 }
 
 fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String> {
-    let shown = version.major_minor();
+    let version_text = version.major_minor();
     match goal {
         // One member would pin the cluster version, but only until it is replaced or removed.
-        Goal::Move => {
+        Goal::Migrate => {
             let problem = |step: &Step| {
                 let Server::Quorate { max_cluster_version, .. } = step.server else { return None };
                 let name = &step.name;
@@ -191,29 +197,29 @@ fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String>
                 match limit.cmp(&version) {
                     std::cmp::Ordering::Equal => None,
                     std::cmp::Ordering::Greater => Some(format!(
-                        "{name} does not hold the version; restart it with --max-cluster-version={shown}, or give up the way back with --close"
+                        "{name} does not hold the version; restart it with --max-cluster-version={version_text}, or give up the way back with --close"
                     )),
                     std::cmp::Ordering::Less => Some(format!(
-                        "{name} has --max-cluster-version={}, but the cluster has version {shown} already; correct or remove the setting",
+                        "{name} has --max-cluster-version={}, but the cluster has version {version_text} already; correct or remove the setting",
                         limit.major_minor()
                     )),
                 }
             };
             steps.iter().filter_map(problem).collect()
         }
-        Goal::Back(release) if release < version => {
-            let release_shown = release.major_minor();
+        Goal::Rollback(release) if release < version => {
+            let release_text = release.major_minor();
             let remedy = match version.is_valid_downgrade(release.cluster()) {
-                true => format!("run `etcdctl downgrade enable {release_shown}` first"),
+                true => format!("run `etcdctl downgrade enable {release_text}` first"),
                 false => format!(
                     "a downgrade goes back one release at a time, so begin with --back-to=3.{}",
                     version.minor - 1
                 ),
             };
             vec![format!(
-                "the cluster has version {shown}, on which etcd {release_shown} does not start; {remedy}"
+                "the cluster has version {version_text}, on which etcd {release_text} does not start; {remedy}"
             )]
         }
-        Goal::Back(_) | Goal::Close => Vec::new(),
+        Goal::Rollback(_) | Goal::Finalize => Vec::new(),
     }
 }

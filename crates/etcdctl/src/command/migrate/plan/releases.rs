@@ -11,28 +11,28 @@ use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 
 const NAME: &str = "the releases are safe";
 
-/// Checks the members that have responded, in a cluster that meets the conditions `met`. If a
-/// release is rejected and not allowed, the check's remedy names one upgrade.
-pub(super) fn check(steps: &[Step], goal: Goal, met: &[Condition], is_allowed: bool) -> Check {
+/// Checks the members that have responded, in a cluster that meets these `conditions`. If a release
+/// is rejected and not allowed, the check's remedy names one upgrade.
+pub(super) fn check(steps: &[Step], goal: Goal, conditions: &[Condition], is_allowed: bool) -> Check {
     let target = match goal {
-        Goal::Back(release) => Some((release, release.to_string())),
-        Goal::Move | Goal::Close => None,
+        Goal::Rollback(release) => Some((release, release.to_string())),
+        Goal::Migrate | Goal::Finalize => None,
     };
-    let mut judged = Vec::new();
+    let mut members_to_check = Vec::new();
     let mut lines = Vec::new();
     let mut remedy = None;
     if let Some((release, text)) = &target {
         let member = ("--back-to".to_owned(), text.as_str());
-        remedy = is_refused(member.clone(), met).then(|| {
+        remedy = is_rejected(member.clone(), conditions).then(|| {
             format!("Go back to etcd {} or a later patch release.", oldest_safe(*release))
         });
-        judged.push(member);
+        members_to_check.push(member);
     }
-    let is_back = target.is_some();
+    let is_rollback = target.is_some();
     // At the end of a rollback, no quorate member is left to diverge from etcd.
-    if !is_back || steps.iter().any(|step| !step.done) {
-        let has_etcd = is_back || steps.iter().any(|it| matches!(it.server, Server::Etcd { .. }));
-        judged.extend(steps.iter().filter(|step| !is_quorate(step)).filter_map(name_and_release));
+    if !is_rollback || steps.iter().any(|step| !step.done) {
+        let has_etcd = is_rollback || steps.iter().any(|step| matches!(step.server, Server::Etcd { .. }));
+        members_to_check.extend(steps.iter().filter(|step| !is_quorate(step)).filter_map(name_and_release));
         let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
         lines.extend(old_quorate.clone().map(|step| {
             format!(
@@ -44,27 +44,27 @@ pub(super) fn check(steps: &[Step], goal: Goal, met: &[Condition], is_allowed: b
         let order = |step: &&Step| (step.role, step.name.clone());
         let next = old_quorate.min_by_key(order);
         let next =
-            next.or_else(|| steps.iter().filter(|it| is_old_etcd(it, met)).min_by_key(order));
+            next.or_else(|| steps.iter().filter(|step| is_old_etcd(step, conditions)).min_by_key(order));
         remedy = remedy.or_else(|| next.map(upgrade));
     }
-    let Releases { mut refused, alternatives, unknown, assumed } = Releases::judge(judged, met);
-    refused.append(&mut lines);
+    let Releases { mut rejected, alternatives, unknown, assumed } = Releases::evaluate(members_to_check, conditions);
+    rejected.append(&mut lines);
     let check = Check { unknown, assumed, ..Check::new(NAME, []) };
     if is_allowed {
-        return Check { allowed: refused, ..check };
+        return Check { allowed: rejected, ..check };
     }
     let flag = ALLOW_UNSAFE_RELEASE.name;
     let remedy = remedy.map(|first| {
         let mut sentences = vec![first];
-        sentences.extend(alternatives.iter().map(|it| (*it).to_owned()));
+        sentences.extend(alternatives.iter().map(|sentence| (*sentence).to_owned()));
         sentences.push(format!("To accept the risk instead, add --{flag}."));
         sentences.join(" ")
     });
-    Check { problems: refused, remedy, ..check }
+    Check { problems: rejected, remedy, ..check }
 }
 
-fn is_refused(member: (String, &str), met: &[Condition]) -> bool {
-    !Releases::judge([member], met).refused.is_empty()
+fn is_rejected(member: (String, &str), conditions: &[Condition]) -> bool {
+    !Releases::evaluate([member], conditions).rejected.is_empty()
 }
 
 fn name_and_release(step: &Step) -> Option<(String, &str)> {
@@ -83,12 +83,12 @@ fn is_old_quorate(step: &Step) -> bool {
     matches!(step.server, Server::Quorate { is_old: true, .. })
 }
 
-fn is_old_etcd(step: &Step, met: &[Condition]) -> bool {
-    !is_quorate(step) && name_and_release(step).is_some_and(|member| is_refused(member, met))
+fn is_old_etcd(step: &Step, conditions: &[Condition]) -> bool {
+    !is_quorate(step) && name_and_release(step).is_some_and(|member| is_rejected(member, conditions))
 }
 
 fn upgrade(step: &Step) -> String {
-    let program = match version(step) {
+    let binary = match version(step) {
         _ if is_quorate(step) => "the quorate of this etcdctl in place of 0.2.0".to_owned(),
         Some(version) if Verdict::of(version, &[]) == Verdict::NewerMinor => {
             return format!("Use a release of quorate that knows etcd {}.", version.major_minor());
@@ -97,7 +97,7 @@ fn upgrade(step: &Step) -> String {
         None => "a release of etcd that reports its version".to_owned(),
     };
     format!(
-        "Upgrade first: stop {} with SIGTERM, and on its data directory start {program} with the same flags. Then run this command again.",
+        "Upgrade first: stop {} with SIGTERM, and on its data directory start {binary} with the same flags. Then run this command again.",
         step.name
     )
 }
@@ -106,14 +106,14 @@ fn upgrade(step: &Step) -> String {
 mod tests {
     use client::cluster::Member;
 
-    use super::super::steps::order;
+    use super::super::steps::{MemberServer, order};
     use super::*;
 
-    const BACK: Goal = Goal::Back(Version::new(3, 5, 36));
+    const ROLLBACK: Goal = Goal::Rollback(Version::new(3, 5, 36));
 
     /// Checks the members a, b and c, of which a leads. A release that begins with `q` is one of
     /// quorate, and with `o` an old one.
-    fn judge(releases: [&str; 3], goal: Goal, met: &[Condition], is_allowed: bool) -> Check {
+    fn evaluate(releases: [&str; 3], goal: Goal, conditions: &[Condition], is_allowed: bool) -> Check {
         let member = |id, name: &str| Member { id, name: name.to_owned(), ..Member::default() };
         let members = [member(1, "a"), member(2, "b"), member(3, "c")];
         let servers = members.iter().zip(releases).map(|(member, release)| {
@@ -124,33 +124,33 @@ mod tests {
                 }
                 None => (Server::Etcd { release: release.to_owned() }, release),
             };
-            (member, server, Some(release.to_owned()))
+            MemberServer { member, server, release: Some(release.to_owned()) }
         });
-        check(&order(servers.collect(), Some(1), goal), goal, met, is_allowed)
+        check(&order(servers.collect(), Some(1), goal), goal, conditions, is_allowed)
     }
 
     #[test]
-    fn each_refusal_has_a_way_on() {
-        let old_target = Goal::Back(Version::new(3, 5, 21));
+    fn each_rejection_has_a_remedy() {
+        let old_target = Goal::Rollback(Version::new(3, 5, 21));
         for (releases, goal, expected) in [
-            (["3.5.36", "3.5.37", "q3.7.5"], Goal::Move, &[][..]),
-            (["3.5.21", "3.5.21", "q3.7.5"], Goal::Move, &["stop b ", "3.5.36"]),
-            (["3.6.13", "3.6.14", "q3.7.5"], Goal::Close, &["stop a ", "3.6.14"]),
-            (["3.5.21", "3.5.21", "q3.7.5"], BACK, &["stop b ", "3.5.36"]),
-            (["3.5.21", "3.5.21", "3.5.36"], BACK, &[]),
-            (["3.5.36", "3.5.36", ""], Goal::Move, &["stop c "]),
-            (["3.5.36", "3.5.21", "o3.7.4"], Goal::Move, &["stop c ", "0.2.0"]),
-            (["o3.7.4", "o3.7.4", "q3.7.5"], Goal::Move, &[]),
-            (["o3.7.5", "o3.7.5", "q3.7.5"], BACK, &["stop b ", "0.2.0"]),
-            (["q3.7.5"; 3], BACK, &[]),
-            (["3.8.1", "3.7.5", "q3.7.5"], Goal::Move, &["quorate that knows etcd 3.8."]),
+            (["3.5.36", "3.5.37", "q3.7.5"], Goal::Migrate, &[][..]),
+            (["3.5.21", "3.5.21", "q3.7.5"], Goal::Migrate, &["stop b ", "3.5.36"]),
+            (["3.6.13", "3.6.14", "q3.7.5"], Goal::Finalize, &["stop a ", "3.6.14"]),
+            (["3.5.21", "3.5.21", "q3.7.5"], ROLLBACK, &["stop b ", "3.5.36"]),
+            (["3.5.21", "3.5.21", "3.5.36"], ROLLBACK, &[]),
+            (["3.5.36", "3.5.36", ""], Goal::Migrate, &["stop c "]),
+            (["3.5.36", "3.5.21", "o3.7.4"], Goal::Migrate, &["stop c ", "0.2.0"]),
+            (["o3.7.4", "o3.7.4", "q3.7.5"], Goal::Migrate, &[]),
+            (["o3.7.5", "o3.7.5", "q3.7.5"], ROLLBACK, &["stop b ", "0.2.0"]),
+            (["q3.7.5"; 3], ROLLBACK, &[]),
+            (["3.8.1", "3.7.5", "q3.7.5"], Goal::Migrate, &["quorate that knows etcd 3.8."]),
             (["q3.7.5"; 3], old_target, &["3.5.36"]),
         ] {
-            let Check { problems, remedy, .. } = judge(releases, goal, &Condition::ALL, false);
+            let Check { problems, remedy, .. } = evaluate(releases, goal, &Condition::ALL, false);
             assert_eq!(problems.is_empty(), expected.is_empty(), "{releases:?} {goal:?}");
             let remedy = remedy.unwrap_or_default();
             assert!(expected.iter().all(|text| remedy.contains(text)), "{releases:?}: {remedy}");
-            let allowing = judge(releases, goal, &Condition::ALL, true);
+            let allowing = evaluate(releases, goal, &Condition::ALL, true);
             assert_eq!((allowing.problems, allowing.allowed), (Vec::new(), problems));
         }
     }
@@ -158,22 +158,22 @@ mod tests {
     #[test]
     fn the_releases_of_kubeadm_are_accepted_until_authentication_is_on() {
         for release in ["3.5.21", "3.6.4", "3.6.8"] {
-            let back = Goal::Back(Version::parse(release).expect("a release"));
-            for goal in [Goal::Move, back] {
+            let back = Goal::Rollback(Version::parse(release).expect("a release"));
+            for goal in [Goal::Migrate, back] {
                 let members = [release, release, "q3.7.5"];
-                let accepted = judge(members, goal, &[], false);
+                let accepted = evaluate(members, goal, &[], false);
                 assert!(accepted.problems.is_empty() && accepted.remedy.is_none(), "{accepted:?}");
                 assert!(accepted.assumed[0].contains("authentication stays off"), "{accepted:?}");
-                let refused = judge(members, goal, &[Condition::Users], false);
-                assert!(refused.problems[0].contains("authentication is on"), "{refused:?}");
-                assert!(refused.remedy.is_some_and(|it| it.contains("etcdctl auth disable")));
+                let rejected = evaluate(members, goal, &[Condition::Users], false);
+                assert!(rejected.problems[0].contains("authentication is on"), "{rejected:?}");
+                assert!(rejected.remedy.is_some_and(|remedy| remedy.contains("etcdctl auth disable")));
             }
         }
     }
 
     #[test]
     fn a_newer_patch_release_is_unknown_and_does_not_stop_the_move() {
-        let check = judge(["3.6.999", "3.6.14", "q3.7.999"], Goal::Move, &[], false);
+        let check = evaluate(["3.6.999", "3.6.14", "q3.7.999"], Goal::Migrate, &[], false);
         assert!(check.problems.is_empty(), "{check:?}");
         assert!(matches!(&check.unknown[..], [line] if line.starts_with("a: ")), "{check:?}");
     }

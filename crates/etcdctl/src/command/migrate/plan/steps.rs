@@ -7,7 +7,7 @@ use cluster::Version;
 use cluster::releases::oldest_safe;
 use serde::{Serialize, Serializer};
 
-use crate::command::migrate::survey::{OLDEST, label};
+use crate::command::migrate::members::{OLDEST, label};
 
 /// The cluster version of a quorate cluster unless it is pinned.
 pub(super) const NEWEST: Version = Version::STORAGE_MAX;
@@ -16,11 +16,11 @@ pub(super) const NEWEST: Version = Version::STORAGE_MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
     /// quorate, with the cluster version pinned.
-    Move,
+    Migrate,
     /// quorate, with the cluster version unpinned.
-    Close,
+    Finalize,
     /// This patch release of etcd.
-    Back(Version),
+    Rollback(Version),
 }
 
 /// What a member runs.
@@ -60,22 +60,29 @@ pub(super) struct Step {
     pub(super) done: bool,
 }
 
-/// Orders the members: those that are done come first. Each is given with its server and the
-/// version in its status.
+/// A member, and the server that it runs.
+pub(super) struct MemberServer<'a> {
+    pub(super) member: &'a Member,
+    pub(super) server: Server,
+    /// The version in its status; `None` if it does not respond.
+    pub(super) release: Option<String>,
+}
+
+/// Orders the members: those that are done come first.
 pub(super) fn order(
-    servers: Vec<(&Member, Server, Option<String>)>,
+    servers: Vec<MemberServer<'_>>,
     leader: Option<u64>,
     goal: Goal,
 ) -> Vec<Step> {
-    let step = |(member, server, release): (&Member, Server, Option<String>)| {
+    let step = |MemberServer { member, server, release }| {
         let role = match member.is_learner {
             true => Role::Learner,
             false if Some(member.id) == leader => Role::Leader,
             false => Role::Follower,
         };
         let done = match (goal, &server) {
-            (Goal::Move, Server::Quorate { .. }) | (Goal::Back(_), Server::Etcd { .. }) => true,
-            (Goal::Close, Server::Quorate { max_cluster_version, .. }) => {
+            (Goal::Migrate, Server::Quorate { .. }) | (Goal::Rollback(_), Server::Etcd { .. }) => true,
+            (Goal::Finalize, Server::Quorate { max_cluster_version, .. }) => {
                 max_cluster_version.is_none_or(|version| version >= NEWEST)
             }
             _ => false,
@@ -89,55 +96,55 @@ pub(super) fn order(
 
 /// What to do in a healthy cluster of this version.
 pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal: Goal) -> String {
-    let shown = version.major_minor();
+    let version_text = version.major_minor();
     let Some(next) = next else {
         return match goal {
-            Goal::Back(_) => "Done: all members run etcd.".to_owned(),
-            Goal::Move if version < NEWEST => format!(
-                "Done: all members run quorate, and the way back to etcd {shown} is open. `etcdctl migrate plan --close` plans its end."
+            Goal::Rollback(_) => "Done: all members run etcd.".to_owned(),
+            Goal::Migrate if version < NEWEST => format!(
+                "Done: all members run quorate, and the way back to etcd {version_text} is open. `etcdctl migrate plan --close` plans its end."
             ),
-            Goal::Move | Goal::Close if version >= NEWEST => format!(
-                "Done: all members run quorate. The cluster has version {shown}, on which no older etcd starts."
+            Goal::Migrate | Goal::Finalize if version >= NEWEST => format!(
+                "Done: all members run quorate. The cluster has version {version_text}, on which no older etcd starts."
             ),
-            Goal::Move | Goal::Close => "Done: all members run quorate.".to_owned(),
+            Goal::Migrate | Goal::Finalize => "Done: all members run quorate.".to_owned(),
         };
     };
     let start = match goal {
-        Goal::Back(release) if release == oldest_safe(release) => {
+        Goal::Rollback(release) if release == oldest_safe(release) => {
             format!("etcd {release} or a later patch release with the flags that it had before")
         }
-        Goal::Back(release) => format!("etcd {release} with the flags that it had before"),
-        Goal::Close => "quorate without --max-cluster-version".to_owned(),
-        Goal::Move if version < NEWEST => {
-            format!("quorate with the same flags and --max-cluster-version={shown}")
+        Goal::Rollback(release) => format!("etcd {release} with the flags that it had before"),
+        Goal::Finalize => "quorate without --max-cluster-version".to_owned(),
+        Goal::Migrate if version < NEWEST => {
+            format!("quorate with the same flags and --max-cluster-version={version_text}")
         }
-        Goal::Move => "quorate with the same flags".to_owned(),
+        Goal::Migrate => "quorate with the same flags".to_owned(),
     };
     let mut text = format!(
         "Next: stop {} with SIGTERM, and on its data directory start {start}. Then run this command again.",
         next.name
     );
     if version < NEWEST
-        && !matches!(goal, Goal::Back(_))
+        && !matches!(goal, Goal::Rollback(_))
         && matches!(next.server, Server::Etcd { .. })
     {
         text += " Before you stop it, check its flags with `etcdctl doctor config`.";
     }
-    if let Goal::Back(release) = goal {
-        text += &about_learners(steps, release);
+    if let Goal::Rollback(release) = goal {
+        text += &learner_advice(steps, release);
     }
-    if next.role != Role::Learner && steps.iter().filter(|it| it.role != Role::Learner).count() < 3
+    if next.role != Role::Learner && steps.iter().filter(|step| step.role != Role::Learner).count() < 3
     {
         text += " With fewer than three voters, the cluster does not serve meanwhile.";
     }
-    if goal == Goal::Close && version < NEWEST && steps.iter().filter(|it| !it.done).count() == 1 {
-        text += &format!(" This step closes the way back to etcd {shown}.");
+    if goal == Goal::Finalize && version < NEWEST && steps.iter().filter(|step| !step.done).count() == 1 {
+        text += &format!(" This step closes the way back to etcd {version_text}.");
     }
     text
 }
 
 /// The sentences that a rollback to `release` needs if the cluster has learners.
-fn about_learners(steps: &[Step], release: Version) -> String {
+fn learner_advice(steps: &[Step], release: Version) -> String {
     let learners = || steps.iter().filter(|step| step.role == Role::Learner);
     let count = learners().count();
     let mut text = String::new();
@@ -207,16 +214,16 @@ mod tests {
                 _ => Server::Etcd { release: "3.5.1".to_owned() },
             };
             let steps =
-                order(members.iter().map(|it| (it, server(it), None)).collect(), Some(1), goal);
+                order(members.iter().map(|member| MemberServer { member, server: server(member), release: None }).collect(), Some(1), goal);
             steps.into_iter().filter(|step| !step.done).map(|step| step.name).collect::<String>()
         };
-        assert_eq!(names(Goal::Move), "dba");
-        assert_eq!(names(Goal::Close), "dbca");
-        assert_eq!(names(Goal::Back(old)), "c");
+        assert_eq!(names(Goal::Migrate), "dba");
+        assert_eq!(names(Goal::Finalize), "dbca");
+        assert_eq!(names(Goal::Rollback(old)), "c");
     }
 
     #[test]
-    fn each_step_back_says_what_the_learners_need() {
+    fn each_rollback_step_says_what_the_learners_need() {
         // The members 0 and 1 are learners, if the cluster has them. Those below `done` run etcd.
         let advise = |first: u64, done: u64, minor| {
             let version = Version::new(3, minor, 0);
@@ -226,9 +233,9 @@ mod tests {
                 true => Server::Etcd { release: version.to_string() },
                 false => Server::Quorate { max_cluster_version: Some(version), is_old: false },
             };
-            let goal = Goal::Back(version);
+            let goal = Goal::Rollback(version);
             let steps =
-                order(members.iter().map(|it| (it, server(it), None)).collect(), None, goal);
+                order(members.iter().map(|member| MemberServer { member, server: server(member), release: None }).collect(), None, goal);
             let text = advice(&steps, steps.iter().find(|step| !step.done), version, goal);
             ["--max-learners=", "--standby"].map(|flag| text.contains(flag))
         };

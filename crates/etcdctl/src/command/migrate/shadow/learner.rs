@@ -9,9 +9,9 @@ use client::cluster::Member;
 use client::{Client, EtcdError};
 use tokio::time::{Instant, sleep};
 
-use super::folder::{Record, ShadowDir};
-use super::{failure, left_behind, print_line};
-use crate::command::migrate::survey::{Node, Roster, SHADOW_NAME, explain, label};
+use super::dir::{Record, ShadowDir};
+use super::{failure, cleanup_error, print_line};
+use crate::command::migrate::members::{Node, Membership, SHADOW_NAME, explain, label};
 use crate::exit::Exit;
 
 /// How long `MemberAdd` is retried. etcd rejects it until the members have been connected for five
@@ -19,44 +19,44 @@ use crate::exit::Exit;
 const ADD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long `MemberRemove` is retried, which is enough for several elections.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-pub(super) enum NotAdded {
+pub(super) enum AddError {
     /// The cluster is as it was.
-    Refused(String),
+    Rejected(String),
     /// The request may still take effect.
-    InDoubt(String),
+    Indeterminate(String),
 }
 
 /// Adds a learner with a URL that no member had, and whose port the caller holds. Returns its ID,
 /// and all members.
-pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Member>), NotAdded> {
+pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Member>), AddError> {
     let deadline = Instant::now() + ADD_TIMEOUT;
     let error = loop {
         match client.member_add_as_learner([peer_url]).await {
             Ok(response) => {
-                let nameless = || NotAdded::InDoubt("the cluster did not name the learner".into());
-                return Ok((response.member.ok_or_else(nameless)?.id, response.members));
+                let missing_member = || AddError::Indeterminate("the cluster did not name the learner".into());
+                return Ok((response.member.ok_or_else(missing_member)?.id, response.members));
             }
             Err(error) if is_transient(&error) && Instant::now() < deadline => {
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
             Err(error) => break error,
         }
     };
     if error.is(EtcdError::TooManyLearners) {
-        return Err(NotAdded::Refused(format!(
+        return Err(AddError::Rejected(format!(
             "the cluster has no room for another learner ({error}); `etcdctl member list` shows those that it has"
         )));
     }
     if !error.may_have_taken_effect() {
-        return Err(NotAdded::Refused(format!("cannot add the learner: {}", explain(&error))));
+        return Err(AddError::Rejected(format!("cannot add the learner: {}", explain(&error))));
     }
     let members = client.member_list().await.map(|list| list.members).unwrap_or_default();
-    let is_ours = |it: &&Member| it.is_learner && it.name.is_empty() && it.peer_urls == [peer_url];
-    match members.iter().find(is_ours) {
+    let is_shadow = |member: &&Member| member.is_learner && member.name.is_empty() && member.peer_urls == [peer_url];
+    match members.iter().find(is_shadow) {
         Some(learner) => Ok((learner.id, members)),
-        None => Err(NotAdded::InDoubt(format!("the learner may have been added: {error}"))),
+        None => Err(AddError::Indeterminate(format!("the learner may have been added: {error}"))),
     }
 }
 
@@ -69,7 +69,7 @@ fn is_transient(error: &client::Error) -> bool {
 
 /// Waits until each voter has applied the addition. The server fetches the member list from any of
 /// them, and does not start if it is not listed.
-pub(super) async fn wait_until_known(voters: &[Node]) {
+pub(super) async fn wait_until_applied(voters: &[Node]) {
     for voter in voters {
         // The read is linearizable. A voter that fails it will most likely not respond to the
         // server either.
@@ -80,7 +80,7 @@ pub(super) async fn wait_until_known(voters: &[Node]) {
 /// Removes the member with this ID, through each of `clients` in turn until one succeeds.
 pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
     let deadline = Instant::now() + REMOVE_TIMEOUT;
-    let mut why = String::new();
+    let mut reason = String::new();
     for (attempt, client) in clients.iter().cycle().enumerate() {
         let Err(error) = client.member_remove(id).await else { return Ok(()) };
         // An earlier attempt or an operator may have removed it.
@@ -88,43 +88,43 @@ pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
         if list.as_ref().is_ok_and(|list| list.members.iter().all(|member| member.id != id)) {
             return Ok(());
         }
-        why = format!("cannot remove the learner {id:x}: {}", explain(&error));
+        reason = format!("cannot remove the learner {id:x}: {}", explain(&error));
         if Instant::now() >= deadline || error.is(EtcdError::PermissionDenied) {
             break;
         }
         if attempt == 0 {
-            print_line(&format!("Trying again for {} s: {why}", REMOVE_TIMEOUT.as_secs()));
+            print_line(&format!("Trying again for {} s: {reason}", REMOVE_TIMEOUT.as_secs()));
         }
-        sleep(RETRY_PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
-    Err(why)
+    Err(reason)
 }
 
 /// Removes the learner and the directory of a shadow that was killed. Returns whether there was
 /// one.
 pub(super) async fn remove_leftover(client: &Client, path: &Path) -> Result<bool, Exit> {
-    let Some(folder) = ShadowDir::open_leftover(path)? else { return Ok(false) };
-    if let Some(record) = folder.read()? {
-        let roster = Roster::read(client).await?;
-        let found = find_leftover(&record, &roster).map_err(|why| {
-            failure(format!("an earlier shadow has left {}, but {why}", path.display()))
+    let Some(dir) = ShadowDir::open_leftover(path)? else { return Ok(false) };
+    if let Some(record) = dir.read()? {
+        let membership = Membership::read(client).await?;
+        let leftover_id = find_leftover(&record, &membership).map_err(|reason| {
+            failure(format!("an earlier shadow has left {}, but {reason}", path.display()))
         })?;
-        if let Some(id) = found {
-            remove(&[client], id).await.map_err(|why| left_behind(&why))?;
+        if let Some(id) = leftover_id {
+            remove(&[client], id).await.map_err(|reason| cleanup_error(&reason))?;
             let url = &record.peer_url;
             print_line(&format!(
                 "Removed the learner {id:x} at {url}, which an earlier shadow had left."
             ));
         }
     }
-    folder.remove()?;
+    dir.remove()?;
     print_line(&format!("Removed {}, which an earlier shadow had left.", path.display()));
     Ok(true)
 }
 
-/// The ID of the recorded learner, if the cluster still has it. Any doubt is an error.
-fn find_leftover(record: &Record, roster: &Roster) -> Result<Option<u64>, String> {
-    if record.cluster_id != roster.cluster_id {
+/// The ID of the recorded learner, if the cluster still has it. Ambiguity is an error.
+fn find_leftover(record: &Record, membership: &Membership) -> Result<Option<u64>, String> {
+    if record.cluster_id != membership.cluster_id {
         return Err(format!(
             "it belongs to the cluster {:x}. Use the --endpoints of that one, or delete the folder if that cluster is gone",
             record.cluster_id
@@ -132,8 +132,8 @@ fn find_leftover(record: &Record, roster: &Roster) -> Result<Option<u64>, String
     }
     let has_url = |member: &Member| member.peer_urls == [record.peer_url.as_str()];
     let Some(id) = record.member_id else {
-        let may_be_ours = |it: &&Member| it.is_learner && it.name.is_empty() && has_url(it);
-        return match roster.members.iter().find(may_be_ours) {
+        let may_be_shadow = |member: &&Member| member.is_learner && member.name.is_empty() && has_url(member);
+        return match membership.members.iter().find(may_be_shadow) {
             Some(Member { id, .. }) => Err(format!(
                 "it has not recorded its learner. That is probably {id:x} at {}. If you have not added this one yourself, run `etcdctl member remove {id:x}`, and then this command again",
                 record.peer_url
@@ -141,7 +141,7 @@ fn find_leftover(record: &Record, roster: &Roster) -> Result<Option<u64>, String
             None => Ok(None),
         };
     };
-    let Some(member) = roster.members.iter().find(|member| member.id == id) else {
+    let Some(member) = membership.members.iter().find(|member| member.id == id) else {
         return Ok(None);
     };
     if member.is_learner && has_url(member) && ["", SHADOW_NAME].contains(&member.name.as_str()) {
@@ -162,7 +162,7 @@ mod tests {
 
     fn find(member_id: Option<u64>, cluster_id: u64, member: Member) -> Result<Option<u64>, ()> {
         let record = Record { cluster_id: 1, peer_url: URL.to_owned(), member_id };
-        find_leftover(&record, &Roster { cluster_id, members: vec![member] }).map_err(drop)
+        find_leftover(&record, &Membership { cluster_id, members: vec![member] }).map_err(drop)
     }
 
     #[test]

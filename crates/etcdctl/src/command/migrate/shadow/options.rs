@@ -8,9 +8,9 @@ use cluster::Url;
 use cobra::{Flag, Kind};
 
 use crate::command::migrate::duration;
-use crate::command::migrate::survey::SHADOW_NAME;
+use crate::command::migrate::members::SHADOW_NAME;
 use crate::exit::Exit;
-use crate::server_program;
+use crate::server_binary;
 use crate::session::Session;
 
 #[rustfmt::skip]
@@ -50,8 +50,8 @@ pub(super) struct Options {
     pub(super) catch_up_timeout: Duration,
     pub(super) max_learners: usize,
     /// The shadow's own directory.
-    pub(super) folder: PathBuf,
-    pub(super) program: PathBuf,
+    pub(super) dir: PathBuf,
+    pub(super) server_binary: PathBuf,
     pub(super) server_flags: Vec<String>,
 }
 
@@ -70,28 +70,28 @@ impl Options {
         Ok(Self {
             peer_url,
             listen_url,
-            duration: Some(duration(session, "duration")?).filter(|it| !it.is_zero()),
+            duration: Some(duration(session, "duration")?).filter(|duration| !duration.is_zero()),
             interval,
             catch_up_timeout: duration(session, "catch-up-timeout")?,
             max_learners,
-            folder: folder(session)?,
-            program: program(&input.text("server")).map_err(Exit::arguments)?,
+            dir: dir(session)?,
+            server_binary: server_binary(&input.text("server")).map_err(Exit::arguments)?,
             server_flags,
         })
     }
 }
 
 /// The path of the shadow's own directory in `--work-dir`.
-pub(super) fn folder(session: &Session) -> Result<PathBuf, Exit> {
-    let given = session.input.text("work-dir");
-    let parent = if given.is_empty() { "." } else { &given };
+pub(super) fn dir(session: &Session) -> Result<PathBuf, Exit> {
+    let configured = session.input.text("work-dir");
+    let parent = if configured.is_empty() { "." } else { &configured };
     let path = fs::canonicalize(parent)
         .map_err(|error| Exit::arguments(format!("--work-dir {parent}: {error}")))?
         .join(SHADOW_NAME);
     // The paths of the server's sockets are given to it in lists of URLs.
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(byte);
+    let is_safe = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+@".contains(byte);
     let bytes = path.as_os_str().as_encoded_bytes();
-    if bytes.len() > DIR_PATH_BYTES_MAX || !bytes.iter().all(is_plain) {
+    if bytes.len() > DIR_PATH_BYTES_MAX || !bytes.iter().all(is_safe) {
         return Err(Exit::arguments(format!(
             "{} cannot hold the shadow's sockets: the path must have at most {DIR_PATH_BYTES_MAX} letters, digits and characters of /._-+@. Choose another --work-dir",
             path.display()
@@ -109,7 +109,7 @@ fn urls(advertised: &str, listen: &str) -> Result<(Url, Url), String> {
         if !text.contains("://") {
             return Err(format!("--{flag}: {text} must begin with http:// or https://"));
         }
-        let url = Url::parse(text).map_err(|why| format!("--{flag}: {why}"))?;
+        let url = Url::parse(text).map_err(|reason| format!("--{flag}: {reason}"))?;
         match url.host_port().map(|(_, port)| port.parse::<u16>()) {
             Some(Ok(1..)) => Ok(url),
             _ => Err(format!("--{flag}: {text} is not an http or https URL with a port")),
@@ -123,7 +123,7 @@ fn urls(advertised: &str, listen: &str) -> Result<(Url, Url), String> {
         "" => advertised.clone(),
         text => parse("listen-peer-url", text)?,
     };
-    listen.check_bindable().map_err(|why| format!("{why}; give one in --listen-peer-url"))?;
+    listen.check_bindable().map_err(|reason| format!("{reason}; give one in --listen-peer-url"))?;
     Ok((advertised, listen))
 }
 
@@ -149,15 +149,15 @@ fn check_server_flags(flags: &[String], listen_url: &Url) -> Result<(), String> 
 
 /// Finds the server, and makes sure that it is quorate. A shadow of etcd itself would prove
 /// nothing.
-fn program(given: &str) -> Result<PathBuf, String> {
+fn server_binary(configured: &str) -> Result<PathBuf, String> {
     const ADVICE: &str = "give the path of quorate's program etcd with --server";
-    let path = match given {
+    let path = match configured {
         "" => env::current_exe()
             .map_err(|error| format!("cannot find this program: {error}; {ADVICE}"))?
             .with_file_name("etcd"),
-        given => PathBuf::from(given),
+        configured => PathBuf::from(configured),
     };
-    let is_quorate = server_program::is_quorate(&path);
+    let is_quorate = server_binary::is_quorate(&path);
     match is_quorate.map_err(|error| format!("cannot run {}: {error}; {ADVICE}", path.display()))? {
         true => Ok(path),
         false => Err(format!("{} is not quorate; {ADVICE}", path.display())),
@@ -173,7 +173,7 @@ mod tests {
         for url in ["", "10.0.0.9:1", "http://10.0.0.9:0", "http://0.0.0.0:1", "unix://a:1"] {
             assert!(urls(url, "").is_err(), "{url}");
         }
-        assert!(urls("http://shadow.example:1", "").is_err_and(|why| why.contains("--listen")));
+        assert!(urls("http://shadow.example:1", "").is_err_and(|reason| reason.contains("--listen")));
         assert!(urls("http://shadow.example:1", "http://0.0.0.0:1").is_ok());
     }
 
@@ -184,7 +184,7 @@ mod tests {
             check_server_flags(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), &url)
         };
         assert_eq!(check("--peer-cert-file=a --peer-client-cert-auth --auth-token=b"), Ok(()));
-        assert!(check("--peer-key-file=a").is_err_and(|why| why.contains("needs a certificate")));
+        assert!(check("--peer-key-file=a").is_err_and(|reason| reason.contains("needs a certificate")));
         for flag in ["--data-dir=a", "--self-heal", "-config-file=a", "--", "a"] {
             assert!(check(&format!("--peer-auto-tls {flag}")).is_err(), "{flag}");
         }

@@ -9,7 +9,7 @@ use gotext::quote;
 use super::failure;
 use crate::access::{Credentials, SecurityConfig};
 use crate::command::migrate::hashes::Replica as _;
-use crate::command::migrate::survey::{Node, explain};
+use crate::command::migrate::members::{Node, explain};
 use crate::exit::Exit;
 
 /// The number of ranges in one comparison. For each, a member counts the keys after its start.
@@ -19,9 +19,9 @@ const RANGE_KEYS: i64 = 25;
 
 /// How this command authenticates to the shadow, which has the cluster's users. No `Authenticate`
 /// RPC is sent to the shadow itself.
-pub(super) enum Login {
+pub(super) enum ShadowAuth {
     /// Authentication is off.
-    Unneeded,
+    Disabled,
     /// With a token from a voter.
     Password {
         name: String,
@@ -32,14 +32,14 @@ pub(super) enum Login {
     Certificate(Box<tls::Options>),
 }
 
-impl Login {
+impl ShadowAuth {
     /// Also rejects a user without the root role, who could not add a learner.
     pub(super) async fn choose(cluster: &Client, access: &SecurityConfig) -> Result<Self, Exit> {
         let status = cluster.auth_status().await.map_err(|error| {
             failure(format!("cannot read whether authentication is on: {}", explain(&error)))
         })?;
         Ok(match (access.credentials.clone(), &access.tls) {
-            _ if !status.enabled => Self::Unneeded,
+            _ if !status.enabled => Self::Disabled,
             (Credentials::Password { name, password }, _) => Self::Password { name, password },
             (Credentials::Token(token), _) => Self::Token(token),
             (Credentials::Anonymous, Some(tls)) if tls.has_cert() => {
@@ -81,7 +81,7 @@ impl Login {
     ) -> client::Result<Client> {
         let config = Config::new([url]).timeout(timeout);
         let config = match self {
-            Self::Unneeded => config,
+            Self::Disabled => config,
             Self::Password { name, password } => {
                 config.token(voter.client.authenticate(name, password).await?.token)
             }
@@ -110,42 +110,42 @@ pub(super) async fn compare(
     voter: &Node,
     revision: i64,
 ) -> Result<Sample, String> {
-    let from = |name: &str, error: client::Error| format!("{name} gives no range: {error}");
+    let range_error = |name: &str, error: client::Error| format!("{name} gives no range: {error}");
     let mut start = vec![0];
-    let mut seen = std::collections::BTreeSet::new();
+    let mut sampled_keys = std::collections::BTreeSet::new();
     for _ in 0..RANGES {
         let get = |client: &Client| {
             client.get(start.clone()).from_key().limit(RANGE_KEYS).revision(revision).serializable()
         };
-        let ours = get(shadow).await.map_err(|error| from("the shadow", error))?;
-        let theirs = get(&voter.client).await.map_err(|error| from(&voter.name(), error))?;
-        if let Some(what) = difference(&ours, &theirs, &start) {
+        let shadow_range = get(shadow).await.map_err(|error| range_error("the shadow", error))?;
+        let voter_range = get(&voter.client).await.map_err(|error| range_error(&voter.name(), error))?;
+        if let Some(detail) = difference(&shadow_range, &voter_range, &start) {
             let name = voter.name();
-            let text = format!("at revision {revision}, {name} and the shadow differ in {what}");
+            let text = format!("at revision {revision}, {name} and the shadow differ in {detail}");
             return Ok(Sample::Differs(text));
         }
-        seen.extend(ours.kvs.into_iter().map(|kv| kv.key));
+        sampled_keys.extend(shadow_range.kvs.into_iter().map(|kv| kv.key));
         let mut random = [0; 3];
         platform::random(&mut random).map_err(|error| error.to_string())?;
-        let Some(known) = seen.iter().nth(usize::from(random[0]) % seen.len().max(1)) else {
+        let Some(existing_key) = sampled_keys.iter().nth(usize::from(random[0]) % sampled_keys.len().max(1)) else {
             break;
         };
-        start = near(known, random[1], random[2]);
+        start = nearby_key(existing_key, random[1], random[2]);
     }
-    Ok(Sample::Equal(seen.len()))
+    Ok(Sample::Equal(sampled_keys.len()))
 }
 
 /// A key that shares a prefix with a known one. Keys have long common prefixes, so one that is all
 /// random would almost always lie before the first or after the last.
-fn near(known: &[u8], cut: u8, next: u8) -> Vec<u8> {
-    let mut key = known[..usize::from(cut) % known.len().max(1)].to_vec();
+fn nearby_key(existing_key: &[u8], cut: u8, next: u8) -> Vec<u8> {
+    let mut key = existing_key[..usize::from(cut) % existing_key.len().max(1)].to_vec();
     key.push(b'/' + next % (b'z' - b'/' + 1));
     key
 }
 
 /// Names the first difference. Values may be secret, and are not shown.
-fn difference(ours: &GetResponse, theirs: &GetResponse, start: &[u8]) -> Option<String> {
-    if let Some((a, b)) = ours.kvs.iter().zip(&theirs.kvs).find(|(a, b)| a != b) {
+fn difference(shadow_range: &GetResponse, voter_range: &GetResponse, start: &[u8]) -> Option<String> {
+    if let Some((a, b)) = shadow_range.kvs.iter().zip(&voter_range.kvs).find(|(a, b)| a != b) {
         return Some(if a.key != b.key {
             format!("the key {}, which only one has", quote((&a.key).min(&b.key)))
         } else if a.value != b.value {
@@ -155,8 +155,8 @@ fn difference(ours: &GetResponse, theirs: &GetResponse, start: &[u8]) -> Option<
         });
     }
     let extent = |range: &GetResponse| (range.kvs.len(), range.count, range.more);
-    (extent(ours) != extent(theirs)).then(|| {
-        format!("the number of keys from {} on: {} and {}", quote(start), theirs.count, ours.count)
+    (extent(shadow_range) != extent(voter_range)).then(|| {
+        format!("the number of keys from {} on: {} and {}", quote(start), voter_range.count, shadow_range.count)
     })
 }
 

@@ -8,7 +8,7 @@ use metrics::Readings;
 use serde::Serialize;
 
 use super::server::APPLIED_INDEX;
-use super::{End, failure};
+use super::{RunEnd, failure};
 use crate::exit::{Exit, INTERRUPTED};
 use crate::printable::{escape, escape_json};
 
@@ -22,12 +22,12 @@ pub(super) struct Round {
     pub(super) keys: Option<usize>,
     pub(super) differences: Vec<String>,
     /// Why parts of the comparison could not be made.
-    pub(super) obstacles: Vec<String>,
+    pub(super) skip_reasons: Vec<String>,
 }
 
 impl Round {
-    pub(super) fn failed(why: String) -> Self {
-        Self { obstacles: vec![why], ..Self::default() }
+    pub(super) fn failed(reason: String) -> Self {
+        Self { skip_reasons: vec![reason], ..Self::default() }
     }
 
     pub(super) fn to_line(&self) -> String {
@@ -41,7 +41,7 @@ impl Round {
         if !self.differences.is_empty() {
             parts.push("the data differs".to_owned());
         }
-        parts.extend(self.obstacles.iter().cloned());
+        parts.extend(self.skip_reasons.iter().cloned());
         match self.revision {
             0 => format!("No comparison: {}.", parts.join("; ")),
             revision => format!("Revision {revision}: {}.", parts.join("; ")),
@@ -78,8 +78,8 @@ impl Usage {
         Self { name: name.to_owned(), server, ..Self::default() }
     }
 
-    /// Adds readings. The time since the previous ones counts only if `is_continued`.
-    pub(super) fn add(&mut self, readings: &Readings, committed: u64, is_continued: bool) {
+    /// Adds readings. The time since the previous ones counts only if `has_previous`.
+    pub(super) fn add(&mut self, readings: &Readings, committed: u64, has_previous: bool) {
         if readings.is_quorate() == Some(true) {
             "quorate".clone_into(&mut self.server);
         }
@@ -91,7 +91,7 @@ impl Usage {
             readings.value("process_cpu_seconds_total").map(|seconds| (Instant::now(), seconds));
         let before = std::mem::replace(&mut self.cpu.last, now);
         // A restart resets the member's counters.
-        if is_continued
+        if has_previous
             && let (Some((then, before)), Some((now, seconds))) = (before, now)
             && seconds >= before
         {
@@ -126,12 +126,13 @@ pub(super) struct Report {
     sampled_keys: usize,
     pub(super) differences: Vec<String>,
     /// Why parts of the last comparison could not be made.
-    obstacles: Vec<String>,
+    #[serde(rename = "obstacles")]
+    skip_reasons: Vec<String>,
     /// The voters, and last the shadow.
     pub(super) members: Vec<Usage>,
     /// What the shadow has seen in the Raft log that makes a member's release unsafe.
     #[serde(skip)]
-    pub(super) noticed: Vec<Condition>,
+    pub(super) conditions: Vec<Condition>,
     #[serde(skip)]
     is_last_equal: bool,
 }
@@ -147,7 +148,7 @@ impl Report {
         }
         self.sampled_keys += round.keys.unwrap_or(0);
         self.differences.extend(round.differences);
-        self.obstacles = round.obstacles;
+        self.skip_reasons = round.skip_reasons;
     }
 
     pub(super) fn has_rounds(&self) -> bool {
@@ -170,8 +171,8 @@ impl Report {
                 self.equal_comparisons, self.comparisons, self.equal_revision, self.sampled_keys
             );
         }
-        for obstacle in &self.obstacles {
-            text += &format!("Not compared: {}\n", escape(obstacle));
+        for skip_reason in &self.skip_reasons {
+            text += &format!("Not compared: {}\n", escape(skip_reason));
         }
         for difference in &self.differences {
             text += &format!("DIFFERENCE: {}\n", escape(difference));
@@ -180,14 +181,14 @@ impl Report {
     }
 
     /// Success needs evidence: the last comparison must have been made, and be equal.
-    pub(super) fn conclude(&self, end: End) -> Result<(), Exit> {
+    pub(super) fn conclude(&self, end: RunEnd) -> Result<(), Exit> {
         if !self.differences.is_empty() {
             Err(failure(
                 "the data differs; do not replace a member. `etcdctl migrate plan` shows whether the members differ among themselves",
             ))
         } else if self.is_last_equal {
             Ok(())
-        } else if end == End::Interrupted && !self.has_rounds() {
+        } else if end == RunEnd::Interrupted && !self.has_rounds() {
             Err(Exit::new(INTERRUPTED, "interrupted before the first comparison"))
         } else {
             Err(failure("the last comparison could not be made, so the result is open"))
@@ -205,14 +206,14 @@ mod tests {
         let code = |report: &Report, end| report.conclude(end).err().map(|exit| exit.code);
         let equal = || Round { revision: 9, equal: vec!["n1".to_owned()], ..Round::default() };
         let mut report = Report::default();
-        assert_eq!(code(&report, End::Interrupted), Some(INTERRUPTED));
+        assert_eq!(code(&report, RunEnd::Interrupted), Some(INTERRUPTED));
         report.add(equal());
-        assert_eq!(code(&report, End::Interrupted), None);
+        assert_eq!(code(&report, RunEnd::Interrupted), None);
         report.add(Round::failed("it is behind".to_owned()));
-        assert_eq!(code(&report, End::Finished), Some(ERROR));
+        assert_eq!(code(&report, RunEnd::Finished), Some(ERROR));
         report.add(equal());
-        assert_eq!(code(&report, End::Finished), None);
+        assert_eq!(code(&report, RunEnd::Finished), None);
         report.add(Round { differences: vec!["n2 differs".to_owned()], ..equal() });
-        assert_eq!(code(&report, End::Finished), Some(ERROR));
+        assert_eq!(code(&report, RunEnd::Finished), Some(ERROR));
     }
 }

@@ -17,14 +17,14 @@ use metrics::Readings;
 use tokio::time::{sleep, timeout};
 
 use super::failure;
-use super::folder::ShadowDir;
+use super::dir::ShadowDir;
 use super::options::Options;
-use super::ranges::Login;
-use crate::command::migrate::POLL_PAUSE;
+use super::ranges::ShadowAuth;
+use crate::command::migrate::POLL_INTERVAL;
 use crate::command::migrate::hashes::{Hash, HashError, Replica};
-use crate::command::migrate::survey::SHADOW_NAME;
+use crate::command::migrate::members::SHADOW_NAME;
 use crate::exit::Exit;
-use crate::server_program;
+use crate::server_binary;
 
 /// The metric with the index of the last entry that a member has applied.
 pub(super) const APPLIED_INDEX: &str = "etcd_server_proposals_applied_total";
@@ -44,29 +44,29 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts the server as the learner `id` among `members`. `callers_flag` is an extra flag that
-    /// restricts access to its peer port.
+    /// Starts the server as the learner `id` among `members`. `allowed_cn_flag` is an extra flag
+    /// that restricts access to its peer port.
     pub(super) fn start(
         options: &Options,
-        callers_flag: Option<String>,
-        folder: &ShadowDir,
-        login: &Login,
+        allowed_cn_flag: Option<String>,
+        dir: &ShadowDir,
+        auth: &ShadowAuth,
         id: u64,
         members: &[Member],
     ) -> Result<Self, Exit> {
         let socket =
-            |scheme: &str, name: &str| format!("{scheme}://{}", folder.file(name).display());
-        let client_url = socket(login.scheme(), "client.sock");
+            |scheme: &str, name: &str| format!("{scheme}://{}", dir.file(name).display());
+        let client_url = socket(auth.scheme(), "client.sock");
         let metrics_url = socket("unix", "metrics.sock");
         let private_peer_url = socket("unix", "peer.sock");
-        let log = folder.file("server.log");
+        let log = dir.file("server.log");
         let log_file = File::create(&log)
             .map_err(|error| failure(format!("cannot create {}: {error}", log.display())))?;
 
-        let mut command = server_program::command(&options.program);
+        let mut command = server_binary::command(&options.server_binary);
         command.args([
             format!("--name={SHADOW_NAME}"),
-            format!("--data-dir={}", folder.data().display()),
+            format!("--data-dir={}", dir.data().display()),
             format!("--initial-cluster={}", initial_cluster(id, members)),
             "--initial-cluster-state=existing".to_owned(),
             format!("--initial-advertise-peer-urls={}", options.peer_url),
@@ -81,14 +81,14 @@ impl Server {
             format!("--max-learners={}", options.max_learners),
             "--log-level=warn".to_owned(),
         ]);
-        command.args(login.server_flags()).args(callers_flag).args(&options.server_flags);
+        command.args(auth.server_flags()).args(allowed_cn_flag).args(&options.server_flags);
         command.stdout(std::process::Stdio::null()).stderr(log_file);
         // Ctrl-C must reach only this command, which removes the learner before it stops the
         // server.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let child = platform::end_with_parent(&mut command).spawn().map_err(|error| {
-            failure(format!("cannot run {}: {error}", options.program.display()))
+            failure(format!("cannot run {}: {error}", options.server_binary.display()))
         })?;
         Ok(Self { child: child.into(), log, client_url, metrics_url, private_peer_url })
     }
@@ -98,11 +98,11 @@ impl Server {
     }
 
     /// Waits until the server exits, and describes how.
-    pub(super) async fn wait_for_end(&self, options: &Options) -> String {
+    pub(super) async fn wait_for_exit(&self, options: &Options) -> String {
         loop {
-            let ended = self.child.borrow_mut().try_wait();
-            match ended {
-                Ok(None) => sleep(POLL_PAUSE).await,
+            let status_result = self.child.borrow_mut().try_wait();
+            match status_result {
+                Ok(None) => sleep(POLL_INTERVAL).await,
                 Ok(Some(status)) if status.success() => {
                     return "another program has removed the shadow from the cluster".to_owned();
                 }
@@ -117,7 +117,7 @@ impl Server {
                     };
                     return format!(
                         "the shadow's server has ended ({status}){}{advice}",
-                        self.complaint()
+                        self.log_summary()
                     );
                 }
                 Err(error) => return format!("cannot wait for the shadow's server: {error}"),
@@ -126,23 +126,23 @@ impl Server {
     }
 
     /// Returns the server's last logged warnings and errors, to append to an error message.
-    pub(super) fn complaint(&self) -> String {
+    pub(super) fn log_summary(&self) -> String {
         let mut tail = Vec::new();
         let _ = File::open(&self.log).and_then(|mut file| {
             file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES)))?;
             file.take(LOG_TAIL_BYTES).read_to_end(&mut tail)
         });
         match last_errors(&String::from_utf8_lossy(&tail)) {
-            complaints if complaints.is_empty() => "; its log says nothing unusual".to_owned(),
-            complaints => format!("; its log says: {}", complaints.join("; then: ")),
+            messages if messages.is_empty() => "; its log says nothing unusual".to_owned(),
+            messages => format!("; its log says: {}", messages.join("; then: ")),
         }
     }
 
     /// The server's metrics, which it serves without authentication.
     pub(super) async fn readings(&self) -> Result<Readings, String> {
         let tls = client::Tls::default();
-        let page = Box::pin(client::http_get(&self.metrics_url, "/metrics", &tls));
-        let response = timeout(METRICS_TIMEOUT, page).await;
+        let request = Box::pin(client::http_get(&self.metrics_url, "/metrics", &tls));
+        let response = timeout(METRICS_TIMEOUT, request).await;
         crate::metrics::read(response.map_err(|_| "no answer in time".to_owned())?)
     }
 }
@@ -157,13 +157,13 @@ impl Replica for Server {
     }
 
     async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
-        hash_for_peers(&self.private_peer_url, revision).await.map_err(HashError::Failed)
+        peer_hash_kv(&self.private_peer_url, revision).await.map_err(HashError::Failed)
     }
 }
 
 /// Requests a hash as a peer does.
 #[cfg(unix)]
-async fn hash_for_peers(url: &str, revision: i64) -> Result<Hash, String> {
+async fn peer_hash_kv(url: &str, revision: i64) -> Result<Hash, String> {
     use transport::{Call, HashKv, PeerUrl};
 
     use crate::command::migrate::hashes::HASH_TIMEOUT;
@@ -173,11 +173,11 @@ async fn hash_for_peers(url: &str, revision: i64) -> Result<Hash, String> {
         content: Some(("application/json", format!("{{\"revision\":{revision}}}").into())),
         ..Call::get(url, "/members/hashkv", HASH_TIMEOUT)
     };
-    let answer = Box::pin(call.send()).await.map_err(|error| error.to_string())?;
-    if answer.status != 200 {
-        return Err(String::from_utf8_lossy(&answer.body).trim().to_owned());
+    let response = Box::pin(call.send()).await.map_err(|error| error.to_string())?;
+    if response.status != 200 {
+        return Err(String::from_utf8_lossy(&response.body).trim().to_owned());
     }
-    let hash = HashKv::from_json(&answer.body).map_err(|error| error.to_string())?;
+    let hash = HashKv::from_json(&response.body).map_err(|error| error.to_string())?;
     Ok(Hash {
         value: hash.hash,
         revision: hash.hash_revision,
@@ -187,7 +187,7 @@ async fn hash_for_peers(url: &str, revision: i64) -> Result<Hash, String> {
 
 /// The crate `transport` exists only where the server does. The command refuses to run elsewhere.
 #[cfg(not(unix))]
-fn hash_for_peers(_: &str, _: i64) -> std::future::Ready<Result<Hash, String>> {
+fn peer_hash_kv(_: &str, _: i64) -> std::future::Ready<Result<Hash, String>> {
     std::future::ready(Err("this system has no Unix sockets".to_owned()))
 }
 
@@ -207,13 +207,13 @@ fn last_errors(log: &str) -> Vec<String> {
         let parts = [&entry["msg"], &entry["error"]].map(serde_json::Value::as_str);
         Some(parts.into_iter().flatten().collect::<Vec<_>>().join(": "))
     };
-    let mut complaints: Vec<String> = log.lines().filter_map(summary).collect();
-    if complaints.is_empty() {
+    let mut messages: Vec<String> = log.lines().filter_map(summary).collect();
+    if messages.is_empty() {
         // A mistake in the flags is reported in plain text, with the usage after it.
-        complaints.extend(log.lines().next().map(str::to_owned));
+        messages.extend(log.lines().next().map(str::to_owned));
     }
     let mut seen = BTreeSet::new();
-    let new = complaints.into_iter().rev().filter(|complaint| seen.insert(complaint.clone()));
+    let new = messages.into_iter().rev().filter(|message| seen.insert(message.clone()));
     let mut last: Vec<String> = new.take(ERROR_LINES_MAX).collect();
     last.reverse();
     last
@@ -221,11 +221,11 @@ fn last_errors(log: &str) -> Vec<String> {
 
 /// A server that joins recognizes the others by their URLs. They are listed under their IDs,
 /// because their names may be empty or equal, or contain a comma.
-fn initial_cluster(own_id: u64, members: &[Member]) -> String {
+fn initial_cluster(local_id: u64, members: &[Member]) -> String {
     let mut pairs = Vec::new();
     for member in members {
         let name =
-            if member.id == own_id { SHADOW_NAME.to_owned() } else { format!("{:x}", member.id) };
+            if member.id == local_id { SHADOW_NAME.to_owned() } else { format!("{:x}", member.id) };
         pairs.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
     pairs.join(",")
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_complaint_comes_with_the_one_that_has_led_to_it() {
+    fn an_error_comes_with_the_one_that_caused_it() {
         let cause = "{\"msg\":\"no response\",\"error\":\"bad certificate\"}\n";
         let log =
             format!("{cause}{cause}{{\"msg\":\"no members\"}}\n{{\"msg\":\"failed\"}}\n").repeat(9);

@@ -2,7 +2,7 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::{Report, view};
-use crate::command::top::choice::{Choice, Screen, Sort};
+use crate::command::top::selection::{Selection, Screen, Sort};
 use crate::command::top::layout::Canvas;
 use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::printable::width;
@@ -13,7 +13,7 @@ fn entry(name: &str, requests: u64, bytes: u64, seconds: f64) -> Value {
 }
 
 /// A member's response with `name` in every field that holds a name.
-fn page(id: &str, name: &str, seconds: f64) -> Value {
+fn response(id: &str, name: &str, seconds: f64) -> Value {
     let many = entry("/many", 60, 100, 0.25);
     let large = entry(name, 10, 4000, seconds);
     let ranks = json!({"by_requests": [many], "by_bytes": [large, many], "by_time": [large]});
@@ -29,24 +29,24 @@ fn page(id: &str, name: &str, seconds: f64) -> Value {
     })
 }
 
-fn merged(pages: impl IntoIterator<Item = (&'static str, Result<Value, String>)>) -> Report {
-    let parse = |page| serde_json::from_value(page).expect("a page");
-    Report::merge(pages.into_iter().map(|(at, page)| (at.to_owned(), page.map(parse))).collect())
+fn merged(responses: impl IntoIterator<Item = (&'static str, Result<Value, String>)>) -> Report {
+    let parse = |response| serde_json::from_value(response).expect("a page");
+    Report::merge(responses.into_iter().map(|(at, response)| (at.to_owned(), response.map(parse))).collect())
 }
 
 /// Two members, the second URL of the first, and an endpoint without statistics.
 fn report() -> Report {
     merged([
-        ("http://a:1", Ok(page("1", "/a", 0.125))),
-        ("http://b:1", Ok(page("2", "/b", 1.5))),
-        ("http://a:2", Ok(page("1", "/a", 0.125))),
+        ("http://a:1", Ok(response("1", "/a", 0.125))),
+        ("http://b:1", Ok(response("2", "/b", 1.5))),
+        ("http://a:2", Ok(response("1", "/a", 0.125))),
         ("http://c:1", Err("is down".to_owned())),
     ])
 }
 
 fn text(report: &Report, screen: Screen, sort: Sort, columns: Option<usize>) -> String {
     let canvas = Canvas { columns, paint: Paint::NONE };
-    view::text(report, Choice { screen, sort }, canvas, &TimeZone::UTC)
+    view::text(report, Selection { screen, sort }, canvas, &TimeZone::UTC)
 }
 
 fn table(screen: Screen, sort: Sort) -> String {
@@ -106,7 +106,7 @@ fn watchers_are_added_up_and_leases_are_not() {
 #[test]
 fn json_has_the_rows_of_the_screen_and_the_errors() {
     let parsed = |screen, sort| -> Value {
-        serde_json::from_str(&view::json(&report(), Choice { screen, sort })).expect("JSON")
+        serde_json::from_str(&view::json(&report(), Selection { screen, sort })).expect("JSON")
     };
     let clients = parsed(Screen::Clients, Sort::Time);
     assert_eq!((&clients["members"], &clients["sort"]), (&json!(2), &json!("time")));
@@ -120,15 +120,15 @@ fn json_has_the_rows_of_the_screen_and_the_errors() {
 
 /// Two members that have this string in every field that is shown.
 fn filled_with(text: &str) -> Report {
-    let page = |id: &str| {
-        let mut page = page(id, text, 12.0);
+    let response = |id: &str| {
+        let mut response = response(id, text, 12.0);
         for field in ["time", "method", "range_end", "client", "user", "result"] {
-            page["slowest"][0][field] = json!(text);
+            response["slowest"][0][field] = json!(text);
         }
-        Ok(page)
+        Ok(response)
     };
     let failure = ("c:1".to_owned(), Err(format!("{HOSTILE} {}", "and advice ".repeat(20))));
-    let parse = |id| page(id).map(|page| serde_json::from_value(page).expect("a page"));
+    let parse = |id| response(id).map(|response| serde_json::from_value(response).expect("a page"));
     Report::merge(vec![(text.to_owned(), parse("1")), ("b:1".to_owned(), parse("2")), failure])
 }
 
@@ -143,7 +143,7 @@ fn no_screen_passes_on_control_characters() {
 }
 
 #[test]
-fn long_names_fit_the_terminal_beside_their_figures() {
+fn long_names_fit_the_terminal_beside_their_numbers() {
     for name in ["k".repeat(100_000) + "end", "鍵".repeat(256) + "end"] {
         let mut report = filled_with(&name);
         report.failures[0].error = "much advice ".repeat(20);
@@ -159,17 +159,17 @@ fn long_names_fit_the_terminal_beside_their_figures() {
 }
 
 #[test]
-fn extreme_figures_and_empty_lists_are_shown() {
+fn extreme_numbers_and_empty_lists_are_shown() {
     let extreme = |id| {
-        let mut page = page(id, "/a", f64::MAX);
-        page["total"] = entry("", u64::MAX, u64::MAX, f64::MAX);
-        page["watchers"] = json!([]);
-        Ok(page)
+        let mut response = response(id, "/a", f64::MAX);
+        response["total"] = entry("", u64::MAX, u64::MAX, f64::MAX);
+        response["watchers"] = json!([]);
+        Ok(response)
     };
     let report = merged([("a:1", extreme("1")), ("b:1", extreme("2"))]);
     let keys = text(&report, Screen::Keys, Sort::Time, None);
     assert!(keys.contains("18446744073709551615 requests"), "{keys}");
-    let json = view::json(&report, Choice { screen: Screen::Keys, sort: Sort::Time });
+    let json = view::json(&report, Selection { screen: Screen::Keys, sort: Sort::Time });
     serde_json::from_str::<Value>(&json).expect("JSON");
     let watchers = text(&report, Screen::Watchers, Sort::Time, None);
     assert_eq!(watchers, "watchers by prefix, from 2 of 2 members\n\nnone\n");

@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::{Entry, Loads, Report, SlowRequest};
-use crate::command::top::choice::{Choice, Screen, Sort};
+use crate::command::top::selection::{Selection, Screen, Sort};
 use crate::command::top::layout::{Canvas, Cell, UNKNOWN, duration};
 use crate::gojson::Object;
 use crate::log::authority;
@@ -18,20 +18,20 @@ use crate::terminal::Style;
 type Rows = Vec<Vec<Cell>>;
 
 /// The chosen screen: a summary, a line for each member without statistics, and a table.
-pub(crate) fn text(report: &Report, choice: Choice, canvas: Canvas, zone: &TimeZone) -> String {
-    let (title, rows) = match choice.screen {
+pub(crate) fn text(report: &Report, selection: Selection, canvas: Canvas, zone: &TimeZone) -> String {
+    let (title, rows) = match selection.screen {
         Screen::Slowest => ("slowest requests of the last hour".to_owned(), slowest(report, zone)),
         Screen::Watchers => ("watchers by prefix".to_owned(), watchers(report)),
         Screen::Leases => ("leases by prefix".to_owned(), leases(report)),
         screen => {
-            let title = format!("busiest {} by {}", screen.name(), choice.sort.name());
-            (title, ranking(report, choice))
+            let title = format!("busiest {} by {}", screen.name(), selection.sort.name());
+            (title, ranking(report, selection))
         }
     };
-    let there = report.answered;
-    let all = report.answered + report.failures.len();
-    let mut out = canvas.line(Style::Plain, &format!("{title}, from {there} of {all} members"));
-    if there > 0 && choice.screen.is_sortable() {
+    let responding = report.responding;
+    let member_count = report.responding + report.failures.len();
+    let mut out = canvas.line(Style::Plain, &format!("{title}, from {responding} of {member_count} members"));
+    if responding > 0 && selection.screen.is_sortable() {
         let window = report.window_seconds;
         let total = report.total;
         let requests = total.requests;
@@ -43,7 +43,7 @@ pub(crate) fn text(report: &Report, choice: Choice, canvas: Canvas, zone: &TimeZ
     for failure in &report.failures {
         out += &canvas.line(Style::Bad, &format!("{}: {}", failure.endpoint, failure.error));
     }
-    match (there, rows.len()) {
+    match (responding, rows.len()) {
         (0, _) => out,
         (_, 1) => out + "\nnone\n",
         _ => out + "\n" + &canvas.table(rows),
@@ -59,7 +59,7 @@ fn loads(report: &Report, screen: Screen) -> (&Loads, &'static str) {
     }
 }
 
-fn ranking(report: &Report, Choice { screen, sort }: Choice) -> Rows {
+fn ranking(report: &Report, Selection { screen, sort }: Selection) -> Rows {
     let (loads, title) = loads(report, screen);
     let row = |Entry { name, load }: Entry| {
         let name = if screen == Screen::Prefixes { prefix(&name) } else { Cell::name(&name) };
@@ -74,17 +74,17 @@ fn ranking(report: &Report, Choice { screen, sort }: Choice) -> Rows {
 }
 
 /// A figure as a percentage of the total.
-fn share(report: &Report, figure: f64, sort: Sort) -> Cell {
+fn share(report: &Report, amount: f64, sort: Sort) -> Cell {
     let total = report.total.by(sort);
     match total > 0.0 {
         // A member's statistics are estimates, which may exceed its total.
-        true => Cell::number(format!("{:.0}%", (100.0 * figure / total).clamp(0.0, 100.0))),
+        true => Cell::number(format!("{:.0}%", (100.0 * amount / total).clamp(0.0, 100.0))),
         false => Cell::number(UNKNOWN),
     }
 }
 
 fn slowest(report: &Report, zone: &TimeZone) -> Rows {
-    let has_several = report.answered > 1;
+    let has_several = report.responding > 1;
     let mut names = vec!["AT", "METHOD", "RESULT", "CLIENT", "KEY"];
     if has_several {
         names.insert(1, "MEMBER");
@@ -149,8 +149,8 @@ fn titles(numbers: &[&str], names: &[&str]) -> Vec<Cell> {
 
 /// An object with the rows of the chosen screen under its name. The rows have the fields of
 /// `/debug/busy`.
-pub(crate) fn json(report: &Report, Choice { screen, sort }: Choice) -> String {
-    let object = Object::new().raw("members", &value(&report.answered));
+pub(crate) fn json(report: &Report, Selection { screen, sort }: Selection) -> String {
+    let object = Object::new().raw("members", &value(&report.responding));
     let (object, rows) = match screen {
         Screen::Slowest => (object, value(&report.slowest)),
         Screen::Watchers => (object, value(&report.watchers)),

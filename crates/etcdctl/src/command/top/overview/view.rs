@@ -11,27 +11,38 @@ use crate::gojson::{self, Object, array};
 use crate::printable::escape;
 use crate::terminal::{Paint, Style};
 
-/// Counters that are shown as rates: the column's title, the JSON field and the metric.
-const RATES: [(&str, &str, &str); 5] = [
-    ("PROPOSALS/S", "proposals_per_second", "etcd_server_proposals_committed_total"),
-    ("PUTS/S", "puts_per_second", "etcd_mvcc_put_total"),
-    ("DELETES/S", "deletes_per_second", "etcd_mvcc_delete_total"),
-    ("TXNS/S", "txns_per_second", "etcd_mvcc_txn_total"),
-    ("RANGES/S", "ranges_per_second", "etcd_mvcc_range_total"),
+/// A metric, with its names in the table and in JSON.
+struct Column {
+    title: &'static str,
+    field: &'static str,
+    metric: &'static str,
+}
+
+const fn column(title: &'static str, field: &'static str, metric: &'static str) -> Column {
+    Column { title, field, metric }
+}
+
+/// Counters that are shown as rates.
+const RATES: [Column; 5] = [
+    column("PROPOSALS/S", "proposals_per_second", "etcd_server_proposals_committed_total"),
+    column("PUTS/S", "puts_per_second", "etcd_mvcc_put_total"),
+    column("DELETES/S", "deletes_per_second", "etcd_mvcc_delete_total"),
+    column("TXNS/S", "txns_per_second", "etcd_mvcc_txn_total"),
+    column("RANGES/S", "ranges_per_second", "etcd_mvcc_range_total"),
 ];
 
 /// Metrics that are shown as they are.
-const LEVELS: [(&str, &str, &str); 3] = [
-    ("PENDING", "proposals_pending", "etcd_server_proposals_pending"),
-    ("WATCHERS", "watchers", "etcd_debugging_mvcc_watcher_total"),
-    ("SLOW", "slow_watchers", "etcd_debugging_mvcc_slow_watcher_total"),
+const GAUGES: [Column; 3] = [
+    column("PENDING", "proposals_pending", "etcd_server_proposals_pending"),
+    column("WATCHERS", "watchers", "etcd_debugging_mvcc_watcher_total"),
+    column("SLOW", "slow_watchers", "etcd_debugging_mvcc_slow_watcher_total"),
 ];
 
 /// Latencies, of which the median and the 99th percentile are shown.
-const LATENCIES: [(&str, &str, &str); 3] = [
-    ("REQUEST", "request", "etcd_server_request_duration_seconds"),
-    ("FSYNC", "wal_fsync", "etcd_disk_wal_fsync_duration_seconds"),
-    ("COMMIT", "backend_commit", "etcd_disk_backend_commit_duration_seconds"),
+const LATENCIES: [Column; 3] = [
+    column("REQUEST", "request", "etcd_server_request_duration_seconds"),
+    column("FSYNC", "wal_fsync", "etcd_disk_wal_fsync_duration_seconds"),
+    column("COMMIT", "backend_commit", "etcd_disk_backend_commit_duration_seconds"),
 ];
 
 /// The metrics of one member over the interval.
@@ -41,9 +52,9 @@ struct Rates<'p> {
 }
 
 impl<'p> Rates<'p> {
-    fn of(picture: &'p ClusterView, now: &'p MemberSample) -> Self {
-        let before = picture.before.iter().find(|look| look.endpoint == now.endpoint);
-        Self { before: before.filter(|look| look.metrics.is_some()), now }
+    fn of(view: &'p ClusterView, now: &'p MemberSample) -> Self {
+        let before = view.before.iter().find(|sample| sample.endpoint == now.endpoint);
+        Self { before: before.filter(|sample| sample.metrics.is_some()), now }
     }
 
     /// The increase per second; `None` without an earlier sample, or if the member was restarted.
@@ -53,110 +64,110 @@ impl<'p> Rates<'p> {
         self.now.metrics.as_ref()?.rate(name, before.metrics.as_ref()?, elapsed)
     }
 
-    fn level(&self, name: &str) -> Option<f64> {
+    fn gauge(&self, name: &str) -> Option<f64> {
         self.now.metrics.as_ref()?.sum(name)
     }
 
-    fn quantile(&self, name: &str, part: f64) -> Option<f64> {
+    fn quantile(&self, name: &str, quantile: f64) -> Option<f64> {
         let before = self.before?.metrics.as_ref();
-        self.now.metrics.as_ref()?.quantile(name, before, part)
+        self.now.metrics.as_ref()?.quantile(name, before, quantile)
     }
 }
 
 /// Three tables below a summary line. In a narrow terminal, they lose their least important
 /// columns.
 pub(crate) fn text(
-    picture: &ClusterView,
-    pause: Duration,
+    view: &ClusterView,
+    interval: Duration,
     Canvas { columns, paint }: Canvas,
 ) -> String {
     let mut state = vec![titles(
         &["MEMBER", "ENDPOINT", "VERSION", "ROLE"],
         &["TERM", "INDEX", "BEHIND", "DB SIZE", "IN USE", "QUOTA"],
     )];
-    let numbers: Vec<&str> = RATES.iter().chain(&LEVELS).map(|(title, ..)| *title).collect();
+    let numbers: Vec<&str> = RATES.iter().chain(&GAUGES).map(|column| column.title).collect();
     let mut load = vec![titles(&["MEMBER"], &numbers)];
-    let times = LATENCIES.iter().flat_map(|(title, ..)| [format!("{title} P50"), "P99".to_owned()]);
+    let times = LATENCIES.iter().flat_map(|Column { title, .. }| [format!("{title} P50"), "P99".to_owned()]);
     let times: Vec<String> = times.collect();
     let times: Vec<&str> = times.iter().map(String::as_str).collect();
     let mut latency = vec![titles(&["MEMBER"], &times)];
-    let mut troubles = String::new();
-    for look in &picture.now {
-        state.push(state_row(picture, look));
-        load.push(load_row(picture, look));
-        latency.push(latency_row(picture, look));
-        for trouble in trouble_of(picture, look) {
-            let line = escape(&format!("{}: {trouble}", look.endpoint));
-            troubles += &format!("{}\n", paint.on(Style::Bad, &line));
+    let mut error_lines = String::new();
+    for sample in &view.now {
+        state.push(state_row(view, sample));
+        load.push(load_row(view, sample));
+        latency.push(latency_row(view, sample));
+        for error_text in errors_of(view, sample) {
+            let line = escape(&format!("{}: {error_text}", sample.endpoint));
+            error_lines += &format!("{}\n", paint.on(Style::Bad, &line));
         }
     }
-    if let Some(room) = columns {
-        drop_columns(&mut state, &["TERM", "INDEX", "VERSION", "ENDPOINT"], room);
-        drop_columns(&mut load, &["PROPOSALS/S", "TXNS/S", "DELETES/S"], room);
+    if let Some(max_width) = columns {
+        drop_columns(&mut state, &["TERM", "INDEX", "VERSION", "ENDPOINT"], max_width);
+        drop_columns(&mut load, &["PROPOSALS/S", "TXNS/S", "DELETES/S"], max_width);
     }
-    let summary = summary(picture, pause, paint);
+    let summary = summary(view, interval, paint);
     let tables = [&state, &load, &latency].map(|table| lay_out(table, paint)).join("\n");
-    format!("{summary}\n{troubles}\n{tables}")
+    format!("{summary}\n{error_lines}\n{tables}")
 }
 
 /// The errors that the member reports, or why it does not respond.
-fn trouble_of(picture: &ClusterView, look: &MemberSample) -> Vec<String> {
+fn errors_of(view: &ClusterView, sample: &MemberSample) -> Vec<String> {
     let as_alarm = |error: &str| {
         let (alarm, id) = doctor::parse_alarm(error)?;
         if id == 0 {
             return Some(vec![format!("alarm {alarm}")]);
         }
-        let member = name(picture, id);
+        let member = name(view, id);
         let text = format!("alarm {alarm} on member {member}");
-        let status = look.status.as_ref().ok()?;
+        let status = sample.status.as_ref().ok()?;
         // Only the member that has the alarm knows its cause.
         if alarm == "NOSPACE" && status.header.is_some_and(|header| header.member_id == id) {
-            let cause = doctor::alarm_cause(&member, Some(status), look.metrics.as_ref());
+            let cause = doctor::alarm_cause(&member, Some(status), sample.metrics.as_ref());
             return Some(vec![text, cause]);
         }
         Some(vec![text])
     };
     let readable = |error: &str| as_alarm(error).unwrap_or_else(|| vec![error.to_owned()]);
-    match &look.status {
+    match &sample.status {
         Ok(status) => status.errors.iter().flat_map(|error| readable(error.trim())).collect(),
-        Err(why) => vec![why.clone()],
+        Err(reason) => vec![reason.clone()],
     }
 }
 
-fn titles(words: &[&str], numbers: &[&str]) -> Vec<Cell> {
-    let words = words.iter().map(|title| Cell::word(*title));
+fn titles(text_columns: &[&str], numbers: &[&str]) -> Vec<Cell> {
+    let text_columns = text_columns.iter().map(|title| Cell::word(*title));
     let numbers = numbers.iter().map(|title| Cell::number(*title));
-    words.chain(numbers).map(|cell| cell.styled(Style::Bold)).collect()
+    text_columns.chain(numbers).map(|cell| cell.styled(Style::Bold)).collect()
 }
 
-fn summary(picture: &ClusterView, pause: Duration, paint: Paint) -> String {
-    let statuses = || picture.now.iter().filter_map(|look| look.status.as_ref().ok());
+fn summary(view: &ClusterView, interval: Duration, paint: Paint) -> String {
+    let statuses = || view.now.iter().filter_map(|sample| sample.status.as_ref().ok());
     let newest = statuses().max_by_key(|status| status.raft_term);
     let leader = newest.map(|status| status.leader).filter(|leader| *leader != 0);
     let leader = match leader {
-        Some(id) => paint.on(Style::Good, &escape(&name(picture, id))),
+        Some(id) => paint.on(Style::Good, &escape(&name(view, id))),
         None => paint.on(Style::Bad, "none"),
     };
     let term = newest.map_or(UNKNOWN.to_owned(), |status| status.raft_term.to_string());
-    let all = picture.now.len();
-    let there = statuses().count();
-    let style = if there == all { Style::Plain } else { Style::Bad };
-    let reached = paint.on(style, &format!("{there} of {all} members answer"));
-    let pause = gotext::std_duration(pause);
-    format!("leader {leader}, term {term}, {reached}, interval {pause}")
+    let member_count = view.now.len();
+    let responding = statuses().count();
+    let style = if responding == member_count { Style::Plain } else { Style::Bad };
+    let availability = paint.on(style, &format!("{responding} of {member_count} members answer"));
+    let interval = gotext::std_duration(interval);
+    format!("leader {leader}, term {term}, {availability}, interval {interval}")
 }
 
 /// The name of a member, or its ID if it has none.
-fn name(picture: &ClusterView, id: u64) -> String {
-    let name = picture.names.get(&id).filter(|name| !name.is_empty());
+fn name(view: &ClusterView, id: u64) -> String {
+    let name = view.names.get(&id).filter(|name| !name.is_empty());
     name.cloned().unwrap_or_else(|| format!("{id:x}"))
 }
 
-fn name_of(picture: &ClusterView, look: &MemberSample) -> String {
+fn name_of(view: &ClusterView, sample: &MemberSample) -> String {
     // If the member does not respond now, its ID is known from an earlier response.
-    let before = picture.before.iter().find(|old| old.endpoint == look.endpoint);
-    let id = look.id().or_else(|| before.and_then(MemberSample::id));
-    id.map_or(UNKNOWN.to_owned(), |id| name(picture, id))
+    let before = view.before.iter().find(|old| old.endpoint == sample.endpoint);
+    let id = sample.id().or_else(|| before.and_then(MemberSample::id));
+    id.map_or(UNKNOWN.to_owned(), |id| name(view, id))
 }
 
 fn role(status: &StatusResponse) -> (&'static str, Style) {
@@ -169,9 +180,9 @@ fn role(status: &StatusResponse) -> (&'static str, Style) {
     }
 }
 
-fn state_row(picture: &ClusterView, look: &MemberSample) -> Vec<Cell> {
-    let mut row = vec![Cell::word(name_of(picture, look)), Cell::word(look.endpoint.as_str())];
-    let Ok(status) = &look.status else {
+fn state_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
+    let mut row = vec![Cell::word(name_of(view, sample)), Cell::word(sample.endpoint.as_str())];
+    let Ok(status) = &sample.status else {
         row.push(Cell::word(UNKNOWN));
         row.push(Cell::word("down").styled(Style::Bad));
         row.extend((0..6).map(|_| Cell::number(UNKNOWN)));
@@ -193,25 +204,25 @@ fn state_row(picture: &ClusterView, look: &MemberSample) -> Vec<Cell> {
     row
 }
 
-fn load_row(picture: &ClusterView, look: &MemberSample) -> Vec<Cell> {
-    let rates = Rates::of(picture, look);
-    let mut row = vec![Cell::word(name_of(picture, look))];
-    let show = |value: Option<f64>| Cell::number(value.map_or(UNKNOWN.to_owned(), short));
-    row.extend(RATES.iter().map(|(_, _, metric)| show(rates.rate(metric))));
-    for (title, _, metric) in LEVELS {
-        let level = rates.level(metric);
-        let is_bad = title == "SLOW" && level.is_some_and(|level| level > 0.0);
-        row.push(show(level).styled(if is_bad { Style::Bad } else { Style::Plain }));
+fn load_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
+    let rates = Rates::of(view, sample);
+    let mut row = vec![Cell::word(name_of(view, sample))];
+    let show = |value: Option<f64>| Cell::number(value.map_or(UNKNOWN.to_owned(), format_number));
+    row.extend(RATES.iter().map(|column| show(rates.rate(column.metric))));
+    for Column { title, metric, .. } in GAUGES {
+        let gauge = rates.gauge(metric);
+        let is_bad = title == "SLOW" && gauge.is_some_and(|gauge| gauge > 0.0);
+        row.push(show(gauge).styled(if is_bad { Style::Bad } else { Style::Plain }));
     }
     row
 }
 
-fn latency_row(picture: &ClusterView, look: &MemberSample) -> Vec<Cell> {
-    let rates = Rates::of(picture, look);
-    let mut row = vec![Cell::word(name_of(picture, look))];
-    for (_, _, metric) in LATENCIES {
-        for part in [0.5, 0.99] {
-            let value = rates.quantile(metric, part).map_or(UNKNOWN.to_owned(), duration);
+fn latency_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
+    let rates = Rates::of(view, sample);
+    let mut row = vec![Cell::word(name_of(view, sample))];
+    for Column { metric, .. } in LATENCIES {
+        for quantile in [0.5, 0.99] {
+            let value = rates.quantile(metric, quantile).map_or(UNKNOWN.to_owned(), duration);
             row.push(Cell::number(value));
         }
     }
@@ -219,7 +230,7 @@ fn latency_row(picture: &ClusterView, look: &MemberSample) -> Vec<Cell> {
 }
 
 /// A number with one decimal place, unless it is whole or large.
-fn short(value: f64) -> String {
+fn format_number(value: f64) -> String {
     if value.fract() == 0.0 || value >= 100.0 {
         format!("{value:.0}")
     } else {
@@ -228,17 +239,17 @@ fn short(value: f64) -> String {
 }
 
 /// An array with an object for each member. Unknown values are null.
-pub(crate) fn json(picture: &ClusterView) -> String {
-    array(&picture.now, |look| member_json(picture, look))
+pub(crate) fn json(view: &ClusterView) -> String {
+    array(&view.now, |sample| member_json(view, sample))
 }
 
-fn member_json(picture: &ClusterView, look: &MemberSample) -> String {
+fn member_json(view: &ClusterView, sample: &MemberSample) -> String {
     let number = |value: Option<f64>| value.map_or("null".to_owned(), |value| value.to_string());
-    let mut object = Object::new().text("endpoint", &look.endpoint);
-    object = match &look.status {
+    let mut object = Object::new().text("endpoint", &sample.endpoint);
+    object = match &sample.status {
         Ok(status) => object
-            .text("name", &name_of(picture, look))
-            .raw("member_id", &look.id().unwrap_or_default().to_string())
+            .text("name", &name_of(view, sample))
+            .raw("member_id", &sample.id().unwrap_or_default().to_string())
             .text("version", &status.version)
             .text("role", role(status).0)
             .raw("leader", &status.leader.to_string())
@@ -249,19 +260,19 @@ fn member_json(picture: &ClusterView, look: &MemberSample) -> String {
             .raw("db_size_in_use", &status.db_size_in_use.to_string())
             .raw("db_size_quota", &status.db_size_quota.to_string())
             .raw("errors", &array(&status.errors, |error| gojson::text(error.trim()))),
-        Err(why) => object.text("error", why),
+        Err(reason) => object.text("error", reason),
     };
-    let rates = Rates::of(picture, look);
-    for (_, field, metric) in RATES {
+    let rates = Rates::of(view, sample);
+    for Column { field, metric, .. } in RATES {
         object = object.raw(field, &number(rates.rate(metric)));
     }
-    for (_, field, metric) in LEVELS {
-        object = object.raw(field, &number(rates.level(metric)));
+    for Column { field, metric, .. } in GAUGES {
+        object = object.raw(field, &number(rates.gauge(metric)));
     }
-    for (_, field, metric) in LATENCIES {
-        for (part, which) in [(0.5, "p50"), (0.99, "p99")] {
-            let field = format!("{field}_{which}_seconds");
-            object = object.raw(&field, &number(rates.quantile(metric, part)));
+    for Column { field, metric, .. } in LATENCIES {
+        for (quantile, suffix) in [(0.5, "p50"), (0.99, "p99")] {
+            let field = format!("{field}_{suffix}_seconds");
+            object = object.raw(&field, &number(rates.quantile(metric, quantile)));
         }
     }
     object.end()

@@ -4,7 +4,7 @@ use api::etcdserverpb::{ResponseHeader, StatusResponse};
 use metrics::Readings;
 use tokio::time::Instant;
 
-use super::{Canvas, ClusterView, MemberSample, duration, json, short, text};
+use super::{Canvas, ClusterView, MemberSample, duration, json, format_number, text};
 use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::terminal::Paint;
 
@@ -25,7 +25,7 @@ fn status(id: u64, index: u64) -> StatusResponse {
     }
 }
 
-fn page(puts: u32, fast: u32) -> Readings {
+fn metrics_text(puts: u32, fast: u32) -> Readings {
     Readings::parse(&format!(
         "etcd_mvcc_put_total {puts}\netcd_debugging_mvcc_slow_watcher_total 2\n\
          etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"0.001\"}} {fast}\n\
@@ -34,24 +34,24 @@ fn page(puts: u32, fast: u32) -> Readings {
 }
 
 /// A leader, a follower without metrics, and a member that does not respond.
-fn picture() -> ClusterView {
-    let begun = Instant::now();
-    let look = |endpoint: &str, at, status, metrics| MemberSample {
+fn view() -> ClusterView {
+    let started_at = Instant::now();
+    let sample = |endpoint: &str, at, status, metrics| MemberSample {
         endpoint: endpoint.to_owned(),
         at,
         status,
         metrics,
     };
-    let later = begun + Duration::from_secs(2);
+    let later = started_at + Duration::from_secs(2);
     let down = || Err("context deadline exceeded".to_owned());
     let full =
         StatusResponse { errors: vec!["memberID:2 alarm:NOSPACE ".to_owned()], ..status(2, 90) };
     ClusterView {
-        before: vec![look("a:1", begun, Ok(status(1, 90)), Some(page(10, 0)))],
+        before: vec![sample("a:1", started_at, Ok(status(1, 90)), Some(metrics_text(10, 0)))],
         now: vec![
-            look("a:1", later, Ok(status(1, 100)), Some(page(15, 8))),
-            look("b:1", later, Ok(full), None),
-            look("c:1", later, down(), None),
+            sample("a:1", later, Ok(status(1, 100)), Some(metrics_text(15, 8))),
+            sample("b:1", later, Ok(full), None),
+            sample("c:1", later, down(), None),
         ],
         names: [(1, "one".to_owned())].into(),
     }
@@ -80,22 +80,22 @@ one               -    -      500µs  990µs           -    -
 2                 -    -          -      -           -    -
 -                 -    -          -      -           -    -
 ";
-    let found = text(&picture(), Duration::from_secs(2), PIPE);
+    let found = text(&view(), Duration::from_secs(2), PIPE);
     assert_eq!(found, expected, "{found}");
 }
 
 #[test]
 fn sizes_and_slow_watchers_fit_into_80_columns() {
-    let mut picture = picture();
-    picture.now[0].endpoint = "https://10.20.30.40:2379".to_owned();
-    let found = text(&picture, Duration::from_secs(2), Canvas { columns: Some(79), ..PIPE });
+    let mut view = view();
+    view.now[0].endpoint = "https://10.20.30.40:2379".to_owned();
+    let found = text(&view, Duration::from_secs(2), Canvas { columns: Some(79), ..PIPE });
     assert!(found.lines().all(|line| line.len() <= 79), "{found}");
     assert!(found.contains("IN USE  QUOTA") && found.contains("WATCHERS  SLOW"), "{found}");
 }
 
 #[test]
 fn json_output_has_an_object_per_member() {
-    let found = json(&picture());
+    let found = json(&view());
     for part in [
         "[{\"endpoint\":\"a:1\",\"name\":\"one\",\"member_id\":1,",
         "\"role\":\"leader\"",
@@ -111,14 +111,14 @@ fn json_output_has_an_object_per_member() {
 
 #[test]
 fn the_overview_passes_on_no_control_characters() {
-    let mut picture = picture();
-    picture.names.insert(1, HOSTILE.to_owned());
+    let mut view = view();
+    view.names.insert(1, HOSTILE.to_owned());
     let version = HOSTILE.to_owned();
     let errors = vec![HOSTILE.to_owned()];
-    picture.now[1].status = Ok(StatusResponse { version, errors, ..status(2, 90) });
-    picture.now[2].status = Err(HOSTILE.to_owned());
-    picture.now[2].endpoint = HOSTILE.to_owned();
-    let found = text(&picture, Duration::from_secs(2), PIPE);
+    view.now[1].status = Ok(StatusResponse { version, errors, ..status(2, 90) });
+    view.now[2].status = Err(HOSTILE.to_owned());
+    view.now[2].endpoint = HOSTILE.to_owned();
+    let found = text(&view, Duration::from_secs(2), PIPE);
     assert_harmless(&found);
     assert_eq!(found.lines().count(), 18, "no line is added: {found}");
 }
@@ -130,5 +130,5 @@ fn numbers_are_short() {
     for (seconds, expected) in durations {
         assert_eq!(duration(seconds), expected);
     }
-    assert_eq!([short(0.0), short(2.25), short(1234.5)], ["0", "2.2", "1234"]);
+    assert_eq!([format_number(0.0), format_number(2.25), format_number(1234.5)], ["0", "2.2", "1234"]);
 }

@@ -8,12 +8,12 @@ use crate::exit::{Exit, INVALID_INPUT};
 /// # Errors
 /// If text in double quotes is invalid in Go.
 pub(crate) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Exit> {
-    let mut words = Vec::new();
+    let mut tokens = Vec::new();
     let mut at = 0;
     while let Some(rest) = line.get(at..).filter(|rest| !rest.is_empty()) {
         let length = match rest {
             [b'"', ..] => double_quoted(rest),
-            [b'\'', behind @ ..] => behind.iter().position(|&b| b == b'\'').map(|end| end + 2),
+            [b'\'', tail @ ..] => tail.iter().position(|&b| b == b'\'').map(|end| end + 2),
             [first, ..] if is_blank(*first) => None,
             _ => Some(rest.iter().position(|&b| is_blank(b)).unwrap_or(rest.len())),
         };
@@ -21,17 +21,17 @@ pub(crate) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Exit> {
             at += 1;
             continue;
         };
-        let word = &rest[..length];
-        words.push(match word {
+        let token = &rest[..length];
+        tokens.push(match token {
             [b'\'', text @ .., b'\''] => text.to_vec(),
             [b'"', ..] => {
-                unquote(word).ok_or_else(|| Exit::new(INVALID_INPUT, "invalid syntax"))?
+                unquote(token).ok_or_else(|| Exit::new(INVALID_INPUT, "invalid syntax"))?
             }
-            word => word.to_vec(),
+            token => token.to_vec(),
         });
         at += length;
     }
-    Ok(words)
+    Ok(tokens)
 }
 
 pub(crate) fn is_blank(byte: u8) -> bool {
@@ -52,16 +52,16 @@ fn double_quoted(text: &[u8]) -> Option<usize> {
 }
 
 /// Unescapes double-quoted text like Go's `strconv.Unquote`.
-fn unquote(word: &[u8]) -> Option<Vec<u8>> {
-    let mut rest = word.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
+fn unquote(token: &[u8]) -> Option<Vec<u8>> {
+    let mut rest = token.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
     let mut out = Vec::with_capacity(rest.len());
-    while let [first, behind @ ..] = rest {
+    while let [first, tail @ ..] = rest {
         match first {
             b'\n' | b'"' => return None,
-            b'\\' => rest = escape(behind, &mut out)?,
+            b'\\' => rest = escape(tail, &mut out)?,
             byte => {
                 out.push(*byte);
-                rest = behind;
+                rest = tail;
             }
         }
     }
@@ -70,7 +70,7 @@ fn unquote(word: &[u8]) -> Option<Vec<u8>> {
 
 /// Decodes the escape sequence after a backslash; returns the text after it.
 fn escape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
-    let (&kind, behind) = text.split_first()?;
+    let (&kind, tail) = text.split_first()?;
     let simple = match kind {
         b'a' => Some(7),
         b'b' => Some(8),
@@ -84,7 +84,7 @@ fn escape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
     };
     if let Some(byte) = simple {
         out.push(byte);
-        return Some(behind);
+        return Some(tail);
     }
     let number =
         |text: &[u8], base| u32::from_str_radix(std::str::from_utf8(text).ok()?, base).ok();
@@ -96,17 +96,17 @@ fn escape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
         }
         b'x' => {
             let digits =
-                behind.get(..2).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))?;
+                tail.get(..2).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))?;
             out.push(u8::try_from(number(digits, 16)?).ok()?);
-            behind.get(2..)
+            tail.get(2..)
         }
         b'u' | b'U' => {
             let count = if kind == b'u' { 4 } else { 8 };
             let digits =
-                behind.get(..count).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))?;
+                tail.get(..count).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))?;
             let c = char::from_u32(number(digits, 16)?)?;
             out.extend(c.encode_utf8(&mut [0; 4]).as_bytes());
-            behind.get(count..)
+            tail.get(count..)
         }
         _ => None,
     }
@@ -123,9 +123,9 @@ pub(crate) struct Condition {
 
 /// Parses a condition; the error is the message to print.
 pub(crate) fn condition(line: &[u8]) -> Result<Condition, String> {
-    let shown = String::from_utf8_lossy(line);
+    let line_text = String::from_utf8_lossy(line);
     let Some(at) = line.iter().position(|&byte| byte == b'(') else {
-        return Err(format!("malformed comparison: {shown}"));
+        return Err(format!("malformed comparison: {line_text}"));
     };
     let mut condition = Condition { target: line[..at].to_vec(), ..Condition::default() };
     if scan(&line[at + 1..], &mut condition).is_some() {
@@ -133,7 +133,7 @@ pub(crate) fn condition(line: &[u8]) -> Result<Condition, String> {
     }
     let quote = gotext::quote;
     Err(format!(
-        "malformed comparison: {shown}; got {}({}) {} {}",
+        "malformed comparison: {line_text}; got {}({}) {} {}",
         String::from_utf8_lossy(&condition.target),
         quote(&condition.key),
         String::from_utf8_lossy(&condition.operator),
@@ -146,7 +146,10 @@ pub(crate) fn condition(line: &[u8]) -> Result<Condition, String> {
 fn scan(text: &[u8], condition: &mut Condition) -> Option<()> {
     let text = quoted(text, &mut condition.key)?;
     let text = text.strip_prefix(b")")?;
-    let text = text.first().filter(|&&byte| is_blank(byte)).map(|_| text.trim_ascii_start())?;
+    if !is_blank(*text.first()?) {
+        return None;
+    }
+    let text = text.trim_ascii_start();
     let end = text.iter().position(|&byte| is_blank(byte)).unwrap_or(text.len());
     if end == 0 {
         return None;
@@ -189,12 +192,12 @@ mod tests {
             ("put \"\\x41\\102\\u00e4\" ''", "put|AB\u{e4}|"),
             ("", ""),
         ] {
-            let words = split(line.as_bytes()).map(|words| {
-                let words: Vec<_> =
-                    words.iter().map(|w| String::from_utf8_lossy(w).into_owned()).collect();
-                words.join("|")
+            let tokens = split(line.as_bytes()).map(|tokens| {
+                let tokens: Vec<_> =
+                    tokens.iter().map(|w| String::from_utf8_lossy(w).into_owned()).collect();
+                tokens.join("|")
             });
-            assert_eq!(words.as_deref(), Ok(expected), "{line}");
+            assert_eq!(tokens.as_deref(), Ok(expected), "{line}");
         }
         assert!(split(b"put \"\\q\"").is_err());
         assert!(split(b"put \"\\'\"").is_err());
@@ -209,7 +212,7 @@ mod tests {
                     .map(|part| text(&part))
                     .join("|")
             }
-            Err(why) => why,
+            Err(reason) => reason,
         };
         for (line, expected) in [
             ("mod(\"key1\") > \"0\"", "mod|key1|>|0"),

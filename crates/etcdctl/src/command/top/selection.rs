@@ -61,12 +61,12 @@ impl Sort {
 
 /// What the user has chosen to see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Choice {
+pub(super) struct Selection {
     pub(super) screen: Screen,
     pub(super) sort: Sort,
 }
 
-impl Choice {
+impl Selection {
     /// Reads `--screen` and `--sort`.
     pub(super) fn read(input: &Input) -> Result<Self, Exit> {
         let screen = Screen::ALL[position(input, "screen", Screen::NAMES)?];
@@ -116,12 +116,12 @@ fn position(input: &Input, flag: &str, names: &[&str]) -> Result<usize, Exit> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Choice, Screen, Sort};
+    use super::{Selection, Screen, Sort};
     use crate::terminal::Paint;
 
     #[test]
     fn keys_switch_the_screen_and_the_order() {
-        let mut choice = Choice { screen: Screen::Overview, sort: Sort::Requests };
+        let mut selection = Selection { screen: Screen::Overview, sort: Sort::Requests };
         for (keys, screen, sort) in [
             ("b", Screen::Overview, Sort::Requests),
             ("kb", Screen::Keys, Sort::Bytes),
@@ -134,15 +134,15 @@ mod tests {
             ("l", Screen::Leases, Sort::Requests),
             ("o", Screen::Overview, Sort::Requests),
         ] {
-            keys.bytes().for_each(|key| choice.press(key));
-            assert_eq!(choice, Choice { screen, sort }, "{keys:?}");
+            keys.bytes().for_each(|key| selection.press(key));
+            assert_eq!(selection, Selection { screen, sort }, "{keys:?}");
         }
     }
 
     #[test]
     fn the_help_names_the_keys() {
         assert_eq!(
-            Choice { screen: Screen::Keys, sort: Sort::Time }.help(Paint::NONE),
+            Selection { screen: Screen::Keys, sort: Sort::Time }.help(Paint::NONE),
             "o overview  k keys  p prefixes  c clients  s slowest  w watchers  l leases\n\
              q quits  sort by: r requests  b bytes  t time"
         );

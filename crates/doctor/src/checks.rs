@@ -6,9 +6,9 @@ mod certificates;
 mod data;
 mod members;
 mod quotas;
-mod sheet;
+mod results;
 mod space;
-mod speed;
+mod latency;
 mod standby;
 #[cfg(test)]
 mod tests;
@@ -19,13 +19,13 @@ use std::collections::BTreeSet;
 
 use metrics::Readings;
 
-use crate::facts::{ClusterState, Member, Observation};
+use crate::state::{ClusterState, Member, Observation};
 use crate::{Check, Options, Report};
-use sheet::CheckResults;
+use results::CheckResults;
 
 /// `now` is a Unix time in seconds.
-pub(crate) fn run_checks(facts: &ClusterState, options: &Options, now: i64) -> Report {
-    let cluster = Cluster::new(facts, options, now);
+pub(crate) fn run_checks(state: &ClusterState, options: &Options, now: i64) -> Report {
+    let cluster = Cluster::new(state, options, now);
     let mut report = Report::default();
     for check in Check::ALL {
         let mut results = CheckResults::new(check);
@@ -33,7 +33,7 @@ pub(crate) fn run_checks(facts: &ClusterState, options: &Options, now: i64) -> R
             results.skip("left out");
         } else {
             record_missing_members(&cluster, &mut results);
-            function(check)(&cluster, &mut results);
+            check_fn(check)(&cluster, &mut results);
         }
         results.add_to(&mut report);
     }
@@ -41,7 +41,7 @@ pub(crate) fn run_checks(facts: &ClusterState, options: &Options, now: i64) -> R
     report
 }
 
-fn function(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
+fn check_fn(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
     match check {
         Check::Reachability => availability::reachability,
         Check::Quorum => availability::quorum,
@@ -53,10 +53,10 @@ fn function(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
         Check::Forecast => space::forecast,
         Check::Fragmentation => space::fragmentation,
         Check::Compaction => space::compaction,
-        Check::Disk => speed::disk,
-        Check::Network => speed::network,
-        Check::Elections => speed::elections,
-        Check::Lag => speed::lag,
+        Check::Disk => latency::disk,
+        Check::Network => latency::network,
+        Check::Elections => latency::elections,
+        Check::Lag => latency::lag,
         Check::Descriptors => availability::descriptors,
         Check::Certificates => certificates::of_clients,
         Check::PeerCertificates => certificates::of_peers,
@@ -65,7 +65,7 @@ fn function(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
 
 /// A check cannot pass unless it covers every member.
 fn record_missing_members(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    if let Err(failure) = &cluster.facts.members {
+    if let Err(failure) = &cluster.state.members {
         results.fail(&failure.text);
     }
     for member in cluster.members.iter().filter(|member| member.has_started()) {
@@ -79,21 +79,21 @@ fn record_missing_members(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 /// The cluster state, arranged for the checks.
 struct Cluster<'a> {
-    facts: &'a ClusterState,
+    state: &'a ClusterState,
     options: &'a Options,
     now: i64,
     members: &'a [Member],
     /// The members that have responded.
-    seen: Vec<ObservedMember<'a>>,
+    reachable: Vec<Node<'a>>,
 }
 
 impl<'a> Cluster<'a> {
-    fn new(facts: &'a ClusterState, options: &'a Options, now: i64) -> Self {
-        let members = facts.members.as_deref().unwrap_or_default();
-        let seen = members.iter().filter_map(|member| {
-            Some(ObservedMember { member, observation: member.observation.as_ref().ok()?, options })
+    fn new(state: &'a ClusterState, options: &'a Options, now: i64) -> Self {
+        let members = state.members.as_deref().unwrap_or_default();
+        let nodes = members.iter().filter_map(|member| {
+            Some(Node { member, observation: member.observation.as_ref().ok()?, options })
         });
-        Self { facts, options, now, members, seen: seen.collect() }
+        Self { state, options, now, members, reachable: nodes.collect() }
     }
 
     fn voters(&self) -> impl Iterator<Item = &'a Member> {
@@ -106,36 +106,36 @@ impl<'a> Cluster<'a> {
     }
 
     /// The voter with the highest applied index.
-    fn newest(&self) -> Option<ObservedMember<'a>> {
-        let voters = self.seen.iter().filter(|seen| !seen.member.entry.is_learner);
-        voters.max_by_key(|seen| seen.last.status.raft_applied_index).copied()
+    fn newest(&self) -> Option<Node<'a>> {
+        let voters = self.reachable.iter().filter(|node| !node.member.entry.is_learner);
+        voters.max_by_key(|node| node.last.status.raft_applied_index).copied()
     }
 
     /// An `etcdctl` command for the cluster as a whole.
-    fn command(&self, words: &str) -> String {
-        self.newest().map_or_else(|| format!("etcdctl {words}"), |seen| seen.command(words))
+    fn command(&self, args: &str) -> String {
+        self.newest().map_or_else(|| format!("etcdctl {args}"), |node| node.command(args))
     }
 
     /// Like [`Self::command`], for a time when the members with these IDs have been removed.
-    fn command_without(&self, ids: &BTreeSet<u64>, words: &str) -> String {
-        let mut voters = self.seen.iter().filter(|seen| !seen.member.entry.is_learner);
-        let other = voters.find(|seen| !ids.contains(&seen.member.entry.id));
-        other.map_or_else(|| self.command(words), |seen| seen.command(words))
+    fn command_without(&self, ids: &BTreeSet<u64>, args: &str) -> String {
+        let mut voters = self.reachable.iter().filter(|node| !node.member.entry.is_learner);
+        let other = voters.find(|node| !ids.contains(&node.member.entry.id));
+        other.map_or_else(|| self.command(args), |node| node.command(args))
     }
 
     /// The steps that replace a member's data with that of the others. None are suggested in a
     /// mixed-version cluster, where the others may all have applied a write wrongly and this member
     /// may have the only good copy.
     fn replacement(&self, member: &Member) -> Vec<String> {
-        let own = self.seen.iter().find(|seen| seen.member.entry.id == member.entry.id);
-        let save = own.map(|seen| seen.command(&format!("snapshot save {:x}.db", member.entry.id)));
+        let target = self.reachable.iter().find(|node| node.member.entry.id == member.entry.id);
+        let save = target.map(|node| node.command(&format!("snapshot save {:x}.db", member.entry.id)));
         let caution = format!(
             "# {} may be the one that is right, above all if the cluster has had members of both etcd and quorate. Save its data, and compare its keys with the others':",
             member.name()
         );
         let mut steps: Vec<String> = [caution].into_iter().chain(save).collect();
         if self
-            .seen
+            .reachable
             .windows(2)
             .any(|pair| pair[0].last.status.version != pair[1].last.status.version)
         {
@@ -143,9 +143,9 @@ impl<'a> Cluster<'a> {
             return steps;
         }
         let other = self
-            .seen
+            .reachable
             .iter()
-            .find(|seen| seen.member.entry.id != member.entry.id && !seen.member.entry.is_learner);
+            .find(|node| node.member.entry.id != member.entry.id && !node.member.entry.is_learner);
         let Some(other) = other else {
             return vec![
                 "# No other voter answers. Restore a snapshot with etcdutl snapshot restore."
@@ -178,21 +178,21 @@ impl<'a> Cluster<'a> {
 /// An `etcdctl` command for these endpoints. It uses environment variables instead of global flags,
 /// because `etcdctl` rejects a flag whose variable the operator has exported.
 #[must_use]
-pub fn command_at(endpoints: &str, variables: &[String], words: &str) -> String {
+pub fn command_at(endpoints: &str, variables: &[String], args: &str) -> String {
     let mut variables = variables.to_vec();
     variables.push(format!("ETCDCTL_ENDPOINTS={}", shell::word(endpoints)));
-    format!("{} etcdctl {words}", variables.join(" "))
+    format!("{} etcdctl {args}", variables.join(" "))
 }
 
 /// A member that has responded.
 #[derive(Clone, Copy)]
-struct ObservedMember<'a> {
+struct Node<'a> {
     member: &'a Member,
     observation: &'a Observation,
     options: &'a Options,
 }
 
-impl std::ops::Deref for ObservedMember<'_> {
+impl std::ops::Deref for Node<'_> {
     type Target = Observation;
 
     fn deref(&self) -> &Observation {
@@ -200,19 +200,19 @@ impl std::ops::Deref for ObservedMember<'_> {
     }
 }
 
-impl<'a> ObservedMember<'a> {
+impl<'a> Node<'a> {
     fn name(self) -> String {
         self.member.name()
     }
 
     /// An `etcdctl` command for this member.
-    fn command(self, words: &str) -> String {
-        command_at(&self.url, &self.options.variables, words)
+    fn command(self, args: &str) -> String {
+        command_at(&self.url, &self.options.variables, args)
     }
 
     /// Like [`Self::command`], for one that takes long on a large database.
-    fn slow_command(self, words: &str) -> String {
-        format!("ETCDCTL_COMMAND_TIMEOUT=10m {}", self.command(words))
+    fn slow_command(self, args: &str) -> String {
+        format!("ETCDCTL_COMMAND_TIMEOUT=10m {}", self.command(args))
     }
 
     /// Returns the metrics of the second sample of this member. Without them, records on `results`

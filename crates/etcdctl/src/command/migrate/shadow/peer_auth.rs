@@ -8,7 +8,7 @@ use client::cluster::Member;
 
 use super::options::Options;
 use super::{failure, print_line};
-use crate::command::migrate::survey::label;
+use crate::command::migrate::members::label;
 use crate::exit::Exit;
 
 const ALLOWED_NAMES: &str = "--peer-cert-allowed-cn";
@@ -28,27 +28,27 @@ pub(super) async fn flag(
         return Ok(None);
     }
     if let Some(url) =
-        [&options.peer_url, &options.listen_url].into_iter().find(|it| !it.is_secure())
+        [&options.peer_url, &options.listen_url].into_iter().find(|url| !url.is_secure())
     {
         return Err(failure(format!(
             "all members use TLS among themselves, and {url} would admit everyone; use https, with a certificate as in docs/tasks/migration.md"
         )));
     }
-    let has = |start: &str| options.server_flags.iter().any(|flag| flag.starts_with(start));
-    if !has("--peer-trusted-ca-file") && !has("--peer-client-cert-auth") {
+    let has_flag = |prefix: &str| options.server_flags.iter().any(|flag| flag.starts_with(prefix));
+    if !has_flag("--peer-trusted-ca-file") && !has_flag("--peer-client-cert-auth") {
         print_line(
             "Warning: without --peer-trusted-ca-file, the shadow's peer port admits everyone.",
         );
         return Ok(None);
     }
-    if has("--peer-cert-allowed-") {
+    if has_flag("--peer-cert-allowed-") {
         return Ok(None);
     }
     let mut names = BTreeSet::new();
     for member in members.iter().filter(|member| !member.is_learner) {
-        names.insert(common_name(member, timeout).await.map_err(|why| {
+        names.insert(common_name(member, timeout).await.map_err(|reason| {
             failure(format!(
-                "cannot tell the certificate of {} from those of clients: {why}. After --, give the members' {ALLOWED_NAMES} or --peer-cert-allowed-hostname; {ALLOWED_NAMES}= admits all of the authority",
+                "cannot tell the certificate of {} from those of clients: {reason}. After --, give the members' {ALLOWED_NAMES} or --peer-cert-allowed-hostname; {ALLOWED_NAMES}= admits all of the authority",
                 label(member)
             ))
         })?);
@@ -59,9 +59,9 @@ pub(super) async fn flag(
 }
 
 async fn common_name(member: &Member, timeout: Duration) -> Result<String, String> {
-    let mut why = "it has no peer URL".to_owned();
+    let mut reason = "it has no peer URL".to_owned();
     for url in &member.peer_urls {
-        why = match doctor::common_name_at(url, timeout).await {
+        reason = match doctor::common_name_at(url, timeout).await {
             Ok(name) if name.is_empty() || name.contains(',') => {
                 format!("its common name is {name:?}")
             }
@@ -69,5 +69,5 @@ async fn common_name(member: &Member, timeout: Duration) -> Result<String, Strin
             Err(error) => format!("{url}: {error}"),
         };
     }
-    Err(why)
+    Err(reason)
 }

@@ -1,8 +1,8 @@
 //! Reachability and availability checks.
 
-use super::{CheckResults, Cluster, ObservedMember, command_at, standby};
+use super::{CheckResults, Cluster, Node, command_at, standby};
 use crate::Severity::{Critical, Warning};
-use crate::facts::{Failure, Member};
+use crate::state::{Failure, Member};
 
 /// The thresholds for open file descriptors, as percentages of the limit.
 const DESCRIPTORS_WARNING: i64 = 80;
@@ -19,13 +19,13 @@ pub(super) fn reachability(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for member in cluster.members.iter().filter(|member| member.has_started()) {
         match (member.wrong_urls.first(), &member.observation) {
             // A failover keeps the IDs of the members.
-            (Some((url, other)), _) if other.member_id == member.entry.id => results.find(
+            (Some((url, other)), _) if other.member_id == member.entry.id => results.add_finding(
                 Critical,
                 format!("{} has left for another cluster, as in a takeover", member.name()),
                 [format!("it answers at {url} in the cluster {:x}", other.cluster_id)],
                 [standby::AFTER_TAKEOVER],
             ),
-            (Some((url, other)), _) => results.find(
+            (Some((url, other)), _) => results.add_finding(
                 Warning,
                 format!("{} advertises a client URL that leads to another member", member.name()),
                 [format!("{} answers at {url}", cluster.name_of(other.member_id))],
@@ -43,27 +43,27 @@ pub(super) fn reachability(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 fn unreachable_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let endpoints = &cluster.facts.endpoints;
-    let failures = endpoints.iter().filter_map(|it| Some((&it.url, it.identity.as_ref().err()?)));
-    let mut silent: Vec<_> = failures.filter(|(_, failure)| !failure.is_denied).collect();
-    let is_total = silent.len() == endpoints.len();
+    let endpoints = &cluster.state.endpoints;
+    let failures = endpoints.iter().filter_map(|endpoint| Some((&endpoint.url, endpoint.identity.as_ref().err()?)));
+    let mut unreachable: Vec<_> = failures.filter(|(_, failure)| !failure.is_denied).collect();
+    let all_unreachable = unreachable.len() == endpoints.len();
     // An unreachable member has a finding of its own.
     let address = |url: &'_ str| url.rsplit("://").next().map(str::to_owned);
-    silent.retain(|(url, _)| {
+    unreachable.retain(|(url, _)| {
         let members = cluster.members.iter().filter(|member| member.observation.is_err());
-        !members.flat_map(|it| &it.entry.client_urls).any(|own| address(own) == address(url))
+        !members.flat_map(|member| &member.entry.client_urls).any(|advertised| address(advertised) == address(url))
     });
-    if silent.is_empty() {
+    if unreachable.is_empty() {
         return;
     }
-    let (severity, summary) = match is_total {
+    let (severity, summary) = match all_unreachable {
         true => (Critical, "no endpoint answers"),
         false => (Warning, "not all of the given endpoints answer"),
     };
-    results.find(
+    results.add_finding(
         severity,
         summary,
-        silent.iter().map(|(url, failure)| format!("{url}: {}", failure.text)),
+        unreachable.iter().map(|(url, failure)| format!("{url}: {}", failure.text)),
         [
             "# Check --endpoints, --cacert, --cert and --key, and that the members run.",
             "# After a restart, etcd answers only once a majority of the members runs.",
@@ -81,7 +81,7 @@ fn unreachable_member(
     let urls = member.entry.client_urls.join(",");
     // A learner rejects the read that `endpoint health` makes.
     let check = if member.entry.is_learner { "endpoint status" } else { "endpoint health" };
-    results.find(
+    results.add_finding(
         Warning,
         format!("{} does not answer", member.name()),
         [format!("member {:x} at {urls}: {}", member.entry.id, failure.text)],
@@ -96,63 +96,63 @@ pub(super) fn quorum(cluster: &Cluster<'_>, results: &mut CheckResults) {
     if standby::lost_site(cluster, results) {
         return;
     }
-    let leaderless = cluster.facts.endpoints.iter().filter(|endpoint| endpoint.lacks_leader);
+    let leaderless = cluster.state.endpoints.iter().filter(|endpoint| endpoint.lacks_leader);
     let evidence: Vec<_> =
-        leaderless.map(|it| format!("{}: etcd_server_has_leader is 0", it.url)).collect();
+        leaderless.map(|endpoint| format!("{}: etcd_server_has_leader is 0", endpoint.url)).collect();
     if !evidence.is_empty() {
-        results.find(Critical, "a member has no leader", evidence, LOST_QUORUM);
+        results.add_finding(Critical, "a member has no leader", evidence, LOST_QUORUM);
     }
-    let stuck: Vec<(ObservedMember<'_>, String)> =
-        cluster.seen.iter().filter_map(|seen| Some((*seen, why_stuck(*seen, results)?))).collect();
-    let voters = cluster.seen.iter().filter(|seen| !seen.member.entry.is_learner).count();
-    let stuck_voters = stuck.iter().filter(|(seen, _)| !seen.member.entry.is_learner).count();
-    if voters > 0 && stuck_voters == voters {
-        let all = cluster.voters().count();
-        let count = format!("{voters} of {all} voters answer, and a quorum is {}", all / 2 + 1);
-        let evidence = std::iter::once(count).chain(stuck.into_iter().map(|(_, why)| why));
-        results.find(Critical, "no member that answers has a quorum", evidence, LOST_QUORUM);
+    let isolated: Vec<(Node<'_>, String)> =
+        cluster.reachable.iter().filter_map(|node| Some((*node, no_quorum_reason(*node, results)?))).collect();
+    let voters = cluster.reachable.iter().filter(|node| !node.member.entry.is_learner).count();
+    let isolated_voters = isolated.iter().filter(|(node, _)| !node.member.entry.is_learner).count();
+    if voters > 0 && isolated_voters == voters {
+        let voter_count = cluster.voters().count();
+        let count = format!("{voters} of {voter_count} voters answer, and a quorum is {}", voter_count / 2 + 1);
+        let evidence = std::iter::once(count).chain(isolated.into_iter().map(|(_, reason)| reason));
+        results.add_finding(Critical, "no member that answers has a quorum", evidence, LOST_QUORUM);
         return;
     }
-    for (seen, why) in stuck {
-        results.find(
-            if seen.member.entry.is_learner { Warning } else { Critical },
-            format!("{} is cut off from the leader", seen.name()),
-            [why],
+    for (node, reason) in isolated {
+        results.add_finding(
+            if node.member.entry.is_learner { Warning } else { Critical },
+            format!("{} is cut off from the leader", node.name()),
+            [reason],
             [
                 format!(
                     "# Check its log, and the network to and from {}. Then:",
-                    seen.member.entry.peer_urls.join(",")
+                    node.member.entry.peer_urls.join(",")
                 ),
-                seen.command("endpoint status"),
+                node.command("endpoint status"),
             ],
         );
     }
 }
 
-fn why_stuck(seen: ObservedMember<'_>, results: &mut CheckResults) -> Option<String> {
-    match &seen.last.read {
-        _ if seen.last.status.leader == 0 => Some(format!("{} has no leader", seen.name())),
+fn no_quorum_reason(node: Node<'_>, results: &mut CheckResults) -> Option<String> {
+    match &node.last.read {
+        _ if node.last.status.leader == 0 => Some(format!("{} has no leader", node.name())),
         Some(Err(failure)) if failure.is_denied => {
-            results.fail_for(seen.member, &failure.text);
+            results.fail_for(node.member, &failure.text);
             None
         }
-        Some(Err(failure)) => Some(format!("a read at {} fails: {}", seen.name(), failure.text)),
+        Some(Err(failure)) => Some(format!("a read at {} fails: {}", node.name(), failure.text)),
         Some(Ok(())) | None => None,
     }
 }
 
 pub(super) fn descriptors(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    for seen in &cluster.seen {
-        let Some(open) = seen.number("process_open_fds", results) else { continue };
-        let Some(limit) = seen.number("process_max_fds", results) else { continue };
+    for node in &cluster.reachable {
+        let Some(open) = node.number("process_open_fds", results) else { continue };
+        let Some(limit) = node.number("process_max_fds", results) else { continue };
         let severity = match open.saturating_mul(100) / limit.max(1) {
             DESCRIPTORS_CRITICAL.. => Critical,
             DESCRIPTORS_WARNING.. => Warning,
             _ => continue,
         };
-        results.find(
+        results.add_finding(
             severity,
-            format!("{} is running out of file descriptors", seen.name()),
+            format!("{} is running out of file descriptors", node.name()),
             [format!("{open} of {limit} are open")],
             ["# Look for a client that leaks connections. Raise LimitNOFILE in the member's unit, or its ulimit -n."],
         );

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::command::endpoint::safe_endpoints;
-use crate::debug_page::{self, DebugEndpoint};
+use crate::debug_endpoint::{self, DebugEndpoint};
 use crate::exit::{BAD_ARGUMENTS, BAD_FEATURE, ERROR, Exit};
 use crate::output;
 use crate::printable::{escape, escape_json, shorten};
@@ -22,7 +22,7 @@ const CELL_COLUMNS_MAX: usize = 200;
 pub(crate) struct MemberResponse<T> {
     pub(crate) endpoint: String,
     #[serde(flatten)]
-    pub(crate) page: T,
+    pub(crate) body: T,
 }
 
 /// The responses received, and the command's exit status.
@@ -45,47 +45,47 @@ impl<'a> Row<'a> {
 /// member that is down does not block a change to the rest.
 pub(crate) fn query_each<T: DeserializeOwned>(
     session: &mut Session,
-    page: &DebugEndpoint,
+    debug_endpoint: &DebugEndpoint,
     json_body: Option<&str>,
 ) -> Result<Responses<T>, Exit> {
     session.configure(&[])?;
     if matches!(session.printer.format, Format::Fields | Format::Protobuf) {
-        let what = "only simple, table and json are supported as output formats";
-        return Err(Exit::new(BAD_FEATURE, what));
+        let message = "only simple, table and json are supported as output formats";
+        return Err(Exit::new(BAD_FEATURE, message));
     }
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut result = Ok(());
     for endpoint in safe_endpoints(session).map_err(Exit::printable)? {
         let response = match session.client_at(&endpoint) {
             Ok(client) => {
-                session.wait(page.query(&client, &endpoint, json_body)).map_err(|why| (ERROR, why))
+                session.wait(debug_endpoint.query(&client, &endpoint, json_body)).map_err(|reason| (ERROR, reason))
             }
             // The TLS files are wrong, for all endpoints alike.
             Err(exit) if exit.code == BAD_ARGUMENTS => return Err(exit),
-            Err(exit) => Err((exit.code, debug_page::without_client(&exit))),
+            Err(exit) => Err((exit.code, debug_endpoint::without_client(&exit))),
         };
         match response {
-            Ok(page) => answers.push(MemberResponse { endpoint, page }),
-            Err((code, why)) => {
-                let line = format!("{}: {why}", escape(&endpoint));
+            Ok(body) => responses.push(MemberResponse { endpoint, body }),
+            Err((code, reason)) => {
+                let line = format!("{}: {reason}", escape(&endpoint));
                 output::stderr(&(Paint::stderr().on(Style::Bad, &line) + "\n"));
                 result = Err(Exit::silent(code));
             }
         }
     }
-    Ok((answers, result))
+    Ok((responses, result))
 }
 
 /// Formats the responses as JSON, or `rows` in the other formats. The first column of `header` is
 /// the endpoint.
 pub(crate) fn print(
-    answers: &[impl Serialize],
+    responses: &[impl Serialize],
     header: &[&str],
     rows: &[Row<'_>],
     format: Format,
 ) -> String {
     match format {
-        Format::Json => escape_json(&json::to_string(answers, json::Style::Html)) + "\n",
+        Format::Json => escape_json(&json::to_string(responses, json::Style::Html)) + "\n",
         Format::Table if !rows.is_empty() => {
             let cells = |row: &Row<'_>| {
                 let cells =

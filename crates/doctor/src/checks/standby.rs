@@ -2,9 +2,9 @@
 
 use cluster::standby::Shortage;
 
-use super::{CheckResults, Cluster, ObservedMember};
+use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
-use crate::facts::{LAG_BOUND, LAG_SECONDS, Member, knows_successor};
+use crate::state::{LAG_BOUND, LAG_SECONDS, Member, knows_successor};
 use crate::text::span;
 
 const REVISIONS: &str = "etcd_server_standby_lag_revisions";
@@ -15,15 +15,15 @@ pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys
 
 /// Reports the members that have learned of a failover from their cluster.
 pub(super) fn successor(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let knowing =
-        cluster.seen.iter().filter(|it| it.last.metrics.as_ref().is_ok_and(knows_successor));
-    let mut names: Vec<String> = knowing.map(|seen| seen.name()).collect();
+    let superseded =
+        cluster.reachable.iter().filter(|candidate| candidate.last.metrics.as_ref().is_ok_and(knows_successor));
+    let mut names: Vec<String> = superseded.map(|node| node.name()).collect();
     if names.is_empty() {
-        let knowing = cluster.facts.endpoints.iter().filter(|endpoint| endpoint.knows_successor);
-        names.extend(knowing.map(|endpoint| endpoint.url.clone()));
+        let superseded = cluster.state.endpoints.iter().filter(|endpoint| endpoint.knows_successor);
+        names.extend(superseded.map(|endpoint| endpoint.url.clone()));
     }
     if !names.is_empty() {
-        results.find(
+        results.add_finding(
             Critical,
             "another cluster has taken over from this one",
             names.iter().map(|name| format!("{name} has learned of it, and its log has the new cluster's id")),
@@ -38,16 +38,16 @@ pub(super) fn successor(cluster: &Cluster<'_>, results: &mut CheckResults) {
 /// Reports the loss of the primary site: only standbys respond, and none of them is current.
 /// Returns whether that is so.
 pub(super) fn lost_site(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
-    let is_cut_off = |seen: &ObservedMember<'_>| {
-        is_standby(seen.member) == Some(true)
-            && (seen.last.status.leader == 0 || value(*seen, REVISIONS).is_none())
+    let is_cut_off = |node: &Node<'_>| {
+        is_standby(node.member) == Some(true)
+            && (node.last.status.leader == 0 || value(*node, REVISIONS).is_none())
     };
-    let is_lost = !cluster.seen.is_empty() && cluster.seen.iter().all(is_cut_off);
+    let is_lost = !cluster.reachable.is_empty() && cluster.reachable.iter().all(is_cut_off);
     if is_lost {
-        results.find(
+        results.add_finding(
             Critical,
             "no voter answers, and the standbys are cut off",
-            cluster.seen.iter().map(|seen| format!("{} hears from no leader", seen.name())),
+            cluster.reachable.iter().map(|node| format!("{} hears from no leader", node.name())),
             ["# Start the voters, or repair the link. Only if their site is gone, take over as in docs/tasks/standby.md."],
         );
     }
@@ -65,30 +65,30 @@ pub(super) fn is_standby(member: &Member) -> Option<bool> {
 
 /// Whether a member is a standby that raises no NOSPACE. Those of earlier releases do, and lack
 /// this metric.
-pub(super) fn ignores_quota(seen: ObservedMember<'_>) -> bool {
-    let Ok(metrics) = &seen.last.metrics else { return false };
-    is_standby(seen.member) == Some(true) && metrics.series(Shortage::METRIC).next().is_some()
+pub(super) fn ignores_quota(node: Node<'_>) -> bool {
+    let Ok(metrics) = &node.last.metrics else { return false };
+    is_standby(node.member) == Some(true) && metrics.series(Shortage::METRIC).next().is_some()
 }
 
-pub(super) fn lag(cluster: &Cluster<'_>, seen: ObservedMember<'_>, results: &mut CheckResults) {
-    let seconds = value(seen, LAG_SECONDS);
-    let time = seconds.map_or("an unknown time".to_owned(), |it| {
-        format!("up to {}", span((it as i64).saturating_add(1)))
+pub(super) fn lag(cluster: &Cluster<'_>, node: Node<'_>, results: &mut CheckResults) {
+    let seconds = value(node, LAG_SECONDS);
+    let time = seconds.map_or("an unknown time".to_owned(), |seconds| {
+        format!("up to {}", span((seconds as i64).saturating_add(1)))
     });
     let revisions =
-        revisions(cluster, seen).map_or("an unknown number of".to_owned(), |it| it.to_string());
-    let summary = format!("the standby {} is {revisions} revisions and {time} behind", seen.name());
-    let status = seen.command("standby status");
-    if let Some(shortage) = shortage(seen) {
+        revisions(cluster, node).map_or("an unknown number of".to_owned(), |count| count.to_string());
+    let summary = format!("the standby {} is {revisions} revisions and {time} behind", node.name());
+    let status = node.command("standby status");
+    if let Some(shortage) = shortage(node) {
         let advice = format!("# {}. To check it:", shortage.advice());
-        let title = format!("the standby {} has no space", seen.name());
-        results.find(Warning, title, [shortage.to_string()], [&advice, &status]);
+        let title = format!("the standby {} has no space", node.name());
+        results.add_finding(Warning, title, [shortage.to_string()], [&advice, &status]);
     }
-    if seconds.is_some() && seconds <= value(seen, LAG_BOUND) {
+    if seconds.is_some() && seconds <= value(node, LAG_BOUND) {
         let evidence = ["it is within --standby-max-staleness"];
-        return results.find(Info, summary, evidence, ["# To follow it:", &status]);
+        return results.add_finding(Info, summary, evidence, ["# To follow it:", &status]);
     }
-    results.find(
+    results.add_finding(
         Warning,
         summary,
         ["it refuses to answer from its own data, and a takeover would lose what it lacks"],
@@ -96,21 +96,21 @@ pub(super) fn lag(cluster: &Cluster<'_>, seen: ObservedMember<'_>, results: &mut
     );
 }
 
-fn shortage(seen: ObservedMember<'_>) -> Option<Shortage> {
-    let mut series = seen.last.metrics.as_ref().ok()?.series(Shortage::METRIC);
+fn shortage(node: Node<'_>) -> Option<Shortage> {
+    let mut series = node.last.metrics.as_ref().ok()?.series(Shortage::METRIC);
     let (raised, _) = series.find(|(_, value)| *value > 0.0)?;
-    Shortage::ALL.into_iter().find(|it| raised.label("cause") == Some(it.label()))
+    Shortage::ALL.into_iter().find(|shortage| raised.label("cause") == Some(shortage.label()))
 }
 
 /// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can
 /// say that there are none.
-fn revisions(cluster: &Cluster<'_>, seen: ObservedMember<'_>) -> Option<i64> {
+fn revisions(cluster: &Cluster<'_>, node: Node<'_>) -> Option<i64> {
     let revision =
-        |seen: ObservedMember<'_>| seen.last.status.header.map_or(0, |header| header.revision);
-    let measured = cluster.newest().map(|voter| revision(voter).saturating_sub(revision(seen)));
-    measured.filter(|count| *count > 0).or(value(seen, REVISIONS).map(|count| count as i64))
+        |node: Node<'_>| node.last.status.header.map_or(0, |header| header.revision);
+    let measured = cluster.newest().map(|voter| revision(voter).saturating_sub(revision(node)));
+    measured.filter(|count| *count > 0).or(value(node, REVISIONS).map(|count| count as i64))
 }
 
-fn value(seen: ObservedMember<'_>, name: &str) -> Option<f64> {
-    seen.last.metrics.as_ref().ok()?.value(name).filter(|value| value.is_finite())
+fn value(node: Node<'_>, name: &str) -> Option<f64> {
+    node.last.metrics.as_ref().ok()?.value(name).filter(|value| value.is_finite())
 }

@@ -7,7 +7,7 @@ use cluster::releases::Condition;
 
 use super::*;
 use crate::Severity::{self, Critical, Info, Warning};
-use crate::facts::{Certificate, Endpoint, Failure, Hashes, Identity, Port, Sample};
+use crate::state::{Certificate, Endpoint, Failure, Hashes, Identity, Port, Sample};
 use crate::text::{DAY, HOUR};
 
 const NOW: i64 = 2_000_000_000;
@@ -23,7 +23,7 @@ fn histogram(name: &str, label: &str, [low, high]: [f64; 2], slow: u64, all: u64
 }
 
 /// The metrics of a healthy member, after `lines`, which take precedence.
-fn page(lines: &str) -> Result<Readings, Failure> {
+fn parse_metrics(lines: &str) -> Result<Readings, Failure> {
     let round_trips = (1..=3).map(|id| {
         let name = "etcd_network_peer_round_trip_time_seconds";
         histogram(name, &format!("To=\"{id}\","), [0.1024, 0.2048], 0, 10)
@@ -60,7 +60,7 @@ fn healthy() -> ClusterState {
             ..StatusResponse::default()
         };
         let list = Some(Ok([1, 2, 3].map(entry).to_vec()));
-        let first = Sample { status, metrics: page(""), list, read: Some(Ok(())) };
+        let first = Sample { status, metrics: parse_metrics(""), list, read: Some(Ok(())) };
         let url = format!("http://m{id}:2379");
         let observation =
             Observation { url, last: first.clone(), first, elapsed: Duration::from_secs(3) };
@@ -90,28 +90,28 @@ fn hashes(responses: [(u32, i64); 3]) -> Hashes {
     Hashes::Requested((1..).zip(responses.map(hash)).collect())
 }
 
-fn member(facts: &mut ClusterState, id: usize) -> &mut Member {
-    &mut facts.members.as_mut().expect("listed")[id - 1]
+fn member(state: &mut ClusterState, id: usize) -> &mut Member {
+    &mut state.members.as_mut().expect("listed")[id - 1]
 }
 
 /// A cluster state in which the observation of the third member is changed.
 fn changed(change: impl FnOnce(&mut Observation)) -> ClusterState {
-    let mut facts = healthy();
-    change(member(&mut facts, 3).observation.as_mut().expect("observed"));
-    facts
+    let mut state = healthy();
+    change(member(&mut state, 3).observation.as_mut().expect("observed"));
+    state
 }
 
-fn report(facts: &ClusterState) -> Report {
-    run_checks(facts, &Options::default(), NOW)
+fn report(state: &ClusterState) -> Report {
+    run_checks(state, &Options::default(), NOW)
 }
 
-fn found(facts: &ClusterState) -> Vec<(&'static str, Severity)> {
-    report(facts).findings.iter().map(|finding| (finding.check, finding.severity)).collect()
+fn findings_of(state: &ClusterState) -> Vec<(&'static str, Severity)> {
+    report(state).findings.iter().map(|finding| (finding.check, finding.severity)).collect()
 }
 
-fn failed(facts: &ClusterState) -> Vec<&'static str> {
-    let notes = report(facts).not_checked;
-    let mut checks: Vec<_> = notes.iter().filter(|it| !it.skipped).map(|it| it.check).collect();
+fn failed(state: &ClusterState) -> Vec<&'static str> {
+    let not_checked = report(state).not_checked;
+    let mut checks: Vec<_> = not_checked.iter().filter(|check| !check.skipped).map(|check| check.check).collect();
     checks.dedup();
     checks
 }
@@ -120,14 +120,14 @@ fn failed(facts: &ClusterState) -> Vec<&'static str> {
 fn a_healthy_cluster_passes_all_checks_that_apply() {
     let names = Check::ALL.map(Check::name);
     assert_eq!(report(&healthy()).passed, names[..15]);
-    assert!(found(&healthy()).is_empty() && failed(&healthy()).is_empty());
+    assert!(findings_of(&healthy()).is_empty() && failed(&healthy()).is_empty());
     let options = Options { skip: [Check::Quota].into(), ..Options::default() };
     let skipping = run_checks(&healthy(), &options, NOW);
     assert!(!skipping.passed.contains(&"quota"));
 }
 
 #[test]
-fn quotas_by_prefix_and_tight_disks_are_judged_and_settings_compared() {
+fn prefix_quotas_and_low_disk_space_are_checked_and_settings_compared() {
     let tenant = |used: u64, enforced: u8| {
         let lines = [
             "rules_checksum 7".to_owned(),
@@ -157,20 +157,20 @@ fn quotas_by_prefix_and_tight_disks_are_judged_and_settings_compared() {
         (disk(99), &[Critical, Warning]),
     ] {
         let expected: Vec<_> = expected.iter().map(|severity| ("quota", *severity)).collect();
-        assert_eq!(found(&changed(|it| it.last.metrics = page(&lines))), expected, "{lines}");
+        assert_eq!(findings_of(&changed(|observation| observation.last.metrics = parse_metrics(&lines))), expected, "{lines}");
     }
 }
 
 #[test]
 fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
     for (alarmed, compacts) in [(1, false), (3, true)] {
-        let mut facts = changed(|it| {
-            it.last.metrics = page("etcd_server_auto_free_retention_seconds 300");
-            it.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
+        let mut state = changed(|observation| {
+            observation.last.metrics = parse_metrics("etcd_server_auto_free_retention_seconds 300");
+            observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
         });
-        (1..=2).for_each(|id| member(&mut facts, id).observation = Err(Failure::new("refused")));
-        let found = report(&facts).findings.into_iter().find(|it| it.check == "alarms");
-        assert_eq!(found.expect("an alarm").remedy.contains("compaction"), compacts);
+        (1..=2).for_each(|id| member(&mut state, id).observation = Err(Failure::new("refused")));
+        let findings_of = report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
+        assert_eq!(findings_of.expect("an alarm").remedy.contains("compaction"), compacts);
     }
 }
 
@@ -178,8 +178,8 @@ fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
 fn no_history_is_dropped_for_the_alarm_of_a_former_member() {
     for (alarmed, compacts) in [(&[9][..], false), (&[9, 3], true), (&[0], true)] {
         let errors = alarmed.iter().map(|id| format!("memberID:{id} alarm:NOSPACE"));
-        let facts = changed(|it| it.last.status.errors = errors.clone().collect());
-        let remedy = report(&facts).findings.remove(0).remedy;
+        let state = changed(|observation| observation.last.status.errors = errors.clone().collect());
+        let remedy = report(&state).findings.remove(0).remedy;
         assert_eq!(remedy.contains("compaction"), compacts, "{remedy}");
         assert!(remedy.contains("alarm disarm"), "{remedy}");
     }
@@ -193,15 +193,15 @@ fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
         (3, 150, 10 * MIB, false),
         (1, 10, 10 * MIB, false),
     ] {
-        let facts = changed(|it| {
-            it.last.metrics = page(&format!(
+        let state = changed(|observation| {
+            observation.last.metrics = parse_metrics(&format!(
                 "etcd_server_auto_free_disk_needed_bytes 100\netcd_server_auto_free_disk_available_bytes {free}"
             ));
-            it.last.status.db_size = db_size;
-            it.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
+            observation.last.status.db_size = db_size;
+            observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
         });
-        let found = report(&facts).findings.into_iter().find(|it| it.check == "alarms");
-        let remedy = found.expect("an alarm").remedy;
+        let findings_of = report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
+        let remedy = findings_of.expect("an alarm").remedy;
         let first = remedy.lines().next().expect("a line");
         assert_eq!(first.contains("The disk of m3"), is_disk, "{remedy}");
         assert_eq!(remedy.contains("--quota-backend-bytes"), !is_disk, "{remedy}");
@@ -211,15 +211,15 @@ fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
 #[test]
 fn a_full_disk_is_not_disarmed_and_costs_history_only_if_that_can_help() {
     for (db_size, compacts) in [(MIB, false), (100 * MIB, true)] {
-        let facts = changed(|it| {
-            it.last.metrics = page(
+        let state = changed(|observation| {
+            observation.last.metrics = parse_metrics(
                 "etcd_server_auto_free_disk_full 1\netcd_server_auto_free_disk_available_bytes 5000000",
             );
-            it.last.status.db_size = db_size;
-            it.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()];
+            observation.last.status.db_size = db_size;
+            observation.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()];
         });
-        assert_eq!(found(&facts), [("alarms", Critical), ("disk", Critical)]);
-        let remedy = report(&facts).findings.remove(0).remedy;
+        assert_eq!(findings_of(&state), [("alarms", Critical), ("disk", Critical)]);
+        let remedy = report(&state).findings.remove(0).remedy;
         assert_eq!(remedy.contains("compaction"), compacts, "{remedy}");
         assert_eq!(remedy.contains("defrag"), compacts, "{remedy}");
         assert!(!remedy.contains("disarm") && !remedy.contains("# \""), "{remedy}");
@@ -235,15 +235,15 @@ fn the_quota_of_a_standby_concerns_only_that_standby() {
         (&*current, 2048 * MIB, &[Warning], "m3:2379 etcdctl defrag"),
         (earlier, MIB, &[Critical, Warning], "compaction"),
     ] {
-        let mut facts = changed(|it| {
-            it.last.metrics = page(lines);
-            it.last.status.db_size = 4 * quota;
-            it.last.status.db_size_quota = quota;
+        let mut state = changed(|observation| {
+            observation.last.metrics = parse_metrics(lines);
+            observation.last.status.db_size = 4 * quota;
+            observation.last.status.db_size_quota = quota;
         });
-        member(&mut facts, 3).entry.is_learner = true;
-        let mut findings = report(&facts).findings;
-        findings.retain(|it| it.check == "quota");
-        assert_eq!(findings.iter().map(|it| it.severity).collect::<Vec<_>>(), expected);
+        member(&mut state, 3).entry.is_learner = true;
+        let mut findings = report(&state).findings;
+        findings.retain(|finding| finding.check == "quota");
+        assert_eq!(findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(), expected);
         assert!(findings[0].remedy.contains(advice), "{findings:?}");
         assert_eq!(findings[0].remedy.contains("compaction"), lines == earlier);
     }
@@ -251,14 +251,14 @@ fn the_quota_of_a_standby_concerns_only_that_standby() {
 
 #[test]
 fn no_check_passes_without_the_facts_that_it_needs() {
-    let mut facts = healthy();
-    member(&mut facts, 2).observation = Err(Failure::new("refused"));
-    assert_eq!(found(&facts), [("reachability", Warning)]);
-    assert_eq!(failed(&facts), Check::ALL.map(Check::name));
+    let mut state = healthy();
+    member(&mut state, 2).observation = Err(Failure::new("refused"));
+    assert_eq!(findings_of(&state), [("reachability", Warning)]);
+    assert_eq!(failed(&state), Check::ALL.map(Check::name));
 
-    let facts = changed(|it| it.last.metrics = Err(Failure::new("404")));
+    let state = changed(|observation| observation.last.metrics = Err(Failure::new("404")));
     let expected = "versions quota forecast compaction disk network elections descriptors";
-    assert_eq!(failed(&facts).join(" "), expected);
+    assert_eq!(failed(&state).join(" "), expected);
 }
 
 #[test]
@@ -268,52 +268,52 @@ fn a_standby_shows_its_lag_and_is_not_to_be_promoted() {
         ("86400", "+Inf", 8, Warning, "42 revisions and up to"),
         ("+Inf", "+Inf", 50, Warning, "an unknown number of revisions and an unknown time"),
     ] {
-        let mut facts = changed(|it| {
-            it.last.status.header.as_mut().expect("a header").revision = own;
-            it.last.metrics = page(&format!(
+        let mut state = changed(|observation| {
+            observation.last.status.header.as_mut().expect("a header").revision = own;
+            observation.last.metrics = parse_metrics(&format!(
                 "etcd_server_standby_lag_seconds {seconds}\netcd_server_standby_lag_revisions {revisions}\n\
                  etcd_server_standby_max_staleness_seconds 5"
             ));
         });
-        member(&mut facts, 3).entry.is_learner = true;
-        let findings = report(&facts).findings;
-        let lag = findings.iter().find(|it| it.check == "lag").expect("a finding");
+        member(&mut state, 3).entry.is_learner = true;
+        let findings = report(&state).findings;
+        let lag = findings.iter().find(|finding| finding.check == "lag").expect("a finding");
         assert_eq!(lag.severity, severity);
         assert!(lag.summary.contains(text), "{}", lag.summary);
-        assert!(findings.iter().all(|it| !it.remedy.contains("member promote")));
+        assert!(findings.iter().all(|finding| !finding.remedy.contains("member promote")));
     }
 }
 
 #[test]
 fn a_takeover_that_a_member_or_an_endpoint_knows_of_is_critical() {
-    let knowing = |value: u8| {
-        changed(|it| {
-            it.last.metrics = page(&format!("etcd_server_standby_successor_known {value}"))
+    let with_successor = |value: u8| {
+        changed(|observation| {
+            observation.last.metrics = parse_metrics(&format!("etcd_server_standby_successor_known {value}"))
         })
     };
-    assert_eq!(found(&knowing(1)), [("reachability", Critical)]);
-    assert!(found(&knowing(0)).is_empty());
+    assert_eq!(findings_of(&with_successor(1)), [("reachability", Critical)]);
+    assert!(findings_of(&with_successor(0)).is_empty());
     let mut unlisted = ClusterState { members: Err(Failure::new("refused")), ..healthy() };
     unlisted.endpoints[0].knows_successor = true;
-    assert!(found(&unlisted).contains(&("reachability", Critical)));
+    assert!(findings_of(&unlisted).contains(&("reachability", Critical)));
 }
 
 /// A cluster state in which the third member is a learner with this release.
 fn with_release(release: &str) -> ClusterState {
-    let mut facts = changed(|it| release.clone_into(&mut it.last.status.version));
-    member(&mut facts, 3).entry.is_learner = true;
-    facts
+    let mut state = changed(|observation| release.clone_into(&mut observation.last.status.version));
+    member(&mut state, 3).entry.is_learner = true;
+    state
 }
 
 /// The severities of the findings about the release of the third member.
-fn about_release(facts: &ClusterState, options: &Options) -> Vec<Severity> {
-    let mut findings = run_checks(facts, options, NOW).findings;
-    findings.retain(|it| it.check == "versions" && it.evidence.starts_with("m3:"));
-    findings.iter().map(|it| it.severity).collect()
+fn about_release(state: &ClusterState, options: &Options) -> Vec<Severity> {
+    let mut findings = run_checks(state, options, NOW).findings;
+    findings.retain(|finding| finding.check == "versions" && finding.evidence.starts_with("m3:"));
+    findings.iter().map(|finding| finding.severity).collect()
 }
 
 #[test]
-fn a_release_is_judged_by_the_use_of_authentication_unless_it_is_allowed() {
+fn release_safety_depends_on_authentication_unless_unsafe_releases_are_allowed() {
     let allowing = Options { allow_unsafe_release: true, ..Options::default() };
     for (release, without_users, with_users) in [
         ("3.7.1", None, None),
@@ -327,108 +327,108 @@ fn a_release_is_judged_by_the_use_of_authentication_unless_it_is_allowed() {
         ("new", Some(Critical), Some(Critical)),
     ] {
         for (users, expected) in [(None, without_users), (Some(Condition::Users), with_users)] {
-            let facts = ClusterState { users: Ok(users), ..with_release(release) };
-            let found = about_release(&facts, &Options::default());
-            assert_eq!(found, Vec::from_iter(expected), "{release} {users:?}");
-            assert_eq!(about_release(&facts, &allowing), Vec::from_iter(expected.map(|_| Info)));
+            let state = ClusterState { users: Ok(users), ..with_release(release) };
+            let findings_of = about_release(&state, &Options::default());
+            assert_eq!(findings_of, Vec::from_iter(expected), "{release} {users:?}");
+            assert_eq!(about_release(&state, &allowing), Vec::from_iter(expected.map(|_| Info)));
         }
     }
-    let unanswered = ClusterState { users: Err("no answer".to_owned()), ..with_release("3.6.8") };
-    assert!(failed(&unanswered).contains(&"versions"));
+    let unreachable = ClusterState { users: Err("no answer".to_owned()), ..with_release("3.6.8") };
+    assert!(failed(&unreachable).contains(&"versions"));
 }
 
 #[test]
-fn what_a_member_of_quorate_has_noticed_counts_against_a_release() {
+fn conditions_observed_by_a_quorate_member_make_a_release_unsafe() {
     for (count, expected) in [(0, Info), (1, Critical)] {
-        let mut facts = with_release("3.7.0");
-        let ours = member(&mut facts, 1).observation.as_mut().expect("observed");
-        ours.last.metrics = page(&format!(
+        let mut state = with_release("3.7.0");
+        let quorate = member(&mut state, 1).observation.as_mut().expect("observed");
+        quorate.last.metrics = parse_metrics(&format!(
             "etcd_server_go_version{{server_go_version=\"rustc\"}} 1\n\
              etcd_server_unsafe_peers_by_condition{{condition=\"nested-transactions\"}} {count}"
         ));
-        assert_eq!(about_release(&facts, &Options::default()), [expected]);
+        assert_eq!(about_release(&state, &Options::default()), [expected]);
     }
 }
 
 #[test]
 fn only_a_majority_of_all_voters_names_the_member_to_replace() {
-    let mut facts = healthy();
-    facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
+    let mut state = healthy();
+    state.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
     assert!(
-        report(&facts).findings[0].remedy.contains("=http://m1:2379 etcdctl member remove 2\n")
+        report(&state).findings[0].remedy.contains("=http://m1:2379 etcdctl member remove 2\n")
     );
     for responses in [[(5, 50), (6, 50), (7, 50)], [(5, 50), (6, 50), (5, 51)]] {
-        facts.hashes = hashes(responses);
-        assert_eq!(found(&facts), [("hashes", Critical)]);
-        assert!(!report(&facts).findings[0].remedy.contains("member remove"));
+        state.hashes = hashes(responses);
+        assert_eq!(findings_of(&state), [("hashes", Critical)]);
+        assert!(!report(&state).findings[0].remedy.contains("member remove"));
     }
-    facts.hashes = hashes([(5, 50), (6, 51), (5, 50)]);
-    assert_eq!((found(&facts), failed(&facts)), (vec![], vec!["hashes"]));
+    state.hashes = hashes([(5, 50), (6, 51), (5, 50)]);
+    assert_eq!((findings_of(&state), failed(&state)), (vec![], vec!["hashes"]));
 }
 
 #[test]
-fn a_member_with_damaged_pages_is_to_be_replaced_only_beside_a_sound_majority() {
-    let damage = |it: &mut Observation| {
-        it.last.metrics = page("etcd_server_scrub_damaged_pages 2");
-        it.last.status.errors.push("a read has met damage".to_owned());
+fn a_corrupted_member_is_replaced_only_if_a_majority_is_healthy() {
+    let corrupt = |observation: &mut Observation| {
+        observation.last.metrics = parse_metrics("etcd_server_scrub_damaged_pages 2");
+        observation.last.status.errors.push("a read has met damage".to_owned());
     };
-    let mut facts = changed(damage);
-    assert_eq!(found(&facts), [("alarms", Critical)]);
-    let remedy = &report(&facts).findings[0].remedy;
+    let mut state = changed(corrupt);
+    assert_eq!(findings_of(&state), [("alarms", Critical)]);
+    let remedy = &report(&state).findings[0].remedy;
     assert!(
         remedy.contains("m3:2379 etcdctl defrag\n") && remedy.contains("replace m3"),
         "{remedy}"
     );
-    damage(member(&mut facts, 2).observation.as_mut().expect("observed"));
-    assert_eq!(found(&facts), [("alarms", Critical); 2]);
-    assert!(report(&facts).findings.iter().all(|it| it.remedy.contains("Remove no member")));
+    corrupt(member(&mut state, 2).observation.as_mut().expect("observed"));
+    assert_eq!(findings_of(&state), [("alarms", Critical); 2]);
+    assert!(report(&state).findings.iter().all(|finding| finding.remedy.contains("Remove no member")));
 
-    let facts = changed(|it| it.last.metrics = page("etcd_server_scrub_db_sealed 0"));
-    assert_eq!(found(&facts), [("alarms", Warning)]);
+    let state = changed(|observation| observation.last.metrics = parse_metrics("etcd_server_scrub_db_sealed 0"));
+    assert_eq!(findings_of(&state), [("alarms", Warning)]);
 }
 
 #[test]
 fn without_a_quorum_the_advice_begins_with_the_members_and_restores_no_snapshot() {
     let mut without_leader = healthy();
     without_leader.endpoints[0].lacks_leader = true;
-    let mut alone = changed(|it| it.last.status.leader = 0);
+    let mut alone = changed(|observation| observation.last.status.leader = 0);
     for id in [1, 2] {
         member(&mut alone, id).observation = Err(Failure::new("refused"));
     }
-    for facts in [without_leader, alone] {
-        let findings = report(&facts).findings;
-        let remedy = &findings.iter().find(|it| it.check == "quorum").expect("a finding").remedy;
+    for state in [without_leader, alone] {
+        let findings = report(&state).findings;
+        let remedy = &findings.iter().find(|finding| finding.check == "quorum").expect("a finding").remedy;
         assert!(remedy.starts_with("# Start the stopped members"), "{remedy}");
         assert!(remedy.contains("docs/tasks/lost-quorum.md"), "{remedy}");
-        assert!(findings.iter().all(|it| !it.remedy.contains("snapshot restore")));
+        assert!(findings.iter().all(|finding| !finding.remedy.contains("snapshot restore")));
     }
 }
 
 #[test]
 fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
-    let mut facts = changed(|it| "3.7.1".clone_into(&mut it.last.status.version));
-    facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
-    let remedy = &report(&facts).findings[0].remedy;
+    let mut state = changed(|observation| "3.7.1".clone_into(&mut observation.last.status.version));
+    state.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
+    let remedy = &report(&state).findings[0].remedy;
     assert!(remedy.contains("=http://m2:2379 etcdctl snapshot save 2.db\n"), "{remedy}");
     assert!(!remedy.contains("member remove"), "{remedy}");
 }
 
 #[test]
-fn revisions_must_be_equal_only_at_rest() {
-    let lose = |look: &mut Sample| look.status.header.as_mut().expect("a header").revision -= 1;
-    assert_eq!(found(&changed(|it| lose(&mut it.first))), []);
-    let facts = changed(|it| [&mut it.first, &mut it.last].into_iter().for_each(lose));
-    assert_eq!(found(&facts), [("hashes", Critical)]);
+fn revisions_must_be_equal_only_when_idle() {
+    let lose = |sample: &mut Sample| sample.status.header.as_mut().expect("a header").revision -= 1;
+    assert_eq!(findings_of(&changed(|observation| lose(&mut observation.first))), []);
+    let state = changed(|observation| [&mut observation.first, &mut observation.last].into_iter().for_each(lose));
+    assert_eq!(findings_of(&state), [("hashes", Critical)]);
 }
 
 #[test]
 fn a_list_that_differs_only_once_is_a_change_in_progress() {
-    let drop_one = |look: &mut Sample| {
-        look.list.as_mut().and_then(|list| list.as_mut().ok()).expect("a list").pop();
+    let drop_one = |sample: &mut Sample| {
+        sample.list.as_mut().and_then(|list| list.as_mut().ok()).expect("a list").pop();
     };
-    assert_eq!(found(&changed(|it| drop_one(&mut it.last))), []);
-    let facts = changed(|it| [&mut it.first, &mut it.last].into_iter().for_each(drop_one));
-    assert_eq!(found(&facts), [("members", Critical); 2]);
+    assert_eq!(findings_of(&changed(|observation| drop_one(&mut observation.last))), []);
+    let state = changed(|observation| [&mut observation.first, &mut observation.last].into_iter().for_each(drop_one));
+    assert_eq!(findings_of(&state), [("members", Critical); 2]);
 }
 
 #[test]
@@ -442,13 +442,13 @@ fn the_count_of_full_prefixes_says_when_the_metrics_omit_some() {
             r#"enforced{prefix="/a/"} 1"#,
         ];
         let lines = lines.map(|line| format!("etcd_server_prefix_quota_{line}\n")).concat();
-        let findings = report(&changed(|it| it.last.metrics = page(&lines))).findings;
-        assert!(findings.iter().any(|it| it.summary.ends_with(end)), "{findings:?}");
+        let findings = report(&changed(|observation| observation.last.metrics = parse_metrics(&lines))).findings;
+        assert!(findings.iter().any(|finding| finding.summary.ends_with(end)), "{findings:?}");
     }
 }
 
 #[test]
-fn space_is_judged_by_the_quota_and_by_what_is_free() {
+fn space_checks_use_the_quota_and_the_free_space() {
     for (size, in_use, expected) in [
         (1638, 1600, vec![]),
         (1639, 1600, vec![("quota", Warning)]),
@@ -457,13 +457,13 @@ fn space_is_judged_by_the_quota_and_by_what_is_free() {
         (110, 10, vec![("fragmentation", Warning)]),
         (400, 200, vec![]),
     ] {
-        let facts = changed(|it| {
-            for status in [&mut it.first.status, &mut it.last.status] {
+        let state = changed(|observation| {
+            for status in [&mut observation.first.status, &mut observation.last.status] {
                 status.db_size = size * MIB;
                 status.db_size_in_use = in_use * MIB;
             }
         });
-        assert_eq!(found(&facts), expected, "{size} {in_use}");
+        assert_eq!(findings_of(&state), expected, "{size} {in_use}");
     }
 }
 
@@ -472,11 +472,11 @@ fn growth_between_compactions_counts_only_if_the_quota_is_near() {
     for (growth, compacted, is_found) in
         [(MIB - 1, 0, false), (MIB, 0, true), (MIB, 9, false), (7 * MIB, 9, true)]
     {
-        let facts = changed(|it| {
-            it.first.status.db_size_in_use -= growth;
-            it.last.metrics = page(&format!("etcd_debugging_mvcc_compact_revision {compacted}"));
+        let state = changed(|observation| {
+            observation.first.status.db_size_in_use -= growth;
+            observation.last.metrics = parse_metrics(&format!("etcd_debugging_mvcc_compact_revision {compacted}"));
         });
-        assert_eq!(found(&facts) == [("forecast", Warning)], is_found, "{growth} {compacted}");
+        assert_eq!(findings_of(&state) == [("forecast", Warning)], is_found, "{growth} {compacted}");
     }
 }
 
@@ -494,17 +494,17 @@ fn a_long_history_is_reported_if_nothing_compacts_it() {
         (format!("{count} 0"), Some(Warning)),
         (format!("{count} 3"), None),
     ] {
-        let facts = changed(|it| {
-            it.last.status.header.as_mut().expect("a header").revision = 20_000;
-            it.last.metrics = page(&lines);
+        let state = changed(|observation| {
+            observation.last.status.header.as_mut().expect("a header").revision = 20_000;
+            observation.last.metrics = parse_metrics(&lines);
         });
-        assert_eq!(found(&facts), Vec::from_iter(expected.map(|it| ("compaction", it))), "{lines}");
+        assert_eq!(findings_of(&state), Vec::from_iter(expected.map(|severity| ("compaction", severity))), "{lines}");
     }
 }
 
 #[test]
 fn a_disk_is_slow_by_the_share_of_its_slow_syncs() {
-    let syncs = |slow, all| page(&histogram(SYNCS, "", [0.128, 1.024], slow, all));
+    let syncs = |slow, all| parse_metrics(&histogram(SYNCS, "", [0.128, 1.024], slow, all));
     for (first, last, is_found) in [
         ((4, 10), (4, 10), false),
         ((10, 1000), (10, 1000), false),
@@ -513,31 +513,31 @@ fn a_disk_is_slow_by_the_share_of_its_slow_syncs() {
         // The member has restarted.
         ((50, 99_000), (0, 10), false),
     ] {
-        let facts = changed(|it| {
-            it.first.metrics = syncs(first.0, first.1);
-            it.last.metrics = syncs(last.0, last.1);
+        let state = changed(|observation| {
+            observation.first.metrics = syncs(first.0, first.1);
+            observation.last.metrics = syncs(last.0, last.1);
         });
-        assert_eq!(found(&facts) == [("disk", Warning)], is_found, "{first:?} {last:?}");
+        assert_eq!(findings_of(&state) == [("disk", Warning)], is_found, "{first:?} {last:?}");
     }
 }
 
 #[test]
 fn dropped_log_lines_are_a_warning_only_while_they_grow() {
     for (before, severity) in [(7, Info), (6, Warning)] {
-        let facts = changed(|it| {
-            it.first.metrics = page(&format!("etcd_log_dropped_lines_total {before}\n"));
-            it.last.metrics = page("etcd_log_dropped_lines_total 7\n");
+        let state = changed(|observation| {
+            observation.first.metrics = parse_metrics(&format!("etcd_log_dropped_lines_total {before}\n"));
+            observation.last.metrics = parse_metrics("etcd_log_dropped_lines_total 7\n");
         });
-        assert_eq!(found(&facts), [("disk", severity)]);
+        assert_eq!(findings_of(&state), [("disk", severity)]);
     }
 }
 
 #[test]
 fn the_remedy_for_nospace_has_no_global_flag_no_old_revision_and_covers_learners() {
-    let mut facts =
-        changed(|it| it.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()]);
-    member(&mut facts, 2).entry.is_learner = true;
-    let remedy = report(&facts).findings.remove(0).remedy;
+    let mut state =
+        changed(|observation| observation.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()]);
+    member(&mut state, 2).entry.is_learner = true;
+    let remedy = report(&state).findings.remove(0).remedy;
     assert!(!remedy.contains("etcdctl -"), "{remedy}");
     assert!(remedy.contains("compaction --physical \"$("), "{remedy}");
     assert!(remedy.contains("m2:2379 etcdctl defrag"), "{remedy}");
@@ -557,26 +557,26 @@ fn short_lived_certificates_get_less_notice() {
         let validity = x509::Validity { not_before: NOW - age, not_after: NOW + left };
         let chain = Ok(vec![Certificate { common_name: "m".to_owned(), validity }]);
         let ports = vec![Port { url: "https://m1:2379".to_owned(), is_for_peers: false, chain }];
-        let expected = Vec::from_iter(expected.map(|it| ("certificates", it)));
-        assert_eq!(found(&ClusterState { ports, ..healthy() }), expected, "{age} {left}");
+        let expected = Vec::from_iter(expected.map(|severity| ("certificates", severity)));
+        assert_eq!(findings_of(&ClusterState { ports, ..healthy() }), expected, "{age} {left}");
     }
 }
 
 #[test]
-fn an_authority_that_a_member_reports_is_judged_too() {
+fn a_ca_that_a_member_reports_is_checked_too() {
     let name = "etcd_tls_certificate_expiration_timestamp_seconds";
     let line = format!("{name}{{common_name=\"ca\",file=\"/ca.crt\",kind=\"authority\"}} {NOW}");
-    let facts = changed(|it| it.last.metrics = page(&line));
-    assert_eq!(found(&facts), [("certificates", Warning)]);
-    assert!(report(&facts).findings[0].evidence.ends_with("m3 has it in /ca.crt"));
+    let state = changed(|observation| observation.last.metrics = parse_metrics(&line));
+    assert_eq!(findings_of(&state), [("certificates", Warning)]);
+    assert!(report(&state).findings[0].evidence.ends_with("m3 has it in /ca.crt"));
 }
 
 #[test]
 fn a_name_cannot_add_a_command_to_a_remedy() {
-    let mut facts = healthy();
-    facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
-    member(&mut facts, 2).entry.name = "x\nreboot\x1b'; $(id)".to_owned();
-    let remedy = report(&facts).findings.remove(0).remedy;
+    let mut state = healthy();
+    state.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
+    member(&mut state, 2).entry.name = "x\nreboot\x1b'; $(id)".to_owned();
+    let remedy = report(&state).findings.remove(0).remedy;
     assert!(remedy.lines().all(|line| line.starts_with("# ") || line.starts_with("ETCDCTL_")));
     assert!(remedy.contains(r" -- 'x\nreboot\x1b'\''; $(id)'"), "{remedy}");
 }
@@ -590,10 +590,10 @@ fn a_comment_is_harmless_in_a_shell_that_has_no_comments() {
     ] {
         assert_eq!(crate::comment(text), expected);
     }
-    let mut facts = healthy();
-    facts.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
-    member(&mut facts, 2).entry.name = "b$(id)".to_owned();
-    let remedy = report(&facts).findings.remove(0).remedy;
+    let mut state = healthy();
+    state.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
+    member(&mut state, 2).entry.name = "b$(id)".to_owned();
+    let remedy = report(&state).findings.remove(0).remedy;
     let mut comments = remedy.lines().filter(|line| line.starts_with('#') && line.contains('$'));
     assert!(
         comments.clone().count() > 0 && comments.all(|line| line.starts_with("# '")),
@@ -603,7 +603,7 @@ fn a_comment_is_harmless_in_a_shell_that_has_no_comments() {
 
 #[test]
 fn a_shadow_and_keys_of_the_old_api_are_named() {
-    let mut facts = healthy();
+    let mut state = healthy();
     let entry = Entry {
         id: 9,
         name: cluster::SHADOW_NAME.to_owned(),
@@ -611,29 +611,29 @@ fn a_shadow_and_keys_of_the_old_api_are_named() {
         ..Entry::default()
     };
     let observation = Err(Failure::new("it advertises no URL"));
-    facts.members.as_mut().expect("members").push(Member {
+    state.members.as_mut().expect("members").push(Member {
         entry,
         wrong_urls: Vec::new(),
         observation,
     });
-    assert_eq!(found(&facts), [("members", Info)]);
-    assert!(!report(&facts).findings[0].remedy.contains("member remove"));
+    assert_eq!(findings_of(&state), [("members", Info)]);
+    assert!(!report(&state).findings[0].remedy.contains("member remove"));
     let v2_keys = vec!["m1 has keys".to_owned()];
-    assert_eq!(found(&ClusterState { v2_keys, ..healthy() }), [("versions", Warning)]);
+    assert_eq!(findings_of(&ClusterState { v2_keys, ..healthy() }), [("versions", Warning)]);
 }
 
 #[test]
-fn extreme_numbers_are_judged_without_an_overflow() {
+fn extreme_numbers_do_not_overflow() {
     for number in [i64::MIN, -1, 0, i64::MAX] {
         let names = "process_open_fds process_max_fds process_start_time_seconds etcd_server_leader_changes_seen_total \
             etcd_debugging_mvcc_keys_total etcd_debugging_mvcc_compact_revision etcd_server_quota_backend_bytes";
         let lines: Vec<_> = names.split(' ').map(|name| format!("{name} {number}")).collect();
-        let facts = changed(|it| {
-            it.last.status.db_size = number;
-            it.last.status.db_size_in_use = !number;
-            it.last.status.header.as_mut().expect("a header").revision = number;
-            it.last.metrics = page(&lines.join("\n"));
+        let state = changed(|observation| {
+            observation.last.status.db_size = number;
+            observation.last.status.db_size_in_use = !number;
+            observation.last.status.header.as_mut().expect("a header").revision = number;
+            observation.last.metrics = parse_metrics(&lines.join("\n"));
         });
-        assert!(report(&facts).passed.contains(&"quorum"));
+        assert!(report(&state).passed.contains(&"quorum"));
     }
 }

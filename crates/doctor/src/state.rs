@@ -20,7 +20,7 @@ pub(crate) struct ClusterState {
     pub(crate) ports: Vec<Port>,
     /// A message for each member that has v2 keys.
     pub(crate) v2_keys: Vec<String>,
-    /// The result of [`crate::ask_for_users`].
+    /// The result of [`crate::query_auth_condition`].
     pub(crate) users: Result<Option<Condition>, String>,
 }
 
@@ -63,8 +63,8 @@ pub(crate) fn knows_successor(metrics: &Readings) -> bool {
 /// Reads `memberID:7 alarm:NOSPACE`. etcd varies the spaces, and leaves out an ID of 0.
 #[must_use]
 pub fn parse_alarm(error: &str) -> Option<(&str, u64)> {
-    let words: Vec<&str> = error.split_whitespace().collect();
-    let (id, kind) = match words[..] {
+    let fields: Vec<&str> = error.split_whitespace().collect();
+    let (id, kind) = match fields[..] {
         [id, kind] => (id.strip_prefix("memberID:")?.parse().ok()?, kind),
         [kind] => (0, kind),
         _ => return None,

@@ -39,12 +39,12 @@ impl ShadowDir {
     pub(super) fn create(path: &Path, record: &Record) -> Result<Self, Exit> {
         match DirBuilder::new().mode(0o700).create(path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(in_use(path)),
-            result => result.map_err(|error| cannot("create", path, &error))?,
+            result => result.map_err(|error| io_failure("create", path, &error))?,
         }
         let lock = File::create_new(path.join(LOCK));
-        let folder = Self::lock(path, lock.map_err(|error| cannot("write to", path, &error))?)?;
-        folder.write(record)?;
-        Ok(folder)
+        let dir = Self::lock(path, lock.map_err(|error| io_failure("write to", path, &error))?)?;
+        dir.write(record)?;
+        Ok(dir)
     }
 
     /// Opens the directory of a shadow that exited without removing it; `None` if there is no
@@ -52,10 +52,10 @@ impl ShadowDir {
     pub(super) fn open_leftover(path: &Path) -> Result<Option<Self>, Exit> {
         let metadata = match fs::symlink_metadata(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            result => result.map_err(|error| cannot("read", path, &error))?,
+            result => result.map_err(|error| io_failure("read", path, &error))?,
         };
         match File::options().write(true).open(path.join(LOCK)) {
-            Ok(lock) if metadata.is_dir() && is_own(&metadata) => Self::lock(path, lock).map(Some),
+            Ok(lock) if metadata.is_dir() && is_owned_by_user(&metadata) => Self::lock(path, lock).map(Some),
             _ => Err(failure(format!(
                 "{} exists, and is not the folder of a shadow of this user; move it away, or choose another --work-dir",
                 path.display()
@@ -67,7 +67,7 @@ impl ShadowDir {
         match lock.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(in_use(path)),
-            Err(TryLockError::Error(error)) => Err(cannot("lock", path, &error)),
+            Err(TryLockError::Error(error)) => Err(io_failure("lock", path, &error)),
         }
     }
 
@@ -98,7 +98,7 @@ impl ShadowDir {
             fs::rename(&temporary, &path)?;
             platform::open_folder(&self.path)?.sync_all()
         };
-        write().map_err(|error| cannot("write", &path, &error))
+        write().map_err(|error| io_failure("write", &path, &error))
     }
 
     pub(super) fn file(&self, name: &str) -> PathBuf {
@@ -114,7 +114,7 @@ impl ShadowDir {
     pub(super) fn remove_data(&self) -> Result<(), Exit> {
         match fs::remove_dir_all(self.data()) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            result => result.map_err(|error| cannot("remove", &self.data(), &error)),
+            result => result.map_err(|error| io_failure("remove", &self.data(), &error)),
         }
     }
 
@@ -122,18 +122,18 @@ impl ShadowDir {
     /// is interrupted.
     pub(super) fn remove(self) -> Result<(), Exit> {
         self.remove_data()?;
-        fs::remove_dir_all(&self.path).map_err(|error| cannot("remove", &self.path, &error))
+        fs::remove_dir_all(&self.path).map_err(|error| io_failure("remove", &self.path, &error))
     }
 }
 
 /// In a shared directory, another user could have written a record that names any learner.
 #[cfg(unix)]
-fn is_own(metadata: &fs::Metadata) -> bool {
+fn is_owned_by_user(metadata: &fs::Metadata) -> bool {
     std::os::unix::fs::MetadataExt::uid(metadata) == rustix::process::geteuid().as_raw()
 }
 
 #[cfg(not(unix))]
-fn is_own(_: &fs::Metadata) -> bool {
+fn is_owned_by_user(_: &fs::Metadata) -> bool {
     false
 }
 
@@ -141,6 +141,6 @@ fn in_use(path: &Path) -> Exit {
     failure(format!("another shadow is running in {}; wait for it, or end it", path.display()))
 }
 
-fn cannot(verb: &str, path: &Path, error: &io::Error) -> Exit {
+fn io_failure(verb: &str, path: &Path, error: &io::Error) -> Exit {
     failure(format!("cannot {verb} {}: {error}", path.display()))
 }

@@ -9,27 +9,27 @@ use gotext::std_duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::options::Options;
-use super::ranges::{self, Login, Sample};
+use super::ranges::{self, ShadowAuth, Sample};
 use super::report::{Report, Round, Usage};
 use super::server::Server;
 use super::{failure, print_line};
-use crate::command::migrate::POLL_PAUSE;
+use crate::command::migrate::POLL_INTERVAL;
 use crate::command::migrate::hashes::{self, HashResult, Replica as _};
-use crate::command::migrate::survey::{Node, SHADOW_NAME};
+use crate::command::migrate::members::{Node, SHADOW_NAME};
 use crate::exit::Exit;
 
 /// The interval between metrics scrapes, and between progress messages.
-const READING_INTERVAL: Duration = Duration::from_secs(5);
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(super) struct Trial<'a> {
+pub(super) struct ShadowRun<'a> {
     pub(super) options: &'a Options,
     pub(super) server: &'a Server,
     pub(super) voters: &'a [Node],
-    pub(super) login: &'a Login,
+    pub(super) auth: &'a ShadowAuth,
     /// Why only ranges are compared, if so.
-    pub(super) without_hashes: Option<String>,
+    pub(super) hash_skip_reason: Option<String>,
     /// The IDs of the voters that did not respond to the last request.
-    pub(super) silent: RefCell<BTreeSet<u64>>,
+    pub(super) unresponsive: RefCell<BTreeSet<u64>>,
 }
 
 /// The cluster's replication progress.
@@ -41,21 +41,21 @@ struct Progress {
     revision: i64,
 }
 
-impl Trial<'_> {
+impl ShadowRun<'_> {
     /// Runs until the time is over or a difference is found. The report is up to date whenever this
     /// waits, so that the future can be dropped. `timeout` applies to each RPC.
     pub(super) async fn run(&self, timeout: Duration, report: &mut Report) -> Result<(), Exit> {
-        let begun = Instant::now();
-        self.catch_up(self.options.catch_up_timeout).await.map_err(|why| {
+        let started_at = Instant::now();
+        self.catch_up(self.options.catch_up_timeout).await.map_err(|reason| {
             failure(format!(
-                "{why}. Check that the members can connect to {} and accept its certificate, or raise --catch-up-timeout{}",
+                "{reason}. Check that the members can connect to {} and accept its certificate, or raise --catch-up-timeout{}",
                 self.options.peer_url,
-                self.server.complaint()
+                self.server.log_summary()
             ))
         })?;
-        report.catch_up_seconds = begun.elapsed().as_secs_f64();
+        report.catch_up_seconds = started_at.elapsed().as_secs_f64();
         print_line(&format!("The shadow has caught up after {:.1} s.", report.catch_up_seconds));
-        let voters = self.voters.iter().map(|it| Usage::new(&it.name(), &it.status.version));
+        let voters = self.voters.iter().map(|voter| Usage::new(&voter.name(), &voter.status.version));
         report.members = voters.chain([Usage::new(SHADOW_NAME, "")]).collect();
 
         let mut end = None;
@@ -64,7 +64,7 @@ impl Trial<'_> {
             print_line(&round.to_line());
             report.add(round);
             if let Ok(readings) = self.server.readings().await {
-                report.noticed = doctor::noticed_conditions(&readings);
+                report.conditions = doctor::observed_conditions(&readings);
             }
             // The time counts from the end of the first comparison, so that a slow one leaves a
             // pause to measure.
@@ -85,12 +85,12 @@ impl Trial<'_> {
             let id = voter.member.id;
             let name = voter.name();
             match &status {
-                Ok(_) if self.silent.borrow_mut().remove(&id) => {
+                Ok(_) if self.unresponsive.borrow_mut().remove(&id) => {
                     print_line(&format!("{name} answers again."))
                 }
-                Err(why) if self.silent.borrow_mut().insert(id) => {
+                Err(reason) if self.unresponsive.borrow_mut().insert(id) => {
                     print_line(&format!(
-                        "{name} does not answer: {why}. The shadow goes on without it."
+                        "{name} does not answer: {reason}. The shadow goes on without it."
                     ));
                 }
                 _ => {}
@@ -98,20 +98,22 @@ impl Trial<'_> {
             statuses.extend(status);
         }
         let committed = statuses.iter().map(|status| status.raft_index).max();
-        let revision = statuses.iter().map(|it| it.header.unwrap_or_default().revision).min();
-        let (committed, revision) = committed.zip(revision).ok_or("no voter answers")?;
+        let revision = statuses.iter().map(|status| status.header.unwrap_or_default().revision).min();
+        let (Some(committed), Some(revision)) = (committed, revision) else {
+            return Err("no voter answers".to_owned());
+        };
         Ok(Progress { committed, revision })
     }
 
     fn is_responsive(&self, voter: &Node) -> bool {
-        !self.silent.borrow().contains(&voter.member.id)
+        !self.unresponsive.borrow().contains(&voter.member.id)
     }
 
     /// Waits until the shadow has applied all that is committed now.
     async fn catch_up(&self, max_wait: Duration) -> Result<Progress, String> {
         let progress = self.progress().await?;
-        let begun = Instant::now();
-        let mut next_line = begun + READING_INTERVAL;
+        let started_at = Instant::now();
+        let mut next_line = started_at + SCRAPE_INTERVAL;
         loop {
             // A server that is still starting does not respond.
             let applied = self.server.applied_index().await.unwrap_or(0);
@@ -119,14 +121,14 @@ impl Trial<'_> {
                 return Ok(progress);
             }
             let state = format!("has applied {applied} of {} entries", progress.committed);
-            if begun.elapsed() >= max_wait {
+            if started_at.elapsed() >= max_wait {
                 return Err(format!("after {}, the shadow {state}", std_duration(max_wait)));
             }
             if Instant::now() >= next_line {
-                next_line += READING_INTERVAL;
+                next_line += SCRAPE_INTERVAL;
                 print_line(&format!("Waiting for the shadow, which {state}."));
             }
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -134,24 +136,24 @@ impl Trial<'_> {
         // A shadow that has stalled would otherwise be equal at an old revision forever.
         let progress = self.catch_up(self.options.interval.max(timeout)).await?;
         let mut round = Round { revision: progress.revision, ..Round::default() };
-        let (voters, silent): (Vec<_>, Vec<_>) =
-            self.voters.iter().partition(|it| self.is_responsive(it));
+        let (voters, unresponsive): (Vec<_>, Vec<_>) =
+            self.voters.iter().partition(|voter| self.is_responsive(voter));
         round
-            .obstacles
-            .extend(silent.iter().map(|voter| format!("{} does not answer", voter.name())));
-        let candidates = match &self.without_hashes {
-            Some(why) => {
-                round.obstacles.push(format!("hashes are left out: {why}"));
+            .skip_reasons
+            .extend(unresponsive.iter().map(|voter| format!("{} does not answer", voter.name())));
+        let candidates = match &self.hash_skip_reason {
+            Some(reason) => {
+                round.skip_reasons.push(format!("hashes are left out: {reason}"));
                 voters
             }
             None => self.compare_hashes(voters, timeout, &mut round).await?,
         };
         // Round robin over the voters.
-        if let Some(voter) = number.checked_rem(candidates.len()).map(|turn| candidates[turn]) {
+        if let Some(voter) = number.checked_rem(candidates.len()).map(|index| candidates[index]) {
             match self.compare_ranges(voter, round.revision, timeout).await {
                 Ok(Sample::Equal(keys)) => round.keys = Some(keys),
                 Ok(Sample::Differs(text)) => round.differences.push(text),
-                Err(why) => round.obstacles.push(why),
+                Err(reason) => round.skip_reasons.push(reason),
             }
         }
         Ok(round)
@@ -163,7 +165,7 @@ impl Trial<'_> {
         revision: i64,
         timeout: Duration,
     ) -> Result<Sample, String> {
-        let shadow = self.login.connect(&self.server.client_url, voter, timeout).await;
+        let shadow = self.auth.connect(&self.server.client_url, voter, timeout).await;
         let shadow = shadow.map_err(|error| format!("cannot log in for the ranges: {error}"))?;
         // The shadow learns of a token from the Raft log.
         self.catch_up(timeout).await?;
@@ -188,14 +190,14 @@ impl Trial<'_> {
         round.revision = comparison.revision;
         let mut equal = Vec::new();
         let mut differing = Vec::new();
-        for (voter, verdict) in voters.into_iter().zip(comparison.verdicts) {
-            match verdict {
+        for (voter, result) in voters.into_iter().zip(comparison.results) {
+            match result {
                 HashResult::Equal => equal.push(voter),
                 HashResult::Differs(text) => {
                     round.differences.push(text);
                     differing.push(voter);
                 }
-                other => round.obstacles.extend(other.complaint(&voter.name())),
+                other => round.skip_reasons.extend(other.failure_reason(&voter.name())),
             }
         }
         round.equal = equal.iter().map(|voter| voter.name()).collect();
@@ -206,7 +208,7 @@ impl Trial<'_> {
     /// since their work is not part of the cluster's.
     async fn measure(&self, end: Instant, usages: &mut [Usage]) -> Result<(), Exit> {
         let Some((shadow, voters)) = usages.split_last_mut() else { return Ok(()) };
-        let mut is_continued = false;
+        let mut has_previous = false;
         loop {
             let is_last = Instant::now() >= end;
             if let Ok(Progress { committed, .. }) = self.progress().await {
@@ -217,18 +219,18 @@ impl Trial<'_> {
                         "another program has promoted the shadow; turn off what promotes learners before the next one",
                     ));
                 }
-                shadow.add(&readings, committed, is_continued);
+                shadow.add(&readings, committed, has_previous);
                 for (voter, usage) in self.voters.iter().zip(&mut *voters) {
                     let readings =
                         if self.is_responsive(voter) { voter.readings().await.ok() } else { None };
-                    usage.add(&readings.unwrap_or_default(), committed, is_continued);
+                    usage.add(&readings.unwrap_or_default(), committed, has_previous);
                 }
-                is_continued = true;
+                has_previous = true;
             }
             if is_last {
                 return Ok(());
             }
-            sleep_until(end.min(Instant::now() + READING_INTERVAL)).await;
+            sleep_until(end.min(Instant::now() + SCRAPE_INTERVAL)).await;
         }
     }
 }

@@ -4,25 +4,25 @@ use std::collections::BTreeSet;
 
 use super::{CheckResults, Cluster};
 use crate::Severity::{Critical, Info, Warning};
-use crate::{Releases, noticed_conditions};
+use crate::{Releases, observed_conditions};
 
 pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let releases = || cluster.seen.iter().map(|seen| (seen, seen.last.status.version.as_str()));
-    let evidence = || releases().map(|(seen, release)| format!("{} runs {release}", seen.name()));
+    let releases = || cluster.reachable.iter().map(|node| (node, node.last.status.version.as_str()));
+    let evidence = || releases().map(|(node, release)| format!("{} runs {release}", node.name()));
     safety(cluster, results);
-    if !cluster.facts.v2_keys.is_empty() {
-        results.find(
+    if !cluster.state.v2_keys.is_empty() {
+        results.add_finding(
             Warning,
             "the cluster has keys of the API v2, which neither quorate nor etcd 3.6 keeps",
-            &cluster.facts.v2_keys,
+            &cluster.state.v2_keys,
             ["# Before a move, save those keys, and bring their clients to the API v3."],
         );
     }
-    let voters = releases().filter(|(seen, _)| !seen.member.entry.is_learner);
+    let voters = releases().filter(|(node, _)| !node.member.entry.is_learner);
     let distinct: BTreeSet<&str> = voters.map(|(_, release)| release).collect();
     let minors: BTreeSet<_> = distinct.iter().map(|release| minor(release)).collect();
     if distinct.len() > 1 {
-        results.find(
+        results.add_finding(
             if minors.len() > 1 { Warning } else { Info },
             "the voters run different releases",
             evidence(),
@@ -30,8 +30,8 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
         );
     }
     let Some(newest) = cluster.newest() else { return };
-    if let Some(downgrade) = newest.last.status.downgrade_info.as_ref().filter(|it| it.enabled) {
-        results.find(
+    if let Some(downgrade) = newest.last.status.downgrade_info.as_ref().filter(|info| info.enabled) {
+        results.add_finding(
             Warning,
             "a downgrade is enabled, and not finished",
             [format!("its target is {}", downgrade.target_version)],
@@ -51,10 +51,10 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
         }
         return;
     };
-    let are_all_newer = cluster.seen.len() == cluster.members.len()
+    let are_all_newer = cluster.reachable.len() == cluster.members.len()
         && releases().all(|(_, release)| minor(release) > minor(version));
     if are_all_newer {
-        results.find(
+        results.add_finding(
             Info,
             format!("the cluster's version is {version}, below the release of each member"),
             evidence(),
@@ -65,36 +65,36 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 /// Checks the members' releases against the features that the cluster is seen to use.
 fn safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let mut met = Vec::new();
-    match &cluster.facts.users {
-        Ok(users) => met.extend(*users),
-        Err(why) => results.fail(why),
+    let mut conditions = Vec::new();
+    match &cluster.state.users {
+        Ok(users) => conditions.extend(*users),
+        Err(reason) => results.fail(reason),
     }
     let mut members = Vec::new();
-    for seen in &cluster.seen {
-        match &seen.last.metrics {
+    for node in &cluster.reachable {
+        match &node.last.metrics {
             Ok(metrics) if metrics.is_quorate() == Some(true) => {
-                met.extend(noticed_conditions(metrics));
+                conditions.extend(observed_conditions(metrics));
             }
-            _ => members.push((seen.name(), seen.last.status.version.as_str())),
+            _ => members.push((node.name(), node.last.status.version.as_str())),
         }
     }
-    let Releases { refused, alternatives, unknown, assumed } = Releases::judge(members, &met);
+    let Releases { rejected, alternatives, unknown, assumed } = Releases::evaluate(members, &conditions);
     let is_allowed = cluster.options.allow_unsafe_release;
-    if !refused.is_empty() {
+    if !rejected.is_empty() {
         let remedy = [
             "This matters for a cluster that has, or will get, a member of quorate: their data can come to differ.",
             "Upgrade these members one at a time, the leader last. To accept the risk instead, add --allow-unsafe-release.",
         ];
-        results.find(
+        results.add_finding(
             if is_allowed { Info } else { Critical },
             "a release of etcd is not safe in a cluster with quorate",
-            refused,
+            rejected,
             remedy.into_iter().chain(alternatives).map(|line| format!("# {line}")),
         );
     }
     if !unknown.is_empty() {
-        results.find(
+        results.add_finding(
             Info,
             "a release of etcd is newer than those known to be safe beside quorate",
             unknown,
@@ -102,7 +102,7 @@ fn safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
         );
     }
     if !assumed.is_empty() {
-        results.find(
+        results.add_finding(
             Info,
             "a release of etcd is safe beside quorate only under assumptions",
             assumed,
@@ -114,5 +114,7 @@ fn safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
 /// The major and minor version.
 fn minor(version: &str) -> Option<(u64, u64)> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
-    numbers.next()?.zip(numbers.next()?)
+    let major = numbers.next()??;
+    let minor = numbers.next()??;
+    Some((major, minor))
 }

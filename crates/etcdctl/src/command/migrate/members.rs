@@ -21,10 +21,10 @@ use crate::session::Session;
 /// The oldest release whose members can read what quorate writes to the Raft log.
 pub(super) const OLDEST: Version = Version::new(3, 5, 0);
 /// The interval between liveness checks of a member that is computing a hash.
-const LIVENESS_PAUSE: Duration = Duration::from_secs(1);
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The list of members, as confirmed by a quorum.
-pub(super) struct Roster {
+pub(super) struct Membership {
     pub(super) cluster_id: u64,
     pub(super) members: Vec<Member>,
 }
@@ -46,15 +46,15 @@ pub(crate) struct Node {
 pub(super) fn connect(session: &Session) -> Result<Client, Exit> {
     match session.connect(session.endpoints()) {
         Ok(client) => Ok(client.with_timeout(session.timeout())),
-        Err(Exit { code: BAD_CONNECTION, message: Some(why) }) => {
+        Err(Exit { code: BAD_CONNECTION, message: Some(reason) }) => {
             let advice = "a login needs the right password and a cluster with a quorum";
-            Err(Exit::new(BAD_CONNECTION, format!("cannot log in: {why}; {advice}")))
+            Err(Exit::new(BAD_CONNECTION, format!("cannot log in: {reason}; {advice}")))
         }
         Err(exit) => Err(exit),
     }
 }
 
-impl Roster {
+impl Membership {
     pub(super) async fn read(client: &Client) -> Result<Self, Exit> {
         const ADVICE: &str = "`etcdctl endpoint status` shows which members answer";
         match client.member_list().await {
@@ -117,21 +117,21 @@ impl Node {
 
     /// Connects to the first client URL at which this very member responds. The error is a message
     /// about the member.
-    pub(super) async fn reach(
+    pub(super) async fn connect(
         session: &Session,
         cluster: &Client,
         member: &Member,
         metrics_urls: &MetricsUrls,
     ) -> Result<Self, String> {
         let name = label(member);
-        let mut why = match member.client_urls.is_empty() {
+        let mut reason = match member.client_urls.is_empty() {
             true => format!("{name} has never started; start it or remove it"),
             false => format!("{name} {NO_URL}"),
         };
         for endpoint in &cluster.urls_of(member) {
             let client = match member.is_learner {
                 true => Ok(cluster.clone()),
-                false => log_in(session, endpoint).await,
+                false => connect_and_authenticate(session, endpoint).await,
             };
             let response = async {
                 let client = client?;
@@ -147,14 +147,14 @@ impl Node {
                     return Ok(Self { metrics_url, ..node });
                 }
                 Ok(_) => {
-                    why = format!(
+                    reason = format!(
                         "{name} advertises {endpoint}, where another member answers; correct its --advertise-client-urls"
                     );
                 }
-                Err(error) => why = format!("{name} does not answer at {endpoint}: {error}"),
+                Err(error) => reason = format!("{name} does not answer at {endpoint}: {error}"),
             }
         }
-        Err(why)
+        Err(reason)
     }
 
     pub(super) async fn current_status(&self) -> Result<StatusResponse, String> {
@@ -165,10 +165,10 @@ impl Node {
     /// to come back.
     async fn wait_until_unreachable(&self) -> String {
         loop {
-            tokio::time::sleep(LIVENESS_PAUSE).await;
+            tokio::time::sleep(LIVENESS_INTERVAL).await;
             let status = self.client.status(&self.endpoint).await;
-            if let Err(client::Error::DeadlineExceeded { connection: Some(why) }) = status {
-                return why;
+            if let Err(client::Error::DeadlineExceeded { connection: Some(reason) }) = status {
+                return reason;
             }
         }
     }
@@ -181,9 +181,9 @@ impl Node {
     /// endpoint.
     pub(super) async fn cluster_version(&self) -> Option<Version> {
         for url in [&self.endpoint, &self.metrics_url] {
-            let Ok(page) = self.client.http(url, "/version", None).await else { continue };
-            let page: serde_json::Value = serde_json::from_slice(&page.body).unwrap_or_default();
-            if let Some(version) = page["etcdcluster"].as_str() {
+            let Ok(response) = self.client.http(url, "/version", None).await else { continue };
+            let response: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+            if let Some(version) = response["etcdcluster"].as_str() {
                 return Version::parse(version);
             }
         }
@@ -219,10 +219,10 @@ impl Replica for Node {
     }
 
     async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
-        let patient = self.client.with_timeout(self.hash_timeout);
+        let client_with_timeout = self.client.with_timeout(self.hash_timeout);
         let response = tokio::select! {
-            response = patient.hash_kv(&self.endpoint, revision) => response,
-            why = self.wait_until_unreachable() => return Err(HashError::Failed(why)),
+            response = client_with_timeout.hash_kv(&self.endpoint, revision) => response,
+            reason = self.wait_until_unreachable() => return Err(HashError::Failed(reason)),
         };
         match response {
             Ok(response) => Ok(Hash {
@@ -237,9 +237,9 @@ impl Replica for Node {
     }
 }
 
-async fn log_in(session: &Session, endpoint: &str) -> Result<Client, String> {
-    let entry = session.connector_for(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
-    let client = session.enter(entry).await.map_err(|error| explain(&error))?;
+async fn connect_and_authenticate(session: &Session, endpoint: &str) -> Result<Client, String> {
+    let connector = session.connector_for(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
+    let client = session.open_client(connector).await.map_err(|error| explain(&error))?;
     Ok(client.with_timeout(session.timeout()))
 }
 
@@ -250,31 +250,32 @@ pub(super) async fn conditions(
     planned: Option<Version>,
 ) -> Result<Vec<Condition>, String> {
     let planned = planned.map(|release| release.to_string());
-    let mut pages = Vec::new();
+    let mut scrapes = Vec::new();
     for node in nodes {
-        pages.push(node.readings().await.unwrap_or_default());
+        scrapes.push(node.readings().await.unwrap_or_default());
     }
-    let versions = pages.iter().flat_map(|it| it.texts("etcd_cluster_version", "cluster_version"));
+    let versions = scrapes.iter().flat_map(|metrics| metrics.texts("etcd_cluster_version", "cluster_version"));
     let releases = nodes.iter().map(|node| node.status.version.as_str());
     let releases: Vec<&str> = releases.chain(planned.as_deref()).chain(versions).collect();
-    let mut met = Vec::new();
+    let mut conditions = Vec::new();
     if let Some(voter) = nodes.iter().find(|node| !node.member.is_learner) {
-        met.extend(doctor::ask_for_users(&voter.client, &releases).await?);
+        conditions.extend(doctor::query_auth_condition(&voter.client, &releases).await?);
     }
-    met.extend(pages.iter().flat_map(doctor::noticed_conditions));
-    Ok(met)
+    conditions.extend(scrapes.iter().flat_map(doctor::observed_conditions));
+    Ok(conditions)
 }
 
 /// Why the hash comparison is skipped, if a database is larger than `--max-hash-bytes`.
 pub(super) fn too_large_to_hash(session: &Session, nodes: &[Node]) -> Option<String> {
     let limit = session.input.uint("max-hash-bytes");
     let largest = nodes.iter().map(|node| node.status.db_size_in_use.unsigned_abs()).max()?;
-    (limit != 0 && largest > limit).then(|| {
-        format!(
+    if limit == 0 || largest <= limit {
+        return None;
+    }
+    Some(format!(
             "the database has {}, and etcd applies no writes while it computes a hash; --max-hash-bytes=0 accepts that",
-            gotext::size(largest)
-        )
-    })
+        gotext::size(largest)
+    ))
 }
 
 /// A member's name, or its ID if it has none yet.
@@ -283,7 +284,7 @@ pub(super) fn label(member: &Member) -> String {
 }
 
 /// A message about a shadow that this run does not own.
-pub(super) fn about_other_shadow(member: &Member) -> String {
+pub(super) fn other_shadow_message(member: &Member) -> String {
     format!(
         "the cluster has the shadow {id:x} at {urls}. If its command still runs, wait for it. If not, run `etcdctl migrate shadow --clean-up` on that machine with the same --work-dir, or `etcdctl member remove {id:x}`",
         id = member.id,

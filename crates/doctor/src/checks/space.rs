@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::quotas::retention;
 use super::standby::ignores_quota;
-use super::{CheckResults, Cluster, ObservedMember};
+use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
-use crate::no_space::Fullness;
+use crate::no_space::SpaceStatus;
 use crate::text::{DAY, MINUTE, size, span};
 
 /// The percentages of the quota at which a database is too large.
@@ -33,54 +33,54 @@ const HISTORY_MIN: i64 = 10_000;
 /// Compaction is considered stalled if none has run for this long.
 const COMPACTION_AGE_MAX: i64 = 7 * DAY;
 /// The revisions that a suggested compaction keeps, for watchers that are a little behind.
-const KEPT_REVISIONS: i64 = 1000;
+const RETAINED_REVISIONS: i64 = 1000;
 const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
 
 const QUOTA: &str = "etcd_server_quota_backend_bytes";
 
 const QUOTA_ADVICE: &str = "# Delete the keys that are not needed, or raise --quota-backend-bytes. This drops all history:";
-const LEFT_OVER_ADVICE: &str = "# The alarm is left over from a former member, as after a restore. If it returns, run the doctor again.";
+const STALE_ALARM_ADVICE: &str = "# The alarm is left over from a former member, as after a restore. If it returns, run the doctor again.";
 /// The prompt of a command inside `$(...)` cannot be seen.
 const PASSWORD_ADVICE: &str =
     "# If you log in with a password that is in no variable, export ETCDCTL_PASSWORD first.";
 const DEFRAG_ADVICE: &str = "# One member at a time: etcd serves no requests while it defragments.";
 
 /// `None` if the member has no quota, or it is not known.
-fn quota_of(seen: ObservedMember<'_>, results: &mut CheckResults) -> Option<i64> {
+fn quota_of(node: Node<'_>, results: &mut CheckResults) -> Option<i64> {
     // The status has it from 3.6 on, and in some releases only if it was set.
-    let quota = match seen.last.status.db_size_quota {
-        0 => seen.number(QUOTA, results)?,
+    let quota = match node.last.status.db_size_quota {
+        0 => node.number(QUOTA, results)?,
         quota => quota,
     };
-    (quota > 0).then_some(quota)
+    if quota > 0 { Some(quota) } else { None }
 }
 
-pub(super) fn sizes(seen: ObservedMember<'_>) -> String {
-    let status = &seen.last.status;
+pub(super) fn sizes(node: Node<'_>) -> String {
+    let status = &node.last.status;
     format!(
         "{}: {}, of which {} in use",
-        seen.name(),
+        node.name(),
         size(status.db_size),
         size(status.db_size_in_use)
     )
 }
 
-fn defrag(seen: ObservedMember<'_>) -> String {
-    let is_etcd = seen.last.metrics.as_ref().is_ok_and(|it| it.is_quorate() == Some(false));
-    if is_etcd && seen.member.entry.is_learner {
+fn defrag(node: Node<'_>) -> String {
+    let is_etcd = node.last.metrics.as_ref().is_ok_and(|metrics| metrics.is_quorate() == Some(false));
+    if is_etcd && node.member.entry.is_learner {
         return format!(
             "# A learner of etcd refuses to defragment. Stop {}, run etcdutl defrag --data-dir DATA-DIR there, and start it again.",
-            seen.name()
+            node.name()
         );
     }
-    seen.slow_command("defrag")
+    node.slow_command("defrag")
 }
 
 /// Drops all history. The command fetches the revision when it runs, so that it also covers keys
 /// that were deleted after the report.
-fn compact_all(seen: ObservedMember<'_>) -> String {
-    let read = seen.command("get any-key");
-    seen.slow_command(&format!(
+fn compact_all(node: Node<'_>) -> String {
+    let read = node.command("get any-key");
+    node.slow_command(&format!(
         r#"compaction --physical "$(ETCDCTL_WRITE_OUT=fields {read} | sed -n 's/^"Revision" : //p')""#
     ))
 }
@@ -91,24 +91,24 @@ fn steps_to_free_space(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     steps.extend(cluster.newest().map(compact_all));
     steps.push("# If that revision has been compacted already, there is no history to drop. Go on, but if no file shrinks, only deleting keys or a higher quota helps: see docs/tasks/nospace.md.".to_owned());
     steps.push(DEFRAG_ADVICE.to_owned());
-    let mut members = cluster.seen.clone();
-    members.sort_by_key(|seen| seen.last.status.leader == seen.member.entry.id);
+    let mut members = cluster.reachable.clone();
+    members.sort_by_key(|node| node.last.status.leader == node.member.entry.id);
     steps.extend(members.into_iter().map(defrag));
     steps
 }
 
 /// The free bytes of a member's disk, if it is full.
-fn full_disk(seen: ObservedMember<'_>) -> Option<i64> {
-    let fullness = Fullness::of(&seen.last.status, seen.last.metrics.as_ref().ok());
-    if fullness.is_disk_full { fullness.free } else { None }
+fn full_disk(node: Node<'_>) -> Option<i64> {
+    let space = SpaceStatus::of(&node.last.status, node.last.metrics.as_ref().ok());
+    if space.is_disk_full { space.free } else { None }
 }
 
-pub(super) fn disk(seen: ObservedMember<'_>, results: &mut CheckResults) {
-    if let Some(free) = full_disk(seen) {
-        results.find(
+pub(super) fn disk(node: Node<'_>, results: &mut CheckResults) {
+    if let Some(free) = full_disk(node) {
+        results.add_finding(
             Critical,
-            format!("the disk of {} is full", seen.name()),
-            [format!("{} are free", size(free)), sizes(seen)],
+            format!("the disk of {} is full", node.name()),
+            [format!("{} are free", size(free)), sizes(node)],
             ["# Enlarge the disk, or delete other files from it."],
         );
     }
@@ -116,17 +116,17 @@ pub(super) fn disk(seen: ObservedMember<'_>, results: &mut CheckResults) {
 
 /// The complete remedy for these members' NOSPACE alarm, if one of them has a full disk. It does
 /// not disarm the alarm: writes would use up the remaining free space, and raise it again.
-pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Option<Vec<String>> {
+pub(super) fn disk_alarm_remedy(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Option<Vec<String>> {
     let mut steps = Vec::new();
     let mut can_compaction_help = false;
-    for seen in cluster.seen.iter().filter(|seen| ids.contains(&seen.member.entry.id)) {
-        let Some(free) = full_disk(*seen) else { continue };
+    for node in cluster.reachable.iter().filter(|node| ids.contains(&node.member.entry.id)) {
+        let Some(free) = full_disk(*node) else { continue };
         steps.push(format!(
             "# The disk of {} has only {} free. Enlarge it, or delete other files from it. A higher quota does not help.",
-            seen.name(),
+            node.name(),
             size(free)
         ));
-        can_compaction_help |= free.saturating_add(seen.last.status.db_size) >= DISK_SPACE_MIN;
+        can_compaction_help |= free.saturating_add(node.last.status.db_size) >= DISK_SPACE_MIN;
     }
     if steps.is_empty() {
         return None;
@@ -142,19 +142,19 @@ pub(super) fn end_disk_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Opti
 
 /// The steps to take before these members' NOSPACE alarm can be disarmed. If all reachable members
 /// already free space automatically, manual steps cannot help a member that is down.
-pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
+pub(super) fn quota_alarm_remedy(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
     // The ID 0 stands for the whole cluster.
-    let has_left = |id: &u64| *id != 0 && cluster.members.iter().all(|it| it.entry.id != *id);
-    if ids.iter().all(has_left) {
-        return vec![LEFT_OVER_ADVICE.to_owned()];
+    let is_removed = |id: &u64| *id != 0 && cluster.members.iter().all(|member| member.entry.id != *id);
+    if ids.iter().all(is_removed) {
+        return vec![STALE_ALARM_ADVICE.to_owned()];
     }
-    let frees_space = |seen: &ObservedMember<'_>| {
-        seen.last.metrics.as_ref().is_ok_and(|it| retention(it).is_some())
+    let frees_space = |node: &Node<'_>| {
+        node.last.metrics.as_ref().is_ok_and(|metrics| retention(metrics).is_some())
     };
-    if !cluster.seen.iter().all(frees_space) {
+    if !cluster.reachable.iter().all(frees_space) {
         return steps_to_free_space(cluster, QUOTA_ADVICE);
     }
-    if !cluster.seen.iter().any(|seen| ids.contains(&seen.member.entry.id)) {
+    if !cluster.reachable.iter().any(|node| ids.contains(&node.member.entry.id)) {
         return vec!["# Only members that do not answer have it. Start them with --auto-free-retention, or remove them. To write until then:".to_owned()];
     }
     let wait = "# The members free space by themselves, and their logs say what is in the way. If that takes too long:";
@@ -162,84 +162,84 @@ pub(super) fn end_quota_alarm(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec
 }
 
 pub(super) fn quota(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let all = cluster.seen.iter().filter_map(|seen| Some((*seen, quota_of(*seen, results)?)));
-    let (standbys, quotas): (Vec<_>, Vec<_>) = all.partition(|(seen, _)| ignores_quota(*seen));
-    let percent = |(seen, quota): &(ObservedMember<'_>, i64)| {
-        seen.last.status.db_size.saturating_mul(100) / quota
+    let all = cluster.reachable.iter().filter_map(|node| Some((*node, quota_of(*node, results)?)));
+    let (standbys, quotas): (Vec<_>, Vec<_>) = all.partition(|(node, _)| ignores_quota(*node));
+    let percent = |(node, quota): &(Node<'_>, i64)| {
+        node.last.status.db_size.saturating_mul(100) / quota
     };
-    if let Some(highest) = quotas.iter().map(percent).max().filter(|it| *it >= QUOTA_WARNING) {
-        results.find(
+    if let Some(highest) = quotas.iter().map(percent).max().filter(|highest| *highest >= QUOTA_WARNING) {
+        results.add_finding(
             if highest >= QUOTA_CRITICAL { Critical } else { Warning },
             format!("a database takes {highest}% of its quota"),
-            quotas.iter().map(|(seen, quota)| format!("{}; quota {}", sizes(*seen), size(*quota))),
+            quotas.iter().map(|(node, quota)| format!("{}; quota {}", sizes(*node), size(*quota))),
             steps_to_free_space(cluster, QUOTA_ADVICE),
         );
     }
     let largest = quotas.iter().map(|(_, quota)| *quota).max().unwrap_or_default();
     if quotas.iter().any(|(_, quota)| *quota != largest) {
-        results.find(
+        results.add_finding(
             Warning,
             "the members have different quotas, and the smallest stops writes for all",
-            quotas.iter().map(|(seen, quota)| format!("{}: {quota} bytes", seen.name())),
+            quotas.iter().map(|(node, quota)| format!("{}: {quota} bytes", node.name())),
             [format!("# Give each member --quota-backend-bytes={largest}.")],
         );
     }
-    for (seen, quota) in standbys {
-        standby_quota(seen, quota, largest, results);
+    for (node, quota) in standbys {
+        standby_quota(node, quota, largest, results);
     }
     super::quotas::check(cluster, results);
 }
 
 /// A standby's quota is no reason to drop the cluster's history.
 fn standby_quota(
-    seen: ObservedMember<'_>,
+    node: Node<'_>,
     quota: i64,
     voters_quota: i64,
     results: &mut CheckResults,
 ) {
-    let name = seen.name();
-    let percent = seen.last.status.db_size.saturating_mul(100) / quota;
+    let name = node.name();
+    let percent = node.last.status.db_size.saturating_mul(100) / quota;
     let evidence = [
-        format!("{}; quota {}", sizes(seen), size(quota)),
+        format!("{}; quota {}", sizes(node), size(quota)),
         "this quota stops no writes until a move or a takeover".to_owned(),
     ];
     if quota < voters_quota {
         let summary = format!("the standby {name} has a smaller quota than the voters");
         let advice = format!("# Give {name} --quota-backend-bytes={voters_quota}.");
-        results.find(Warning, summary, evidence, [advice]);
+        results.add_finding(Warning, summary, evidence, [advice]);
     } else if percent >= QUOTA_WARNING {
         let summary = format!("the database of the standby {name} takes {percent}% of its quota");
         let advice = format!("# Raise --quota-backend-bytes on {name}, or defragment it:");
-        results.find(Warning, summary, evidence, [advice, defrag(seen)]);
+        results.add_finding(Warning, summary, evidence, [advice, defrag(node)]);
     }
 }
 
 pub(super) fn forecast(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let forecasts = cluster.seen.iter().filter(|seen| !ignores_quota(**seen)).filter_map(|seen| {
-        let quota = quota_of(*seen, results)?;
-        let in_use = seen.last.status.db_size_in_use;
-        let growth = in_use.saturating_sub(seen.first.status.db_size_in_use);
+    let forecasts = cluster.reachable.iter().filter(|node| !ignores_quota(**node)).filter_map(|node| {
+        let quota = quota_of(*node, results)?;
+        let in_use = node.last.status.db_size_in_use;
+        let growth = in_use.saturating_sub(node.first.status.db_size_in_use);
         if growth < GROWTH_BYTES_MIN {
             return None;
         }
-        let rate = growth as f64 / seen.elapsed.as_secs_f64();
-        let left = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
-        let is_compacted = seen.number(COMPACTED, results)? > 0;
+        let rate = growth as f64 / node.elapsed.as_secs_f64();
+        let seconds_to_quota = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
+        let is_compacted = node.number(COMPACTED, results)? > 0;
         let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { HORIZON };
         let evidence = format!(
             "{}; quota {}; grew by {} in {:.1} s",
-            sizes(*seen),
+            sizes(*node),
             size(quota),
             size(growth),
-            seen.elapsed.as_secs_f64()
+            node.elapsed.as_secs_f64()
         );
-        (left < horizon).then_some((left, evidence))
+        if seconds_to_quota < horizon { Some((seconds_to_quota, evidence)) } else { None }
     });
     let forecasts: Vec<(i64, String)> = forecasts.collect();
-    if let Some(left) = forecasts.iter().map(|(left, _)| *left).min() {
-        results.find(
+    if let Some(seconds_to_quota) = forecasts.iter().map(|(seconds_to_quota, _)| *seconds_to_quota).min() {
+        results.add_finding(
             Warning,
-            format!("at its present growth, a database reaches its quota in {}", span(left)),
+            format!("at its present growth, a database reaches its quota in {}", span(seconds_to_quota)),
             forecasts.iter().map(|(_, evidence)| evidence),
             [
                 "# Stop the writer, compact more often, or raise --quota-backend-bytes. To see what fills it:".to_owned(),
@@ -250,65 +250,66 @@ pub(super) fn forecast(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 pub(super) fn fragmentation(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    for seen in &cluster.seen {
-        let status = &seen.last.status;
+    for node in &cluster.reachable {
+        let status = &node.last.status;
         let free = status.db_size.saturating_sub(status.db_size_in_use);
         if free <= status.db_size_in_use {
             continue;
         }
-        let least =
-            quota_of(*seen, results).map_or(FREE_BYTES_MIN, |it| FREE_BYTES_MIN.min(it / 10));
-        if free >= least {
-            results.find(
+        let threshold =
+            quota_of(*node, results).map_or(FREE_BYTES_MIN, |quota| FREE_BYTES_MIN.min(quota / 10));
+        if free >= threshold {
+            results.add_finding(
                 Warning,
-                format!("most of the database of {} is free space", seen.name()),
-                [sizes(*seen)],
-                [DEFRAG_ADVICE.to_owned(), defrag(*seen)],
+                format!("most of the database of {} is free space", node.name()),
+                [sizes(*node)],
+                [DEFRAG_ADVICE.to_owned(), defrag(*node)],
             );
         }
     }
 }
 
 pub(super) fn compaction(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let Some(seen) = cluster.newest() else { return };
-    let Some(compacted) = seen.number(COMPACTED, results) else { return };
-    let Some(keys) = seen.number("etcd_debugging_mvcc_keys_total", results) else { return };
-    let revision = seen.last.revision();
+    let Some(node) = cluster.newest() else { return };
+    let Some(compacted) = node.number(COMPACTED, results) else { return };
+    let Some(keys) = node.number("etcd_debugging_mvcc_keys_total", results) else { return };
+    let revision = node.last.revision();
     let history = revision.saturating_sub(compacted.max(0));
     if history < HISTORY_MIN.max(keys.saturating_mul(2)) {
         return;
     }
-    let Some(uptime) = seen.uptime(cluster.now, results) else { return };
+    let Some(uptime) = node.uptime(cluster.now, results) else { return };
     let (severity, summary) = if compacted <= 0 {
         // The first automatic compaction of a new cluster may still come.
         (if uptime < DAY { Info } else { Warning }, "the history was never compacted".to_owned())
     } else {
-        match time_without_compaction(seen, uptime, cluster.now) {
+        match time_without_compaction(node, uptime, cluster.now) {
             Some(age @ COMPACTION_AGE_MAX..) => {
                 (Warning, format!("the history was not compacted for {}", span(age)))
             }
             _ => return,
         }
     };
-    results.find(
+    results.add_finding(
         severity,
         summary,
-        [format!("{history} revisions are kept for {keys} keys"), sizes(seen)],
+        [format!("{history} revisions are kept for {keys} keys"), sizes(node)],
         [
             "# Start each member with --auto-compaction-retention=1h, unless a client compacts, as Kubernetes does. For now:".to_owned(),
-            seen.command(&format!("compaction {}", revision - KEPT_REVISIONS)),
+            node.command(&format!("compaction {}", revision - RETAINED_REVISIONS)),
         ],
     );
 }
 
 /// The seconds since the last compaction, or since startup if there was none after it. etcd 3.4
 /// reports only the latter.
-fn time_without_compaction(seen: ObservedMember<'_>, uptime: i64, now: i64) -> Option<i64> {
-    let metrics = seen.last.metrics.as_ref().ok()?;
+fn time_without_compaction(node: Node<'_>, uptime: i64, now: i64) -> Option<i64> {
+    let metrics = node.last.metrics.as_ref().ok()?;
     let count =
         metrics.number("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count");
     match metrics.number("etcd_debugging_mvcc_db_compaction_last") {
         Some(last @ 1..) => Some(now.saturating_sub(last)),
-        _ => (count == Some(0)).then_some(uptime),
+        _ if count == Some(0) => Some(uptime),
+        _ => None,
     }
 }

@@ -4,7 +4,7 @@
 
 use gotext::escape;
 
-use crate::facts::Member;
+use crate::state::Member;
 use crate::text::comment;
 use crate::{Check, Finding, NotChecked, Report, Severity};
 
@@ -20,7 +20,7 @@ impl CheckResults {
     }
 
     /// Adds a finding. Its evidence and its remedy are lines.
-    pub(super) fn find(
+    pub(super) fn add_finding(
         &mut self,
         severity: Severity,
         summary: impl AsRef<str>,
@@ -38,7 +38,7 @@ impl CheckResults {
 
     /// Records that the check was tried, and could not be completed.
     pub(super) fn fail(&mut self, reason: &str) {
-        self.note(reason, false);
+        self.record_not_checked(reason, false);
     }
 
     /// Like [`Self::fail`], for one member.
@@ -49,15 +49,15 @@ impl CheckResults {
     /// Records that the check was skipped, or does not apply. This is ignored after a failure,
     /// since it is then unknown whether the check applies.
     pub(super) fn skip(&mut self, reason: &str) {
-        if self.not_checked.iter().all(|note| note.skipped) {
-            self.note(reason, true);
+        if self.not_checked.iter().all(|entry| entry.skipped) {
+            self.record_not_checked(reason, true);
         }
     }
 
-    fn note(&mut self, reason: &str, skipped: bool) {
-        let note = NotChecked { check: self.check, reason: escape(reason), skipped };
-        if !self.not_checked.contains(&note) {
-            self.not_checked.push(note);
+    fn record_not_checked(&mut self, reason: &str, skipped: bool) {
+        let entry = NotChecked { check: self.check, reason: escape(reason), skipped };
+        if !self.not_checked.contains(&entry) {
+            self.not_checked.push(entry);
         }
     }
 

@@ -15,7 +15,7 @@ pub(crate) struct Health {
 
 /// A response of a watch, in the form of etcd's client library.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Watched {
+pub(crate) struct WatchOutput {
     pub(crate) header: pb::ResponseHeader,
     pub(crate) events: Vec<api::mvccpb::Event>,
     pub(crate) compact_revision: i64,
@@ -31,7 +31,7 @@ pub(crate) enum CommandOutput<'a> {
     Get(&'a pb::RangeResponse),
     Delete(&'a pb::DeleteRangeResponse),
     Txn(&'a pb::TxnResponse),
-    Watch(&'a Watched),
+    Watch(&'a WatchOutput),
     Grant(&'a pb::LeaseGrantResponse),
     Revoke(i64, &'a pb::LeaseRevokeResponse),
     KeepAlive(&'a pb::LeaseKeepAliveResponse),

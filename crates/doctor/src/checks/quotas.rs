@@ -3,55 +3,55 @@
 use metrics::Readings;
 use metrics::quotas::{PrefixQuota, Quotas};
 
-use super::{CheckResults, Cluster, ObservedMember};
+use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
 use crate::text::{prefix_usage, size, span};
 
 /// The percentage of its limit at which a prefix is reported.
-const NEAR: u64 = 80;
+const NEAR_LIMIT_PERCENT: u64 = 80;
 const PREFIXES_MAX: usize = 10;
 
 pub(super) fn check(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let pages =
-        cluster.seen.iter().filter_map(|seen| Some((*seen, seen.last.metrics.as_ref().ok()?)));
-    let pages: Vec<_> = pages.collect();
-    prefixes(&pages, results);
-    retentions(&pages, results);
-    pages.iter().for_each(|(seen, metrics)| disk(*seen, metrics, results));
+    let scrapes =
+        cluster.reachable.iter().filter_map(|node| Some((*node, node.last.metrics.as_ref().ok()?)));
+    let scrapes: Vec<_> = scrapes.collect();
+    prefixes(&scrapes, results);
+    retentions(&scrapes, results);
+    scrapes.iter().for_each(|(node, metrics)| disk(*node, metrics, results));
 }
 
-fn prefixes(pages: &[(ObservedMember<'_>, &Readings)], results: &mut CheckResults) {
-    let all: Vec<_> = pages.iter().map(|(seen, it)| (seen, Quotas::read(it.samples()))).collect();
-    let checksum = |quotas: &Option<Quotas>| quotas.as_ref().map(|it| it.rules_checksum);
+fn prefixes(scrapes: &[(Node<'_>, &Readings)], results: &mut CheckResults) {
+    let all: Vec<_> = scrapes.iter().map(|(node, metrics)| (node, Quotas::read(metrics.samples()))).collect();
+    let checksum = |quotas: &Option<Quotas>| quotas.as_ref().map(|quotas| quotas.rules_checksum);
     if all.windows(2).any(|pair| checksum(&pair[0].1) != checksum(&pair[1].1)) {
-        results.find(
+        results.add_finding(
             Warning,
             "the members have different quotas by prefix, and each refuses only the writes sent to it",
-            all.iter().map(|(seen, quotas)| match checksum(quotas) {
-                Some(sum) => format!("{}: rules with the checksum {sum:08x}", seen.name()),
-                None => format!("{}: no rules", seen.name()),
+            all.iter().map(|(node, quotas)| match checksum(quotas) {
+                Some(sum) => format!("{}: rules with the checksum {sum:08x}", node.name()),
+                None => format!("{}: no rules", node.name()),
             }),
             ["# Give each member the same --prefix-quotas. Members that run etcd have none."],
         );
     }
-    let with_quotas = all.iter().filter_map(|(seen, quotas)| Some((seen, quotas.as_ref()?)));
-    let fullest = with_quotas.max_by_key(|(_, it)| it.prefixes.first().map(PrefixQuota::percent));
-    let Some((seen, quotas)) = fullest else { return };
-    let near = quotas.prefixes.iter().filter(|quota| quota.percent() >= NEAR);
-    let (full, others): (Vec<_>, Vec<_>) = near.partition(|it| it.enforced && it.percent() >= 100);
+    let with_quotas = all.iter().filter_map(|(node, quotas)| Some((node, quotas.as_ref()?)));
+    let fullest = with_quotas.max_by_key(|(_, quotas)| quotas.prefixes.first().map(PrefixQuota::percent));
+    let Some((node, quotas)) = fullest else { return };
+    let near_limit = quotas.prefixes.iter().filter(|quota| quota.percent() >= NEAR_LIMIT_PERCENT);
+    let (full, others): (Vec<_>, Vec<_>) = near_limit.partition(|quota| quota.enforced && quota.percent() >= 100);
     let findings = [
         (Warning, "prefixes that have reached their quota, and get no new keys", full),
         (Info, "prefixes near their quota, or beyond one that only reports", others),
     ];
     let omits = |metrics: &Readings| metrics.number("etcd_server_prefix_quota_omitted") > Some(0);
-    let at_least = if pages.iter().any(|(_, metrics)| omits(metrics)) { "at least " } else { "" };
-    for (severity, what, found) in findings.into_iter().filter(|(.., found)| !found.is_empty()) {
-        let more = (found.len() > PREFIXES_MAX).then(|| "and more".to_owned());
-        results.find(
+    let at_least = if scrapes.iter().any(|(_, metrics)| omits(metrics)) { "at least " } else { "" };
+    for (severity, summary, matching) in findings.into_iter().filter(|(.., matching)| !matching.is_empty()) {
+        let more = (matching.len() > PREFIXES_MAX).then(|| "and more".to_owned());
+        results.add_finding(
             severity,
-            format!("{what}: {at_least}{}", found.len()),
-            found.into_iter().take(PREFIXES_MAX).map(|quota| format!("{}, on {}", prefix_usage(quota), seen.name())).chain(more),
-            ["# Raise --prefix-quotas, or delete keys there. Written bytes count for one period.".to_owned(), seen.command("usage")],
+            format!("{summary}: {at_least}{}", matching.len()),
+            matching.into_iter().take(PREFIXES_MAX).map(|quota| format!("{}, on {}", prefix_usage(quota), node.name())).chain(more),
+            ["# Raise --prefix-quotas, or delete keys there. Written bytes count for one period.".to_owned(), node.command("usage")],
         );
     }
 }
@@ -61,15 +61,15 @@ pub(super) fn retention(metrics: &Readings) -> Option<i64> {
     metrics.number("etcd_server_auto_free_retention_seconds")
 }
 
-fn retentions(pages: &[(ObservedMember<'_>, &Readings)], results: &mut CheckResults) {
-    if pages.windows(2).all(|pair| retention(pair[0].1) == retention(pair[1].1)) {
+fn retentions(scrapes: &[(Node<'_>, &Readings)], results: &mut CheckResults) {
+    if scrapes.windows(2).all(|pair| retention(pair[0].1) == retention(pair[1].1)) {
         return;
     }
-    results.find(
+    results.add_finding(
         Warning,
         "the members differ in --auto-free-retention: the shortest counts, and one without it never clears its NOSPACE",
-        pages.iter().map(|(seen, metrics)| {
-            format!("{}: {}", seen.name(), retention(metrics).map_or("off".to_owned(), span))
+        scrapes.iter().map(|(node, metrics)| {
+            format!("{}: {}", node.name(), retention(metrics).map_or("off".to_owned(), span))
         }),
         ["# Give each member the same --auto-free-retention. Members that run etcd have none."],
     );
@@ -93,11 +93,11 @@ fn low_disk_space(metrics: &Readings) -> Option<DiskSpace> {
     Some(DiskSpace { available, needed })
 }
 
-fn disk(seen: ObservedMember<'_>, metrics: &Readings, results: &mut CheckResults) {
+fn disk(node: Node<'_>, metrics: &Readings, results: &mut CheckResults) {
     if let Some(DiskSpace { available, needed }) = low_disk_space(metrics) {
-        results.find(
+        results.add_finding(
             if available < needed { Critical } else { Warning },
-            format!("the disk of {} has little room for a defragmentation", seen.name()),
+            format!("the disk of {} has little room for a defragmentation", node.name()),
             [format!("{} are free; the WAL and a copy of the database need {}", size(available), size(needed))],
             ["# Enlarge the disk, or delete other files or keys. Writes stop when the disks of too many voters are full."],
         );

@@ -2,7 +2,7 @@
 
 use metrics::Tail;
 
-use super::{CheckResults, Cluster, ObservedMember, standby};
+use super::{CheckResults, Cluster, Node, standby};
 use crate::Severity::{self, Critical, Info, Warning};
 use crate::text::{HOUR, span};
 
@@ -44,46 +44,46 @@ const LEADER_CHANGES_MIN: i64 = 4;
 const LAG_ENTRIES_MIN: u64 = 100;
 
 pub(super) fn disk(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    for seen in &cluster.seen {
-        super::space::disk(*seen, results);
-        dropped_log_lines(*seen, results);
+    for node in &cluster.reachable {
+        super::space::disk(*node, results);
+        dropped_log_lines(*node, results);
         let slow: Vec<_> =
-            OPERATIONS.iter().filter_map(|it| slowness(*seen, it, results)).collect();
+            OPERATIONS.iter().filter_map(|operation| check_latency(*node, operation, results)).collect();
         let Some(severity) = slow.iter().map(|(severity, _)| *severity).max() else { continue };
         let mut remedy = vec![format!(
             "# Give {} a faster disk, or one that no other program uses; --wal-dir puts the log on its own.",
-            seen.name()
+            node.name()
         )];
-        let id = seen.member.entry.id;
-        if seen.last.status.leader == id
+        let id = node.member.entry.id;
+        if node.last.status.leader == id
             && let Some(fast) = fast_voter(cluster, results)
         {
             remedy.push(format!("# It leads. Until then, hand over to {}:", fast.name()));
-            remedy.push(seen.command(&format!("move-leader {:x}", fast.member.entry.id)));
+            remedy.push(node.command(&format!("move-leader {:x}", fast.member.entry.id)));
         }
-        let summary = format!("the disk of {} is slow", seen.name());
-        results.find(severity, summary, slow.iter().map(|(_, evidence)| evidence), remedy);
+        let summary = format!("the disk of {} is slow", node.name());
+        results.add_finding(severity, summary, slow.iter().map(|(_, evidence)| evidence), remedy);
     }
 }
 
 /// A voter whose metrics show no slow disk.
-fn fast_voter<'a>(cluster: &Cluster<'a>, results: &mut CheckResults) -> Option<ObservedMember<'a>> {
-    cluster.seen.iter().copied().find(|seen| {
-        !seen.member.entry.is_learner
-            && seen.last.metrics.is_ok()
-            && OPERATIONS.iter().all(|it| slowness(*seen, it, results).is_none())
+fn fast_voter<'a>(cluster: &Cluster<'a>, results: &mut CheckResults) -> Option<Node<'a>> {
+    cluster.reachable.iter().copied().find(|node| {
+        !node.member.entry.is_learner
+            && node.last.metrics.is_ok()
+            && OPERATIONS.iter().all(|operation| check_latency(*node, operation, results).is_none())
     })
 }
 
 /// Warns only while lines are being dropped, because the counter stays until a restart. etcd has no
 /// such metric.
-fn dropped_log_lines(seen: ObservedMember<'_>, results: &mut CheckResults) {
-    let [first, last] = [&seen.first, &seen.last]
-        .map(|look| look.metrics.as_ref().ok()?.number("etcd_log_dropped_lines_total"));
+fn dropped_log_lines(node: Node<'_>, results: &mut CheckResults) {
+    let [first, last] = [&node.first, &node.last]
+        .map(|sample| sample.metrics.as_ref().ok()?.number("etcd_log_dropped_lines_total"));
     let Some(dropped @ 1..) = last else { return };
-    results.find(
+    results.add_finding(
         if first.unwrap_or(dropped) < dropped { Warning } else { Info },
-        format!("{} has dropped log lines", seen.name()),
+        format!("{} has dropped log lines", node.name()),
         [format!("{dropped} lines since its start")],
         ["# Make room on the disk of its --log-outputs, or repair the program that reads its output."],
     );
@@ -91,22 +91,22 @@ fn dropped_log_lines(seen: ObservedMember<'_>, results: &mut CheckResults) {
 
 /// Checks the observation window first, and then the whole uptime, which would mask a recent
 /// slowdown.
-fn slowness(
-    seen: ObservedMember<'_>,
+fn check_latency(
+    node: Node<'_>,
     operation: &Operation,
     results: &mut CheckResults,
 ) -> Option<(Severity, String)> {
     let Operation { histogram, name, slow } = *operation;
-    let last = seen.metrics(results)?;
+    let last = node.metrics(results)?;
     let total = |bound| last.tail(histogram, bound, |_| true);
     match total(slow) {
-        None => results.fail_for(seen.member, &format!("it has no metric {histogram}")),
+        None => results.fail_for(node.member, &format!("it has no metric {histogram}")),
         Some(Tail { all: 0, .. }) => {
-            results.skip(&format!("{} has measured no {name}", seen.name()))
+            results.skip(&format!("{} has measured no {name}", node.name()))
         }
         Some(_) => {}
     }
-    let first = |bound| seen.first.metrics.as_ref().ok()?.tail(histogram, bound, |_| true);
+    let first = |bound| node.first.metrics.as_ref().ok()?.tail(histogram, bound, |_| true);
     let recent = |bound| total(bound)?.since(first(bound)?);
     let cases = [
         (Critical, STALLED, recent(STALLED), "during the observation"),
@@ -116,10 +116,10 @@ fn slowness(
     cases.into_iter().find_map(|(severity, bound, tail, when)| {
         let Tail { above, all } = tail?;
         // Only a few stalls fit into the observation window.
-        let least = if severity == Critical { 2 } else { SLOW_OPERATIONS_MIN };
+        let min_count = if severity == Critical { 2 } else { SLOW_OPERATIONS_MIN };
         let evidence =
             format!("{above} of {all} {name} {when} took more than {:.0} ms", bound * 1e3);
-        (above >= least && above > all / 100).then_some((severity, evidence))
+        if above >= min_count && above > all / 100 { Some((severity, evidence)) } else { None }
     })
 }
 
@@ -129,16 +129,16 @@ pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
     let mut evidence = Vec::new();
     // Standbys are meant to be far away, and no write waits for them.
-    let near = || cluster.seen.iter().filter(|it| standby::is_standby(it.member) != Some(true));
-    for seen in near() {
-        let Some(metrics) = seen.metrics(results) else { continue };
-        for peer in near().filter(|it| it.member.entry.id != seen.member.entry.id) {
+    let non_standbys = || cluster.reachable.iter().filter(|other| standby::is_standby(other.member) != Some(true));
+    for node in non_standbys() {
+        let Some(metrics) = node.metrics(results) else { continue };
+        for peer in non_standbys().filter(|peer| peer.member.entry.id != node.member.entry.id) {
             let id = format!("{:x}", peer.member.entry.id);
-            match metrics.tail(ROUND_TRIPS, SLOW_ROUND_TRIP, |it| it.label("To") == Some(&id)) {
+            match metrics.tail(ROUND_TRIPS, SLOW_ROUND_TRIP, |series| series.label("To") == Some(&id)) {
                 Some(Tail { above, all }) if above >= 2 && above > all / 10 => {
                     evidence.push(format!(
                         "{above} of {all} probes from {} to {} took more than {:.0} ms",
-                        seen.name(),
+                        node.name(),
                         peer.name(),
                         SLOW_ROUND_TRIP * 1e3
                     ))
@@ -149,7 +149,7 @@ pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
         }
     }
     if !evidence.is_empty() {
-        results.find(
+        results.add_finding(
             Warning,
             "round trips between members are slow",
             evidence,
@@ -162,20 +162,20 @@ pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 pub(super) fn elections(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let evidence = cluster.seen.iter().filter_map(|seen| {
+    let evidence = cluster.reachable.iter().filter_map(|node| {
         // The first leader after startup counts as a change.
         let changes =
-            seen.number("etcd_server_leader_changes_seen_total", results)?.saturating_sub(1);
+            node.number("etcd_server_leader_changes_seen_total", results)?.saturating_sub(1);
         if changes < LEADER_CHANGES_MIN {
             return None;
         }
-        let uptime = seen.uptime(cluster.now, results)?;
-        let evidence = format!("{} has seen {changes} changes in {}", seen.name(), span(uptime));
-        (changes > uptime / HOUR).then_some(evidence)
+        let uptime = node.uptime(cluster.now, results)?;
+        let evidence = format!("{} has seen {changes} changes in {}", node.name(), span(uptime));
+        if changes > uptime / HOUR { Some(evidence) } else { None }
     });
     let evidence: Vec<String> = evidence.collect();
     if !evidence.is_empty() {
-        results.find(
+        results.add_finding(
             Warning,
             "the leader changes often",
             evidence,
@@ -185,25 +185,25 @@ pub(super) fn elections(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 pub(super) fn lag(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let committed = cluster.seen.iter().map(|seen| seen.first.status.raft_index).max().unwrap_or(0);
-    for seen in &cluster.seen {
-        if standby::is_standby(seen.member) == Some(true) {
-            standby::lag(cluster, *seen, results);
+    let committed = cluster.reachable.iter().map(|node| node.first.status.raft_index).max().unwrap_or(0);
+    for node in &cluster.reachable {
+        if standby::is_standby(node.member) == Some(true) {
+            standby::lag(cluster, *node, results);
             continue;
         }
-        let applied = seen.last.status.raft_applied_index;
+        let applied = node.last.status.raft_applied_index;
         let missing = committed.saturating_sub(applied);
         if missing >= LAG_ENTRIES_MIN {
-            results.find(
+            results.add_finding(
                 Warning,
-                format!("{} is at least {missing} entries behind", seen.name()),
+                format!("{} is at least {missing} entries behind", node.name()),
                 [format!(
                     "it has applied entry {applied}, and entry {committed} was committed {:.1} s before",
-                    seen.elapsed.as_secs_f64()
+                    node.elapsed.as_secs_f64()
                 )],
                 [
                     "# A member that has just started catches up by itself. Otherwise check its disk and network. To follow it:".to_owned(),
-                    seen.command("endpoint status"),
+                    node.command("endpoint status"),
                 ],
             );
         }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::hashes::majority;
 
-use super::{CheckResults, Cluster, ObservedMember, space};
+use super::{CheckResults, Cluster, Node, space};
 use crate::Severity::{Critical, Warning};
 use crate::alarm_cause;
-use crate::facts::{Hashes, parse_alarm};
+use crate::state::{Hashes, parse_alarm};
 
 /// The status error that the quorum check reports.
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -16,18 +16,18 @@ const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member,
 
 pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut alarms: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
-    for seen in &cluster.seen {
+    for node in &cluster.reachable {
         let mut errors = Vec::new();
-        for error in seen.last.status.errors.iter().filter(|error| *error != NO_LEADER) {
+        for error in node.last.status.errors.iter().filter(|error| *error != NO_LEADER) {
             match parse_alarm(error) {
                 Some((kind, id)) => _ = alarms.entry(kind).or_default().insert(id),
                 None => errors.push(error.clone()),
             }
         }
-        corrupted_pages(cluster, *seen, &mut errors, results);
+        corrupted_pages(cluster, *node, &mut errors, results);
         for error in errors {
-            let title = format!("{} needs an operator", seen.name());
-            results.find(Warning, title, [error], [seen.command("endpoint status")]);
+            let title = format!("{} needs an operator", node.name());
+            results.add_finding(Warning, title, [error], [node.command("endpoint status")]);
         }
     }
     for (kind, ids) in alarms {
@@ -42,65 +42,65 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
         let (effect, remedy) = match kind {
             "NOSPACE" => {
                 evidence.extend(ids.iter().filter_map(|id| no_space_cause(cluster, *id)));
-                evidence.extend(cluster.seen.iter().map(|seen| space::sizes(*seen)));
-                let remedy = space::end_disk_alarm(cluster, &ids).unwrap_or_else(|| {
-                    let mut steps = space::end_quota_alarm(cluster, &ids);
+                evidence.extend(cluster.reachable.iter().map(|node| space::sizes(*node)));
+                let remedy = space::disk_alarm_remedy(cluster, &ids).unwrap_or_else(|| {
+                    let mut steps = space::quota_alarm_remedy(cluster, &ids);
                     steps.push(disarm);
                     steps
                 });
                 ("the cluster refuses writes that need space", remedy)
             }
             "CORRUPT" => {
-                let named = cluster.members.iter().filter(|it| ids.contains(&it.entry.id));
+                let alarmed = cluster.members.iter().filter(|member| ids.contains(&member.entry.id));
                 let advice = "# The check of the hashes shows which member differs. Disarm only after it was removed.";
-                let steps = named.flat_map(|member| cluster.replacement(member));
+                let steps = alarmed.flat_map(|member| cluster.replacement(member));
                 ("the cluster refuses requests", steps.chain([advice.to_owned(), disarm]).collect())
             }
             _ => ("see the members' logs", vec![disarm]),
         };
-        results.find(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
+        results.add_finding(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
     }
 }
 
 fn no_space_cause(cluster: &Cluster<'_>, id: u64) -> Option<String> {
-    let seen = cluster.seen.iter().find(|seen| seen.member.entry.id == id)?;
-    Some(alarm_cause(&seen.name(), Some(&seen.last.status), seen.last.metrics.as_ref().ok()))
+    let node = cluster.reachable.iter().find(|node| node.member.entry.id == id)?;
+    Some(alarm_cause(&node.name(), Some(&node.last.status), node.last.metrics.as_ref().ok()))
 }
 
 /// Reports what a member's scrub has found, and takes the member's `errors` as further evidence.
 /// Upstream etcd has no scrub.
 fn corrupted_pages(
     cluster: &Cluster<'_>,
-    seen: ObservedMember<'_>,
+    node: Node<'_>,
     errors: &mut Vec<String>,
     results: &mut CheckResults,
 ) {
-    let number = |name| seen.last.metrics.as_ref().ok()?.number(name);
+    let number = |name| node.last.metrics.as_ref().ok()?.number(name);
     if let Some(pages @ 1..) = number(CORRUPTED_PAGES) {
-        let others = cluster.seen.iter().filter(|other| {
-            let damaged =
-                other.last.metrics.as_ref().ok().and_then(|it| it.number(CORRUPTED_PAGES));
-            !other.member.entry.is_learner && damaged.unwrap_or(0) == 0
+        let healthy_voters = cluster.reachable.iter().filter(|other| {
+            let corrupted_count =
+                other.last.metrics.as_ref().ok().and_then(|metrics| metrics.number(CORRUPTED_PAGES));
+            !other.member.entry.is_learner && corrupted_count.unwrap_or(0) == 0
         });
-        let last_resort = match others.count() > cluster.voters().count() / 2 {
-            true => format!("# If that fails, replace {}, as docs/tasks/replace-member.md says.", seen.name()),
+        let last_resort = match healthy_voters.count() > cluster.voters().count() / 2 {
+            true => format!("# If that fails, replace {}, as docs/tasks/replace-member.md says.", node.name()),
             false => "# If that fails, stop it and run etcdutl backup repair, or see docs/tasks/checksums.md. Remove no member: too few sound ones would be left.".to_owned(),
         };
-        results.find(
+        results.add_finding(
             Critical,
-            format!("the database of {} is damaged", seen.name()),
+            format!("the database of {} is damaged", node.name()),
             [format!("damaged pages: {pages}; the member's log names their revisions")].into_iter().chain(errors.drain(..)),
             [
                 "# Do not restart it. This succeeds while the system's cache still has a good copy:".to_owned(),
-                seen.slow_command("defrag"),
+                node.slow_command("defrag"),
                 last_resort,
             ],
         );
     }
     if number("etcd_server_scrub_db_sealed") == Some(0) {
-        results.find(
+        results.add_finding(
             Warning,
-            format!("the database of {} has no checksums", seen.name()),
+            format!("the database of {} has no checksums", node.name()),
             ["its disk was too full to seal it"],
             ["# Make room on that disk, and restart the member."],
         );
@@ -111,7 +111,7 @@ pub(super) fn hashes(cluster: &Cluster<'_>, results: &mut CheckResults) {
     if revisions_differ(cluster, results) {
         return;
     }
-    let responses = match &cluster.facts.hashes {
+    let responses = match &cluster.state.hashes {
         Hashes::Skipped(reason) => return results.skip(reason),
         Hashes::Requested(responses) => responses,
     };
@@ -125,9 +125,9 @@ pub(super) fn hashes(cluster: &Cluster<'_>, results: &mut CheckResults) {
     if by_range.len() > 1 {
         results.fail("the members have hashed different revisions; one lags, or a compaction came in between");
     }
-    for ((compacted, last), hashes) in by_range {
+    for ((compact_revision, revision), hashes) in by_range {
         let evidence = hashes.iter().map(|(id, hash)| {
-            format!("{}: {hash} at revision {last}, compacted at {compacted}", cluster.name_of(*id))
+            format!("{}: {hash} at revision {revision}, compacted at {compact_revision}", cluster.name_of(*id))
         });
         report_difference(cluster, &hashes, evidence, results);
     }
@@ -138,12 +138,12 @@ pub(super) fn hashes(cluster: &Cluster<'_>, results: &mut CheckResults) {
 fn revisions_differ(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
     let Some(newest) = cluster.newest() else { return false };
     let index = newest.last.status.raft_applied_index;
-    let is_at_rest = |seen: &&ObservedMember<'_>| {
-        [&seen.first, &seen.last].iter().all(|look| look.status.raft_applied_index == index)
-            && seen.first.revision() == seen.last.revision()
+    let is_idle = |node: &&Node<'_>| {
+        [&node.first, &node.last].iter().all(|sample| sample.status.raft_applied_index == index)
+            && node.first.revision() == node.last.revision()
     };
-    let at_rest = cluster.seen.iter().filter(is_at_rest);
-    let revisions: Vec<_> = at_rest.map(|it| (it.member.entry.id, it.last.revision())).collect();
+    let idle_nodes = cluster.reachable.iter().filter(is_idle);
+    let revisions: Vec<_> = idle_nodes.map(|idle| (idle.member.entry.id, idle.last.revision())).collect();
     let evidence = revisions.iter().map(|(id, revision)| {
         format!("{}: revision {revision} after entry {index}", cluster.name_of(*id))
     });
@@ -163,18 +163,18 @@ fn report_difference<T: PartialEq>(
     }
     let is_voter = |id: u64| cluster.voters().any(|voter| voter.entry.id == id);
     let votes = values.iter().filter(|(id, _)| is_voter(*id)).map(|(id, value)| (*id, value));
-    let Some(right) = majority(votes, cluster.voters().count()) else {
-        results.find(Critical, "the members have different data", evidence, [NO_MAJORITY]);
+    let Some(majority_value) = majority(votes, cluster.voters().count()) else {
+        results.add_finding(Critical, "the members have different data", evidence, [NO_MAJORITY]);
         return true;
     };
-    let is_wrong = |id: u64| values.iter().any(|(own, value)| *own == id && value != right);
-    let wrong: Vec<_> = cluster.members.iter().filter(|it| is_wrong(it.entry.id)).collect();
-    let names: Vec<_> = wrong.iter().map(|member| member.name()).collect();
-    results.find(
+    let is_divergent = |id: u64| values.iter().any(|(member_id, value)| *member_id == id && value != majority_value);
+    let divergent: Vec<_> = cluster.members.iter().filter(|member| is_divergent(member.entry.id)).collect();
+    let names: Vec<_> = divergent.iter().map(|member| member.name()).collect();
+    results.add_finding(
         Critical,
         format!("the data of {} differs from that of the majority", names.join(" and ")),
         evidence,
-        wrong.iter().flat_map(|member| cluster.replacement(member)),
+        divergent.iter().flat_map(|member| cluster.replacement(member)),
     );
     true
 }

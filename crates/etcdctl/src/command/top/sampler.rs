@@ -10,34 +10,34 @@ use super::overview::ClusterView;
 use super::{Member, Sample, busy};
 
 /// A source of samples. The first one is taken immediately.
-pub(super) struct Feed {
+pub(super) struct Sampler {
     samples: mpsc::Receiver<Sample>,
     /// Holds the task, and aborts it when the feed is dropped.
     task: JoinSet<()>,
 }
 
-impl Feed {
+impl Sampler {
     /// A feed that never has a sample.
     pub(super) fn idle() -> Self {
         Self { samples: mpsc::channel(1).1, task: JoinSet::new() }
     }
 
-    pub(super) fn overview(members: &[Member], pause: Duration) -> Self {
+    pub(super) fn overview(members: &[Member], period: Duration) -> Self {
         let members = members.to_vec();
-        let mut ticks = ticks(pause);
+        let mut ticks = ticks(period);
         Self::start(|samples| async move {
-            let mut picture = ClusterView::default();
+            let mut view = ClusterView::default();
             while let Ok(slot) = samples.reserve().await {
                 ticks.tick().await;
-                picture.update(&members).await;
-                slot.send(Sample::Overview(picture.clone()));
+                view.update(&members).await;
+                slot.send(Sample::Overview(view.clone()));
             }
         })
     }
 
-    pub(super) fn busy(members: &[Member], pause: Duration) -> Self {
+    pub(super) fn busy(members: &[Member], period: Duration) -> Self {
         let members = members.to_vec();
-        let mut ticks = ticks(pause);
+        let mut ticks = ticks(period);
         Self::start(|samples| async move {
             while let Ok(slot) = samples.reserve().await {
                 ticks.tick().await;
@@ -69,8 +69,8 @@ impl Feed {
     }
 }
 
-fn ticks(pause: Duration) -> Interval {
-    let mut ticks = interval(pause);
+fn ticks(period: Duration) -> Interval {
+    let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
 }
@@ -80,12 +80,12 @@ pub(super) async fn query_all<F>(members: &[Member], query: impl Fn(Member) -> F
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
-    let mut asked = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for (number, member) in members.iter().enumerate() {
         let response = query(member.clone());
-        asked.spawn(async move { (number, response.await) });
+        tasks.spawn(async move { (number, response.await) });
     }
-    let mut answers = asked.join_all().await;
-    answers.sort_unstable_by_key(|(number, _)| *number);
-    answers.into_iter().map(|(_, response)| response).collect()
+    let mut responses = tasks.join_all().await;
+    responses.sort_unstable_by_key(|(number, _)| *number);
+    responses.into_iter().map(|(_, response)| response).collect()
 }

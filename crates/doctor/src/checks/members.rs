@@ -2,26 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use super::{CheckResults, Cluster, ObservedMember, standby};
+use super::{CheckResults, Cluster, Node, standby};
 use crate::Severity::{Critical, Info, Warning};
-use crate::facts::Sample;
+use crate::state::Sample;
 use crate::text::member_line;
 
 pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     foreign_endpoints(cluster, results);
-    lists(cluster, results);
+    compare_member_lists(cluster, results);
     for member in cluster.members {
         let id = member.entry.id;
         let evidence = [format!("member {id:x} at {}", member.entry.peer_urls.join(","))];
         if member.entry.is_learner && member.entry.name == cluster::SHADOW_NAME {
-            results.find(
+            results.add_finding(
                 Info,
                 "the cluster has a shadow, which serves no clients and is not examined",
                 evidence,
                 ["# Its command removes it. If that was killed, see 'After a shadow was killed' in docs/tasks/migration.md."],
             );
         } else if !member.has_started() {
-            results.find(
+            results.add_finding(
                 Warning,
                 format!("{} was added, but has never started", member.name()),
                 evidence,
@@ -39,7 +39,7 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
                     format!("# {promotion}"),
                 ],
             };
-            results.find(
+            results.add_finding(
                 Info,
                 format!("{} is a learner, and has no vote", member.name()),
                 evidence,
@@ -50,7 +50,7 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let voters = cluster.voters().count();
     if voters > 0 && voters.is_multiple_of(2) && cluster.voters().all(|voter| voter.has_started()) {
         let failures = voters / 2 - 1;
-        results.find(
+        results.add_finding(
             Warning,
             format!("the number of voters is even: {voters}"),
             [format!(
@@ -66,15 +66,15 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 /// Given endpoints at which no member of this cluster responds.
 fn foreign_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let cluster_id = cluster.facts.cluster_id;
-    let answered = || {
-        cluster.facts.endpoints.iter().filter_map(|it| Some((&it.url, *it.identity.as_ref().ok()?)))
+    let cluster_id = cluster.state.cluster_id;
+    let identities = || {
+        cluster.state.endpoints.iter().filter_map(|endpoint| Some((&endpoint.url, *endpoint.identity.as_ref().ok()?)))
     };
-    if answered().any(|(_, identity)| identity.cluster_id != cluster_id) {
-        results.find(
+    if identities().any(|(_, identity)| identity.cluster_id != cluster_id) {
+        results.add_finding(
             Critical,
             "the endpoints belong to different clusters",
-            answered().map(|(url, identity)| format!("{url}: cluster {:x}", identity.cluster_id)),
+            identities().map(|(url, identity)| format!("{url}: cluster {:x}", identity.cluster_id)),
             [
                 standby::AFTER_TAKEOVER.to_owned(),
                 format!("# Only cluster {cluster_id:x} was examined. Give clients only the endpoints of the right one."),
@@ -82,10 +82,10 @@ fn foreign_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
             ],
         );
     }
-    for (url, identity) in answered().filter(|(_, identity)| identity.cluster_id == cluster_id) {
-        let is_listed = cluster.members.iter().any(|it| it.entry.id == identity.member_id);
-        if cluster.facts.members.is_ok() && !is_listed {
-            results.find(
+    for (url, identity) in identities().filter(|(_, identity)| identity.cluster_id == cluster_id) {
+        let is_listed = cluster.members.iter().any(|member| member.entry.id == identity.member_id);
+        if cluster.state.members.is_ok() && !is_listed {
+            results.add_finding(
                 Critical,
                 format!("a member that is not in the list answers at {url}"),
                 [format!("its id is {:x}", identity.member_id)],
@@ -97,28 +97,31 @@ fn foreign_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 /// Compares each voter's list with the newest. A difference must appear in both samples, since a
 /// change takes a moment.
-fn lists(cluster: &Cluster<'_>, results: &mut CheckResults) {
+fn compare_member_lists(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let Some(newest) = cluster.newest() else { return };
-    for seen in &cluster.seen {
-        if let Some(Err(failure)) = &seen.last.list {
-            results.fail_for(seen.member, &failure.text);
+    for node in &cluster.reachable {
+        if let Some(Err(failure)) = &node.last.list {
+            results.fail_for(node.member, &failure.text);
         }
-        let differs = |own, other| lines(own).zip(lines(other)).filter(|(own, other)| own != other);
-        let Some((own, other)) = differs(&seen.last, &newest.last) else { continue };
-        if differs(&seen.first, &newest.first).is_none() {
+        let differs = |local, other| match (member_lines(local), member_lines(other)) {
+            (Some(local), Some(other)) if local != other => Some((local, other)),
+            _ => None,
+        };
+        let Some((local, other)) = differs(&node.last, &newest.last) else { continue };
+        if differs(&node.first, &newest.first).is_none() {
             continue;
         }
-        let only = |who: ObservedMember<'_>, line| format!("only {} lists {line}", who.name());
-        let extra = own.difference(&other).map(|line| only(*seen, line));
-        let missing = other.difference(&own).map(|line| only(newest, line));
-        results.find(
+        let only = |owner: Node<'_>, line| format!("only {} lists {line}", owner.name());
+        let extra = local.difference(&other).map(|line| only(*node, line));
+        let missing = other.difference(&local).map(|line| only(newest, line));
+        results.add_finding(
             Critical,
-            format!("{} and {} list different members", seen.name(), newest.name()),
+            format!("{} and {} list different members", node.name(), newest.name()),
             extra.chain(missing),
             [
-                format!("# If {} is cut off or lags, repair that first.", seen.name()),
+                format!("# If {} is cut off or lags, repair that first.", node.name()),
                 "# If the lists differ only about a learner, remove that. Otherwise replace the member whose list is wrong. Compare:".to_owned(),
-                seen.command("member list --consistency=s"),
+                node.command("member list --consistency=s"),
                 newest.command("member list --consistency=s"),
             ],
         );
@@ -126,6 +129,6 @@ fn lists(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 /// The member list in a sample.
-fn lines(look: &Sample) -> Option<BTreeSet<String>> {
-    Some(look.list.as_ref()?.as_ref().ok()?.iter().map(member_line).collect())
+fn member_lines(sample: &Sample) -> Option<BTreeSet<String>> {
+    Some(sample.list.as_ref()?.as_ref().ok()?.iter().map(member_line).collect())
 }

@@ -34,8 +34,8 @@ impl DebugEndpoint {
     ) -> Result<T, String> {
         match client.http(endpoint, self.path, json_body).await {
             Err(error) if json_body.is_some() && error.may_have_taken_effect() => {
-                let why = explain(&error, endpoint);
-                Err(one_line(&format!("{why}; the change may have taken effect")))
+                let reason = explain(&error, endpoint);
+                Err(one_line(&format!("{reason}; the change may have taken effect")))
             }
             result => self.interpret(result, endpoint),
         }
@@ -47,24 +47,24 @@ impl DebugEndpoint {
         result: Result<HttpResponse, Error>,
         endpoint: &str,
     ) -> Result<T, String> {
-        let answer =
-            result.map_err(|error| explain(&error, endpoint)).and_then(|it| self.read(&it));
-        answer.map_err(|why| one_line(&why))
+        let parsed =
+            result.map_err(|error| explain(&error, endpoint)).and_then(|response| self.read(&response));
+        parsed.map_err(|reason| one_line(&reason))
     }
 
     fn read<T: DeserializeOwned>(&self, response: &HttpResponse) -> Result<T, String> {
         let Self { path, bytes_max, alternative } = self;
         let text = || String::from_utf8_lossy(&response.body).trim().to_owned();
-        let invalid = |why: String| {
-            format!("{path} is not valid ({why}): use the etcdctl of this member's release")
+        let invalid = |reason: String| {
+            format!("{path} is not valid ({reason}): use the etcdctl of this member's release")
         };
         Err(match response.status {
             200 if response.body.len() > *bytes_max => {
                 invalid(format!("larger than {bytes_max} bytes"))
             }
             200 => {
-                let page = serde_json::from_slice(&response.body);
-                return page.map_err(|error| invalid(error.to_string()));
+                let body = serde_json::from_slice(&response.body);
+                return body.map_err(|error| invalid(error.to_string()));
             }
             // Go's response to plaintext on a TLS port.
             400 if text().contains("HTTPS server") => {
@@ -87,9 +87,9 @@ impl DebugEndpoint {
 
 /// Explains why there is no client for a member.
 pub(crate) fn without_client(exit: &Exit) -> String {
-    let why = exit.message.as_deref().unwrap_or_default();
+    let reason = exit.message.as_deref().unwrap_or_default();
     one_line(&format!(
-        "cannot connect or log in ({why}): check that the member runs, --user and the TLS flags; a port for HTTP alone takes no logins"
+        "cannot connect or log in ({reason}): check that the member runs, --user and the TLS flags; a port for HTTP alone takes no logins"
     ))
 }
 
