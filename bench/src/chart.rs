@@ -30,14 +30,14 @@ pub(crate) fn draw(rows: &[Row]) -> Result<String, String> {
         let row = table::find(rows, label)?;
         let top = HEADER_HEIGHT + number * PAIR_HEIGHT;
         let _ = writeln!(svg, r#"<text x="16" y="{}" font-weight="bold">{title}</text>"#, top + 27);
-        svg += &bar(row, "etcd", row.etcd, "#9aa4af", top);
-        svg += &bar(row, "quorate", row.ours, "#0969da", top + 24);
+        svg += &bar(row, "etcd", row.baseline, "#9aa4af", top);
+        svg += &bar(row, "quorate", row.candidate, "#0969da", top + 24);
     }
     Ok(svg + "</svg>\n")
 }
 
 fn bar(row: &Row, server: &str, value: f64, colour: &str, top: usize) -> String {
-    let width = BAR_WIDTH_MAX * value / row.etcd.max(row.ours);
+    let width = BAR_WIDTH_MAX * value / row.baseline.max(row.candidate);
     format!(
         r#"<text x="{name_right}" y="{baseline}" text-anchor="end">{server}</text>
 <rect x="{BAR_LEFT}" y="{top}" width="{width:.0}" height="20" fill="{colour}"/>

@@ -244,7 +244,7 @@ mod tests {
         let each = "write, us | 400000 (200000 to 600000) | 100000 (50000 to 150000) | 0.25 |\n";
         assert!(table.contains(each), "{table}");
         let [_, _, ratio, floor, ..] = &rows[..] else { panic!("{table}") };
-        assert_eq!(floor.etcd, floor.ours);
-        assert_eq!(ratio.etcd, 4.0 * ratio.ours);
+        assert_eq!(floor.baseline, floor.candidate);
+        assert_eq!(ratio.baseline, 4.0 * ratio.candidate);
     }
 }

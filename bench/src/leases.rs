@@ -70,10 +70,14 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
         outcome.case(name, if value <= max { Ok(()) } else { too_high() });
     };
     judge("no renewed lease expires", expired, 0.0);
-    judge("abandoned leases are gone in time", row(GONE)?.ours, GONE_SECONDS_MAX);
+    judge("abandoned leases are gone in time", row(GONE)?.candidate, GONE_SECONDS_MAX);
     // In a quick run, most of the CPU time is that of an idle cluster.
     if !setup.quick {
-        judge("a renewal costs little of etcd's CPU", row(CPU)?.ours / row(CPU)?.etcd, CPU_MAX);
+        judge(
+            "a renewal costs little of etcd's CPU",
+            row(CPU)?.candidate / row(CPU)?.baseline,
+            CPU_MAX,
+        );
     }
     Ok(rows)
 }

@@ -59,7 +59,9 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
         let title = format!("round trip of {round_trip_ms} ms");
         rows.extend(setup.alternate(&title, |side| measure(setup, side, round_trip_ms, &title))?);
     }
-    for Row { what, etcd, ours, .. } in rows.iter().filter(|row| row.unit == RATE) {
+    for Row { what, baseline: etcd, candidate: ours, .. } in
+        rows.iter().filter(|row| row.unit == RATE)
+    {
         let result = if ours >= etcd { Ok(()) } else { Err(format!("{:.2}", ours / etcd)) };
         outcome.case(&format!("{what}: at least etcd's rate"), result);
     }

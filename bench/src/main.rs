@@ -36,6 +36,7 @@ mod table;
 mod tls;
 mod upkeep;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -234,11 +235,7 @@ struct Side {
 /// A comparison of two servers, with its results so far.
 struct Comparison<'a> {
     tools: &'a Tools,
-    sides: [Side; 2],
-    /// The directory of the members' data.
-    work: PathBuf,
-    quick: bool,
-    rounds: usize,
+    setup: &'a Setup,
     rows: Vec<Row>,
     outcome: &'a mut Outcome,
 }
@@ -309,8 +306,8 @@ fn measure(options: &Options, outcome: &mut Outcome) -> Result<Results, String> 
     let has_own_table =
         |name: &String| is_scenario(name) || LONG_RUNS.iter().any(|(it, _)| it == name);
     if options.only.is_empty() || !options.only.iter().all(has_own_table) {
-        let Comparison { sides, rows, .. } = compare_servers(&tools, options, outcome)?;
-        results.add_rows(&sides, rows);
+        let setup = setup(&tools, options, "loads")?;
+        results.add_rows(&setup.sides, compare_servers(&tools, &setup, options, outcome)?);
     }
     for (name, run) in LONG_RUNS.iter().filter(|(name, _)| options.names(name)) {
         let setup = setup(&tools, options, name)?;
@@ -363,14 +360,13 @@ fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> 
 }
 
 /// Compares the complete servers.
-fn compare_servers<'a>(
-    tools: &'a Tools,
+fn compare_servers(
+    tools: &Tools,
+    setup: &Setup,
     options: &Options,
-    outcome: &'a mut Outcome,
-) -> Result<Comparison<'a>, String> {
-    let Setup { sides, work, quick, rounds, .. } = setup(tools, options, "loads")?;
-    let mut comparison =
-        Comparison { tools, sides, work, quick, rounds, rows: Vec::new(), outcome };
+    outcome: &mut Outcome,
+) -> Result<Vec<Row>, String> {
+    let mut comparison = Comparison { tools, setup, rows: Vec::new(), outcome };
     for members in [1, 3] {
         let loads = LOADS.iter().filter(|load| load.members == members && options.wants(load.name));
         comparison.measure_loads(&loads.collect::<Vec<_>>())?;
@@ -387,8 +383,8 @@ fn compare_servers<'a>(
     if options.wants("proxy") {
         proxy::run(&mut comparison)?;
     }
-    let _ = fs::remove_dir_all(&comparison.work);
-    Ok(comparison)
+    let _ = fs::remove_dir_all(&setup.work);
+    Ok(comparison.rows)
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
@@ -450,28 +446,27 @@ impl Comparison<'_> {
     /// Runs each load against one server and then against the other. Both stay up all the time, so
     /// that both meet the machine in the same state.
     fn measure_loads(&mut self, loads: &[&Load]) -> Result<(), String> {
-        let Self { tools, sides, work, quick, rounds, rows, outcome } = self;
+        let Self { tools, setup, rows, outcome } = self;
         let Some(members) = loads.first().map(|load| load.members) else { return Ok(()) };
-        let start = |side| start_cluster(tools, side, work, members);
-        let clusters = sides.iter().map(start).collect::<Result<Vec<_>, _>>()?;
+        let mut clusters = BTreeMap::new();
+        for side in &setup.sides {
+            clusters.insert(side.name, start_cluster(tools, side, &setup.work, members)?);
+        }
         for load in loads {
-            let mut runs = [Vec::new(), Vec::new()];
-            for round in 1..=*rounds {
-                for ((side, cluster), runs) in sides.iter().zip(&clusters).zip(&mut runs) {
-                    let name = format!("{} against {}, round {round}", load.title, side.name);
-                    eprintln!("bench: {name}");
-                    let figures =
-                        drive(tools, &Vec::from_iter(cluster.servers()), load, "", *quick);
-                    outcome.case(&name, figures.as_ref().map(drop).map_err(Clone::clone));
-                    runs.push(figures.unwrap_or_default().named(load));
-                }
-            }
-            rows.extend(rounds::medians(&runs));
+            let medians = setup.alternate(load.title, |side| {
+                let servers = Vec::from_iter(clusters[side.name].servers());
+                let figures = drive(tools, &servers, load, "", setup.quick);
+                let name = format!("{} against {}", load.title, side.name);
+                outcome.case(&name, figures.as_ref().map(drop).map_err(Clone::clone));
+                Ok(figures.unwrap_or_default().named(load))
+            });
+            rows.extend(medians.map_err(|err| err.to_string())?);
             if members > 1
                 && let Some(cpu) = rows.last()
             {
-                let part = cpu.ours / cpu.etcd;
-                let result = if part <= THREE_CPU_MAX { Ok(()) } else { Err(format!("{part:.2}")) };
+                let ratio = cpu.candidate / cpu.baseline;
+                let result =
+                    if ratio <= THREE_CPU_MAX { Ok(()) } else { Err(format!("{ratio:.2}")) };
                 outcome.case(
                     &format!("{}: at most {THREE_CPU_MAX} of etcd's CPU", load.title),
                     result,
@@ -484,11 +479,11 @@ impl Comparison<'_> {
     fn measure_start(&mut self) -> Result<(), String> {
         const STARTS: usize = 5;
         let mut medians = Vec::new();
-        for side in &self.sides {
+        for side in &self.setup.sides {
             eprintln!("bench: first start of {}", side.name);
             let mut times = Vec::new();
             for i in 0..STARTS {
-                let member = Member::new(self.work.join(format!("start-{}-{i}", side.name)));
+                let member = Member::new(self.setup.work.join(format!("start-{}-{i}", side.name)));
                 let server = Server::start(&side.binary, &member, &[])?;
                 times.push(server.started_in.as_secs_f64());
                 server.kill();
@@ -503,11 +498,11 @@ impl Comparison<'_> {
     /// Measures the memory with many keys, and the time from SIGKILL until the server is healthy
     /// again.
     fn measure_keys(&mut self) -> Result<(), String> {
-        let Self { tools, sides, work, quick, rows, .. } = self;
+        let Self { tools, setup: Setup { sides, work, quick, .. }, rows, .. } = self;
         let keys = if *quick { 100_000 } else { 1_000_000 };
         let mut memory = Vec::new();
         let mut restart = Vec::new();
-        for side in &*sides {
+        for side in sides {
             let filled = filled::Filled::start(tools, side, work, keys)?;
             thread::sleep(Duration::from_secs(1));
             memory.push(filled.memory_mb()?);

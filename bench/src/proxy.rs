@@ -8,7 +8,7 @@ use harness::server::{Member, Server};
 use harness::tools::Tools;
 use harness::usage::cpu_seconds;
 
-use crate::{Comparison, LINEARIZABLE_RANGE, Load, PUT, RANGE, Row, WATCH};
+use crate::{Comparison, LINEARIZABLE_RANGE, Load, PUT, RANGE, Row, Setup, WATCH};
 use crate::{benchmark, load, read_report};
 
 /// The maximum CPU time of our proxy, as a fraction of that of etcd's.
@@ -22,7 +22,8 @@ const LOADS: &[Load] = &[
 ];
 
 pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
-    let Comparison { tools, sides: [etcd, ours], work, quick, rows, outcome, .. } = comparison;
+    let Comparison { tools, setup, rows, outcome } = comparison;
+    let Setup { sides: [etcd, ours], work, quick, .. } = setup;
     let member = Server::start(&etcd.binary, &Member::new(work.join("proxy")), &[])?;
     let mut put = tools.etcdctl(&member.endpoint());
     harness::process::succeed(

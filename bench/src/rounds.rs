@@ -88,16 +88,16 @@ pub(crate) fn our_medians(ours: Vec<Vec<Figure>>) -> Vec<Row> {
     medians(&[unmeasured, ours])
 }
 
-pub(crate) fn medians([etcd, ours]: &[Vec<Vec<Figure>>; 2]) -> Vec<Row> {
-    let names = etcd.first().into_iter().flatten().enumerate();
+pub(crate) fn medians([baseline, candidate]: &[Vec<Vec<Figure>>; 2]) -> Vec<Row> {
+    let names = baseline.first().into_iter().flatten().enumerate();
     let row = |(at, (what, unit, _)): (usize, &Figure)| {
         let mut values: [Vec<f64>; 2] =
-            [etcd, ours].map(|runs| runs.iter().map(|figures| figures[at].2).collect());
-        let [etcd, ours] = values.each_mut().map(|values| median(values));
+            [baseline, candidate].map(|runs| runs.iter().map(|figures| figures[at].2).collect());
+        let [baseline, candidate] = values.each_mut().map(|values| median(values));
         // `median` has sorted the values.
         let ends = |values: Vec<f64>| [values[0], values[values.len() - 1]];
         let spread = (values[0].len() > 1).then(|| values.map(ends));
-        Row { what: what.clone(), unit, etcd, ours, spread }
+        Row { what: what.clone(), unit, baseline, candidate, spread }
     };
     names.map(row).collect()
 }
@@ -110,15 +110,15 @@ mod tests {
     fn a_run_without_a_value_counts_as_the_worst() {
         let runs = |values: [f64; 3]| values.map(|value| vec![figure("a", "s", value)]).to_vec();
         let rows = medians(&[runs([f64::NAN, 1.0, 2.0]), runs([9.0, 3.0, 4.0])]);
-        assert_eq!((rows[0].etcd, rows[0].ours), (2.0, 4.0));
+        assert_eq!((rows[0].baseline, rows[0].candidate), (2.0, 4.0));
         assert_eq!(rows[0].cells(), ["2.00 (1.00 to -)", "4.00 (3.00 to 9.00)"]);
     }
 
     #[test]
     fn rounds_of_our_server_alone_leave_the_cells_of_etcd_empty() {
         let rows = our_medians([9.0, 3.0, 4.0].map(|value| vec![figure("a", "s", value)]).to_vec());
-        assert!(rows[0].etcd.is_nan());
-        assert_eq!(rows[0].ours, 4.0);
+        assert!(rows[0].baseline.is_nan());
+        assert_eq!(rows[0].candidate, 4.0);
         assert_eq!(rows[0].cells(), ["-", "4.00 (3.00 to 9.00)"]);
     }
 }

@@ -2,19 +2,20 @@
 
 use std::{fs, thread};
 
-/// A measured quantity of both servers.
+/// A measured quantity of both servers. The baseline is etcd, or our release build in the PGO
+/// comparison.
 pub(crate) struct Row {
     pub(crate) what: String,
     pub(crate) unit: &'static str,
-    pub(crate) etcd: f64,
-    pub(crate) ours: f64,
-    /// The lowest and the highest value of etcd and of ours, if there were several rounds.
+    pub(crate) baseline: f64,
+    pub(crate) candidate: f64,
+    /// The lowest and the highest value of each server, if there were several rounds.
     pub(crate) spread: Option<[[f64; 2]; 2]>,
 }
 
 impl Row {
-    pub(crate) fn new(what: String, unit: &'static str, etcd: f64, ours: f64) -> Self {
-        Self { what, unit, etcd, ours, spread: None }
+    pub(crate) fn new(what: String, unit: &'static str, baseline: f64, candidate: f64) -> Self {
+        Self { what, unit, baseline, candidate, spread: None }
     }
 
     fn label(&self) -> String {
@@ -27,7 +28,7 @@ impl Row {
     /// The median of each server, with its range.
     pub(crate) fn cells(&self) -> [String; 2] {
         let text = |value| cell(value, self.unit);
-        let medians = [self.etcd, self.ours].map(text);
+        let medians = [self.baseline, self.candidate].map(text);
         let Some(ranges) = self.spread else { return medians };
         std::array::from_fn(|side| match ranges[side] {
             [lowest, _] if lowest.is_nan() => medians[side].clone(),
@@ -38,13 +39,13 @@ impl Row {
     }
 
     pub(crate) fn line(&self, label: &str) -> String {
-        let [etcd, ours] = self.cells();
-        let ratio = match self.ours / self.etcd {
+        let [baseline, candidate] = self.cells();
+        let ratio = match self.candidate / self.baseline {
             ratio if !ratio.is_normal() => "-".to_owned(),
             ratio if ratio < 0.1 => format!("{ratio:.3}"),
             ratio => format!("{ratio:.2}"),
         };
-        format!("| {label} | {etcd} | {ours} | {ratio} |")
+        format!("| {label} | {baseline} | {candidate} | {ratio} |")
     }
 }
 
@@ -59,9 +60,9 @@ pub(crate) fn find<'a>(rows: &'a [Row], label: &str) -> Result<&'a Row, String> 
     }
 }
 
-pub(crate) fn markdown([baseline, other]: [&str; 2], rows: &[Row]) -> String {
+pub(crate) fn markdown([baseline, candidate]: [&str; 2], rows: &[Row]) -> String {
     let lines: Vec<_> = rows.iter().map(|row| row.line(&row.label())).collect();
-    format!("| | {baseline} | {other} | ratio |\n|---|---:|---:|---:|\n{}\n", lines.join("\n"))
+    format!("| | {baseline} | {candidate} | ratio |\n|---|---:|---:|---:|\n{}\n", lines.join("\n"))
 }
 
 /// Describes the CPUs and the kernel.

@@ -12,7 +12,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::{
-    Comparison, Figures, Load, Row, Side, benchmark, cpu_seconds, drive, load, read_report, settle,
+    Comparison, Figures, Load, Row, Setup, Side, benchmark, cpu_seconds, drive, load, read_report,
+    settle,
 };
 
 /// The maximum CPU time that ours may need, as a fraction of etcd's.
@@ -54,7 +55,8 @@ struct Secured<'a> {
 }
 
 pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
-    let Comparison { tools, sides, work, quick, rows, outcome, .. } = comparison;
+    let Comparison { tools, setup, rows, outcome } = comparison;
+    let Setup { sides, work, quick, .. } = setup;
     let quick = *quick;
     let certificates = Certificates::make(&work.join("certificates"))?;
     let start = |side: &Side| {
