@@ -7,15 +7,16 @@
 //! that a high-latency link or a slow disk does not limit throughput.
 //!
 //! ```text
-//! add -> queued -> in flight -> take (a reply or a refusal), or expire
+//! add -> queued -> in flight -> take (a reply or a rejection), or expire
 //!                   |     ^
 //!                   |     +-- repeat (Effect::Lost)
-//!                   +-> in doubt (Effect::InDoubt): it may still be applied, but holds up no other connection
+//!                   +-> in doubt (Effect::InDoubt): it may still be applied, but blocks no other
+//!                       connection
 //! ```
 // DIFF(etcd): etcd proposes each write at once, and rejects all of them while apply is far behind.
 
+mod bdp;
 mod fair_queue;
-mod stretch;
 mod window;
 
 use std::fmt::Debug;
@@ -28,8 +29,8 @@ use bytes::Bytes;
 use known_bugs::known_bug;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-use self::fair_queue::{Queued, Ticket};
-use self::stretch::WindowScaler;
+use self::bdp::WindowScaler;
+use self::fair_queue::{QueueHandle, Queued};
 use self::window::{Grant, Window};
 use crate::{ConfProposal, Proposal};
 
@@ -39,7 +40,7 @@ pub const WINDOW: u64 = 2 << 20;
 
 /// The approximate memory of an RPC, excluding its proposal. Smaller proposals are counted only if
 /// they are queued; otherwise the minimum window bounds them.
-const CALL_BYTES: usize = 1 << 10;
+const RPC_BYTES: usize = 1 << 10;
 
 /// The maximum number of membership changes that wait for a leader. Further ones are rejected.
 const CHANGES_MAX: usize = 4096;
@@ -177,13 +178,13 @@ struct Write<C: Call> {
 
 /// The location of a write that is cancelled together with its RPC.
 #[derive(Clone, Copy, Debug)]
-enum Place {
+enum Location {
     /// In the queue.
-    Queue(Ticket),
+    Queue(QueueHandle),
     /// Among the membership changes that are not proposed yet.
     Changes,
     /// In doubt.
-    Doubt,
+    InDoubt,
 }
 
 /// Schedules the writes of one thread, so that one client cannot starve the others, and times them
@@ -192,10 +193,10 @@ enum Place {
 pub struct Admission<C: Call> {
     /// All writes, by the IDs of their proposals.
     writes: FxHashMap<u64, Write<C>>,
-    /// The IDs and places of the writes that are not simply in flight, by their RPCs.
-    places: FxHashMap<C::Key, (u64, Place)>,
+    /// The IDs and locations of the writes that are not simply in flight, by their RPCs.
+    locations: FxHashMap<C::Key, (u64, Location)>,
     window: Window<C::Time>,
-    stretch: WindowScaler<C::Time>,
+    scaler: WindowScaler<C::Time>,
     /// The proposals of this event loop iteration.
     batch: Vec<Proposal>,
     changes: Vec<ConfProposal>,
@@ -207,9 +208,9 @@ impl<C: Call> Default for Admission<C> {
     fn default() -> Self {
         Self {
             writes: FxHashMap::default(),
-            places: FxHashMap::default(),
+            locations: FxHashMap::default(),
             window: Window::default(),
-            stretch: WindowScaler::default(),
+            scaler: WindowScaler::default(),
             batch: Vec::new(),
             changes: Vec::new(),
             waits_for_leader: false,
@@ -238,12 +239,15 @@ impl<C: Call> Admission<C> {
         let deadline = Some(deadline_of(&call, member, now));
         let grant = self.window.admit(&call, cost, is_urgent, member);
         let memory = if matches!(grant, Grant::None) {
-            let item = Queued { id, cost, bytes: CALL_BYTES + bytes };
+            let item = Queued { id, cost, bytes: RPC_BYTES + bytes };
             Some(self.enqueue(&call, item, user, member)?)
         } else {
-            let memory = (bytes >= CALL_BYTES).then(|| reserve(member, bytes, member.memory_max()));
-            let memory =
-                memory.transpose().inspect_err(|_| self.window.release(grant, call.flow()))?;
+            let memory = if bytes >= RPC_BYTES {
+                let reserved = reserve(member, bytes, member.memory_max());
+                Some(reserved.inspect_err(|_| self.window.release(grant, call.flow()))?)
+            } else {
+                None
+            };
             self.batch.push(Proposal { id, data: call.data().clone() });
             memory
         };
@@ -272,17 +276,17 @@ impl<C: Call> Admission<C> {
         }
         // Under a leader, the last quarter of the memory is for the clients that have little
         // queued.
-        let all = member.memory_max();
-        let shared = all - all / 4;
+        let memory_max = member.memory_max();
+        let shared = memory_max - memory_max / 4;
         let is_heavy = member.has_leader() && self.window.queue.exceeds_share(flow, shared / 2);
-        let memory = reserve(member, item.bytes, if is_heavy { shared } else { all })?;
-        let ticket = self.window.queue.push(flow, item);
-        self.place(call.key(), item.id, Place::Queue(ticket));
+        let memory = reserve(member, item.bytes, if is_heavy { shared } else { memory_max })?;
+        let handle = self.window.queue.push(flow, item);
+        self.set_location(call.key(), item.id, Location::Queue(handle));
         Ok(memory)
     }
 
-    fn place(&mut self, call: C::Key, id: u64, place: Place) {
-        let earlier = self.places.insert(call, (id, place));
+    fn set_location(&mut self, call: C::Key, id: u64, location: Location) {
+        let earlier = self.locations.insert(call, (id, location));
         assert!(earlier.is_none(), "a call makes one proposal at a time");
     }
 
@@ -296,7 +300,7 @@ impl<C: Call> Admission<C> {
             return Err(Error::TooManyRequests);
         }
         let id = proposal.change.id;
-        self.place(call.key(), id, Place::Changes);
+        self.set_location(call.key(), id, Location::Changes);
         let deadline = call.deadline();
         self.writes.insert(id, Write { call, deadline, grant: Grant::None, _memory: None });
         self.changes.push(proposal);
@@ -311,7 +315,7 @@ impl<C: Call> Admission<C> {
     /// Whether this event loop iteration must end with [`Admission::admit_waiting`].
     #[inline]
     pub fn has_waiting(&self) -> bool {
-        !self.places.is_empty()
+        !self.locations.is_empty()
     }
 
     /// Moves the queued writes that now fit the window to the current batch. Returns the membership
@@ -321,11 +325,11 @@ impl<C: Call> Admission<C> {
         if has_leader {
             self.admit_queued(member, now);
         }
-        let is_due = |it: &mut ConfProposal| has_leader || it.needs_ready_learner;
+        let is_due = |proposal: &mut ConfProposal| has_leader || proposal.needs_ready_learner;
         let changes: Vec<_> = self.changes.extract_if(.., is_due).collect();
         for proposal in &changes {
             let write = self.writes.get_mut(&proposal.change.id).expect("its call waits");
-            self.places.remove(&write.call.key());
+            self.locations.remove(&write.call.key());
             // After this time, consensus drops a change that it could not propose.
             write.deadline = write.deadline.or(Some(now + member.request_timeout()));
         }
@@ -334,20 +338,21 @@ impl<C: Call> Admission<C> {
     }
 
     fn admit_queued(&mut self, member: &impl Member, now: C::Time) {
-        const WAITS: &str = "the call of a queued write waits";
-        let mut full = self.stretch.size(member, now);
+        const HAS_CALL: &str = "the call of a queued write waits";
+        let mut window_size = self.scaler.size(member, now);
         if known_bug!("window-ignores-latency") {
-            full = member.window();
+            window_size = member.window();
         }
-        while let Some((id, grant)) =
-            self.window.dequeue(full, member, |id| &self.writes.get(&id).expect(WAITS).call)
+        while let Some((id, grant)) = self
+            .window
+            .dequeue(window_size, member, |id| &self.writes.get(&id).expect(HAS_CALL).call)
         {
-            let write = self.writes.get_mut(&id).expect(WAITS);
+            let write = self.writes.get_mut(&id).expect(HAS_CALL);
             write.grant = grant;
             // As in etcd, the timeout counts from the proposal. Otherwise a write that has waited
             // long would take effect and fail.
             write.deadline = Some(deadline_of(&write.call, member, now));
-            self.places.remove(&write.call.key());
+            self.locations.remove(&write.call.key());
             self.batch.push(Proposal { id, data: write.call.data().clone() });
         }
     }
@@ -364,9 +369,9 @@ impl<C: Call> Admission<C> {
     #[inline]
     pub fn take_batch(&mut self, member: &impl Member, now: C::Time) -> Vec<Proposal> {
         if let Some(last) = self.batch.last() {
-            self.stretch.on_sent(now);
-            if self.stretch.wants_probe() && self.writes.contains_key(&last.id) {
-                self.stretch.begin_probe(last.id, self.window.in_flight(), member, now);
+            self.scaler.on_sent(now);
+            if self.scaler.wants_probe() && self.writes.contains_key(&last.id) {
+                self.scaler.start_probe(last.id, self.window.in_flight(), member, now);
             }
         }
         std::mem::take(&mut self.batch)
@@ -383,45 +388,47 @@ impl<C: Call> Admission<C> {
     pub fn take(&mut self, id: u64) -> Option<C> {
         let write = self.writes.remove(&id)?;
         self.window.release(write.grant, write.call.flow());
-        self.stretch.forget(id);
+        self.scaler.forget(id);
         // Another member with the same low bits in its ID can cause a reply under the ID of a write
         // that is still queued.
-        if matches!(write.grant, Grant::None | Grant::Doubted(_)) {
-            self.leave_place(write.call.key());
+        if matches!(write.grant, Grant::None | Grant::InDoubt(_)) {
+            self.remove_location(write.call.key());
         }
         Some(write.call)
     }
 
     #[cold]
-    fn leave_place(&mut self, call: C::Key) {
-        match self.places.remove(&call) {
-            Some((_, Place::Queue(ticket))) => drop(self.window.queue.remove(ticket)),
-            Some((id, Place::Changes)) => self.changes.retain(|it| it.change.id != id),
-            Some((_, Place::Doubt)) | None => {}
+    fn remove_location(&mut self, call: C::Key) {
+        match self.locations.remove(&call) {
+            Some((_, Location::Queue(handle))) => drop(self.window.queue.remove(handle)),
+            Some((id, Location::Changes)) => {
+                self.changes.retain(|proposal| proposal.change.id != id)
+            }
+            Some((_, Location::InDoubt)) | None => {}
         }
     }
 
     /// Like [`Admission::take`], for a write without a result.
     fn end(&mut self, id: u64) -> Option<Ended<C>> {
-        let place = self.places.get(&self.get(id)?.key());
-        let is_unsent = matches!(place, Some((_, Place::Queue(_) | Place::Changes)));
+        let location = self.locations.get(&self.get(id)?.key());
+        let is_unsent = matches!(location, Some((_, Location::Queue(_) | Location::Changes)));
         let stage = if is_unsent { Stage::Unsent } else { Stage::Sent };
         Some(Ended { id, call: self.take(id)?, stage })
     }
 
-    /// Like [`Admission::take`], for an applied write. `took` is its apply time.
+    /// Like [`Admission::take`], for an applied write. `apply_time` is its apply time.
     #[inline]
     pub fn take_applied(
         &mut self,
         id: u64,
-        took: Duration,
+        apply_time: Duration,
         member: &impl Member,
         now: C::Time,
     ) -> Option<C> {
-        self.stretch.on_result(id, member, now);
+        self.scaler.on_result(id, member, now);
         let call = self.take(id)?;
         if call.reach() != Reach::Keys {
-            self.window.on_range_applied(call.flow(), took, now);
+            self.window.on_range_applied(call.flow(), apply_time, now);
         }
         Some(call)
     }
@@ -430,9 +437,9 @@ impl<C: Call> Admission<C> {
     /// deadline. `is_open` says whether its RPC has not ended. A client that has given up may have
     /// written something newer since, so its write ends and is returned.
     pub fn on_lost(&mut self, id: u64, is_open: bool, now: C::Time) -> Option<C> {
-        self.stretch.forget(id);
+        self.scaler.forget(id);
         let call = self.get(id)?;
-        if !is_open || is_late(call.deadline(), now) {
+        if !is_open || is_expired(call.deadline(), now) {
             return self.take(id);
         }
         self.batch.push(Proposal { id, data: call.data().clone() });
@@ -448,12 +455,12 @@ impl<C: Call> Admission<C> {
         if !is_open {
             return self.end(id);
         }
-        self.stretch.forget(id);
+        self.scaler.forget(id);
         let write = self.writes.get_mut(&id)?;
         if matches!(write.grant, Grant::Window(_) | Grant::LongRange(_) | Grant::Urgent) {
-            write.grant = self.window.doubt(write.grant, write.call.flow());
+            write.grant = self.window.mark_in_doubt(write.grant, write.call.flow());
             let call = write.call.key();
-            self.place(call, id, Place::Doubt);
+            self.set_location(call, id, Location::InDoubt);
         }
         None
     }
@@ -462,10 +469,11 @@ impl<C: Call> Admission<C> {
     /// its part of the window, so that a client cannot get more by cancelling.
     #[inline]
     pub fn withdraw(&mut self, call: C::Key) -> Option<Ended<C>> {
-        if self.places.is_empty() {
+        if self.locations.is_empty() {
             return None;
         }
-        self.end(self.places.get(&call)?.0)
+        let &(id, _) = self.locations.get(&call)?;
+        self.end(id)
     }
 
     /// Ends the writes that have timed out, and returns them. For one that `is_running`, only its
@@ -476,17 +484,19 @@ impl<C: Call> Admission<C> {
         now: C::Time,
         is_running: impl Fn(&C) -> bool,
     ) -> Vec<Ended<C>> {
-        self.window.forget_old(now);
-        let late = self.writes.iter().filter(|(_, write)| {
-            is_late(write.deadline, now)
-                && (is_late(write.call.deadline(), now) || !is_running(&write.call))
+        self.window.evict_expired(now);
+        let expired = self.writes.iter().filter(|(_, write)| {
+            is_expired(write.deadline, now)
+                && (is_expired(write.call.deadline(), now) || !is_running(&write.call))
         });
-        let mut ended = self.end_all(late.map(|(id, _)| *id).collect());
+        let mut ended = self.end_all(expired.map(|(id, _)| *id).collect());
         if member.has_leader() {
             self.admit_queued(member, now);
-            for it in &mut ended {
-                if it.stage == Stage::Unsent && !is_late(it.call.deadline(), now) {
-                    it.stage = Stage::QueueTimeout;
+            for ended_write in &mut ended {
+                if ended_write.stage == Stage::Unsent
+                    && !is_expired(ended_write.call.deadline(), now)
+                {
+                    ended_write.stage = Stage::QueueTimeout;
                 }
             }
         }
@@ -498,7 +508,8 @@ impl<C: Call> Admission<C> {
         if member.has_leader() {
             return Vec::new();
         }
-        let unsent = self.places.values().filter(|(_, place)| !matches!(place, Place::Doubt));
+        let unsent =
+            self.locations.values().filter(|(_, location)| !matches!(location, Location::InDoubt));
         self.end_all(unsent.map(|(id, _)| *id).collect())
     }
 
@@ -522,7 +533,7 @@ impl<C: Call> Admission<C> {
     /// Whether nothing is queued, and all of the window is free. This must hold whenever there are
     /// no writes.
     pub fn is_unused(&self) -> bool {
-        self.places.is_empty() && self.changes.is_empty() && self.window.is_unused()
+        self.locations.is_empty() && self.changes.is_empty() && self.window.is_unused()
     }
 }
 
@@ -530,10 +541,10 @@ impl<C: Call> Admission<C> {
 #[inline]
 fn deadline_of<C: Call>(call: &C, member: &impl Member, now: C::Time) -> C::Time {
     let timeout = now + member.request_timeout();
-    call.deadline().map_or(timeout, |it| it.min(timeout))
+    call.deadline().map_or(timeout, |deadline| deadline.min(timeout))
 }
 
-fn is_late<T: Ord>(deadline: Option<T>, now: T) -> bool {
+fn is_expired<T: Ord>(deadline: Option<T>, now: T) -> bool {
     deadline.is_some_and(|deadline| deadline <= now)
 }
 

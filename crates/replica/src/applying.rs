@@ -51,7 +51,7 @@ impl Applying {
     }
 
     /// Keeps the responses to the entries up to `last_index`.
-    pub(crate) fn begin(&mut self, last_index: u64, responses: Vec<Message>) {
+    pub(crate) fn submit(&mut self, last_index: u64, responses: Vec<Message>) {
         assert!(self.last_index() < Some(last_index), "entries are handed to apply in order");
         for response in responses {
             self.batches.push_back(Batch { last_index, since: self.now, response });

@@ -11,15 +11,15 @@ use raft::Entry;
 /// The backlog is full beyond this many times [`Options::log_bytes`](crate::Options::log_bytes).
 /// Apply takes a snapshot after `log_bytes` bytes, so a backlog that is committed and written is
 /// never full.
-const FULL: usize = 2;
+const BACKLOG_FACTOR: usize = 2;
 /// The limit for deferred proposals, in the same unit. It covers everything that three members
 /// accept from their clients.
-const HELD: usize = 6;
+const DEFERRED_FACTOR: usize = 6;
 /// A follower that catches up fetches entries of at most `log_bytes` divided by this ahead of
 /// apply.
-const PREFETCH_PARTS: usize = 4;
+const PREFETCH_DIVISOR: usize = 4;
 /// The prefetch limit applies for this many ticks after the leader's commit index has risen. So if
-/// a peer falls silent, writes wait for this follower's apply at most this long, which is below
+/// a peer goes quiet, writes wait for this follower's apply at most this long, which is below
 /// their default timeout.
 const PREFETCH_TICKS: u32 = 50;
 /// The minimum number of ticks between two warnings.
@@ -36,7 +36,7 @@ pub(crate) struct Backlog {
     /// The bytes submitted to Raft that it has not yet emitted for the WAL.
     admitted: usize,
     /// The memory of the deferred proposals.
-    held: usize,
+    deferred_bytes: usize,
     ticks_until_warning: u32,
     catch_up: Option<CatchUp>,
 }
@@ -60,7 +60,7 @@ impl Backlog {
             base,
             totals: [0].into(),
             admitted: 0,
-            held: 0,
+            deferred_bytes: 0,
             ticks_until_warning: 0,
             catch_up: None,
         }
@@ -76,7 +76,7 @@ impl Backlog {
     }
 
     /// Forgets the entries that this member's own snapshot covers.
-    pub(crate) fn cut(&mut self, index: u64) {
+    pub(crate) fn compact(&mut self, index: u64) {
         self.totals.drain(..self.position(index));
         self.base = self.base.max(index);
     }
@@ -96,7 +96,8 @@ impl Backlog {
     /// Returns whether it did.
     pub(crate) fn admit(&mut self, bytes: usize, index: u64) -> bool {
         let logged = self.totals[self.position(index)] - self.totals[0];
-        let fits = logged + self.admitted as u64 <= self.log_bytes.saturating_mul(FULL) as u64;
+        let fits =
+            logged + self.admitted as u64 <= self.log_bytes.saturating_mul(BACKLOG_FACTOR) as u64;
         if fits {
             self.admitted += bytes;
         }
@@ -135,31 +136,31 @@ impl Backlog {
         if is_draining {
             bytes += self.totals[self.position(u64::MAX)] - self.totals[self.position(applied)];
         }
-        bytes > (self.log_bytes / PREFETCH_PARTS) as u64
+        bytes > (self.log_bytes / PREFETCH_DIVISOR) as u64
     }
 
     /// Resets the admitted bytes. Raft has emitted or rejected them by now.
-    pub(crate) fn end_turn(&mut self) {
+    pub(crate) fn end_iteration(&mut self) {
         self.admitted = 0;
     }
 
     /// Accounts for a deferred proposal. Returns false if the limit is reached.
-    pub(crate) fn hold(&mut self, bytes: usize) -> bool {
-        let fits = self.held <= self.log_bytes.saturating_mul(HELD);
+    pub(crate) fn try_defer(&mut self, bytes: usize) -> bool {
+        let fits = self.deferred_bytes <= self.log_bytes.saturating_mul(DEFERRED_FACTOR);
         if fits {
-            self.held += size_of::<Entry>() + bytes;
+            self.deferred_bytes += size_of::<Entry>() + bytes;
         }
         fits
     }
 
     /// Releases a deferred proposal.
     pub(crate) fn release(&mut self, bytes: usize) {
-        self.held -= size_of::<Entry>() + bytes;
+        self.deferred_bytes -= size_of::<Entry>() + bytes;
     }
 
     /// Whether any proposals are deferred.
-    pub(crate) fn is_holding(&self) -> bool {
-        self.held > 0
+    pub(crate) fn has_deferred(&self) -> bool {
+        self.deferred_bytes > 0
     }
 
     pub(crate) fn tick(&mut self) {

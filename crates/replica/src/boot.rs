@@ -223,9 +223,9 @@ pub fn prepare<D: Disk>(files: &Files<D>, start: &Start) -> Result<(), Error> {
 }
 
 fn make_dir<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
-    let cannot_make = |source| Error::Folder { operation: "mkdir", path: dir.to_owned(), source };
-    if !disk.exists(dir).map_err(cannot_make)? {
-        disk.create_dir_all(dir, DIR_MODE).map_err(cannot_make)?;
+    let mkdir_error = |source| Error::Folder { operation: "mkdir", path: dir.to_owned(), source };
+    if !disk.exists(dir).map_err(mkdir_error)? {
+        disk.create_dir_all(dir, DIR_MODE).map_err(mkdir_error)?;
     }
     let path = dir.join(".touch");
     let touched = disk.open(&path, Open::Truncate(FILE_MODE)).and_then(|_| disk.remove(&path));
@@ -263,13 +263,13 @@ impl<D: Disk> Opened<D> {
 
     /// Creates the WAL with these IDs, unless one has been read.
     fn into_storage(self, ids: &Metadata) -> Result<Storage<D>, Error> {
-        let Self { backend, committer, snapshotter, log, files, options, .. } = self;
+        let Self { backend, committer, snapshotter, log: wal, files, options, .. } = self;
         let db = files.database_path();
-        let log = match log {
-            Some(log) => log,
+        let wal = match wal {
+            Some(wal) => wal,
             None => Wal::create(files.disk, &files.wal_dir, ids, options.log)?,
         };
-        Ok(Storage { backend, committer, log, snapshotter, wal_dir: files.wal_dir, db })
+        Ok(Storage { backend, committer, log: wal, snapshotter, wal_dir: files.wal_dir, db })
     }
 }
 
@@ -305,12 +305,12 @@ pub fn check_pages(start: &Start, database: &backend::Reader) -> Result<(), Stri
 /// # Errors
 /// The first corruption that was found.
 pub fn check_all_pages(backend: &backend::Reader) -> Result<(), String> {
-    let found = bolt::check(&backend.snapshot());
-    found.first().map_or(Ok(()), |damage| Err(damage.to_string()))
+    let errors = bolt::check(&backend.snapshot());
+    errors.first().map_or(Ok(()), |error| Err(error.to_string()))
 }
 
 /// The members except `local`, with their peer URLs.
-fn others(cluster: &Cluster, local: u64) -> Vec<(u64, Vec<String>)> {
-    let others = cluster.members().filter(|member| member.id != local);
-    others.map(|member| (member.id, member.peer_urls.clone())).collect()
+fn other_peers(cluster: &Cluster, local: u64) -> Vec<(u64, Vec<String>)> {
+    let other_peers = cluster.members().filter(|member| member.id != local);
+    other_peers.map(|member| (member.id, member.peer_urls.clone())).collect()
 }

@@ -59,12 +59,12 @@ pub(crate) struct Forwarded {
     timeout_ticks: u64,
     /// Overdue proposals are still being committed, so the leader is only slow. Until this tick,
     /// only an overtaken proposal causes a probe.
-    patient_until: u64,
+    probe_suppressed_until: u64,
     /// The latest send tick of any committed proposal. Proposals sent in earlier ticks have been
     /// overtaken.
     committed_tick: u64,
     /// The oldest probe response that is not processed yet.
-    answer: Option<ProbeResponse>,
+    probe_response: Option<ProbeResponse>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -96,9 +96,9 @@ impl Forwarded {
             term_min: 0,
             ticks: 0,
             timeout_ticks: timeout_ticks.max(1).into(),
-            patient_until: 0,
+            probe_suppressed_until: 0,
             committed_tick: 0,
-            answer: None,
+            probe_response: None,
         }
     }
 
@@ -117,10 +117,13 @@ impl Forwarded {
     }
 
     /// Records the requests of `member` among the entries that it has appended as the leader of
-    /// `term`. A request's ID begins with the low 16 bits of its member's.
-    pub(crate) fn add_own(&mut self, member: u64, term: u64, entries: &[Entry]) {
-        let ids = entries.iter().filter(|it| it.term == term).filter_map(|it| request_id(&it.data));
-        for id in ids.filter(|id| id >> 48 == member & 0xffff) {
+    /// `term`.
+    pub(crate) fn add_local(&mut self, member: u64, term: u64, entries: &[Entry]) {
+        let ids = entries
+            .iter()
+            .filter(|entry| entry.term == term)
+            .filter_map(|entry| request_id(&entry.data));
+        for id in ids.filter(|id| is_request_of(*id, member)) {
             self.insert(id, term);
         }
     }
@@ -131,13 +134,13 @@ impl Forwarded {
     }
 
     /// Takes the next committed entries, and returns the IDs of the proposals that they prove lost.
-    pub(crate) fn settle(&mut self, entries: &[Entry]) -> Vec<u64> {
+    pub(crate) fn handle_committed(&mut self, entries: &[Entry]) -> Vec<u64> {
         // If another member's request has the same ID, ours is never reported. That is safe.
         for id in entries.iter().filter_map(|entry| request_id(&entry.data)) {
             let Some(sent) = self.sent.remove(&id) else { continue };
             self.committed_tick = self.committed_tick.max(sent.tick);
             if sent.tick + OVERDUE_TICKS <= self.ticks {
-                self.patient_until = self.ticks + OVERDUE_TICKS;
+                self.probe_suppressed_until = self.ticks + OVERDUE_TICKS;
             }
         }
         let term = entries.last().map_or(0, |entry| entry.term);
@@ -171,9 +174,9 @@ impl Forwarded {
 
     /// The context of the probe that `member` must send in this tick, if any.
     pub(crate) fn probe(&self, member: u64) -> Option<Vec<u8>> {
-        let is_patient = self.ticks < self.patient_until;
+        let is_suppressed = self.ticks < self.probe_suppressed_until;
         let is_due = self.sent.values().any(|sent| {
-            sent.needs_probe(self.ticks) && (!is_patient || sent.tick < self.committed_tick)
+            sent.needs_probe(self.ticks) && (!is_suppressed || sent.tick < self.committed_tick)
         });
         is_due.then(|| Probe { member, tick: self.ticks }.encode())
     }
@@ -185,32 +188,41 @@ impl Forwarded {
         // A response counts only when this member has reached its index. If each later response
         // replaced it, a member that stays behind would never get there. Proposals that only a
         // later response covers are still overdue, and cause a new probe.
-        if self.answer.is_none() {
-            self.answer = Some(ProbeResponse { tick: probe.tick, index });
+        if self.probe_response.is_none() {
+            self.probe_response = Some(ProbeResponse { tick: probe.tick, index });
         }
         true
     }
 
-    /// Whether [`Forwarded::doubt`] is due once the entries up to `index` are settled.
+    /// Whether [`Forwarded::take_in_doubt`] is due once the entries up to `index` are committed.
     #[inline]
     pub(crate) fn has_probe_response(&self, index: impl FnOnce() -> u64) -> bool {
-        self.answer.is_some_and(|answer| answer.index <= index())
+        self.probe_response.is_some_and(|probe_response| probe_response.index <= index())
     }
 
-    /// Returns the IDs of the proposals that the probe's response puts in doubt. `unsettled` is the
-    /// rest of the log.
-    pub(crate) fn doubt(&mut self, unsettled: &[Entry]) -> Vec<u64> {
-        let Some(answer) = self.answer.take() else { return Vec::new() };
-        for id in unsettled.iter().filter_map(|entry| request_id(&entry.data)) {
+    /// Returns the IDs of the proposals that the probe's response puts in doubt. `unsubmitted` is
+    /// the rest of the log.
+    pub(crate) fn take_in_doubt(&mut self, unsubmitted: &[Entry]) -> Vec<u64> {
+        let Some(probe_response) = self.probe_response.take() else { return Vec::new() };
+        for id in unsubmitted.iter().filter_map(|entry| request_id(&entry.data)) {
             self.sent.entry(id).and_modify(|sent| sent.is_probed = true);
         }
-        let mut doubted = Vec::new();
-        for (id, sent) in self.sent.iter_mut().filter(|(_, sent)| sent.needs_probe(answer.tick)) {
+        let mut in_doubt = Vec::new();
+        for (id, sent) in
+            self.sent.iter_mut().filter(|(_, sent)| sent.needs_probe(probe_response.tick))
+        {
             sent.is_probed = true;
-            doubted.push(*id);
+            in_doubt.push(*id);
         }
-        doubted
+        in_doubt
     }
+}
+
+/// Whether `member` has generated this request ID. As in etcd, the high 16 bits of a request ID are
+/// the low 16 bits of the member ID.
+fn is_request_of(request_id: u64, member: u64) -> bool {
+    const MEMBER_PREFIX_SHIFT: u32 = 48;
+    request_id >> MEMBER_PREFIX_SHIFT == member & u64::from(u16::MAX)
 }
 
 fn request_id(data: &[u8]) -> Option<u64> {

@@ -50,13 +50,13 @@ pub fn write_log<D: Disk>(
     snapshotter.save(&Snapshot { data: cluster.v2_snapshot(), metadata })?;
 
     let ids = wal::Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
-    let mut log = Wal::create(disk.clone(), wal_dir, &ids, options)?;
+    let mut wal = Wal::create(disk.clone(), wal_dir, &ids, options)?;
     let entries: Vec<Entry> =
         cluster.members().zip(1..).map(|(member, index)| entry_that_adds(member, index)).collect();
     let vote = *conf_state.voters.first().expect("the restored member is a voter");
-    log.save(&HardState { term, vote, commit: index }, &entries, true)?;
-    log.save_snapshot(&SnapshotRecord { index, term, conf_state: Some(conf_state) })?;
-    log.close()
+    wal.save(&HardState { term, vote, commit: index }, &entries, true)?;
+    wal.save_snapshot(&SnapshotRecord { index, term, conf_state: Some(conf_state) })?;
+    wal.close()
 }
 
 fn entry_that_adds(member: &Member, index: u64) -> Entry {

@@ -13,10 +13,11 @@
 //! its data, runs if it can, and raises an alarm.
 //!
 //! ```text
-//! Sound --damage--> Damaged, Lost, Removed --both conditions hold--> Replacing --removed, added--> Verifying --> Sound
-//!   ^                  |        |                                       ^                              |
-//!   +--repaired, or----+        +--other history--> Foreign             +--the new data is damaged-----+
-//!      they do not
+//! Healthy --data loss--> Corrupted, Lost, Removed --both conditions hold--> Replacing
+//!   ^  ^                     |        |                                       |   ^
+//!   |  +--repaired, or-------+        +--other history--> Isolated   removed, |   | new data is
+//!   |     they do not                                                   added v   | corrupted
+//!   +------------------------------------------------------------------------ Verifying
 //! ```
 //!
 //! Raft cannot tell two histories apart, so its messages pass only between members that
@@ -28,42 +29,42 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | testimony | what a member with self-healing reports about its own data |
-//! | witness | another member's answers: its testimony and its hashes |
+//! | [`Audit`] | a periodic hash check, whose result is a [`Verdict`] |
+//! | [`Testimony`] | the status report of a member with self-healing about its own data |
+//! | [`Witness`] | a peer's responses: its status report and its hashes |
 //! | current | having just completed a linearizable read |
-//! | sound | not found damaged by its last audit |
-//! | foreign | having a history that contradicts this member's |
-//! | holdings | the data in the files of a stopped member |
-//! | stamp | the checksum of a term's first request, which tells two terms of the same number apart |
-//! | stranger | a process that dials a member in its clearance, and that no list of members has |
-//! | vacancy | the place of a member that has removed itself, which is kept for its successor |
+//! | healthy | not found corrupted by its last hash check |
+//! | diverged | having a history that contradicts this member's |
+//! | term checksum | the checksum of a term's first request; it tells terms of one number apart |
+//! | unlisted peer | a process that dials a recovering member, and is in no member list |
+//! | reservation | the slot of a member that has removed itself, which is kept for its successor |
 
-mod audit;
-mod clearance;
+mod blocker;
 mod copy;
 mod files;
+mod hash_check;
 mod history;
-mod holdings;
 mod journal;
+mod local_data;
 mod monitor;
-mod obstacle;
+mod peer_report;
 mod precheck;
+mod recovery;
+mod reservation;
 mod status;
 mod successor;
-mod vacancy;
-mod witness;
 
-pub use audit::{Audit, Verdict, check_database};
-pub use clearance::{Answer, Applicant, Clearance, Join, Round, Step};
+pub use blocker::{LearnerLimit, Obstacle, Refusal};
 pub use copy::revision_to_compare;
 pub use files::Loss;
+pub use hash_check::{Audit, Verdict, check_database};
 pub use history::History;
 pub use monitor::{Action, Facts, Monitor, MonitorOptions};
-pub use obstacle::{LearnerLimit, Obstacle, Refusal};
+pub use peer_report::{PeerHash, Testimony, Witness};
 pub use precheck::Precheck;
+pub use recovery::{Answer, Applicant, Clearance, Join, Round, Step};
 pub use status::{LastAudit, Repairs, Replacement, Status};
 pub use successor::is_replaced;
-pub use witness::{PeerHash, Testimony, Witness};
 
 // Healing shares these with other features, and they are not released. Of this module, `server`
 // exposes only `Status`, `LastAudit`, `Replacement`, `Verdict` and `Repairs`, whose paths must

@@ -22,9 +22,9 @@ impl Unwritten {
     #[inline]
     pub fn add(&mut self, persist: Persist, mut write: impl FnMut(Persist)) {
         let is_urgent = persist.must_sync || !persist.responses.is_empty();
-        if let Some(alone) = self.0.merge(persist) {
+        if let Some(unmerged) = self.0.merge(persist) {
             self.flush(&mut write);
-            self.0 = alone;
+            self.0 = unmerged;
         }
         if is_urgent {
             self.flush(write);
@@ -48,7 +48,7 @@ pub struct Untold {
     /// The ID of the member's own proposals, for which no RPC waits.
     proposal_id: u64,
     /// The applied index last reported to consensus.
-    told: u64,
+    reported_index: u64,
     index: Option<u64>,
     conf_changes: Vec<(u64, ConfChangeV2)>,
     snapshot: Option<raft::Snapshot>,
@@ -73,14 +73,15 @@ impl Untold {
     /// The applied index last reported to consensus.
     #[must_use]
     pub fn told(&self) -> u64 {
-        self.told
+        self.reported_index
     }
 
     /// Extracts the notifications for consensus from apply's output. `applied` is the applied
     /// index.
     #[inline]
     pub fn add(&mut self, out: &mut apply::Output, applied: u64) {
-        if applied != self.told || out.snapshot.is_some() || !out.conf_changes.is_empty() {
+        if applied != self.reported_index || out.snapshot.is_some() || !out.conf_changes.is_empty()
+        {
             self.index = Some(applied);
         }
         self.conf_changes.append(&mut out.conf_changes);
@@ -97,8 +98,9 @@ impl Untold {
             self.requests.push_back(Event::ShortOfSpace(std::mem::take(&mut out.successors)));
         }
         if !out.proposals.is_empty() {
-            let own = out.proposals.drain(..).map(|data| Proposal { id: self.proposal_id, data });
-            self.requests.push_back(Event::Propose(own.collect()));
+            let proposals =
+                out.proposals.drain(..).map(|data| Proposal { id: self.proposal_id, data });
+            self.requests.push_back(Event::Propose(proposals.collect()));
         }
     }
 
@@ -112,8 +114,8 @@ impl Untold {
         mut send: impl FnMut(Event) -> Option<Event>,
     ) {
         if let Some(index) = self.index {
-            let is_alone = self.conf_changes.is_empty() && self.snapshot.is_none();
-            if !is_alone || publish(index) {
+            let is_index_only = self.conf_changes.is_empty() && self.snapshot.is_none();
+            if !is_index_only || publish(index) {
                 let conf_changes = std::mem::take(&mut self.conf_changes);
                 let event = Event::Applied { index, conf_changes, snapshot: self.snapshot.take() };
                 if let Some(Event::Applied { conf_changes, snapshot, .. }) = send(event) {
@@ -123,11 +125,11 @@ impl Untold {
                 }
             }
             self.index = None;
-            self.told = index;
+            self.reported_index = index;
         }
         while let Some(request) = self.requests.pop_front() {
-            if let Some(refused) = send(request) {
-                return self.requests.push_front(refused);
+            if let Some(rejected) = send(request) {
+                return self.requests.push_front(rejected);
             }
         }
     }
@@ -141,9 +143,10 @@ impl Untold {
 #[inline]
 pub fn add_applied(batch: &mut VecDeque<Event>, index: u64) {
     let last = batch.iter().rposition(|event| reported(event).is_some());
-    if last.and_then(|at| reported(&batch[at])).is_none_or(|reported| reported < index) {
+    if last.and_then(|position| reported(&batch[position])).is_none_or(|reported| reported < index)
+    {
         let applied = Event::Applied { index, conf_changes: Vec::new(), snapshot: None };
-        batch.insert(last.map_or(0, |at| at + 1), applied);
+        batch.insert(last.map_or(0, |position| position + 1), applied);
     }
 }
 
@@ -172,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_is_not_published_before_a_change_of_members_has_found_room() {
+    fn an_index_is_not_published_before_a_change_of_members_has_found_space() {
         let mut untold = Untold::new(7);
         let mut out = apply::Output::default();
         out.conf_changes.push((1, ConfChangeV2::default()));
@@ -189,10 +192,11 @@ mod tests {
                 None
             },
         );
-        let [Event::Applied { index: 2, conf_changes, .. }, Event::Propose(own)] = &sent[..] else {
+        let [Event::Applied { index: 2, conf_changes, .. }, Event::Propose(proposals)] = &sent[..]
+        else {
             panic!("{sent:?}");
         };
-        assert_eq!((conf_changes.len(), own[0].id), (1, 7));
+        assert_eq!((conf_changes.len(), proposals[0].id), (1, 7));
         untold.add(&mut out, 3);
         untold.tell(|index| index != 3, |_| panic!("consensus does not wait"));
         assert!(untold.is_empty());
@@ -210,7 +214,8 @@ mod tests {
         let mut unwritten = Unwritten::default();
         let mut written = Vec::new();
         for persist in [commit(1), commit(2), synced(), commit(3), snapshot, commit(4)] {
-            unwritten.add(persist, |it| written.push(it.hard_state.map(|state| state.commit)));
+            unwritten
+                .add(persist, |write| written.push(write.hard_state.map(|state| state.commit)));
         }
         assert_eq!(written, [Some(2), Some(3), None]);
     }

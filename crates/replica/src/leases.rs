@@ -29,9 +29,9 @@ use crate::message::{LeaseAnswer, LeaseQuestion};
 /// The type of a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    Renewal,
+    KeepAlive,
     TimeToLive,
-    BeforeKeys,
+    TimeToLiveWithKeys,
 }
 
 /// A pending request for one lease.
@@ -48,7 +48,7 @@ struct PendingRequest {
 /// The progress of the current revocations and checkpoints.
 #[derive(Debug)]
 enum Round {
-    Over,
+    Idle,
     /// Apply encodes the requests.
     Encoding,
     Encoded(LeaseRequests),
@@ -64,7 +64,7 @@ pub(crate) struct Leases {
     primary: Primary,
     unapplied: Unapplied,
     /// The applied index up to which the primary lessor has followed the Raft log.
-    followed: u64,
+    applied_index: u64,
     /// Requests that have arrived since the last [`Leases::advance`], which timestamps them.
     arrived: Vec<PendingRequest>,
     /// Those that wait for a confirmation, with its number.
@@ -125,7 +125,7 @@ impl Leases {
             table: options.leases.clone(),
             primary,
             unapplied: Unapplied::default(),
-            followed: applied,
+            applied_index: applied,
             arrived: Vec::new(),
             unconfirmed: VecDeque::new(),
             confirmed: Vec::new(),
@@ -134,7 +134,7 @@ impl Leases {
             has_progress: false,
             confirmations: Confirmations::new(term, election_timeout),
             timeout: options.tick * options.change_ticks,
-            round: Round::Over,
+            round: Round::Idle,
             in_round: BTreeSet::new(),
             to_clear: BTreeSet::new(),
             inherited_index: applied + unapplied.len() as u64,
@@ -174,7 +174,7 @@ impl Leases {
     pub(crate) fn awaits_applied(&self) -> bool {
         !self.unapplied.is_empty()
             || matches!(self.round, Round::Proposed(_))
-            || self.followed < self.awaited_index
+            || self.applied_index < self.awaited_index
     }
 
     /// When [`Leases::advance`] is due although nothing has happened.
@@ -186,28 +186,31 @@ impl Leases {
     /// Works out [`Leases::next_due`], as the last of the steps that begin with
     /// [`Leases::advance`].
     pub(crate) fn schedule(&mut self) {
-        let round = if matches!(self.round, Round::Over) { self.primary.next_due() } else { None };
+        let round = if matches!(self.round, Round::Idle) { self.primary.next_due() } else { None };
         self.due = round.into_iter().chain(self.is_new.then_some(self.extended_until)).min();
     }
 
     /// Whether there is work at this time and applied index.
     #[inline]
     pub(crate) fn is_due(&self, applied: u64, now: Duration) -> bool {
-        (applied > self.followed && self.awaits_applied())
+        (applied > self.applied_index && self.awaits_applied())
             || !self.arrived.is_empty()
             || self.has_ticked
-            || self.unconfirmed.front().is_some_and(|it| self.confirmations.is_confirmed(it.0))
+            || self
+                .unconfirmed
+                .front()
+                .is_some_and(|&(number, _)| self.confirmations.is_confirmed(number))
             || self.needs_confirmation(now)
             || matches!(self.round, Round::Encoded(_))
             || self.due.is_some_and(|due| due <= now)
     }
 
     /// Takes a request. Returns the response if that needs no confirmation.
-    pub(crate) fn request(&mut self, token: u64, question: LeaseQuestion) -> Option<LeaseAnswer> {
-        let (id, kind) = match question {
-            LeaseQuestion::Renew(id) => (id, Kind::Renewal),
+    pub(crate) fn request(&mut self, token: u64, query: LeaseQuestion) -> Option<LeaseAnswer> {
+        let (id, kind) = match query {
+            LeaseQuestion::Renew(id) => (id, Kind::KeepAlive),
             LeaseQuestion::TimeToLive(id) => (id, Kind::TimeToLive),
-            LeaseQuestion::TimeToLiveBeforeKeys(id) => (id, Kind::BeforeKeys),
+            LeaseQuestion::TimeToLiveBeforeKeys(id) => (id, Kind::TimeToLiveWithKeys),
             LeaseQuestion::Sort(mut ids) => {
                 self.primary.sort(&mut ids);
                 return Some(LeaseAnswer::Sorted(ids));
@@ -219,17 +222,17 @@ impl Leases {
     }
 
     /// Follows the entries that are applied now, and counts the keep-alives that have arrived.
-    /// `is_handing_over` says that a successor may be elected at any moment.
+    /// `is_transferring` says that a successor may be elected at any moment.
     // DIFF(etcd): etcd cannot renew a lease once it has expired.
-    pub(crate) fn advance(&mut self, applied: u64, is_handing_over: bool, now: Duration) {
+    pub(crate) fn advance(&mut self, applied: u64, is_transferring: bool, now: Duration) {
         if std::mem::take(&mut self.has_ticked) {
             let end = now + self.tick * self.extension_ticks;
             if end > self.extended_until {
                 self.extend(end);
             }
         }
-        self.has_progress |= applied > self.followed;
-        self.followed = applied;
+        self.has_progress |= applied > self.applied_index;
+        self.applied_index = applied;
         while let Some((index, id)) = self.unapplied.take_applied(applied) {
             let from = if index <= self.inherited_index { self.extended_until } else { now };
             self.primary.follow(id, &self.table.table(), from.max(now));
@@ -238,35 +241,35 @@ impl Leases {
             self.end_round();
         }
         // DIFF(etcd): an etcd leader responds without a confirmation.
-        let mut is_confirmed = self.confirmations.is_recent(now) && !is_handing_over;
+        let mut is_confirmed = self.confirmations.is_recent(now) && !is_transferring;
         if known_bug!("keep-alives-capped") {
             is_confirmed = false;
         }
-        for question in self.arrived.drain(..) {
-            let PendingRequest { id, kind, .. } = question;
-            let mut renews = kind == Kind::Renewal;
+        for request in self.arrived.drain(..) {
+            let PendingRequest { id, kind, .. } = request;
+            let mut renews = kind == Kind::KeepAlive;
             if known_bug!("keep-alive-waits-for-apply") {
                 renews = false;
             }
             if renews {
                 self.primary.renew(id, now);
             }
-            let question = PendingRequest { arrived_at: now, ..question };
-            let lasts = self.primary.get(id).is_some()
+            let request = PendingRequest { arrived_at: now, ..request };
+            let is_alive = self.primary.get(id).is_some()
                 && !self.primary.is_expired(id, now)
                 && self.unapplied.awaited_index(id, true) == 0;
-            if is_confirmed && lasts {
-                self.confirmed.push(question);
+            if is_confirmed && is_alive {
+                self.confirmed.push(request);
             } else {
-                self.unconfirmed.push_back((self.confirmations.next_number(), question));
+                self.unconfirmed.push_back((self.confirmations.next_number(), request));
             }
         }
         let timeout = self.timeout;
-        let is_old = |question: &PendingRequest| question.arrived_at + timeout < now;
-        while let Some(&(number, question)) = self.unconfirmed.front() {
+        let is_old = |request: &PendingRequest| request.arrived_at + timeout < now;
+        while let Some(&(number, request)) = self.unconfirmed.front() {
             if self.confirmations.is_confirmed(number) {
-                self.confirmed.push(question);
-            } else if !is_old(&question) {
+                self.confirmed.push(request);
+            } else if !is_old(&request) {
                 break;
             }
             self.unconfirmed.pop_front();
@@ -293,8 +296,10 @@ impl Leases {
     #[inline]
     fn needs_confirmation(&self, now: Duration) -> bool {
         let confirmations = &self.confirmations;
-        let is_awaited =
-            self.unconfirmed.back().is_some_and(|it| it.0 == confirmations.next_number());
+        let is_awaited = self
+            .unconfirmed
+            .back()
+            .is_some_and(|&(number, _)| number == confirmations.next_number());
         let is_old = !self.primary.is_empty() && confirmations.needs_refresh(now);
         (is_awaited || is_old) && confirmations.has_capacity()
     }
@@ -317,35 +322,35 @@ impl Leases {
         committed: u64,
         now: Duration,
     ) -> Vec<(u64, LeaseAnswer)> {
-        let mut questions = VecDeque::new();
+        let mut requests = VecDeque::new();
         if std::mem::take(&mut self.has_progress) {
-            std::mem::swap(&mut questions, &mut self.waiting);
+            std::mem::swap(&mut requests, &mut self.waiting);
         }
-        for question in self.confirmed.drain(..) {
-            let exists = self.primary.get(question.id).is_some();
-            let mut awaited_index = self.unapplied.awaited_index(question.id, exists);
+        for request in self.confirmed.drain(..) {
+            let exists = self.primary.get(request.id).is_some();
+            let mut awaited_index = self.unapplied.awaited_index(request.id, exists);
             if known_bug!("keep-alive-waits-for-apply") {
                 awaited_index = awaited_index.max(committed);
             }
-            if question.kind == Kind::BeforeKeys {
+            if request.kind == Kind::TimeToLiveWithKeys {
                 awaited_index = awaited_index.max(committed);
             }
             self.awaited_index = self.awaited_index.max(awaited_index);
-            questions.push_back(PendingRequest { awaited_index, ..question });
+            requests.push_back(PendingRequest { awaited_index, ..request });
         }
-        let mut answers = Vec::new();
-        for question in questions {
-            match self.respond(question, now) {
-                Some(answer) => answers.push((question.token, answer)),
-                None => self.waiting.push_back(question),
+        let mut responses = Vec::new();
+        for request in requests {
+            match self.respond(request, now) {
+                Some(response) => responses.push((request.token, response)),
+                None => self.waiting.push_back(request),
             }
         }
-        answers
+        responses
     }
 
-    fn respond(&mut self, question: PendingRequest, now: Duration) -> Option<LeaseAnswer> {
-        let PendingRequest { id, kind, awaited_index, .. } = question;
-        if awaited_index > self.followed {
+    fn respond(&mut self, request: PendingRequest, now: Duration) -> Option<LeaseAnswer> {
+        let PendingRequest { id, kind, awaited_index, .. } = request;
+        if awaited_index > self.applied_index {
             return None;
         }
         let Some(lease) = self.primary.get(id) else {
@@ -354,7 +359,7 @@ impl Leases {
             }
             return Some(LeaseAnswer::NotFound);
         };
-        if kind != Kind::Renewal {
+        if kind != Kind::KeepAlive {
             let remaining = self.primary.remaining(id, now)?;
             return Some(LeaseAnswer::Alive { remaining, granted: lease.ttl });
         }
@@ -372,15 +377,15 @@ impl Leases {
     }
 
     /// Begins the next round, if the last one is over and something is due.
-    pub(crate) fn begin_round(&mut self, now: Duration) -> Option<LeasesDue> {
-        if !matches!(self.round, Round::Over) {
+    pub(crate) fn start_round(&mut self, now: Duration) -> Option<LeasesDue> {
+        if !matches!(self.round, Round::Idle) {
             return None;
         }
         let expired = self.primary.take_expired(&self.table.table(), now);
         let mut checkpoints = self.primary.take_checkpoints(now);
         // The primary may not have seen yet that the former leader has cleared a checkpoint for a
         // keep-alive.
-        if self.followed < self.inherited_index {
+        if self.applied_index < self.inherited_index {
             checkpoints.clear();
         }
         checkpoints.extend(std::mem::take(&mut self.to_clear).into_iter().map(|id| (id, 0)));
@@ -421,15 +426,15 @@ impl Leases {
 
     /// Ends the round. What it has not achieved is due again later.
     pub(crate) fn end_round(&mut self) {
-        self.round = Round::Over;
+        self.round = Round::Idle;
         self.in_round.clear();
         self.has_progress = true;
     }
 
     /// The tokens of all requests without a response.
     pub(crate) fn into_tokens(self) -> impl Iterator<Item = u64> {
-        let unconfirmed = self.unconfirmed.into_iter().map(|(_, question)| question);
+        let unconfirmed = self.unconfirmed.into_iter().map(|(_, request)| request);
         let all = self.waiting.into_iter().chain(unconfirmed).chain(self.arrived);
-        all.map(|question| question.token)
+        all.map(|request| request.token)
     }
 }

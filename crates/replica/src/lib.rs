@@ -26,15 +26,15 @@ mod leases;
 mod log_cache;
 mod log_writer;
 mod message;
-mod opening;
-mod pace;
 mod pairing;
 mod reads;
 pub mod relay;
 mod replica;
 mod reserve;
 mod role;
+mod slow_leader;
 pub mod standby;
+mod term_start;
 mod time_limits;
 mod writes;
 
@@ -43,13 +43,13 @@ pub use log_writer::LogWriter;
 pub use message::{
     ConfProposal, Effect, Event, LeaseAnswer, LeaseQuestion, LogStep, Persist, Proposal, ReadDelay,
 };
-pub use opening::Opening;
 pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,
     UNAPPLIED_MAX,
 };
 pub use reserve::{Recourse, Reserve};
 pub use role::has_added_itself;
+pub use term_start::Opening;
 pub use time_limits::TimeLimits;
 
 /// The permissions of the directories and files that etcd makes.

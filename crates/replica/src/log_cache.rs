@@ -171,7 +171,8 @@ impl LogCache {
         let end = next_term.map_or(u64::MAX, |next| next.index).min(self.recent.first_index());
         let bytes = self.bytes_max.clamp(EXCERPT_BYTES_MIN, EXCERPT_BYTES_MAX);
         let mut lookup = Lookup::new(first, end - 1, bytes);
-        lookup.bookmark = self.excerpts.insert(follower, None).flatten().and_then(|it| it.bookmark);
+        lookup.bookmark =
+            self.excerpts.insert(follower, None).flatten().and_then(|excerpt| excerpt.bookmark);
         Some(lookup)
     }
 
@@ -216,8 +217,11 @@ impl Storage for LogCache {
         if index >= self.recent.first_index() {
             return self.recent.term(index);
         }
-        let begun = self.terms.partition_point(|first| first.index <= index);
-        begun.checked_sub(1).map(|at| self.terms[at].term).ok_or(StorageError::Compacted)
+        let started_terms = self.terms.partition_point(|first| first.index <= index);
+        started_terms
+            .checked_sub(1)
+            .map(|position| self.terms[position].term)
+            .ok_or(StorageError::Compacted)
     }
 
     fn first_index(&self) -> u64 {

@@ -62,12 +62,12 @@ pub(crate) enum Older {
 
 /// A database, with what it says about its origin.
 pub(crate) struct Database {
-    rows: Reader,
+    reader: Reader,
     applied: EntryId,
     last_request: Option<LastRequest>,
     members: BTreeSet<u64>,
     /// The present and the removed members.
-    known: BTreeSet<u64>,
+    known_ids: BTreeSet<u64>,
     /// Releases before etcd 3.7 may have left wrong members.
     has_exact_members: bool,
     /// etcd 3.4 updates the index without the term. It cannot have run on a database with a storage
@@ -76,36 +76,36 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// `applied` is the consistent index of `rows`.
-    pub(crate) fn read(rows: Reader, applied: EntryId) -> Result<Self, RestoreError> {
-        let (members, removed) = cluster::load_members(&rows)?;
+    /// `applied` is the consistent index of `reader`.
+    pub(crate) fn read(reader: Reader, applied: EntryId) -> Result<Self, RestoreError> {
+        let (members, removed) = cluster::load_members(&reader)?;
         let members: BTreeSet<u64> = members.into_keys().collect();
-        let last_request = LastRequest::of_file(&rows.snapshot());
+        let last_request = LastRequest::of_file(&reader.snapshot());
         Ok(Self {
             applied,
             last_request: last_request.filter(|request| request.index <= applied.index),
-            known: &members | &removed,
+            known_ids: &members | &removed,
             members,
-            has_exact_members: !LoggedMembers::count_in(&rows)?,
-            has_exact_term: applied.term > 0 && cluster::load_storage_version(&rows)?.is_some(),
-            rows,
+            has_exact_members: !LoggedMembers::count_in(&reader)?,
+            has_exact_term: applied.term > 0 && cluster::load_storage_version(&reader)?.is_some(),
+            reader,
         })
     }
 
     /// Checks a database that has reached the last of `records`, which are the WAL's valid
-    /// snapshots. `log` begins there.
+    /// snapshots. `replay` begins there.
     pub(crate) fn mismatch<D: Disk>(
         &self,
         disk: &D,
         wal_dir: &Path,
         records: &[SnapshotRecord],
-        log: &Replay,
+        replay: &Replay,
     ) -> Option<Mismatch> {
         let snapshot = &records.last().cloned().unwrap_or_default();
-        if self.has_other_members(snapshot, log) {
+        if self.has_other_members(snapshot, replay) {
             return Some(Mismatch::Members);
         }
-        let earlier = up_to(&log.entries, self.applied.index);
+        let earlier = up_to(&replay.entries, self.applied.index);
         let last = earlier.last().map_or(id_of(snapshot), Entry::id);
         if last.index != self.applied.index {
             return None;
@@ -126,28 +126,29 @@ impl Database {
             };
             return (!is_logged).then_some(Mismatch::Request(request.index));
         }
-        if !begins_empty(records) || has_last_write(&self.rows, &log.entries) {
+        if !starts_empty(records) || has_last_write(&self.reader, &replay.entries) {
             return None;
         }
         let history = read_after(0)?;
-        if has_last_write(&self.rows, &history) {
+        if has_last_write(&self.reader, &history) {
             return None;
         }
-        Overlap::count(&self.rows, &history)?
+        Overlap::count(&self.reader, &history)?
             .is_foreign(self.members.len())
             .then_some(Mismatch::Writes)
     }
 
-    fn has_other_members(&self, snapshot: &SnapshotRecord, log: &Replay) -> bool {
+    fn has_other_members(&self, snapshot: &SnapshotRecord, replay: &Replay) -> bool {
         let in_snapshot = members_of(snapshot);
-        let changed = changed_by(&log.entries);
-        let has_all_additions = snapshot.index == 0 && !initial_members(&log.entries).is_empty();
+        let changed = changed_by(&replay.entries);
+        let has_all_additions = snapshot.index == 0 && !initial_members(&replay.entries).is_empty();
         // The records of etcd 3.4 list no members, and its restore keeps those of the backup.
-        if self.known.is_empty() || (in_snapshot.is_empty() && !has_all_additions) {
+        if self.known_ids.is_empty() || (in_snapshot.is_empty() && !has_all_additions) {
             return false;
         }
         let logged = &in_snapshot | &changed;
-        if self.known.is_disjoint(&logged) && !self.known.contains(&log.metadata.node_id) {
+        if self.known_ids.is_disjoint(&logged) && !self.known_ids.contains(&replay.metadata.node_id)
+        {
             return true;
         }
         if !self.has_exact_members || self.applied.index < snapshot.index {
@@ -155,38 +156,39 @@ impl Database {
         }
         // Clusters with the same token share the IDs of initial members that have the same peer
         // URLs.
-        let earlier = up_to(&log.entries, self.applied.index);
-        let certain = if has_all_additions { initial_members(earlier) } else { in_snapshot };
-        if !certain.is_subset(&self.known) {
+        let earlier = up_to(&replay.entries, self.applied.index);
+        let required = if has_all_additions { initial_members(earlier) } else { in_snapshot };
+        if !required.is_subset(&self.known_ids) {
             return true;
         }
         // An old release may have left a stray member, but that enters the stored configuration
         // only with a later change.
-        let is_change = |it: &Entry| it.entry_type != EntryType::Normal && it.term > founding::TERM;
+        let is_change =
+            |entry: &Entry| entry.entry_type != EntryType::Normal && entry.term > founding::TERM;
         let is_within_log = snapshot.index + earlier.len() as u64 == self.applied.index;
         if !is_within_log || earlier.iter().any(is_change) {
             return false;
         }
-        let stored = cluster::load_conf_state(&self.rows).ok().flatten().unwrap_or_default();
+        let stored = cluster::load_conf_state(&self.reader).ok().flatten().unwrap_or_default();
         stored.voters.iter().any(|id| self.members.contains(id) && !logged.contains(id))
     }
 
     /// Checks a database that is older than the last of `records`, which are the WAL's valid
-    /// snapshots. `log` begins there.
+    /// snapshots. `replay` begins there.
     pub(crate) fn check_older<D: Disk>(
         &self,
         disk: &D,
         wal_dir: &Path,
         records: &[SnapshotRecord],
-        log: &Replay,
+        replay: &Replay,
     ) -> Result<Older, wal::Error> {
         let Some(newest) = records.last() else { return Ok(Older::Gap) };
         // The proof comes first, because the missing entries may have replaced all members.
         Ok(match self.prove(disk, wal_dir, records, newest)? {
-            Older::Gap | Older::Unproven if self.has_other_members(newest, log) => {
+            Older::Gap | Older::Unproven if self.has_other_members(newest, replay) => {
                 Older::Foreign(Mismatch::Members)
             }
-            verdict => verdict,
+            result => result,
         })
     }
 
@@ -236,16 +238,16 @@ impl Database {
                 Older::Foreign(Mismatch::Request(request.index))
             });
         }
-        let mut is_proven = has_last_write(&self.rows, &earlier);
-        if earlier.len() as u64 == index && begins_empty(records) {
-            let Some(overlap) = Overlap::count(&self.rows, &earlier) else {
+        let mut is_proven = has_last_write(&self.reader, &earlier);
+        if earlier.len() as u64 == index && starts_empty(records) {
+            let Some(overlap) = Overlap::count(&self.reader, &earlier) else {
                 return Ok(Older::Unproven);
             };
             if overlap.is_foreign(self.members.len()) {
                 return Ok(Older::Foreign(Mismatch::Writes));
             }
-            is_proven =
-                (is_proven && overlap.is_complete()) || writes::have_no_puts(&self.rows, &earlier);
+            is_proven = (is_proven && overlap.is_complete())
+                || writes::have_no_puts(&self.reader, &earlier);
         }
         Ok(if is_proven { Older::Continued(later) } else { Older::Unproven })
     }
@@ -272,7 +274,8 @@ fn entries_around<D: Disk>(
     index: u64,
 ) -> Result<Option<Vec<Entry>>, wal::Error> {
     let Some(newest) = records.last() else { return Ok(None) };
-    let older = records.iter().map(|record| record.index).filter(|it| *it < index);
+    let older =
+        records.iter().map(|record| record.index).filter(|record_index| *record_index < index);
     let mut starts = BTreeSet::from([index.saturating_sub(SEARCHED_ENTRIES), index - 1]);
     starts.extend(older.clone().min());
     starts.extend(older.max());
@@ -294,7 +297,7 @@ fn entries_after<D: Disk>(
     after: u64,
 ) -> Result<Option<Vec<Entry>>, wal::Error> {
     let entries = match wal::read_until_damage(disk, wal_dir, after) {
-        Ok((log, None)) => log.entries,
+        Ok((replay, None)) => replay.entries,
         Ok((_, Some(error @ wal::Error::Io { .. }))) | Err(error @ wal::Error::Io { .. }) => {
             return Err(error);
         }
@@ -314,15 +317,15 @@ pub(crate) fn members_of(snapshot: &SnapshotRecord) -> BTreeSet<u64> {
     snapshot
         .conf_state
         .iter()
-        .flat_map(|it| it.voters.iter().chain(&it.learners))
+        .flat_map(|conf_state| conf_state.voters.iter().chain(&conf_state.learners))
         .copied()
         .collect()
 }
 
 fn initial_members(entries: &[Entry]) -> BTreeSet<u64> {
-    let is_founding =
+    let is_bootstrap =
         |entry: &&Entry| entry.term == founding::TERM && entry.entry_type == EntryType::ConfChange;
-    changed_by(entries.iter().take_while(is_founding))
+    changed_by(entries.iter().take_while(is_bootstrap))
 }
 
 /// The members that these entries add, update or remove, even if apply rejects the change.
@@ -336,7 +339,7 @@ fn changed_by<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<u64>
 }
 
 /// Whether the WAL still has its first segment, and its cluster began without data.
-fn begins_empty(records: &[SnapshotRecord]) -> bool {
+fn starts_empty(records: &[SnapshotRecord]) -> bool {
     records.first().is_some_and(|record| record.index == 0) && !records.iter().any(may_be_restore)
 }
 

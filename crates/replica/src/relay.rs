@@ -25,7 +25,7 @@ pub const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum linger time between two batches. A request to the leader costs far more than one
 /// more lease in it.
-const GATHER_TIME: Duration = Duration::from_millis(3);
+const LINGER_TIME: Duration = Duration::from_millis(3);
 /// The maximum number of batches per RTT on a high-latency link, unless they are full.
 const BATCHES_PER_DELAY: u32 = 32;
 /// One more concurrent attempt is allowed per this much latency. That is 20,000 a second, which is
@@ -37,7 +37,7 @@ const SAMPLE_TIME: Duration = Duration::from_millis(500);
 /// A leader starts no attempt while this many of its own requests of that kind are outstanding.
 /// Each uses several times the memory of a queued request. Only responses about missing leases need
 /// a round trip.
-const OWN_UNANSWERED_MAX: usize = 8192;
+const LOCAL_OUTSTANDING_MAX: usize = 8192;
 
 /// A lease operation for the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,8 @@ impl Attempt {
     /// How long it may take. The keys of a lease can be many.
     #[must_use]
     pub fn timeout(&self, limits: TimeLimits) -> Duration {
-        let wants_keys = |it: &Request| matches!(it, Request::TimeToLive { keys: true, .. });
+        let wants_keys =
+            |request: &Request| matches!(request, Request::TimeToLive { keys: true, .. });
         if self.requests.iter().any(wants_keys) {
             return limits.request().max(limits.lease_attempt());
         }
@@ -106,26 +107,26 @@ pub enum End {
 /// The request types. Each has its own queue and connections, to avoid head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    Renewal,
+    KeepAlive,
     /// A keep-alive that the leader has rejected, or has not responded to in time.
-    RepeatedRenewal,
+    RetriedKeepAlive,
     TimeToLive,
 }
 
 impl Kind {
-    const ALL: [Self; 3] = [Self::Renewal, Self::RepeatedRenewal, Self::TimeToLive];
+    const ALL: [Self; 3] = [Self::KeepAlive, Self::RetriedKeepAlive, Self::TimeToLive];
 
     /// Its part of [`RESERVED_ATTEMPTS`].
     const fn reserved_attempts(self) -> usize {
         match self {
-            Self::Renewal => RESERVED_ATTEMPTS / 2,
-            Self::RepeatedRenewal | Self::TimeToLive => RESERVED_ATTEMPTS / 4,
+            Self::KeepAlive => RESERVED_ATTEMPTS / 2,
+            Self::RetriedKeepAlive | Self::TimeToLive => RESERVED_ATTEMPTS / 4,
         }
     }
 
     /// The index of its endpoint on the peer port. Earlier releases take batches only of
     /// keep-alives.
-    fn page(self) -> usize {
+    fn endpoint(self) -> usize {
         usize::from(self == Self::TimeToLive)
     }
 }
@@ -144,29 +145,30 @@ struct Queue {
     /// The batch whose first responses end the pause.
     awaited: Option<u64>,
     /// The number of requests that ends the pause, if its only purpose is to fill a batch.
-    enough: Option<usize>,
+    fill_target: Option<usize>,
 }
 
 impl Queue {
-    fn add(&mut self, question: Question) {
-        self.waiting.insert((question.client, question.token), question);
+    fn add(&mut self, request: Question) {
+        self.waiting.insert((request.client, request.token), request);
     }
 
     /// Takes the oldest request of the next client, round robin.
     fn take(&mut self) -> Option<Question> {
         let mut later = self.waiting.range((self.last_client.wrapping_add(1), 0)..);
-        let key = *later.next().or_else(|| self.waiting.first_key_value())?.0;
-        self.last_client = key.0;
-        self.waiting.remove(&key)
+        let (&(client, token), _) = later.next().or_else(|| self.waiting.first_key_value())?;
+        self.last_client = client;
+        self.waiting.remove(&(client, token))
     }
 
     fn pause_until(&mut self, time: Duration) {
         self.resume_at = time;
-        self.enough = None;
+        self.fill_target = None;
     }
 
     fn is_due(&self, now: Duration) -> bool {
-        let has_enough = self.enough.is_some_and(|enough| self.waiting.len() >= enough);
+        let has_enough =
+            self.fill_target.is_some_and(|fill_target| self.waiting.len() >= fill_target);
         !self.waiting.is_empty() && (self.resume_at <= now || has_enough)
     }
 }
@@ -176,25 +178,32 @@ impl Queue {
 struct Sent {
     kind: Kind,
     url_index: usize,
-    began: Duration,
+    started_at: Duration,
     /// `None` for a request that has completed or timed out.
-    questions: Vec<Option<Question>>,
+    requests: Vec<Option<Question>>,
     /// How many of them still await the leader's response.
-    unanswered: usize,
+    outstanding: usize,
+}
+
+/// The latency of a successful attempt.
+#[derive(Clone, Copy, Debug)]
+struct LatencySample {
+    ended_at: Duration,
+    latency: Duration,
 }
 
 /// Forwards lease requests to the leader; see the module documentation.
 #[derive(Debug, Default)]
 pub struct Relay {
-    own_id: u64,
+    local_id: u64,
     /// The maximum batch size.
     batch_max: usize,
     /// The ID of the member that gets the requests, or 0 while no leader is known.
     leader: u64,
-    /// Whether the leader has shown that it takes no batches, by [`Kind::page`].
-    is_single: [bool; 2],
-    /// When the fastest of the recent attempts has ended, and how long it took.
-    fastest: Option<(Duration, Duration)>,
+    /// Whether the leader has shown that it takes no batches, by [`Kind::endpoint`].
+    is_unbatched: [bool; 2],
+    /// The fastest of the recent attempts.
+    fastest: Option<LatencySample>,
     /// Counts the failures that have made the attempts change to the leader's next URL.
     url_index: usize,
     queues: [Queue; 3],
@@ -209,8 +218,8 @@ impl Relay {
     /// Creates the relay of a member that knows no leader yet. A batch has at most `batch_max`
     /// requests.
     #[must_use]
-    pub fn new(own_id: u64, batch_max: usize) -> Self {
-        Self { own_id, batch_max, ..Self::default() }
+    pub fn new(local_id: u64, batch_max: usize) -> Self {
+        Self { local_id, batch_max, ..Self::default() }
     }
 
     /// Whether no request is open, and no attempt is in flight.
@@ -224,17 +233,17 @@ impl Relay {
     #[must_use]
     pub fn next_due(&self, now: Duration) -> Option<Duration> {
         let waiting = self.queues.iter().filter(|queue| !queue.waiting.is_empty());
-        let pauses = waiting.map(|queue| queue.resume_at);
+        let resume_times = waiting.map(|queue| queue.resume_at);
         let check = (!self.is_empty()).then_some(self.check_at);
-        pauses.filter(|time| *time > now).chain(check).min()
+        resume_times.filter(|time| *time > now).chain(check).min()
     }
 
     /// Takes a client's request.
-    pub fn add(&mut self, question: Question) {
-        let is_renewal = matches!(question.request, Request::Renew(_));
-        let kind = if is_renewal { Kind::Renewal } else { Kind::TimeToLive };
-        self.first_deadline = self.first_deadline.min(question.deadline);
-        self.queues[kind as usize].add(question);
+    pub fn add(&mut self, request: Question) {
+        let is_keep_alive = matches!(request.request, Request::Renew(_));
+        let kind = if is_keep_alive { Kind::KeepAlive } else { Kind::TimeToLive };
+        self.first_deadline = self.first_deadline.min(request.deadline);
+        self.queues[kind as usize].add(request);
     }
 
     /// Sets the leader, or 0 for none. Returns whether it has changed. If so, all attempts are
@@ -243,12 +252,12 @@ impl Relay {
         if leader == self.leader {
             return false;
         }
-        let fresh = Self::new(self.own_id, self.batch_max);
+        let fresh = Self::new(self.local_id, self.batch_max);
         let fresh = Self { leader, last_attempt: self.last_attempt, ..fresh };
         let old = std::mem::replace(self, fresh);
-        let sent = old.attempts.into_values().flat_map(|attempt| attempt.questions).flatten();
+        let sent = old.attempts.into_values().flat_map(|attempt| attempt.requests).flatten();
         let waiting = old.queues.into_iter().flat_map(|queue| queue.waiting.into_values());
-        sent.chain(waiting).for_each(|question| self.add(question));
+        sent.chain(waiting).for_each(|request| self.add(request));
         true
     }
 
@@ -256,8 +265,8 @@ impl Relay {
     /// attempt.
     fn delay(&self, now: Duration) -> Duration {
         match (self.fastest, self.attempts.first_key_value()) {
-            (Some((at, took)), _) if now < at + 2 * SAMPLE_TIME => took,
-            (_, Some((_, oldest))) => now.saturating_sub(oldest.began),
+            (Some(sample), _) if now < sample.ended_at + 2 * SAMPLE_TIME => sample.latency,
+            (_, Some((_, oldest))) => now.saturating_sub(oldest.started_at),
             (_, None) => Duration::ZERO,
         }
     }
@@ -269,21 +278,26 @@ impl Relay {
     }
 
     /// The requests of a kind that are in flight without a response.
-    fn unanswered(&self, kind: Kind) -> usize {
-        self.attempts.values().filter(|it| it.kind == kind).map(|it| it.unanswered).sum()
+    fn outstanding(&self, kind: Kind) -> usize {
+        self.attempts
+            .values()
+            .filter(|attempt| attempt.kind == kind)
+            .map(|attempt| attempt.outstanding)
+            .sum()
     }
 
     fn has_capacity(&self, kind: Kind, extra_max: usize, now: Duration) -> bool {
-        if self.leader == self.own_id && self.unanswered(kind) >= OWN_UNANSWERED_MAX {
+        if self.leader == self.local_id && self.outstanding(kind) >= LOCAL_OUTSTANDING_MAX {
             return false;
         }
         let Some(extra) = self.extra_attempts(kind) else { return true };
-        if known_bug!("requests-to-etcd-capped") && self.is_single[kind.page()] {
+        if known_bug!("requests-to-etcd-capped") && self.is_unbatched[kind.endpoint()] {
             return false;
         }
-        let all: usize = Kind::ALL.into_iter().filter_map(|it| self.extra_attempts(it)).sum();
+        let total_extra: usize =
+            Kind::ALL.into_iter().filter_map(|other| self.extra_attempts(other)).sum();
         let useful = self.delay(now).as_micros() / DELAY_PER_ATTEMPT.as_micros();
-        all < extra_max && (extra as u128) < useful
+        total_extra < extra_max && (extra as u128) < useful
     }
 
     /// Begins the next attempt that is due. The member has descriptors for `extra_max` attempts
@@ -291,24 +305,26 @@ impl Relay {
     pub fn begin(&mut self, extra_max: usize, now: Duration) -> Option<Attempt> {
         let kind = Kind::ALL.into_iter().find(|&kind| {
             let is_due = self.queues[kind as usize].is_due(now);
-            self.leader != 0 && is_due && self.has_capacity(kind, extra_max, now)
+            self.leader != raft::NONE && is_due && self.has_capacity(kind, extra_max, now)
         })?;
         self.last_attempt += 1;
         let id = self.last_attempt;
-        let pause = GATHER_TIME.max(self.delay(now) / BATCHES_PER_DELAY);
+        let linger = LINGER_TIME.max(self.delay(now) / BATCHES_PER_DELAY);
         let queue = &mut self.queues[kind as usize];
         queue.attempts += 1;
         let mut count = 1;
-        if !self.is_single[kind.page()] {
+        if !self.is_unbatched[kind.endpoint()] {
             count = queue.waiting.len().min(self.batch_max);
-            queue.pause_until(now + if count == self.batch_max { GATHER_TIME } else { pause });
+            queue.pause_until(now + if count == self.batch_max { LINGER_TIME } else { linger });
             queue.awaited = Some(id);
         }
-        let questions: Vec<_> = (0..count).map(|_| queue.take()).collect();
-        let requests = questions.iter().flatten().map(|question| question.request).collect();
+        let batch: Vec<_> = (0..count).map(|_| queue.take()).collect();
+        let requests = batch.iter().flatten().map(|request| request.request).collect();
         let url_index = self.url_index;
-        self.attempts
-            .insert(id, Sent { kind, url_index, began: now, questions, unanswered: count });
+        self.attempts.insert(
+            id,
+            Sent { kind, url_index, started_at: now, requests: batch, outstanding: count },
+        );
         Some(Attempt { id, leader: self.leader, url_index, requests })
     }
 
@@ -318,51 +334,56 @@ impl Relay {
         let attempt = self.attempts.get_mut(&id)?;
         let queue = &mut self.queues[attempt.kind as usize];
         if queue.awaited.take_if(|awaited| *awaited == id).is_some() {
-            queue.pause_until(attempt.began);
+            queue.pause_until(attempt.started_at);
             // The leader's own batches need no request, so they are not worth waiting for.
-            if attempt.kind != Kind::RepeatedRenewal && self.leader != self.own_id {
-                queue.resume_at += GATHER_TIME;
-                let open = attempt.questions.len() + queue.waiting.len();
-                queue.enough = Some(open.min(self.batch_max));
+            if attempt.kind != Kind::RetriedKeepAlive && self.leader != self.local_id {
+                queue.resume_at += LINGER_TIME;
+                let open = attempt.requests.len() + queue.waiting.len();
+                queue.fill_target = Some(open.min(self.batch_max));
             }
         }
-        attempt.unanswered = attempt.unanswered.saturating_sub(1);
-        Some(attempt.questions.get_mut(position)?.take()?.token)
+        attempt.outstanding = attempt.outstanding.saturating_sub(1);
+        Some(attempt.requests.get_mut(position)?.take()?.token)
     }
 
     /// Ends an attempt. Its pending requests are retried.
     pub fn on_end(&mut self, id: u64, end: End, now: Duration) {
-        let Some(Sent { kind, url_index, began, questions, .. }) = self.attempts.remove(&id) else {
+        let Some(Sent { kind, url_index, started_at, requests: batch, .. }) =
+            self.attempts.remove(&id)
+        else {
             return;
         };
         if end == End::Failed {
             self.url_index = self.url_index.max(url_index + 1);
         } else {
-            self.is_single[kind.page()] = end == End::Single;
-            let took = now.saturating_sub(began);
-            if self.fastest.is_none_or(|(at, fastest)| took <= fastest || at + SAMPLE_TIME <= now) {
-                self.fastest = Some((now, took));
+            self.is_unbatched[kind.endpoint()] = end == End::Single;
+            let latency = now.saturating_sub(started_at);
+            if self
+                .fastest
+                .is_none_or(|best| latency <= best.latency || best.ended_at + SAMPLE_TIME <= now)
+            {
+                self.fastest = Some(LatencySample { ended_at: now, latency });
             }
         }
         let queue = &mut self.queues[kind as usize];
         queue.attempts -= 1;
-        let open = questions.iter().flatten().copied();
+        let open = batch.iter().flatten().copied();
         if end == End::Single {
-            open.for_each(|question| queue.add(question));
+            open.for_each(|request| queue.add(request));
             return;
         }
-        if questions.iter().all(Option::is_none) {
+        if batch.iter().all(Option::is_none) {
             return;
         }
         // The backoff counts from the start of the attempt, so that many slow failures do not add
         // up to a long one.
-        queue.pause_until(queue.resume_at.max(began + RETRY_INTERVAL));
-        let next_kind = if kind == Kind::Renewal { Kind::RepeatedRenewal } else { kind };
+        queue.pause_until(queue.resume_at.max(started_at + RETRY_INTERVAL));
+        let next_kind = if kind == Kind::KeepAlive { Kind::RetriedKeepAlive } else { kind };
         let next = &mut self.queues[next_kind as usize];
         if next.waiting.is_empty() {
             next.pause_until(now + RETRY_INTERVAL);
         }
-        open.for_each(|question| next.add(question));
+        open.for_each(|request| next.add(request));
     }
 
     /// Removes the requests whose deadline has passed, and returns their tokens.
@@ -376,20 +397,20 @@ impl Relay {
             return tokens;
         }
         self.first_deadline = Duration::MAX;
-        let mut is_late = |question: &Question| {
-            let is_late = question.deadline <= now;
-            if is_late {
-                tokens.push(question.token);
+        let mut is_expired = |request: &Question| {
+            let is_expired = request.deadline <= now;
+            if is_expired {
+                tokens.push(request.token);
             } else {
-                self.first_deadline = self.first_deadline.min(question.deadline);
+                self.first_deadline = self.first_deadline.min(request.deadline);
             }
-            is_late
+            is_expired
         };
-        for question in self.attempts.values_mut().flat_map(|attempt| &mut attempt.questions) {
-            question.take_if(|question| is_late(question));
+        for request in self.attempts.values_mut().flat_map(|attempt| &mut attempt.requests) {
+            request.take_if(|request| is_expired(request));
         }
         for queue in &mut self.queues {
-            queue.waiting.retain(|_, question| !is_late(question));
+            queue.waiting.retain(|_, request| !is_expired(request));
         }
         tokens
     }

@@ -31,7 +31,7 @@ use back_pressure::FORWARDED;
 use leadership::{Candidacy, Leadership};
 use log::{AppendAck, LeaderAck};
 use placement::Placement;
-use proposals::refuse;
+use proposals::reject;
 
 pub use promoter::Promoter;
 pub use proposals::HELD_PROPOSALS_MAX;
@@ -48,15 +48,15 @@ pub struct Replica {
     options: Options,
     /// Proposals that Raft has not accepted yet, because there is no leader, too much is
     /// uncommitted, or the backlog is full.
-    held: VecDeque<Proposal>,
+    pending_proposals: VecDeque<Proposal>,
     /// Membership changes that Raft has not accepted yet, with the number of ticks that they may
     /// still wait.
-    held_changes: VecDeque<(u32, raft::ConfChange)>,
+    pending_changes: VecDeque<(u32, raft::ConfChange)>,
     /// A follower's membership change that this leader is too new to accept.
     early_change: Option<Box<Message>>,
     /// The ticks for which membership changes may still wait until the new leader's first entry is
     /// applied.
-    settling_ticks: u32,
+    first_apply_ticks: u32,
     forwarded: Forwarded,
     reads: Reads,
     /// Set while this member leads.
@@ -72,16 +72,16 @@ pub struct Replica {
     applied: u64,
     /// Index of the last configuration change that was committed before startup. Until it is
     /// applied, Raft rejects an election and logs a warning.
-    last_change: u64,
+    last_conf_change_index: u64,
     /// Index of the last snapshot that apply was asked to install.
     installed: u64,
     /// The number of snapshots being sent to other members. The log is not compacted meanwhile, so
     /// that the receivers find the entries that follow their snapshot.
     snapshots_in_flight: usize,
     /// The last index of the log when the first of them was begun.
-    snapshots_begun_at: u64,
+    snapshots_start_index: u64,
     /// [`LogCache::committed_bytes`] at that time.
-    snapshots_begun_bytes: u64,
+    snapshots_start_bytes: u64,
     /// The log is not compacted by snapshots before this index, because a receiver is still
     /// catching up.
     keep_log_until: u64,
@@ -89,7 +89,7 @@ pub struct Replica {
     placement: Placement,
     committed: u64,
     /// The members that have exited since a leader was last heard from.
-    gone: BTreeSet<u64>,
+    exited: BTreeSet<u64>,
     candidacy: Option<Candidacy>,
     /// The ticks for which the leader that is gone may still acknowledge lease keep-alives.
     former_leader_ticks: u32,
@@ -130,8 +130,8 @@ impl Replica {
         self.reads.are_confirmed()
             || self.leases.as_ref().is_some_and(|leases| leases.awaits_applied())
             || self.last_submitted_index() < self.committed
-            || !self.held.is_empty()
-            || !self.held_changes.is_empty()
+            || !self.pending_proposals.is_empty()
+            || !self.pending_changes.is_empty()
             || self.early_change.is_some()
             || self.leadership.leader.is_none()
             || self.is_stopping
@@ -204,13 +204,15 @@ impl Replica {
                 self.handle_tick(out);
                 out.extend(self.reads.tick().map(Effect::ReadDelayed));
                 self.probe_overdue(out);
-                self.try_to_lead();
+                self.campaign_if_due();
                 self.tick_placement(out);
             }
-            Event::Propose(proposals) => self.hold(proposals, out),
+            Event::Propose(proposals) => self.queue_proposals(proposals, out),
             Event::Read { id } => self.reads.request(id),
             Event::ProposeAsLeader { term, data } => self.propose_as_leader(term, data),
-            Event::Lease { token, question } => self.handle_lease_query(token, question, out),
+            Event::Lease { token, question: request } => {
+                self.handle_lease_query(token, request, out)
+            }
             Event::LeaseRequests(requests) => self.handle_lease_requests(requests),
             Event::ProposeConfChange(proposal) => self.propose_conf_change(proposal, out),
             Event::Persisted(responses) => self.handle_persisted(responses, out),
@@ -221,20 +223,21 @@ impl Replica {
                 self.handle_log_read(follower, index, *excerpt);
             }
             Event::Peer(mut message) => {
-                if !self.gone.is_empty()
+                if !self.exited.is_empty()
                     && matches!(message.msg_type, MessageType::App | MessageType::Heartbeat)
                 {
-                    self.gone.clear();
+                    self.exited.clear();
                 }
                 if self.backlog.is_some() && !self.admit_message(&mut message, out) {
                     return;
                 }
-                if self.former_leader_ticks > 0 && leadership::is_too_early(&message) {
+                if self.former_leader_ticks > 0 && leadership::is_premature_vote(&message) {
                     return;
                 }
                 if matches!(message.msg_type, MessageType::HeartbeatResp | MessageType::TimeoutNow)
                 {
-                    self.placement.hear(&message, self.node.basic_status().hard_state.term);
+                    self.placement
+                        .record_message(&message, self.node.basic_status().hard_state.term);
                 }
                 if message.msg_type == MessageType::Prop && self.is_early_change(&message) {
                     self.early_change = Some(Box::new(message));
@@ -246,15 +249,15 @@ impl Replica {
                 }
             }
             Event::Unreachable(id) => {
-                self.placement.miss(id);
+                self.placement.record_unreachable(id);
                 self.node.report_unreachable(id);
             }
             Event::Gone(id) => {
-                self.placement.miss(id);
+                self.placement.record_unreachable(id);
                 if let Some(backlog) = &mut self.backlog {
                     backlog.record_stopped_peer();
                 }
-                self.handle_gone(id);
+                self.handle_peer_exit(id);
             }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
@@ -265,7 +268,7 @@ impl Replica {
 
     fn handle_tick(&mut self, out: &mut Vec<Effect>) {
         self.former_leader_ticks = self.former_leader_ticks.saturating_sub(1);
-        self.settling_ticks = self.settling_ticks.saturating_sub(1);
+        self.first_apply_ticks = self.first_apply_ticks.saturating_sub(1);
         self.writes.tick();
         self.applying.tick();
         self.forwarded.tick();
@@ -275,7 +278,7 @@ impl Replica {
         if let Some(backlog) = &mut self.backlog {
             backlog.tick();
         }
-        self.held_changes.retain_mut(|(ticks, _)| {
+        self.pending_changes.retain_mut(|(ticks, _)| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
         });
@@ -284,7 +287,7 @@ impl Replica {
             self.node.tick();
         } else if status.soft_state.lead == status.id {
             self.node.tick();
-            self.give_way(out);
+            self.transfer_if_disk_stalled(out);
         } else {
             // Time goes on, but this member does not start an election, because its own vote would
             // be late.
@@ -295,12 +298,12 @@ impl Replica {
     /// Returns the effects of all events since the last call.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
         match &mut self.backlog {
-            None if self.held.is_empty() => {}
-            None => self.propose_held(self.held.len(), out),
-            Some(backlog) if self.held.is_empty() => backlog.end_turn(),
+            None if self.pending_proposals.is_empty() => {}
+            None => self.propose_pending(self.pending_proposals.len(), out),
+            Some(backlog) if self.pending_proposals.is_empty() => backlog.end_iteration(),
             Some(_) => self.propose_within_backlog(out),
         }
-        self.propose_held_changes();
+        self.propose_pending_changes();
         self.issue_reads(out);
         while self.node.has_ready() {
             let ready = self.node.ready();
@@ -313,7 +316,7 @@ impl Replica {
                 }
             }
             if ready.soft_state.is_some() {
-                self.follow_own_entries();
+                self.track_local_proposals();
             }
             if let Some(hard_state) = ready.hard_state {
                 self.committed = hard_state.commit;
@@ -324,7 +327,7 @@ impl Replica {
             self.update_leadership(out);
         }
         if self.forwarded.has_probe_response(|| self.last_submitted_index()) {
-            self.doubt_overdue(out);
+            self.report_in_doubt(out);
         }
         if self.node.storage().has_evicted() {
             self.read_for_followers(out);
@@ -374,9 +377,9 @@ impl Replica {
             LOCAL_APPEND_THREAD => self.persist(message, out),
             LOCAL_APPLY_THREAD => {
                 let last = message.entries.last().expect("an apply message has entries").index;
-                self.applying.begin(last, message.responses);
+                self.applying.submit(last, message.responses);
                 if !self.forwarded.is_empty() {
-                    let lost = self.forwarded.settle(&message.entries);
+                    let lost = self.forwarded.handle_committed(&message.entries);
                     if !lost.is_empty() {
                         out.push(Effect::Lost(lost));
                     }
@@ -386,17 +389,20 @@ impl Replica {
             }
             _ if message.msg_type == MessageType::Snap => {
                 if self.snapshots_in_flight == 0 {
-                    self.snapshots_begun_at = self.node.storage().last_index();
-                    self.snapshots_begun_bytes = self.node.storage().committed_bytes();
+                    self.snapshots_start_index = self.node.storage().last_index();
+                    self.snapshots_start_bytes = self.node.storage().committed_bytes();
                 }
                 self.snapshots_in_flight += 1;
                 out.push(Effect::SendSnapshot(message));
             }
             _ if message.msg_type == MessageType::HeartbeatResp => {
-                out.push(Effect::Send(Message { reject_hint: self.claimed_priority(), ..message }));
+                out.push(Effect::Send(Message {
+                    reject_hint: self.advertised_priority(),
+                    ..message
+                }));
             }
             _ if matches!(message.msg_type, MessageType::PreVote | MessageType::Vote) => {
-                out.push(Effect::Send(leadership::mark_candidacy(message)));
+                out.push(Effect::Send(leadership::mark_vote_request(message)));
             }
             _ => out.push(Effect::Send(message)),
         }
@@ -409,8 +415,8 @@ impl Replica {
         snapshot: Option<Snapshot>,
         out: &mut Vec<Effect>,
     ) {
-        for (at, change) in conf_changes {
-            if *at <= self.installed {
+        for (change_index, change) in conf_changes {
+            if *change_index <= self.installed {
                 // The configuration of the installed snapshot already includes this change.
                 continue;
             }
@@ -425,16 +431,20 @@ impl Replica {
         }
         self.node.storage_mut().evict(index);
         if let Some(snapshot) = snapshot {
-            self.cut_log(snapshot, out);
+            self.compact_log(snapshot, out);
         }
-        self.campaign_alone();
+        self.campaign_if_only_voter();
     }
 
     fn handle_stop(&mut self, out: &mut Vec<Effect>) {
         self.is_stopping = true;
-        let held = self.held.drain(..).map(|proposal| proposal.id).filter(|id| *id != FORWARDED);
-        let changes = self.held_changes.drain(..).map(|(_, change)| change.id);
-        refuse(held.chain(changes).collect(), api::Error::Stopped, out);
+        let pending = self
+            .pending_proposals
+            .drain(..)
+            .map(|proposal| proposal.id)
+            .filter(|id| *id != FORWARDED);
+        let changes = self.pending_changes.drain(..).map(|(_, change)| change.id);
+        reject(pending.chain(changes).collect(), api::Error::Stopped, out);
         self.transfer_leadership();
     }
 }

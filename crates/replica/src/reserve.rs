@@ -20,7 +20,7 @@ use crate::FILE_MODE;
 use crate::boot::Files;
 
 /// etcd ignores this name in the WAL's directory.
-const NAME: &str = "reserve.tmp";
+const BALLAST_FILE: &str = "reserve.tmp";
 /// How long deleted files may take to free their space. Failed allocations say nothing about the
 /// limit meanwhile.
 const RELEASE_TIME: Duration = Duration::from_secs(1);
@@ -51,8 +51,8 @@ pub struct Reserve<D> {
     files: Files<D>,
     segment_bytes: u64,
     /// The maximum total size of the member's files under a hidden limit.
-    ceiling: Option<u64>,
-    refused_at: Option<Duration>,
+    hidden_limit: Option<u64>,
+    alloc_failed_at: Option<Duration>,
     blocked_until: Duration,
     /// How long a write waits if the cluster can do without this member. Its clients switch
     /// endpoints only when it has exited.
@@ -69,8 +69,8 @@ impl<D: Disk> Reserve<D> {
         let reserve = Self {
             files,
             segment_bytes,
-            ceiling: None,
-            refused_at: None,
+            hidden_limit: None,
+            alloc_failed_at: None,
             blocked_until: Duration::ZERO,
             request_timeout,
             is_dispensable: false,
@@ -93,24 +93,27 @@ impl<D: Disk> Reserve<D> {
         self.release();
     }
 
-    /// Releases or reserves space as needed, and then measures the disks. `wanted` is
-    /// [`apply::Applier::wanted_disk_bytes`], and `recorded` is [`wal::Wal::snapshot_index`].
-    pub fn measure(&mut self, now: Duration, wanted: u64, recorded: u64) -> DiskSpace {
+    /// Releases or reserves space as needed, and then measures the disks. `wanted_bytes` is
+    /// [`apply::Applier::wanted_disk_bytes`], and `snapshot_index` is [`wal::Wal::snapshot_index`].
+    pub fn measure(&mut self, now: Duration, wanted_bytes: u64, snapshot_index: u64) -> DiskSpace {
         let mut space = self.disk_space();
-        let plenty = wanted + space.log_needed();
+        let target_free = wanted_bytes + space.log_needed();
         // The WAL's prepared segment stays until the first write after the setting is turned on.
         if !self.is_stopping
-            && !wal::PREPARED_NAMES.into_iter().chain([NAME]).any(|name| self.has_file(name))
-            && self.is_refusal_older(now, RETRY_TIME)
-            && self.reported_free(&self.files.wal_dir) >= plenty
+            && !wal::PREPARED_NAMES
+                .into_iter()
+                .chain([BALLAST_FILE])
+                .any(|name| self.has_file(name))
+            && self.is_last_failure_older(now, RETRY_TIME)
+            && self.reported_free(&self.files.wal_dir) >= target_free
         {
-            self.take(now, space.log_free);
+            self.allocate_ballast(now, space.log_free);
             space = self.disk_space();
         }
-        while space.log_free < plenty && self.purge(recorded) {
+        while space.log_free < target_free && self.purge(snapshot_index) {
             space = self.disk_space();
         }
-        if space.log_free < wanted + self.segment_bytes && self.release() {
+        if space.log_free < wanted_bytes + self.segment_bytes && self.release() {
             space = self.disk_space();
         }
         DiskSpace { is_blocked: now < self.blocked_until, ..space }
@@ -123,27 +126,27 @@ impl<D: Disk> Reserve<D> {
         path: &Path,
         call: Call<'_>,
         waited: Duration,
-        recorded: u64,
+        snapshot_index: u64,
     ) -> Recourse {
         let mut is_hidden =
             self.reported_free(path.parent().unwrap_or(path)) >= 2 * self.segment_bytes;
         if known_bug!("volume-limit-unnoticed") {
             is_hidden = false;
         }
-        if is_hidden && self.is_refusal_older(now, RELEASE_TIME) {
-            self.refused_at = Some(now);
-            self.ceiling = Some(self.own_bytes());
+        if is_hidden && self.is_last_failure_older(now, RELEASE_TIME) {
+            self.alloc_failed_at = Some(now);
+            self.hidden_limit = Some(self.used_bytes());
         }
         // The copy would use up the ballast file, too. A commit that then waits for space blocks
         // the thread that could remove the copy.
-        if self.is_copy(path, call) {
+        if self.is_defrag_file(path, call) {
             return Recourse::Fail;
         }
         // A new segment would take the whole ballast file, and the WAL can do without
         // preallocation.
         let is_reservation = matches!(call, Call::Preallocate(_));
         let mut has_freed = !is_reservation && self.release();
-        while self.purge(recorded) {
+        while self.purge(snapshot_index) {
             has_freed = true;
         }
         if has_freed {
@@ -154,9 +157,9 @@ impl<D: Disk> Reserve<D> {
         }
         // When all disks were full, space does not return to all at the same instant. The last one
         // gets the whole timeout, too.
-        let is_in_vain = waited >= self.request_timeout
+        let is_timed_out = waited >= self.request_timeout
             && self.needed_at.is_none_or(|at| now >= at + self.request_timeout);
-        if self.is_stopping || is_in_vain || is_reservation {
+        if self.is_stopping || is_timed_out || is_reservation {
             return Recourse::Fail;
         }
         if waited >= WAIT_TIME {
@@ -167,7 +170,7 @@ impl<D: Disk> Reserve<D> {
 
     /// Whether a call is for the new file of a defragmentation. One that has become the database is
     /// still known by its former name.
-    fn is_copy(&self, path: &Path, call: Call<'_>) -> bool {
+    fn is_defrag_file(&self, path: &Path, call: Call<'_>) -> bool {
         path.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b"db.tmp.")
             && (matches!(call, Call::Open(_)) || self.files.disk.exists(path).unwrap_or(false))
     }
@@ -179,31 +182,31 @@ impl<D: Disk> Reserve<D> {
 
     /// Allocates the ballast file. Under a hidden limit, twice its size must be free; that also
     /// clears the limit, until the next failed allocation.
-    fn take(&mut self, now: Duration, free: u64) {
+    fn allocate_ballast(&mut self, now: Duration, free: u64) {
         let segment = self.segment_bytes;
-        let tried = if self.ceiling.is_some() { 2 * segment } else { segment };
-        let taken = self.create().and_then(|file| {
-            file.preallocate(tried)?;
+        let alloc_bytes = if self.hidden_limit.is_some() { 2 * segment } else { segment };
+        let allocated = self.create().and_then(|file| {
+            file.preallocate(alloc_bytes)?;
             file.set_len(segment)
         });
-        let Err(error) = taken else {
-            self.ceiling = None;
+        let Err(error) = allocated else {
+            self.hidden_limit = None;
             return;
         };
         self.release();
-        self.refused_at = Some(now);
+        self.alloc_failed_at = Some(now);
         // The search fills the volume for a moment, so it waits until the estimate would stop
         // writes.
-        if platform::is_disk_full(&error) && (self.ceiling.is_none() || free < segment) {
+        if platform::is_disk_full(&error) && (self.hidden_limit.is_none() || free < segment) {
             if let Ok(file) = self.create() {
                 let sizes = (1..2 * STEPS).map(|step| step * segment / STEPS);
-                let found = sizes.take_while(|size| file.preallocate(*size).is_ok()).last();
+                let max_size = sizes.take_while(|size| file.preallocate(*size).is_ok()).last();
                 // A failed preallocation may keep some of the space.
-                let _ = file.set_len(found.unwrap_or(0));
+                let _ = file.set_len(max_size.unwrap_or(0));
             }
-            self.ceiling = Some(self.own_bytes());
+            self.hidden_limit = Some(self.used_bytes());
             if known_bug!("volume-limit-unnoticed") {
-                self.ceiling = None;
+                self.hidden_limit = None;
             }
             self.release();
         }
@@ -214,42 +217,43 @@ impl<D: Disk> Reserve<D> {
         // The system's own figure is good enough when it is low, and only it shows when another
         // process frees space.
         if reported < 2 * self.segment_bytes {
-            self.ceiling = None;
+            self.hidden_limit = None;
         }
-        let hidden = self.ceiling.map_or(u64::MAX, |all| all.saturating_sub(self.own_bytes()));
+        let free_under_limit =
+            self.hidden_limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.used_bytes()));
         let names = self.files.disk.list(&self.files.wal_dir).unwrap_or_default();
         DiskSpace {
-            free: self.reported_free(&self.files.snap_dir()).min(hidden),
-            log_free: reported.min(hidden),
+            free: self.reported_free(&self.files.snap_dir()).min(free_under_limit),
+            log_free: reported.min(free_under_limit),
             log_bytes: self.bytes_in(&self.files.wal_dir),
             segments: names.iter().filter(|name| name.ends_with(".wal")).count(),
             segment_bytes: self.segment_bytes,
-            has_hidden_limit: self.ceiling.is_some(),
+            has_hidden_limit: self.hidden_limit.is_some(),
             is_blocked: false,
         }
     }
 
     /// Removes the oldest segment if it is not needed, whatever `--max-wals` says.
-    fn purge(&self, recorded: u64) -> bool {
+    fn purge(&self, snapshot_index: u64) -> bool {
         if known_bug!("released-wal-not-purged") {
             return false;
         }
-        wal::purge_oldest(&self.files.disk, &self.files.wal_dir, recorded).unwrap_or(false)
+        wal::purge_oldest(&self.files.disk, &self.files.wal_dir, snapshot_index).unwrap_or(false)
     }
 
     fn has_file(&self, name: &str) -> bool {
         self.files.disk.exists(&self.files.wal_dir.join(name)).unwrap_or(true)
     }
 
-    fn is_refusal_older(&self, now: Duration, age: Duration) -> bool {
-        self.refused_at.is_none_or(|at| now >= at + age)
+    fn is_last_failure_older(&self, now: Duration, age: Duration) -> bool {
+        self.alloc_failed_at.is_none_or(|at| now >= at + age)
     }
 
     fn reported_free(&self, dir: &Path) -> u64 {
         self.files.disk.free_bytes(dir).unwrap_or(u64::MAX)
     }
 
-    fn own_bytes(&self) -> u64 {
+    fn used_bytes(&self) -> u64 {
         self.bytes_in(&self.files.wal_dir) + self.bytes_in(&self.files.snap_dir())
     }
 
@@ -258,11 +262,12 @@ impl<D: Disk> Reserve<D> {
     fn bytes_in(&self, dir: &Path) -> u64 {
         let disk = &self.files.disk;
         let names = disk.list(dir).unwrap_or_default();
-        let is_own = |name: &&String| {
-            name.starts_with("tmp") || name.split('.').any(|it| matches!(it, "wal" | "db" | "tmp"))
+        let is_member_file = |name: &&String| {
+            name.starts_with("tmp")
+                || name.split('.').any(|part| matches!(part, "wal" | "db" | "tmp"))
         };
         let len = |name: &String| disk.open(&dir.join(name), Open::Read).ok()?.len().ok();
-        names.iter().filter(is_own).filter_map(len).sum()
+        names.iter().filter(is_member_file).filter_map(len).sum()
     }
 
     fn create(&self) -> io::Result<D::File> {
@@ -270,6 +275,6 @@ impl<D: Disk> Reserve<D> {
     }
 
     fn path(&self) -> PathBuf {
-        self.files.wal_dir.join(NAME)
+        self.files.wal_dir.join(BALLAST_FILE)
     }
 }

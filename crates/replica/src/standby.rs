@@ -5,9 +5,9 @@
 //! after a crash.
 
 mod limits;
-mod notes;
+mod preflight;
 mod rebuild;
-mod rehearsal;
+mod state_files;
 
 use std::io;
 use std::path::PathBuf;
@@ -115,17 +115,17 @@ impl<D: Disk> StandbyFiles<D> {
         if record.stage == Stage::Complete {
             return Ok(Some(record.plan));
         }
-        let aside = aside_name(&record.plan);
-        let old = self.lock_old_database(&aside)?;
+        let quarantine = quarantine_name(&record.plan);
+        let old = self.lock_old_database(&quarantine)?;
         // Another process may have advanced the failover before the lock was taken.
         let mut record = self.load()?.ok_or(Error::InUse)?;
         if known_bug!("failover-overwrites-old-files") && record.stage == Stage::Accepted {
             // The new stage is not persisted.
-            self.0.set_all_aside(&aside)?;
+            self.0.quarantine_all(&quarantine)?;
             record.stage = Stage::SetAside;
         }
         if record.stage == Stage::Accepted {
-            self.0.set_all_aside(&aside)?;
+            self.0.quarantine_all(&quarantine)?;
             record.stage = Stage::SetAside;
             self.save(&record)?;
         }
@@ -143,7 +143,7 @@ impl<D: Disk> StandbyFiles<D> {
 
     /// The directory in which a failover keeps the old files.
     pub fn aside(&self, plan: &Plan) -> PathBuf {
-        self.0.member_dir.join(aside_name(plan))
+        self.0.member_dir.join(quarantine_name(plan))
     }
 
     /// Records that the member has all writes from before this time since the Unix epoch.
@@ -160,8 +160,8 @@ impl<D: Disk> StandbyFiles<D> {
         str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)
     }
 
-    fn lock_old_database(&self, aside: &str) -> Result<D::File, Error> {
-        let moved = self.0.member_dir.join(aside).join("snap/db");
+    fn lock_old_database(&self, quarantine: &str) -> Result<D::File, Error> {
+        let moved = self.0.member_dir.join(quarantine).join("snap/db");
         let path = if self.0.disk.exists(&moved)? { moved } else { self.0.database_path() };
         let file = self.0.disk.open(&path, Open::ReadWrite)?;
         if file.try_lock()? { Ok(file) } else { Err(Error::InUse) }
@@ -183,6 +183,6 @@ impl<D: Disk> StandbyFiles<D> {
     }
 }
 
-fn aside_name(plan: &Plan) -> String {
+fn quarantine_name(plan: &Plan) -> String {
     format!("before-takeover-{:x}", plan.cluster_id)
 }

@@ -9,7 +9,7 @@ pub(crate) struct Writes {
     now: u64,
     /// The tick in which writes were begun, and the number of responses still expected for them.
     /// Invariant: ascending, with no more than one item for each tick.
-    owed: VecDeque<Pending>,
+    pending: VecDeque<Pending>,
 }
 
 #[derive(Debug)]
@@ -24,35 +24,35 @@ impl Writes {
     }
 
     /// Records a write that will return this number of responses.
-    pub(crate) fn begin(&mut self, responses: usize) {
-        match self.owed.back_mut() {
+    pub(crate) fn submit(&mut self, responses: usize) {
+        match self.pending.back_mut() {
             _ if responses == 0 => {}
             Some(last) if last.tick == self.now => last.responses += responses,
-            _ => self.owed.push_back(Pending { tick: self.now, responses }),
+            _ => self.pending.push_back(Pending { tick: self.now, responses }),
         }
     }
 
     /// Records responses. They belong to the oldest writes, because the disk keeps the order.
     pub(crate) fn end(&mut self, mut responses: usize) {
-        while let Some(Pending { responses: owed, .. }) = self.owed.front_mut() {
-            let paid = responses.min(*owed);
-            *owed -= paid;
-            responses -= paid;
-            if *owed > 0 {
+        while let Some(Pending { responses: expected, .. }) = self.pending.front_mut() {
+            let acked = responses.min(*expected);
+            *expected -= acked;
+            responses -= acked;
+            if *expected > 0 {
                 return;
             }
-            self.owed.pop_front();
+            self.pending.pop_front();
         }
     }
 
     /// Whether the disk has acknowledged all writes.
     pub(crate) fn is_idle(&self) -> bool {
-        self.owed.is_empty()
+        self.pending.is_empty()
     }
 
     /// The age of the oldest unacknowledged write in ticks; 0 if all writes are acknowledged.
     pub(crate) fn oldest(&self) -> u64 {
-        self.owed.front().map_or(0, |oldest| self.now - oldest.tick)
+        self.pending.front().map_or(0, |oldest| self.now - oldest.tick)
     }
 }
 

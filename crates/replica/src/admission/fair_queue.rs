@@ -1,10 +1,10 @@
 //! A queue that shares the service evenly among clients, and within each client among its
 //! connections. Each is served one *quantum*, which is one item, at a time.
 //!
-//! This is hierarchical self-clocked fair queueing (SCFQ). A *side* is a client on the upper level,
-//! and a connection on the lower. Each backlogged side is served the same total cost, and a cheap
-//! request of an idle side goes ahead of the expensive ones of the others. Idle sides use no
-//! memory.
+//! This is hierarchical self-clocked fair queueing (SCFQ). A traffic class is a client on the upper
+//! level, and a connection on the lower. Each backlogged class is served the same total cost, and a
+//! cheap request of an idle class goes ahead of the expensive ones of the others. Idle classes use
+//! no memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,11 +23,11 @@ pub(super) struct Queued {
     pub(super) bytes: usize,
 }
 
-/// The place of an item in the queue.
+/// Identifies an item in the queue.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ticket {
+pub(super) struct QueueHandle {
     flow: Flow,
-    number: u64,
+    sequence: u64,
 }
 
 /// The queued items of all flows. Those of one flow keep their order.
@@ -36,7 +36,7 @@ pub(super) struct FairQueue {
     schedule: Schedule,
     /// Invariant: each has a connection, and each connection an item.
     clients: FxHashMap<u32, Client>,
-    tickets: u64,
+    last_sequence: u64,
     /// The flows that have been paused.
     paused: Vec<Flow>,
 }
@@ -50,7 +50,7 @@ struct Client {
 
 #[derive(Debug, Default)]
 struct Connection {
-    /// By the numbers of their tickets.
+    /// By sequence number.
     items: BTreeMap<u64, Queued>,
     bytes: usize,
     /// Whether the scheduler skips it.
@@ -62,9 +62,9 @@ struct Connection {
 struct Schedule {
     /// The virtual time: the finish tag of the last quantum served.
     now: u64,
-    /// The tags of each side's next quantum.
-    times: FxHashMap<u32, Tags>,
-    /// The sides, ordered by finish tag.
+    /// The tags of each class's next quantum.
+    tags_by_class: FxHashMap<u32, Tags>,
+    /// The classes, ordered by finish tag.
     order: BTreeSet<(u64, u32)>,
 }
 
@@ -81,20 +81,20 @@ impl FairQueue {
         self.clients.is_empty()
     }
 
-    pub(super) fn push(&mut self, flow: Flow, item: Queued) -> Ticket {
-        self.tickets += 1;
+    pub(super) fn push(&mut self, flow: Flow, item: Queued) -> QueueHandle {
+        self.last_sequence += 1;
         let client = self.clients.entry(flow.client).or_default();
         let connection = client.connections.entry(flow.connection).or_default();
-        connection.items.insert(self.tickets, item);
+        connection.items.insert(self.last_sequence, item);
         connection.bytes += item.bytes;
         client.bytes += item.bytes;
         self.reschedule(flow);
-        Ticket { flow, number: self.tickets }
+        QueueHandle { flow, sequence: self.last_sequence }
     }
 
     /// The item that is served next.
     pub(super) fn first(&self) -> Option<Queued> {
-        Some(self.clients.get(&self.schedule.first()?)?.first()?.2)
+        Some(self.clients.get(&self.schedule.first()?)?.first()?.item)
     }
 
     /// Skips the next flow until [`FairQueue::resume_all`].
@@ -113,7 +113,9 @@ impl FairQueue {
 
     fn set_paused(&mut self, flow: Flow, is_paused: bool) {
         let client = self.clients.get_mut(&flow.client);
-        if let Some(connection) = client.and_then(|it| it.connections.get_mut(&flow.connection)) {
+        if let Some(connection) =
+            client.and_then(|client| client.connections.get_mut(&flow.connection))
+        {
             connection.is_paused = is_paused;
             self.reschedule(flow);
         }
@@ -123,17 +125,17 @@ impl FairQueue {
     pub(super) fn pop(&mut self) -> Option<Queued> {
         let id = self.schedule.first()?;
         let client = self.clients.get_mut(&id)?;
-        let (connection, number, _) = client.first()?;
+        let Head { connection, sequence, .. } = client.first()?;
         client.schedule.serve_first();
         self.schedule.serve_first();
-        self.remove(Ticket { flow: Flow { client: id, connection }, number })
+        self.remove(QueueHandle { flow: Flow { client: id, connection }, sequence })
     }
 
     /// Removes an item, without a charge to its flow.
-    pub(super) fn remove(&mut self, Ticket { flow, number }: Ticket) -> Option<Queued> {
+    pub(super) fn remove(&mut self, QueueHandle { flow, sequence }: QueueHandle) -> Option<Queued> {
         let client = self.clients.get_mut(&flow.client)?;
         let connection = client.connections.get_mut(&flow.connection)?;
-        let item = connection.items.remove(&number)?;
+        let item = connection.items.remove(&sequence)?;
         connection.bytes -= item.bytes;
         client.bytes -= item.bytes;
         self.reschedule(flow);
@@ -157,44 +159,50 @@ impl FairQueue {
         if connection.items.is_empty() {
             client.connections.remove(&flow.connection);
         }
-        self.schedule.set_cost(flow.client, client.first().map(|(.., item)| item.cost));
+        self.schedule.set_cost(flow.client, client.first().map(|head| head.item.cost));
         if client.connections.is_empty() {
             self.clients.remove(&flow.client);
         }
     }
 }
 
+/// The oldest item of the connection that a client serves next.
+struct Head {
+    connection: u32,
+    sequence: u64,
+    item: Queued,
+}
+
 impl Client {
-    /// The next connection to serve, with its oldest item and that item's ticket number.
-    fn first(&self) -> Option<(u32, u64, Queued)> {
+    fn first(&self) -> Option<Head> {
         let id = self.schedule.first()?;
-        let (number, item) = self.connections.get(&id)?.items.first_key_value()?;
-        Some((id, *number, *item))
+        let (sequence, item) = self.connections.get(&id)?.items.first_key_value()?;
+        Some(Head { connection: id, sequence: *sequence, item: *item })
     }
 }
 
 impl Schedule {
     fn first(&self) -> Option<u32> {
-        self.order.first().map(|(_, side)| *side)
+        self.order.first().map(|(_, class)| *class)
     }
 
-    /// Sets the cost of a side's next quantum; `None` if it needs no more.
-    fn set_cost(&mut self, side: u32, cost: Option<u64>) {
-        let start = self.times.remove(&side).map_or(self.now, |tags| {
-            self.order.remove(&(tags.finish, side));
+    /// Sets the cost of a class's next quantum; `None` if it needs no more.
+    fn set_cost(&mut self, class: u32, cost: Option<u64>) {
+        let start = self.tags_by_class.remove(&class).map_or(self.now, |tags| {
+            self.order.remove(&(tags.finish, class));
             tags.start
         });
         if let Some(finish) = cost.map(|cost| start.saturating_add(cost)) {
-            self.times.insert(side, Tags { start, finish });
-            self.order.insert((finish, side));
+            self.tags_by_class.insert(class, Tags { start, finish });
+            self.order.insert((finish, class));
         }
     }
 
-    /// Charges the first side for its quantum. [`Schedule::set_cost`] must follow.
+    /// Charges the first class for its quantum. [`Schedule::set_cost`] must follow.
     fn serve_first(&mut self) {
-        if let Some(&(finish, side)) = self.order.first() {
+        if let Some(&(finish, class)) = self.order.first() {
             self.now = self.now.max(finish);
-            self.times.insert(side, Tags { start: finish, finish });
+            self.tags_by_class.insert(class, Tags { start: finish, finish });
         }
     }
 }

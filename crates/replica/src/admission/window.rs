@@ -27,7 +27,7 @@ pub(super) const WINDOW_TIME: Duration = Duration::from_micros(WINDOW / MICROSEC
 /// The assumed apply time of a long range, until one is measured for its connection.
 const LONG_RANGE_TIME: Duration = Duration::from_millis(1);
 /// How long the time of a connection's last range is remembered.
-const APPLY_TIME_KEPT: Duration = Duration::from_secs(10);
+const APPLY_TIME_TTL: Duration = Duration::from_secs(10);
 /// How many urgent writes may be in flight besides the window. Further ones wait like others.
 const URGENT_MAX: usize = 256;
 
@@ -43,7 +43,7 @@ pub(super) enum Grant {
     /// One of the slots for urgent writes.
     Urgent,
     /// It is in doubt, and this much is charged to its own connection.
-    Doubted(u32),
+    InDoubt(u32),
 }
 
 /// The window and the queue of one thread. `T` is a point in time.
@@ -57,7 +57,7 @@ pub(super) struct Window<T> {
     /// The weight of each connection's writes in doubt. They may be waiting in an overloaded
     /// leader, so a connection with more than a whole window of them gets no further quantum. One
     /// broken connection to the leader loses at most that much.
-    doubted: FxHashMap<Flow, u64>,
+    in_doubt: FxHashMap<Flow, u64>,
     /// How long the ranges of each connection take to apply, and when one was last applied.
     apply_times: FxHashMap<Flow, (Duration, T)>,
 }
@@ -69,7 +69,7 @@ impl<T> Default for Window<T> {
             long_ranges: 0,
             urgent: 0,
             queue: FairQueue::default(),
-            doubted: FxHashMap::default(),
+            in_doubt: FxHashMap::default(),
             apply_times: FxHashMap::default(),
         }
     }
@@ -115,17 +115,18 @@ impl<T: Time> Window<T> {
             self.urgent += 1;
             return Grant::Urgent;
         }
-        let full = member.window();
-        let weight = weight(cost, full);
+        let window_size = member.window();
+        let weight = weight(cost, window_size);
         let fits = self.queue.is_empty()
-            && self.used_for(call.reach(), full) + weight <= open_part(full, member)
-            && (self.doubted.is_empty() || !self.has_too_much_in_doubt(call.flow(), full));
+            && self.used_for(call.reach(), window_size) + weight
+                <= usable_size(window_size, member)
+            && (self.in_doubt.is_empty() || !self.has_too_much_in_doubt(call.flow(), window_size));
         if fits { self.occupy(weight, call.reach()) } else { Grant::None }
     }
 
     #[cold]
-    fn has_too_much_in_doubt(&self, connection: Flow, full: u64) -> bool {
-        self.doubted.get(&connection).is_some_and(|weight| *weight > full)
+    fn has_too_much_in_doubt(&self, connection: Flow, window_size: u64) -> bool {
+        self.in_doubt.get(&connection).is_some_and(|weight| *weight > window_size)
     }
 
     #[inline]
@@ -138,35 +139,35 @@ impl<T: Time> Window<T> {
         Grant::LongRange(weight as u32)
     }
 
-    /// How much of a window of size `full` counts as used when admitting a write of this reach.
-    /// Long ranges may run for seconds, and the window may have shrunk meanwhile. So for other
-    /// writes, their total is capped at twice the maximum weight.
+    /// How much of a window of size `window_size` counts as used when admitting a write of this
+    /// reach. Long ranges may run for seconds, and the window may have shrunk meanwhile. So for
+    /// other writes, their total is capped at twice the maximum weight.
     #[inline]
-    fn used_for(&self, reach: Reach, full: u64) -> u64 {
+    fn used_for(&self, reach: Reach, window_size: u64) -> u64 {
         if self.long_ranges == 0 || reach == Reach::LongRange {
             return self.in_flight;
         }
-        self.in_flight - self.long_ranges.saturating_sub(2 * weight(full, full))
+        self.in_flight - self.long_ranges.saturating_sub(2 * weight(window_size, window_size))
     }
 
-    /// The ID of the next queued write that fits a window of size `full`. `call_of` looks up the
-    /// RPC for an ID.
+    /// The ID of the next queued write that fits a window of size `window_size`. `call_of` looks up
+    /// the RPC for an ID.
     pub(super) fn dequeue<'a, C: Call + 'a>(
         &mut self,
-        full: u64,
+        window_size: u64,
         member: &impl Member,
         call_of: impl Fn(u64) -> &'a C,
     ) -> Option<(u64, Grant)> {
         let call = loop {
             let call = call_of(self.queue.first()?.id);
-            if self.doubted.is_empty() || !self.has_too_much_in_doubt(call.flow(), full) {
+            if self.in_doubt.is_empty() || !self.has_too_much_in_doubt(call.flow(), window_size) {
                 break call;
             }
             self.queue.pause_first();
         };
         // The connection's apply time may have been measured while this write was queued.
-        let weight = weight(self.cost(call), full);
-        if self.used_for(call.reach(), full) + weight > open_part(full, member) {
+        let weight = weight(self.cost(call), window_size);
+        if self.used_for(call.reach(), window_size) + weight > usable_size(window_size, member) {
             return None;
         }
         Some((self.queue.pop()?.id, self.occupy(weight, call.reach())))
@@ -183,27 +184,27 @@ impl<T: Time> Window<T> {
                 self.long_ranges -= u64::from(weight);
             }
             Grant::Urgent => self.urgent -= 1,
-            Grant::Doubted(weight) => self.end_doubt(weight, connection),
+            Grant::InDoubt(weight) => self.release_in_doubt(weight, connection),
         }
     }
 
     /// Releases the grant of an in-flight write, and charges it to its connection instead.
-    pub(super) fn doubt(&mut self, grant: Grant, connection: Flow) -> Grant {
+    pub(super) fn mark_in_doubt(&mut self, grant: Grant, connection: Flow) -> Grant {
         self.release(grant, connection);
         let weight = match grant {
             Grant::Window(weight) | Grant::LongRange(weight) => weight,
             _ => BASE_COST as u32,
         };
-        *self.doubted.entry(connection).or_default() += u64::from(weight);
-        Grant::Doubted(weight)
+        *self.in_doubt.entry(connection).or_default() += u64::from(weight);
+        Grant::InDoubt(weight)
     }
 
     #[cold]
-    fn end_doubt(&mut self, weight: u32, connection: Flow) {
-        if let Entry::Occupied(mut doubted) = self.doubted.entry(connection) {
-            *doubted.get_mut() -= u64::from(weight);
-            if *doubted.get() == 0 {
-                doubted.remove();
+    fn release_in_doubt(&mut self, weight: u32, connection: Flow) {
+        if let Entry::Occupied(mut in_doubt) = self.in_doubt.entry(connection) {
+            *in_doubt.get_mut() -= u64::from(weight);
+            if *in_doubt.get() == 0 {
+                in_doubt.remove();
             }
         }
         self.queue.resume_all();
@@ -216,36 +217,37 @@ impl<T: Time> Window<T> {
 
     /// Records how long a write with a range took to apply. One quick write does not make up for
     /// slow ones.
-    pub(super) fn on_range_applied(&mut self, connection: Flow, took: Duration, now: T) {
-        let (time, at) = self.apply_times.entry(connection).or_insert((took, now));
-        *time = (*time * 3 + took) / 4;
+    pub(super) fn on_range_applied(&mut self, connection: Flow, apply_time: Duration, now: T) {
+        let (time, at) = self.apply_times.entry(connection).or_insert((apply_time, now));
+        *time = (*time * 3 + apply_time) / 4;
         *at = now;
     }
 
     /// Forgets the connections that have sent no range for a while.
-    pub(super) fn forget_old(&mut self, now: T) {
-        self.apply_times.retain(|_, (_, at)| now < *at + APPLY_TIME_KEPT);
+    pub(super) fn evict_expired(&mut self, now: T) {
+        self.apply_times.retain(|_, (_, at)| now < *at + APPLY_TIME_TTL);
     }
 
     pub(super) fn is_unused(&self) -> bool {
-        self.in_flight == 0 && self.urgent == 0 && self.queue.is_empty() && self.doubted.is_empty()
+        self.in_flight == 0 && self.urgent == 0 && self.queue.is_empty() && self.in_doubt.is_empty()
     }
 }
 
-/// How much of a window of the size `full` a write takes. Two of the most costly writes leave
-/// capacity for small ones.
+/// How much of a window of the size `window_size` a write takes. Two of the most costly writes
+/// leave capacity for small ones.
 #[inline]
-fn weight(cost: u64, full: u64) -> u64 {
-    cost.min(full * 3 / 8)
+fn weight(cost: u64, window_size: u64) -> u64 {
+    cost.min(window_size * 3 / 8)
 }
 
-/// How much of a window of the size `full` may be used now. It is closed while apply is far behind.
+/// How much of a window of the size `window_size` may be used now. It is closed while apply is far
+/// behind.
 #[inline]
-fn open_part(full: u64, member: &impl Member) -> u64 {
+fn usable_size(window_size: u64, member: &impl Member) -> u64 {
     if member.unapplied() > UNAPPLIED_MAX {
         return 0;
     }
-    let plain = member.window();
-    let open = plain.saturating_sub(member.unwritten_bytes() / SHRINK_RATIO);
-    open.max(plain / SHRINK_RATIO) * full / plain
+    let min_window = member.window();
+    let open = min_window.saturating_sub(member.unwritten_bytes() / SHRINK_RATIO);
+    open.max(min_window / SHRINK_RATIO) * window_size / min_window
 }

@@ -1,6 +1,6 @@
 //! The layout of a data directory, and durable access to its small files.
 
-mod aside;
+mod quarantine;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ impl<D: Disk> Files<D> {
         self.disk.exists(&self.takeover_path()).unwrap_or(false)
     }
 
-    pub(crate) fn has_log(&self) -> io::Result<bool> {
+    pub(crate) fn has_wal(&self) -> io::Result<bool> {
         wal::exists(&self.disk, &self.wal_dir).map_err(io::Error::other)
     }
 

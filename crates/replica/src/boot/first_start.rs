@@ -6,7 +6,7 @@ use platform::Disk;
 use raft::{ConfState, Peer};
 use wal::Metadata;
 
-use super::{Error, Loaded, Opened, Start, others};
+use super::{Error, Loaded, Opened, Start, other_peers};
 use crate::Boot;
 
 /// How a member without a WAL starts.
@@ -23,15 +23,15 @@ pub struct Beginning {
 impl Beginning {
     /// The member `local` bootstraps this cluster.
     pub fn found(cluster: &Cluster, local: u64) -> Self {
-        let founder = |member: &Member| Peer { id: member.id, context: member.to_json().into() };
-        let boot = Boot::New(cluster.members().map(founder).collect());
+        let to_peer = |member: &Member| Peer { id: member.id, context: member.to_json().into() };
+        let boot = Boot::New(cluster.members().map(to_peer).collect());
         Self { boot, ..Self::join(cluster, local) }
     }
 
     /// The member `local` joins this cluster.
     pub fn join(cluster: &Cluster, local: u64) -> Self {
         let ids = Metadata { node_id: local, cluster_id: cluster.id() };
-        Self { ids, boot: Boot::Join, peers: others(cluster, local) }
+        Self { ids, boot: Boot::Join, peers: other_peers(cluster, local) }
     }
 
     /// How self-healing has decided to start the member. `None` if the flags decide.
@@ -49,8 +49,8 @@ impl<D: Disk> Opened<D> {
     /// # Errors
     /// If the IDs are not those of the WAL, or not those that self-healing has admitted, or if the
     /// disk fails.
-    pub fn begin(self, beginning: Beginning, start: &Start) -> Result<Loaded<D>, Error> {
-        let Beginning { ids, boot, peers } = beginning;
+    pub fn begin(self, first_start: Beginning, start: &Start) -> Result<Loaded<D>, Error> {
+        let Beginning { ids, boot, peers } = first_start;
         if let Start::First(listed) = start
             && *listed != ids.node_id
         {

@@ -9,7 +9,7 @@
 //! The start is rejected if the member would then be a learner, or removed, because the new cluster
 //! would have no voter. A member that its own data does not list yet adds itself.
 //!
-//! DIFF(etcd): etcd does not refuse. It changes the WAL, and then panics at each start.
+//! DIFF(etcd): etcd accepts it, changes the WAL, and then panics at each start.
 
 use std::collections::BTreeMap;
 
@@ -95,12 +95,12 @@ impl Forced {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn write<D: Disk>(&self, log: &mut Wal<D>) -> Result<(), wal::Error> {
+    pub fn write<D: Disk>(&self, wal: &mut Wal<D>) -> Result<(), wal::Error> {
         if self.replaces_entries {
             // Replacing an entry drops all later ones, so a torn write would lose them.
-            return log.save_atomically(&self.hard_state, &self.entries);
+            return wal.save_atomically(&self.hard_state, &self.entries);
         }
-        log.save(&self.hard_state, &self.entries, true)
+        wal.save(&self.hard_state, &self.entries, true)
     }
 }
 
@@ -201,22 +201,23 @@ fn members_after<'a>(
     cluster: &Cluster,
     entries: impl Iterator<Item = &'a Entry>,
 ) -> Result<BTreeMap<u64, Member>, ForceError> {
-    let mut members: BTreeMap<_, _> = cluster.members().map(|it| (it.id, it.clone())).collect();
+    let mut members: BTreeMap<_, _> =
+        cluster.members().map(|member| (member.id, member.clone())).collect();
     let mut is_removed = cluster.is_removed(cluster.local_id());
     // Apply skips joint changes.
     for entry in entries.filter(|entry| entry.entry_type == EntryType::ConfChange) {
         let undecodable = |source| ForceError::Undecodable { index: entry.index, source };
         let change = ConfChange::decode(entry.data.clone()).map_err(undecodable)?;
         let id = change.node_id;
-        let described = Member { id, ..Member::from_json(&change.context).unwrap_or_default() };
+        let from_context = Member { id, ..Member::from_json(&change.context).unwrap_or_default() };
         let leaves_voter = members.values().any(|member| member.id != id && !member.is_learner);
         match change.change_type {
-            AddNode => members.entry(id).or_insert(described).is_learner = false,
+            AddNode => members.entry(id).or_insert(from_context).is_learner = false,
             AddLearnerNode => {
-                members.entry(id).or_insert(Member { is_learner: true, ..described });
+                members.entry(id).or_insert(Member { is_learner: true, ..from_context });
             }
             UpdateNode => {
-                members.entry(id).and_modify(|member| member.peer_urls = described.peer_urls);
+                members.entry(id).and_modify(|member| member.peer_urls = from_context.peer_urls);
             }
             RemoveNode if leaves_voter => {
                 is_removed |= members.remove(&id).is_some() && id == cluster.local_id();
@@ -231,8 +232,9 @@ fn members_after<'a>(
 fn removals(members: &BTreeMap<u64, Member>, local: u64) -> Result<Vec<ConfChange>, ForceError> {
     let change =
         |change_type, node_id, context| ConfChange { change_type, node_id, context, id: 0 };
-    let has_default_url = |it: &Member| it.peer_urls.iter().any(|url| url == DEFAULT_PEER_URL);
-    let mut all = Vec::new();
+    let has_default_url =
+        |member: &Member| member.peer_urls.iter().any(|url| url == DEFAULT_PEER_URL);
+    let mut changes = Vec::new();
     match members.get(&local) {
         Some(member) if member.is_learner => return Err(ForceError::Learner),
         Some(_) => {}
@@ -242,10 +244,10 @@ fn removals(members: &BTreeMap<u64, Member>, local: u64) -> Result<Vec<ConfChang
             // This comes first, because a configuration is never empty.
             let peer_urls = vec![DEFAULT_PEER_URL.to_owned()];
             let member = Member { id: local, peer_urls, ..Member::default() };
-            all.push(change(AddNode, local, Bytes::from(member.to_json())));
+            changes.push(change(AddNode, local, Bytes::from(member.to_json())));
         }
     }
-    let others = members.keys().filter(|id| **id != local);
-    all.extend(others.map(|id| change(RemoveNode, *id, Bytes::new())));
-    Ok(all)
+    let other_peers = members.keys().filter(|id| **id != local);
+    changes.extend(other_peers.map(|id| change(RemoveNode, *id, Bytes::new())));
+    Ok(changes)
 }

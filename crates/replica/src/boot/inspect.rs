@@ -68,19 +68,19 @@ impl<D: Disk> Opened<D> {
             Err(error) => return Err(error.into()),
         };
         let database = describe(&self.backend)?;
-        let log = wal::open_for_read(disk, wal_dir, &record)?;
+        let replay = wal::open_for_read(disk, wal_dir, &record)?;
         if !is_older {
-            if let Some(mismatch) = database.mismatch(disk, wal_dir, &records, &log) {
+            if let Some(mismatch) = database.mismatch(disk, wal_dir, &records, &replay) {
                 return Err(Error::Foreign(mismatch));
             }
-            let last = log.entries.last().map_or(record.index, |entry| entry.index);
+            let last = replay.entries.last().map_or(record.index, |entry| entry.index);
             if applied > last {
                 return Err(Error::DatabaseAhead { wal_dir: wal_dir.clone(), applied, last });
             }
             return Ok(Some(Inspection { record, catch_up: CatchUp::NotNeeded }));
         }
         let behind = |reason| Error::DatabaseBehind { applied, snapshot: record.index, reason };
-        match database.check_older(disk, wal_dir, &records, &log)? {
+        match database.check_older(disk, wal_dir, &records, &replay)? {
             Older::Continued(entries) => {
                 Ok(Some(Inspection { record, catch_up: CatchUp::Replay(entries) }))
             }

@@ -11,7 +11,7 @@ use wal::snap::Snapshotter;
 use wal::{Metadata, Replay, SnapshotRecord, Wal};
 
 use super::inspect::{CatchUp, Inspection};
-use super::{Error, Loaded, Opened, Start, accepts_learners, force, others};
+use super::{Error, Loaded, Opened, Start, accepts_learners, force, other_peers};
 use crate::Boot;
 
 /// The state of a member that has been started before.
@@ -58,7 +58,7 @@ impl<D: Disk> Opened<D> {
         let disk = self.files.disk.clone();
         // Opening fsyncs the WAL. A killed process may have left the record unsynced, and the
         // database must not get ahead of it.
-        let (log, replay) = Wal::open(disk, &self.files.wal_dir, &record, self.options.log)?;
+        let (wal, replay) = Wal::open(disk, &self.files.wal_dir, &record, self.options.log)?;
         match catch_up {
             CatchUp::NotNeeded => {}
             CatchUp::Install(path) => {
@@ -66,7 +66,7 @@ impl<D: Disk> Opened<D> {
             }
             CatchUp::Replay(entries) => self.replay(&entries, &record, options)?,
         }
-        self.log = Some(log);
+        self.log = Some(wal);
         self.logged_ids = Some(replay.metadata);
         self.is_repaired = replay.is_repaired;
         State::restore(&mut self.backend, &self.snapshotter, &record, replay)
@@ -94,8 +94,8 @@ impl<D: Disk> Opened<D> {
         let ids = Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
         let peers = match start {
             // A successor may not have applied the entries that add the present members.
-            Start::Successor(known) if cluster.member(ids.node_id).is_none() => {
-                others(known, ids.node_id)
+            Start::Successor(admitted) if cluster.member(ids.node_id).is_none() => {
+                other_peers(admitted, ids.node_id)
             }
             _ => Vec::new(),
         };

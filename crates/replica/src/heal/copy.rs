@@ -15,7 +15,7 @@ use raft::{EntryId, HardState, Snapshot, SnapshotMetadata};
 use wal::Wal;
 use wal::snap::{Snapshotter, db_name};
 
-use super::holdings::{IntactLog, applied_in};
+use super::local_data::{IntactWal, last_applied};
 use super::{Files, check_pages};
 use crate::{LogStep, LogWriter};
 
@@ -23,9 +23,9 @@ use crate::{LogStep, LogWriter};
 /// read.
 #[must_use]
 pub fn revision_to_compare(file: &bolt::ReadTx) -> Option<i64> {
-    let rows = backend::Reader::of_file(file.clone());
-    let revision = mvcc::stored_revision(&rows).ok()?.max(1);
-    let compacted = mvcc::stored_compact_revision(&rows).ok()?;
+    let reader = backend::Reader::of_file(file.clone());
+    let revision = mvcc::stored_revision(&reader).ok()?.max(1);
+    let compacted = mvcc::stored_compact_revision(&reader).ok()?;
     Some(revision_to_ask(revision, compacted.unwrap_or(-1)))
 }
 
@@ -39,50 +39,58 @@ pub(super) struct DatabaseCopy {
 
 impl DatabaseCopy {
     /// Reads the file at [`Files::copy_path`]. `None` if it is of no use.
-    pub(super) fn read<D: Disk>(files: &Files<D>, log: &IntactLog) -> Option<Self> {
+    pub(super) fn read<D: Disk>(files: &Files<D>, wal_state: &IntactWal) -> Option<Self> {
         // This checks that the file exists, because a backend would create a missing one.
         drop(bolt::open_read_only(&files.disk, &files.copy_path()).ok()?);
         let options = backend::Options { map_bytes: 0, ..backend::Options::default() };
         let (backend, _) = Backend::open(files.disk.clone(), &files.copy_path(), options).ok()?;
-        let rows = backend.reader();
-        check_pages(&rows).ok()?;
-        let applied =
-            applied_in(&rows).filter(|it| it.index >= log.snapshot.index && it.term > 0)?;
+        let reader = backend.reader();
+        check_pages(&reader).ok()?;
+        let applied = last_applied(&reader)
+            .filter(|applied| applied.index >= wal_state.snapshot.index && applied.term > 0)?;
         let mut cluster = Cluster::restore(&backend).ok()?;
-        cluster.set_ids(log.ids.node_id, log.ids.cluster_id);
-        cluster.member(log.ids.node_id)?;
-        let (hash, _) = mvcc::Store::read_only(rows).ok()?.hash_kv(0).ok()?;
+        cluster.set_ids(wal_state.ids.node_id, wal_state.ids.cluster_id);
+        cluster.member(wal_state.ids.node_id)?;
+        let (hash, _) = mvcc::Store::read_only(reader).ok()?.hash_kv(0).ok()?;
         Some(Self { applied, hash, cluster })
     }
 
     /// Quarantines the database, and installs the copy. After a crash, startup finds one of the
     /// two, and a WAL that matches it.
-    pub(super) fn install<D: Disk>(&self, files: &Files<D>, log: &IntactLog) -> io::Result<()> {
+    pub(super) fn install<D: Disk>(
+        &self,
+        files: &Files<D>,
+        wal_state: &IntactWal,
+    ) -> io::Result<()> {
         let disk = &files.disk;
         let dir = files.snap_dir();
-        let waiting = dir.join(db_name(self.applied.index));
-        disk.rename(&files.copy_path(), &waiting)?;
+        let staged_path = dir.join(db_name(self.applied.index));
+        disk.rename(&files.copy_path(), &staged_path)?;
         disk.sync_dir(&dir)?;
-        self.record(files, log).map_err(io::Error::other)?;
-        files.set_database_aside()?;
-        disk.rename(&waiting, &files.database_path())?;
+        self.record(files, wal_state).map_err(io::Error::other)?;
+        files.quarantine_database()?;
+        disk.rename(&staged_path, &files.database_path())?;
         disk.sync_dir(&dir)
     }
 
-    fn record<D: Disk>(&self, files: &Files<D>, log: &IntactLog) -> Result<(), wal::Error> {
+    fn record<D: Disk>(&self, files: &Files<D>, wal_state: &IntactWal) -> Result<(), wal::Error> {
         let EntryId { term, index } = self.applied;
         let metadata = SnapshotMetadata { conf_state: self.cluster.conf_state(), index, term };
         let snapshot = Snapshot { data: self.cluster.v2_snapshot(), metadata };
-        let (log, replay) =
-            Wal::open(files.disk.clone(), &files.wal_dir, &log.snapshot, wal::Options::default())?;
-        let own = replay.hard_state;
+        let (wal_state, replay) = Wal::open(
+            files.disk.clone(),
+            &files.wal_dir,
+            &wal_state.snapshot,
+            wal::Options::default(),
+        )?;
+        let stored = replay.hard_state;
         let hard_state = HardState {
-            term: own.term.max(term),
-            vote: if term > own.term { 0 } else { own.vote },
-            commit: own.commit.max(index),
+            term: stored.term.max(term),
+            vote: if term > stored.term { raft::NONE } else { stored.vote },
+            commit: stored.commit.max(index),
         };
         let snapshotter = Snapshotter::new(files.disk.clone(), &files.snap_dir());
-        let mut writer = LogWriter { log, snapshotter };
+        let mut writer = LogWriter { log: wal_state, snapshotter };
         writer.perform(LogStep::RecordSnapshot(&snapshot))?;
         writer.perform(LogStep::Save { hard_state, entries: &[], must_sync: true })?;
         writer.log.close()

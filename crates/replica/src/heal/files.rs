@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use platform::{Disk, File, Open};
 
 use super::History;
-use super::holdings::{add_missing_stamp, applied_in};
 use super::journal::{Journal, Stage};
+use super::local_data::{add_missing_checksum, last_applied};
 use crate::FILE_MODE;
 use crate::boot::Files;
 
 /// The name of the quarantine directory.
-const ASIDE: &str = "damaged";
+const QUARANTINE_DIR: &str = "damaged";
 
 /// Why a member stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,12 +28,12 @@ pub enum Loss {
 impl Loss {
     pub(super) fn record(self, reason: &str, journal: &mut Journal) {
         journal.stage = match self {
-            Self::Damage => Stage::Damaged,
+            Self::Damage => Stage::Corrupted,
             Self::Entries => Stage::Lost,
             Self::Membership => Stage::Removed,
         };
-        reason.clone_into(&mut journal.notes.reason);
-        journal.notes.removed_in = None;
+        reason.clone_into(&mut journal.meta.reason);
+        journal.meta.removed_in = None;
     }
 }
 
@@ -57,17 +57,18 @@ impl<D: Disk> Files<D> {
     /// # Errors
     /// If the disk fails.
     pub fn history(&self) -> io::Result<History> {
-        let mut history = self.load()?.notes.history;
+        let mut history = self.load()?.meta.history;
         let file = bolt::open_read_only(&self.disk, &self.database_path()).ok();
-        let applied = file.and_then(|it| applied_in(&backend::Reader::of_file(it)));
-        add_missing_stamp(&mut history, self, applied);
+        let applied = file.and_then(|file| last_applied(&backend::Reader::of_file(file)));
+        add_missing_checksum(&mut history, self, applied);
         Ok(history)
     }
 
     /// Reads the journal. One that cannot be decoded shows only that the member has run.
     pub(super) fn load(&self) -> io::Result<Journal> {
         let Some(bytes) = self.read(&self.journal_path())? else { return Ok(Journal::default()) };
-        Ok(Journal::decode(&bytes).unwrap_or(Journal { stage: Stage::Sound, ..Journal::default() }))
+        Ok(Journal::decode(&bytes)
+            .unwrap_or(Journal { stage: Stage::Healthy, ..Journal::default() }))
     }
 
     /// Makes the stored journal stop claiming a known origin. This overwrites one byte, so it is
@@ -121,25 +122,27 @@ impl<D: Disk> Files<D> {
     }
 
     /// Quarantines only the database, replacing anything quarantined before.
-    pub(super) fn set_database_aside(&self) -> io::Result<()> {
+    pub(super) fn quarantine_database(&self) -> io::Result<()> {
         if !self.disk.exists(&self.database_path())? {
             return Ok(());
         }
-        self.discard_aside()?;
-        let aside = self.snap_dir_pair(ASIDE).aside;
-        self.make_dir(&aside)?;
-        self.disk.rename(&self.database_path(), &aside.join("db"))?;
-        self.disk.sync_dir(&aside)
+        self.discard_quarantine()?;
+        let quarantine_dir = self.snap_dir_pair(QUARANTINE_DIR).quarantine_dir;
+        self.make_dir(&quarantine_dir)?;
+        self.disk.rename(&self.database_path(), &quarantine_dir.join("db"))?;
+        self.disk.sync_dir(&quarantine_dir)
     }
 
     /// Deletes what an earlier replacement has quarantined, so that there is never more than one
     /// copy.
-    pub(super) fn discard_aside(&self) -> io::Result<()> {
-        self.data_dirs(ASIDE).iter().try_for_each(|dir| self.disk.remove_dir_all(&dir.aside))
+    pub(super) fn discard_quarantine(&self) -> io::Result<()> {
+        self.data_dirs(QUARANTINE_DIR)
+            .iter()
+            .try_for_each(|dir| self.disk.remove_dir_all(&dir.quarantine_dir))
     }
 
     /// Quarantines the WAL, the database and the snapshots.
-    pub(super) fn set_aside(&self) -> io::Result<()> {
-        self.move_data(ASIDE)
+    pub(super) fn quarantine_data(&self) -> io::Result<()> {
+        self.move_data(QUARANTINE_DIR)
     }
 }

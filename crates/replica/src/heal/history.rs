@@ -6,7 +6,7 @@
 //! request of the new term has an ID that is never repeated.
 //!
 //! A restored member can also continue with the Raft log of the old cluster, whose first term is
-//! the same as its own. So that term is stamped with the revision that the data had in it.
+//! the same as its own. So that term is tagged with the revision that the data had in it.
 
 use bytes::{BufMut, Bytes};
 use cluster::Cluster;
@@ -14,21 +14,23 @@ use known_bugs::known_bug;
 use raft::{Entry, EntryId};
 use serde::{Deserialize, Serialize};
 
-use super::vacancy::Vacancies;
-use crate::opening::{self, Opening};
+use super::reservation::Reservations;
+use crate::term_start::{self, Opening};
 
 /// The number of terms that are remembered.
 const SPANS_MAX: usize = 256;
 /// The number of terms in the handshake summary ([`History::introduction`]), besides the first. It
 /// must fit into a request header.
-const INTRODUCED_MAX: usize = 32;
+const SUMMARY_TERMS_MAX: usize = 32;
 /// The format version, which is the first byte of a handshake summary. Other versions are not
 /// compared.
-const INTRODUCTION_FORM: u8 = 1;
+const SUMMARY_VERSION: u8 = 1;
 /// The term of the entries that name the initial members. It has no leader, and so no requests.
 const BOOTSTRAP_TERM: u64 = 1;
 /// The revision of a store without keys.
 const EMPTY_REVISION: i64 = 1;
+/// Encodes a missing checksum in a handshake summary. It is out of the range of a `u32`.
+const NO_CHECKSUM: u64 = u64::MAX;
 
 /// The indexes that are known to belong to a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,22 +39,23 @@ struct Span {
     first: u64,
     last: u64,
     /// The checksum of the term's first entry with data, if the member has seen the term begin.
-    stamp: Option<u32>,
+    #[serde(rename = "stamp")]
+    checksum: Option<u32>,
 }
 
 impl Span {
     fn encode(&self, out: &mut Vec<u8>) {
         [self.term, self.first, self.last].into_iter().for_each(|number| out.put_u64(number));
-        out.put_u64(self.stamp.map_or(u64::MAX, u64::from));
+        out.put_u64(self.checksum.map_or(NO_CHECKSUM, u64::from));
     }
 
     fn decode(bytes: &[u8; 32]) -> Self {
-        let number = |at: usize| u64::from_be_bytes(bytes.as_chunks().0[at]);
+        let number = |position: usize| u64::from_be_bytes(bytes.as_chunks().0[position]);
         Self {
             term: number(0),
             first: number(1),
             last: number(2),
-            stamp: number(3).try_into().ok(),
+            checksum: number(3).try_into().ok(),
         }
     }
 
@@ -61,20 +64,20 @@ impl Span {
         match self.term.cmp(&other.term) {
             std::cmp::Ordering::Less => self.last >= other.first,
             std::cmp::Ordering::Greater => other.last >= self.first,
-            std::cmp::Ordering::Equal => differ(self.stamp, other.stamp),
+            std::cmp::Ordering::Equal => checksums_differ(self.checksum, other.checksum),
         }
     }
 }
 
 /// The start of the last term and the spans in a [`History::introduction`]; nothing if it has
 /// another format version.
-fn introduced(introduction: &[u8]) -> impl Iterator<Item = Span> + Clone {
-    let spans = introduction.strip_prefix(&[INTRODUCTION_FORM]).unwrap_or_default();
+fn decode_summary(summary: &[u8]) -> impl Iterator<Item = Span> + Clone {
+    let spans = summary.strip_prefix(&[SUMMARY_VERSION]).unwrap_or_default();
     spans.as_chunks().0.iter().map(Span::decode)
 }
 
-fn differ(one: Option<u32>, other: Option<u32>) -> bool {
-    one.zip(other).is_some_and(|(one, other)| one != other)
+fn checksums_differ(one: Option<u32>, other: Option<u32>) -> bool {
+    matches!((one, other), (Some(a), Some(b)) if a != b)
 }
 
 /// The last terms of a member's log.
@@ -83,17 +86,17 @@ fn differ(one: Option<u32>, other: Option<u32>) -> bool {
 pub struct History {
     /// One for each term, in order.
     spans: Vec<Span>,
-    /// The vacancies that these entries leave open.
-    pub(super) vacancies: Vacancies,
+    /// The reservations that these entries leave open.
+    pub(super) reservations: Reservations,
     /// The beginning of the last term in this process's log, which may not be applied yet.
-    opening: Opening,
+    term_start: Opening,
     /// The spans of the member whose snapshot has last begun to arrive, or of the cluster that an
     /// empty member has entered.
     offered: Vec<Span>,
     /// The entry that this process has recorded last.
-    tip: Option<EntryId>,
-    /// Whether the term of `tip` is known to have had only empty entries.
-    awaits_stamp: bool,
+    last_recorded: Option<EntryId>,
+    /// Whether the term of `last_recorded` is known to have had only empty entries.
+    awaits_checksum: bool,
     /// Whether this process has applied every entry of the log itself.
     is_from_start: bool,
     /// How many times this process has seen entries that contradict the history.
@@ -104,16 +107,17 @@ pub struct History {
 #[derive(Serialize, Deserialize)]
 struct Stored {
     spans: Vec<Span>,
-    vacancies: Vacancies,
+    #[serde(rename = "vacancies")]
+    reservations: Reservations,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     offered: Vec<Span>,
 }
 
 impl From<Stored> for History {
     /// The spans come from a file or from another member, so they may be many and in any order.
-    fn from(Stored { spans, vacancies, mut offered }: Stored) -> Self {
+    fn from(Stored { spans, reservations, mut offered }: Stored) -> Self {
         offered.truncate(SPANS_MAX);
-        let mut history = Self { vacancies, offered, ..Self::default() };
+        let mut history = Self { reservations, offered, ..Self::default() };
         spans.into_iter().rev().take(SPANS_MAX).for_each(|span| history.add(span));
         history
     }
@@ -121,7 +125,7 @@ impl From<Stored> for History {
 
 impl From<History> for Stored {
     fn from(history: History) -> Self {
-        Self { spans: history.spans, vacancies: history.vacancies, offered: history.offered }
+        Self { spans: history.spans, reservations: history.reservations, offered: history.offered }
     }
 }
 
@@ -140,27 +144,32 @@ impl History {
         }
         self.jump_to(entry);
         if entry.term == BOOTSTRAP_TERM {
-            self.stamp_bootstrap(entry.index, revision);
+            self.record_bootstrap_revision(entry.index, revision);
         }
     }
 
-    fn stamp_bootstrap(&mut self, index: u64, revision: i64) {
+    fn record_bootstrap_revision(&mut self, index: u64, revision: i64) {
         // Only equality counts, so the low bits are enough.
-        let stamp = Some(revision as u32);
-        self.add(Span { term: BOOTSTRAP_TERM, first: index, last: index, stamp });
+        let checksum = Some(revision as u32);
+        self.add(Span { term: BOOTSTRAP_TERM, first: index, last: index, checksum });
     }
 
     /// Records that the data is now at this entry.
     pub(super) fn jump_to(&mut self, entry: EntryId) {
-        self.tip = Some(entry);
+        self.last_recorded = Some(entry);
         self.is_from_start = false;
         // Databases of etcd 3.4 do not have the term.
         if entry.index > 0 && entry.term > 0 {
-            self.add(Span { term: entry.term, first: entry.index, last: entry.index, stamp: None });
+            self.add(Span {
+                term: entry.term,
+                first: entry.index,
+                last: entry.index,
+                checksum: None,
+            });
         }
         // A term begins with the empty entry of its leader.
         let mut others = self.spans.iter().filter(|span| span.term < entry.term);
-        self.awaits_stamp = others.any(|span| span.last.checked_add(1) == Some(entry.index));
+        self.awaits_checksum = others.any(|span| span.last.checked_add(1) == Some(entry.index));
     }
 
     /// Records the entries or the snapshot that the applier is about to take.
@@ -168,7 +177,7 @@ impl History {
         match input {
             apply::Input::Entries(entries) => {
                 self.record(entries);
-                self.vacancies.record(entries);
+                self.reservations.record(entries);
             }
             apply::Input::Install(snapshot) => self.install(snapshot.metadata.entry_id()),
             _ => {}
@@ -177,33 +186,34 @@ impl History {
 
     /// Records the [`History::introduction`] of a member that sends a snapshot, which has the
     /// history of its sender.
-    pub fn expect_snapshot(&mut self, introduction: &[u8]) {
-        self.offered = introduced(introduction).skip(1).take(SPANS_MAX).collect();
+    pub fn expect_snapshot(&mut self, summary: &[u8]) {
+        self.offered = decode_summary(summary).skip(1).take(SPANS_MAX).collect();
     }
 
     fn install(&mut self, snapshot: EntryId) {
         self.replace_by(snapshot);
         let offered = std::mem::take(&mut self.offered);
         let conflicts_with_offered =
-            |own: &Span| offered.iter().any(|span| own.conflicts_with(span));
+            |local: &Span| offered.iter().any(|span| local.conflicts_with(span));
         if !self.spans.iter().any(conflicts_with_offered) {
-            self.add_past(&offered, snapshot.index);
+            self.add_spans_up_to(&offered, snapshot.index);
             self.jump_to(snapshot);
         }
     }
 
     /// Sets [`Replica::opening`](crate::Replica::opening). The bootstrap term has no leader, and
-    /// another kind of stamp.
-    pub fn set_opening(&mut self, opening: Opening) {
-        self.opening = if opening.term > BOOTSTRAP_TERM { opening } else { Opening::default() };
+    /// another kind of checksum.
+    pub fn set_opening(&mut self, term_start: Opening) {
+        self.term_start =
+            if term_start.term > BOOTSTRAP_TERM { term_start } else { Opening::default() };
     }
 
     /// This history as it is reported to peers. A removal that was proposed twice can reopen a
-    /// vacancy whose successor has already joined and been removed.
+    /// reservation whose successor has already joined and been removed.
     #[must_use]
     pub fn for_testimony(&self, cluster: &Cluster) -> Self {
-        let vacancies = self.vacancies.without(|id| cluster.is_removed(id));
-        Self { vacancies, offered: Vec::new(), ..self.clone() }
+        let reservations = self.reservations.without(|id| cluster.is_removed(id));
+        Self { reservations, offered: Vec::new(), ..self.clone() }
     }
 
     /// Records a snapshot. It may come from another history, so the earlier terms say nothing about
@@ -213,19 +223,19 @@ impl History {
         // dropped.
         self.jump_to(snapshot);
         self.spans.clear();
-        self.vacancies = Vacancies::default();
+        self.reservations = Reservations::default();
         self.jump_to(snapshot);
     }
 
     /// Records committed entries.
     pub(super) fn record(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
-        if let (Some(tip), Some(span)) = (&mut self.tip, self.spans.last_mut())
-            && tip.term == last.term
+        if let (Some(last_recorded), Some(span)) = (&mut self.last_recorded, self.spans.last_mut())
+            && last_recorded.term == last.term
             && span.term == last.term
-            && !self.awaits_stamp
+            && !self.awaits_checksum
         {
-            tip.index = last.index;
+            last_recorded.index = last.index;
             span.last = span.last.max(last.index);
             return;
         }
@@ -236,39 +246,42 @@ impl History {
 
     fn record_term(&mut self, entries: &[Entry]) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
-        let before = self.tip.filter(|tip| tip.index + 1 == first.index && tip.term > 0);
-        self.awaits_stamp = before.is_some_and(|tip| tip.term != first.term || self.awaits_stamp);
-        let stamp = self.awaits_stamp.then(|| opening::stamp(entries)).flatten();
-        if stamp.is_some() {
-            self.awaits_stamp = false;
+        let before = self.last_recorded.filter(|last_recorded| {
+            last_recorded.index + 1 == first.index && last_recorded.term > 0
+        });
+        self.awaits_checksum = before
+            .is_some_and(|last_recorded| last_recorded.term != first.term || self.awaits_checksum);
+        let checksum = if self.awaits_checksum { term_start::checksum(entries) } else { None };
+        if checksum.is_some() {
+            self.awaits_checksum = false;
         }
-        self.tip = Some(last.id());
-        self.add(Span { term: first.term, first: first.index, last: last.index, stamp });
+        self.last_recorded = Some(last.id());
+        self.add(Span { term: first.term, first: first.index, last: last.index, checksum });
         if first.id() == (EntryId { term: BOOTSTRAP_TERM, index: 1 }) {
             self.is_from_start = true;
-            self.stamp_bootstrap(first.index, EMPTY_REVISION);
+            self.record_bootstrap_revision(first.index, EMPTY_REVISION);
         }
     }
 
     /// Adds a span. If it contradicts the history, this member's files were replaced, and the
     /// history is reset.
     fn add(&mut self, span: Span) {
-        if self.spans.iter().any(|known| known.conflicts_with(&span)) {
+        if self.spans.iter().any(|existing| existing.conflicts_with(&span)) {
             self.spans.clear();
             self.rewrites = self.rewrites.saturating_add(1);
         }
-        match self.spans.binary_search_by_key(&span.term, |known| known.term) {
-            Ok(at) => {
-                let known = &mut self.spans[at];
-                known.first = known.first.min(span.first);
-                known.last = known.last.max(span.last);
-                known.stamp = known.stamp.or(span.stamp);
+        match self.spans.binary_search_by_key(&span.term, |existing| existing.term) {
+            Ok(position) => {
+                let existing = &mut self.spans[position];
+                existing.first = existing.first.min(span.first);
+                existing.last = existing.last.max(span.last);
+                existing.checksum = existing.checksum.or(span.checksum);
             }
-            Err(at) => self.spans.insert(at, span),
+            Err(position) => self.spans.insert(position, span),
         }
         if self.spans.len() > SPANS_MAX {
-            // The bootstrap term is kept, because its stamp shows which data the cluster began
-            // with.
+            // The bootstrap term is kept, because its checksum shows which data the cluster
+            // started with.
             let oldest = if self.spans[0].term == BOOTSTRAP_TERM { 1 } else { 0 };
             self.spans.remove(oldest);
         }
@@ -281,11 +294,11 @@ impl History {
         if self.conflicts_with(other) {
             self.spans.clear();
         }
-        self.add_past(&other.spans, end);
+        self.add_spans_up_to(&other.spans, end);
     }
 
     /// Adds what these spans say about the entries up to the index `end`.
-    fn add_past(&mut self, spans: &[Span], end: u64) {
+    fn add_spans_up_to(&mut self, spans: &[Span], end: u64) {
         for span in spans.iter().filter(|span| span.first <= end) {
             self.add(Span { last: span.last.min(end), ..*span });
         }
@@ -294,35 +307,38 @@ impl History {
     /// Whether the two members have applied different entries at some index, or the same entries to
     /// different data.
     pub(super) fn conflicts_with(&self, other: &Self) -> bool {
-        self.contradicts(other.spans.iter().copied()) || other.doubts_origin_of(self.spans.first())
+        self.contradicts(other.spans.iter().copied())
+            || other.cannot_verify_origin_of(self.spans.first())
     }
 
     fn contradicts(&self, spans: impl Iterator<Item = Span> + Clone) -> bool {
         let first = spans.clone().next();
-        self.doubts_origin_of(first.as_ref())
+        self.cannot_verify_origin_of(first.as_ref())
             || spans.into_iter().any(|span| self.contradicts_span(&span))
     }
 
     fn contradicts_span(&self, span: &Span) -> bool {
-        if self.opening.term == span.term && differ(self.opening.stamp, span.stamp) {
+        if self.term_start.term == span.term
+            && checksums_differ(self.term_start.checksum, span.checksum)
+        {
             return true;
         }
         // Indexes rise with the terms, so the nearest spans show any conflict.
-        let at = self.spans.partition_point(|own| own.term < span.term);
-        let mut nearest = self.spans.iter().skip(at.saturating_sub(1)).take(3);
-        nearest.any(|own| own.conflicts_with(span))
+        let position = self.spans.partition_point(|local| local.term < span.term);
+        let mut nearest = self.spans.iter().skip(position.saturating_sub(1)).take(3);
+        nearest.any(|local| local.conflicts_with(span))
     }
 
     /// Whether this is a restored backup, and the history with this first span does not show which
     /// data it began with.
-    fn doubts_origin_of(&self, first: Option<&Span>) -> bool {
+    fn cannot_verify_origin_of(&self, first: Option<&Span>) -> bool {
         self.is_restored()
-            && first.is_some_and(|span| span.term > BOOTSTRAP_TERM || span.stamp.is_none())
+            && first.is_some_and(|span| span.term > BOOTSTRAP_TERM || span.checksum.is_none())
     }
 
     /// Whether the data is a restored backup to which no leader has added anything.
     pub(super) fn is_restored(&self) -> bool {
-        matches!(self.spans[..], [Span { term: BOOTSTRAP_TERM, stamp: Some(revision), .. }]
+        matches!(self.spans[..], [Span { term: BOOTSTRAP_TERM, checksum: Some(revision), .. }]
             if i64::from(revision) != EMPTY_REVISION)
     }
 
@@ -332,10 +348,10 @@ impl History {
     #[must_use]
     pub fn introduction(&self) -> Bytes {
         let Some((newest, earlier)) = self.spans.split_last() else { return Bytes::new() };
-        let (old, recent) = earlier.split_at(earlier.len().saturating_sub(INTRODUCED_MAX));
-        let mut out = vec![INTRODUCTION_FORM];
-        let Opening { term, index, stamp } = self.opening;
-        Span { term, first: index, last: index, stamp }.encode(&mut out);
+        let (old, recent) = earlier.split_at(earlier.len().saturating_sub(SUMMARY_TERMS_MAX));
+        let mut out = vec![SUMMARY_VERSION];
+        let Opening { term, index, checksum } = self.term_start;
+        Span { term, first: index, last: index, checksum }.encode(&mut out);
         for span in old.first().into_iter().chain(recent) {
             span.encode(&mut out);
         }
@@ -345,51 +361,52 @@ impl History {
 
     /// Whether Raft may receive the messages of a member with this [`History::introduction`].
     #[must_use]
-    pub fn admits(&self, introduction: &[u8]) -> bool {
+    pub fn admits(&self, summary: &[u8]) -> bool {
         if known_bug!("heal-accepts-foreign-history") {
             return true;
         }
-        let mut spans = introduced(introduction);
-        let opening = spans.next();
-        let is_foreign =
-            opening.is_some_and(|it| self.has_other_opening(&it)) || self.contradicts(spans);
-        !is_foreign
+        let mut spans = decode_summary(summary);
+        let term_start = spans.next();
+        let has_diverged = term_start.is_some_and(|remote| self.has_other_term_start(&remote))
+            || self.contradicts(spans);
+        !has_diverged
     }
 
     /// Whether this member knows a different start of the same term, or has applied an earlier term
     /// where a new one begins.
-    fn has_other_opening(&self, theirs: &Span) -> bool {
-        let Opening { term, index, stamp } = self.opening;
-        let applied = self.spans.binary_search_by_key(&theirs.term, |span| span.term);
-        let has_applied_another =
-            applied.is_ok_and(|at| differ(self.spans[at].stamp, theirs.stamp));
-        let is_new_term = theirs.term > term.max(self.last_term());
-        let overlaps_applied = is_new_term && theirs.first <= self.last_index();
-        let has_logged_another =
-            term == theirs.term && (index != theirs.first || differ(stamp, theirs.stamp));
+    fn has_other_term_start(&self, remote: &Span) -> bool {
+        let Opening { term, index, checksum } = self.term_start;
+        let applied = self.spans.binary_search_by_key(&remote.term, |span| span.term);
+        let has_applied_another = applied
+            .is_ok_and(|position| checksums_differ(self.spans[position].checksum, remote.checksum));
+        let is_new_term = remote.term > term.max(self.last_term());
+        let overlaps_applied = is_new_term && remote.first <= self.last_index();
+        let has_logged_another = term == remote.term
+            && (index != remote.first || checksums_differ(checksum, remote.checksum));
         has_applied_another || overlaps_applied || has_logged_another
     }
 
     /// Whether both members have applied the same first request of a term, which proves a common
     /// origin.
     pub(super) fn shares_a_term_with(&self, other: &Self) -> bool {
-        let pairs = self.spans.iter().flat_map(|own| other.spans.iter().map(move |it| (own, it)));
+        let pairs =
+            self.spans.iter().flat_map(|local| other.spans.iter().map(move |other| (local, other)));
         pairs
-            .filter(|(own, _)| own.term > BOOTSTRAP_TERM)
-            .any(|(a, b)| a.term == b.term && a.stamp.is_some() && a.stamp == b.stamp)
+            .filter(|(local, _)| local.term > BOOTSTRAP_TERM)
+            .any(|(a, b)| a.term == b.term && a.checksum.is_some() && a.checksum == b.checksum)
     }
 
     /// Whether the two differ at most in the length of the last term. That alone is not worth a
     /// disk write.
-    pub(super) fn has_same_outline(&self, other: &Self) -> bool {
-        let outline = |span: &Span| (span.term, span.first, span.stamp);
+    pub(super) fn has_same_terms(&self, other: &Self) -> bool {
+        let outline = |span: &Span| (span.term, span.first, span.checksum);
         self.spans.iter().map(outline).eq(other.spans.iter().map(outline))
-            && self.vacancies == other.vacancies
+            && self.reservations == other.reservations
     }
 
     /// Whether the first request of this term is known.
-    pub(super) fn has_stamp(&self, term: u64) -> bool {
-        self.spans.iter().any(|span| span.term == term && span.stamp.is_some())
+    pub(super) fn has_checksum(&self, term: u64) -> bool {
+        self.spans.iter().any(|span| span.term == term && span.checksum.is_some())
     }
 
     pub(super) fn last_index(&self) -> u64 {
@@ -479,14 +496,14 @@ mod tests {
             receiver.expect_snapshot(&sender.introduction());
             receiver.install(own[own.len() - 1 - back.min(terms[terms.len() - 1])].id());
             let mut restarted = stored(&History::awaiting(&sender));
-            restarted.start_at(receiver.tip.expect("installed"), 9);
+            restarted.start_at(receiver.last_recorded.expect("installed"), 9);
             prop_assert_eq!(&restarted.spans, &receiver.spans);
             prop_assert!(!receiver.conflicts_with(&sender));
             prop_assert!(receiver.conflicts_with(&other) && !receiver.admits(&other.introduction()));
         }
 
         #[test]
-        fn a_fork_is_found_wherever_it_begins_and_however_far_both_sides_go(
+        fn a_fork_is_found_wherever_it_starts_and_however_far_both_sides_go(
             terms in terms(2..6), cut in 1..30_usize, after in terms(1..5), batch in 1..9_usize,
         ) {
             let own = log(&[], 0, &terms);
@@ -499,7 +516,7 @@ mod tests {
 
         #[test]
         fn any_bytes_can_be_taken_for_an_introduction(bytes: Vec<u8>, terms in terms(1..5)) {
-            let introduction = [&[INTRODUCTION_FORM][..], &bytes].concat();
+            let introduction = [&[SUMMARY_VERSION][..], &bytes].concat();
             let admits = history(&log(&[], 0, &terms), 3).admits(&introduction);
             prop_assert!(admits || bytes.len() >= 32);
         }
@@ -515,23 +532,23 @@ mod tests {
     }
 
     #[test]
-    fn a_second_leader_of_a_term_is_refused_before_anything_of_it_is_applied() {
+    fn a_second_leader_of_a_term_is_rejected_before_anything_of_it_is_applied() {
         let common = log(&[], 0, &[3, 3]);
         let with_log = |log: &[Entry], batch| {
-            let mut opening = Opening::default();
+            let mut term_start = Opening::default();
             for entries in log.chunks(batch) {
-                opening.follow(entries, |index| Some(log[index.checked_sub(2)? as usize].term));
+                term_start.follow(entries, |index| Some(log[index.checked_sub(2)? as usize].term));
             }
             let mut history = history(&common[..6], 2);
-            history.set_opening(opening);
+            history.set_opening(term_start);
             history
         };
-        let own = log(&common, 1, &[2]);
+        let local = log(&common, 1, &[2]);
         for batch in 1..5 {
-            let admits = |theirs: &[Entry]| {
-                with_log(&own, 3).admits(&with_log(theirs, batch).introduction())
+            let admits = |remote: &[Entry]| {
+                with_log(&local, 3).admits(&with_log(remote, batch).introduction())
             };
-            assert!((6..=own.len()).all(|len| admits(&own[..len])));
+            assert!((6..=local.len()).all(|len| admits(&local[..len])));
             assert!(!admits(&log(&common, 2, &[1])));
             assert!(!admits(&log(&common[..7], 1, &[0])));
             let rolled_back = with_log(&log(&common, 1, &[0]), batch);
@@ -559,12 +576,12 @@ mod tests {
             history.record(&entries[3..]);
             stored(&history)
         };
-        let founder = stored(&history(&entries, 2));
-        assert!(founder.conflicts_with(&restored(7)));
+        let initial_member = stored(&history(&entries, 2));
+        assert!(initial_member.conflicts_with(&restored(7)));
         assert!(restored(8).conflicts_with(&restored(7)));
         assert!(!restored(7).conflicts_with(&restored(7)));
-        assert!(!founder.conflicts_with(&restored(EMPTY_REVISION)));
-        assert!(!restored(7).admits(&founder.introduction()));
+        assert!(!initial_member.conflicts_with(&restored(EMPTY_REVISION)));
+        assert!(!restored(7).admits(&initial_member.introduction()));
     }
 
     #[test]
@@ -580,18 +597,18 @@ mod tests {
 
     #[test]
     fn two_foundings_share_no_term() {
-        let founding = log(&[], 0, &[3]);
-        let [one, other] = [1, 2].map(|origin| history(&log(&founding, origin, &[4]), 2));
+        let bootstrap = log(&[], 0, &[3]);
+        let [one, other] = [1, 2].map(|origin| history(&log(&bootstrap, origin, &[4]), 2));
         assert!(one.shares_a_term_with(&one));
         assert!(!one.shares_a_term_with(&other));
     }
 
     #[test]
     fn files_that_were_exchanged_under_the_history_are_noticed() {
-        let founding = log(&[], 0, &[3]);
-        let mut history = stored(&history(&log(&founding, 1, &[4, 4]), 2));
-        history.jump_to(founding[3].id());
-        history.record(&log(&founding, 2, &[1])[4..]);
+        let bootstrap = log(&[], 0, &[3]);
+        let mut history = stored(&history(&log(&bootstrap, 1, &[4, 4]), 2));
+        history.jump_to(bootstrap[3].id());
+        history.record(&log(&bootstrap, 2, &[1])[4..]);
         assert_eq!(history.rewrites(), 1);
     }
 }

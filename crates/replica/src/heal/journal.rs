@@ -1,5 +1,5 @@
 //! The persistent state of self-healing, as four lines of text: the stage, the cluster, its
-//! members, and metadata ([`Notes`]).
+//! members, and metadata ([`JournalMeta`]).
 
 use cluster::{Cluster, Member};
 use serde::{Deserialize, Serialize};
@@ -13,23 +13,23 @@ pub(super) enum Stage {
     #[default]
     New,
     /// The member may run.
-    Sound,
+    Healthy,
     /// Its data is corrupted. If it cannot be replaced, it runs on that data as it would without
     /// self-healing.
-    Damaged,
+    Corrupted,
     /// It is starting on corrupted data. If the next start finds this stage, the attempt has
     /// failed.
     Resuming,
     /// Its WAL lacks entries that it has acknowledged. It votes under its ID again only if it
     /// cannot be replaced.
     Lost,
-    /// The cluster has removed its ID: for a successor, or as [`Notes::removed_in`] says.
+    /// The cluster has removed its ID: for a successor, or as [`JournalMeta::removed_in`] says.
     Removed,
     /// It is isolated from members with a different history, and starts again when they are gone.
-    Foreign,
+    Isolated,
     /// It has decided to discard a restored backup, and to fetch the data of a member that has
     /// advanced since.
-    Yielding { id: u64 },
+    DiscardingBackup { id: u64 },
     /// It has decided on the replacement. If `old` is missing among the members, it has removed
     /// itself. For a member that joins, `old` is 0.
     Replacing { old: u64, new: u64 },
@@ -48,13 +48,13 @@ pub(super) struct Journal {
     /// The members as last seen. They are kept here because the flags may be outdated and the
     /// database unreadable.
     pub(super) members: Vec<Member>,
-    pub(super) notes: Notes,
+    pub(super) meta: JournalMeta,
 }
 
 /// The fourth line. Journals without it have the defaults, which presume nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Notes {
+pub(super) struct JournalMeta {
     /// The terms that the member has applied.
     pub(super) history: History,
     /// Whether the data was built from an empty store in this cluster, or a majority has confirmed
@@ -94,55 +94,56 @@ impl Journal {
 
     pub(super) fn encode(&self) -> String {
         let stage = match self.stage {
-            Stage::New | Stage::Sound => "sound".to_owned(),
-            Stage::Damaged => "damaged".to_owned(),
+            Stage::New | Stage::Healthy => "sound".to_owned(),
+            Stage::Corrupted => "damaged".to_owned(),
             Stage::Resuming => "resuming".to_owned(),
             Stage::Lost => "lost".to_owned(),
             Stage::Removed => "removed".to_owned(),
-            Stage::Foreign => "foreign".to_owned(),
-            Stage::Yielding { id } => format!("yielding {id:x}"),
+            Stage::Isolated => "foreign".to_owned(),
+            Stage::DiscardingBackup { id } => format!("yielding {id:x}"),
             Stage::Replacing { old, new } => format!("replacing {old:x} {new:x}"),
             Stage::Verifying { id } => format!("verifying {id:x}"),
         };
         let Self { cluster_id, attempts, .. } = self;
         let members = cluster::members_to_json(&self.members);
-        let notes = serde_json::to_string(&self.notes).expect("numbers and text can be written");
-        format!("{stage}\ncluster {cluster_id:x} attempts {attempts}\n{members}\n{notes}\n")
+        let meta = serde_json::to_string(&self.meta).expect("numbers and text can be written");
+        format!("{stage}\ncluster {cluster_id:x} attempts {attempts}\n{members}\n{meta}\n")
     }
 
-    /// The offset in an encoded journal of the field name for [`Notes::has_known_origin`], if the
-    /// flag is set. Readers skip unknown fields, so a change of this byte makes the flag false.
+    /// The offset in an encoded journal of the field name for [`JournalMeta::has_known_origin`], if
+    /// the flag is set. Readers skip unknown fields, so a change of this byte makes the flag false.
     pub(super) fn find_known_origin(bytes: &[u8]) -> Option<usize> {
-        const NOTE: &[u8] = br#"has_known_origin":true"#;
-        bytes.windows(NOTE.len()).position(|window| window == NOTE)
+        const FLAG: &[u8] = br#"has_known_origin":true"#;
+        bytes.windows(FLAG.len()).position(|window| window == FLAG)
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut lines = str::from_utf8(bytes).ok()?.lines();
-        let mut words = || lines.next().unwrap_or_default().split_whitespace().collect::<Vec<_>>();
+        let mut next_tokens =
+            || lines.next().unwrap_or_default().split_whitespace().collect::<Vec<_>>();
         let hex = |text| u64::from_str_radix(text, 16).ok();
-        let stage = match words()[..] {
-            ["sound"] => Stage::Sound,
-            ["damaged"] => Stage::Damaged,
+        let stage = match next_tokens()[..] {
+            ["sound"] => Stage::Healthy,
+            ["damaged"] => Stage::Corrupted,
             ["resuming"] => Stage::Resuming,
             ["lost"] => Stage::Lost,
             ["removed"] => Stage::Removed,
-            ["foreign"] => Stage::Foreign,
-            ["yielding", id] => Stage::Yielding { id: hex(id)? },
+            ["foreign"] => Stage::Isolated,
+            ["yielding", id] => Stage::DiscardingBackup { id: hex(id)? },
             ["replacing", old, new] => Stage::Replacing { old: hex(old)?, new: hex(new)? },
             ["verifying", id] => Stage::Verifying { id: hex(id)? },
             _ => return None,
         };
-        let ["cluster", cluster_id, "attempts", attempts] = words()[..] else { return None };
+        let ["cluster", cluster_id, "attempts", attempts] = next_tokens()[..] else { return None };
         let members = cluster::members_from_json(lines.next()?.as_bytes()).ok()?;
-        let mut notes: Notes = serde_json::from_str(lines.next().unwrap_or("{}")).ok()?;
-        notes.is_provisional |= matches!(stage, Stage::Verifying { .. });
+        let mut meta: JournalMeta = serde_json::from_str(lines.next().unwrap_or("{}")).ok()?;
+        meta.is_provisional |= matches!(stage, Stage::Verifying { .. });
         Some(Self {
             stage,
             attempts: attempts.parse().ok()?,
             cluster_id: hex(cluster_id)?,
             members,
-            notes,
+            meta,
         })
     }
 }
@@ -152,10 +153,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_journal_without_notes_is_read_and_presumes_nothing() {
+    fn a_journal_without_metadata_is_read_and_presumes_nothing() {
         let journal = Journal::decode(b"sound\ncluster 1f attempts 2\n[]\n").expect("a journal");
         let expected =
-            Journal { stage: Stage::Sound, attempts: 2, cluster_id: 31, ..Journal::default() };
+            Journal { stage: Stage::Healthy, attempts: 2, cluster_id: 31, ..Journal::default() };
         assert_eq!(journal, expected);
         assert_eq!(Journal::decode(journal.encode().as_bytes()), Some(expected));
     }

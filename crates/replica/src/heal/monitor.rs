@@ -14,9 +14,9 @@ use platform::Disk;
 use raft::Message;
 
 use self::stored_journal::StoredJournal;
-use super::audit::may_change_by_compaction;
+use super::hash_check::may_change_by_compaction;
 use super::journal::{Journal, Stage};
-use super::witness::{Claim, Relation, Witness};
+use super::peer_report::{LocalState, Relation, Witness};
 use super::{
     Audit, Files, History, LastAudit, LearnerLimit, Loss, Obstacle, Repairs, Start, Status, Verdict,
 };
@@ -24,22 +24,22 @@ use crate::role::Role;
 use crate::{ConfProposal, Event};
 
 /// The minimum delay before an inconclusive hash check, or a promotion, is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// How many times the backoff between inconclusive hash checks doubles.
 const DOUBLINGS_MAX: u32 = 4;
 /// After running for this long, a member forgets its earlier replacements.
 const STABLE_AFTER: Duration = Duration::from_secs(60 * 60);
 /// How long a member runs on corrupted data after a stop that has not led to a repair. The time
 /// doubles with each such stop, up to 85 minutes.
-const RESUMED_PAUSE: Duration = Duration::from_secs(5);
+const RESUMED_BACKOFF: Duration = Duration::from_secs(5);
 const RESUMED_DOUBLINGS_MAX: u32 = 10;
 /// After this many hash checks that could compare nothing, a snapshot is sent anyway. Members of
 /// some releases never give a comparable hash.
 const MISSED_COMPARISONS_MAX: u32 = 5;
 /// After this time without a rejected message, the next one is reported again.
-const REFUSALS_OVER_AFTER: Duration = Duration::from_secs(60);
+const REJECTION_REPORT_RESET: Duration = Duration::from_secs(60);
 /// How long a learner that has added itself may stay unreachable before an alarm is raised.
-const LEARNER_SILENCE_MAX: Duration = Duration::from_secs(30);
+const LEARNER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 const DISPUTED: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, find the \
                         damaged members with `etcdctl endpoint hashkv --cluster --rev REVISION` and a backup. Remove each with \
@@ -118,28 +118,28 @@ pub struct Monitor<D> {
     /// The revision of the running hash check.
     revision: i64,
     /// Whether the last hash check found the data correct, although a majority has different data.
-    is_right_but_outvoted: bool,
+    is_correct_minority: bool,
     /// Whether any hash check has had that result since the data was last confirmed.
-    was_right_but_outvoted: bool,
+    was_correct_minority: bool,
     /// The number of consecutive hash checks that withheld snapshots because they could compare
     /// nothing.
     missed_comparisons: u32,
     /// Whether corruption was detected by the last hash check, or since.
-    has_met_damage: bool,
+    is_corrupted: bool,
     /// When a message from a different history was last rejected.
-    refused_at: Option<Duration>,
+    rejected_at: Option<Duration>,
     /// [`History::rewrites`] at the last poll.
     rewrites: u32,
     alarms: Vec<u64>,
     /// Snapshots for other members, which wait for a hash check.
     snapshots: Vec<Message>,
-    silent_learner: Option<SilentLearner>,
+    unresponsive_learner: Option<UnresponsiveLearner>,
     learner_alarm: Option<String>,
 }
 
 /// A learner that has added itself and has never responded.
 #[derive(Clone, Copy, Debug)]
-struct SilentLearner {
+struct UnresponsiveLearner {
     id: u64,
     /// When the monitor first saw it.
     since: Duration,
@@ -153,13 +153,13 @@ impl<D: Disk> Monitor<D> {
     pub fn new(files: Files<D>, options: MonitorOptions, start: &Start) -> io::Result<Self> {
         let stored = files.load()?;
         let mut journal = stored.clone();
-        journal.notes.has_known_origin |= matches!(start, Start::Founder | Start::First(_));
+        journal.meta.has_known_origin |= matches!(start, Start::Founder | Start::First(_));
         let mut earliest_stop = Duration::ZERO;
         if matches!(start, Start::Damaged(_)) {
-            journal.stage = Stage::Sound;
+            journal.stage = Stage::Healthy;
             earliest_stop =
-                RESUMED_PAUSE * (1 << journal.notes.resumptions.min(RESUMED_DOUBLINGS_MAX));
-            journal.notes.resumptions = journal.notes.resumptions.saturating_add(1);
+                RESUMED_BACKOFF * (1 << journal.meta.resumptions.min(RESUMED_DOUBLINGS_MAX));
+            journal.meta.resumptions = journal.meta.resumptions.saturating_add(1);
         }
         Ok(Self {
             files,
@@ -172,15 +172,15 @@ impl<D: Disk> Monitor<D> {
             earliest_stop,
             retries: 0,
             revision: 0,
-            is_right_but_outvoted: false,
-            was_right_but_outvoted: false,
+            is_correct_minority: false,
+            was_correct_minority: false,
             missed_comparisons: 0,
-            has_met_damage: false,
-            refused_at: None,
+            is_corrupted: false,
+            rejected_at: None,
             rewrites: 0,
             alarms: Vec::new(),
             snapshots: Vec::new(),
-            silent_learner: None,
+            unresponsive_learner: None,
             learner_alarm: None,
         })
     }
@@ -198,7 +198,7 @@ impl<D: Disk> Monitor<D> {
 
     /// The result of the last hash check.
     pub fn verdict(&self) -> Option<Verdict> {
-        self.status.last_audit.map(|audit| audit.verdict)
+        self.status.last_audit.map(|check| check.verdict)
     }
 
     /// The value of [`Testimony::is_sound`](super::Testimony::is_sound). Other members must see it
@@ -212,7 +212,7 @@ impl<D: Disk> Monitor<D> {
     /// that confirms the data. An alarm may be disarmed only if no voter differs, a replacement
     /// needs a majority without this member, and a single voter can put its origin in doubt.
     pub fn must_hear_all(&self) -> bool {
-        let has_origin = self.journal.notes.has_known_origin || self.is_verifying();
+        let has_origin = self.journal.meta.has_known_origin || self.is_verifying();
         !self.alarms.is_empty() || !self.is_sound() || !has_origin
     }
 
@@ -220,28 +220,28 @@ impl<D: Disk> Monitor<D> {
     pub fn status(&self) -> Status {
         Status {
             alarm: self.status.alarm.clone().or_else(|| self.learner_alarm.clone()),
-            replacements: self.journal.notes.replacements,
-            last_replacement: self.journal.notes.last_replacement.clone(),
+            replacements: self.journal.meta.replacements,
+            last_replacement: self.journal.meta.last_replacement.clone(),
             ..self.status.clone()
         }
     }
 
     /// The repairs that this data directory has seen.
     pub fn repairs(&self) -> Repairs {
-        self.journal.notes.repairs
+        self.journal.meta.repairs
     }
 
     /// Counts pages that were repaired.
     pub fn note_mended(&mut self, pages: u64) {
-        let repairs = &mut self.journal.notes.repairs;
+        let repairs = &mut self.journal.meta.repairs;
         repairs.pages = repairs.pages.saturating_add(pages);
     }
 
     /// Records that [`History::admits`] has rejected a message. Returns whether it is the first for
     /// a while, and so worth a report.
     pub fn note_refusal(&mut self, uptime: Duration) -> bool {
-        let is_first = self.refused_at.is_none_or(|at| uptime > at + REFUSALS_OVER_AFTER);
-        self.refused_at = Some(uptime);
+        let is_first = self.rejected_at.is_none_or(|at| uptime > at + REJECTION_REPORT_RESET);
+        self.rejected_at = Some(uptime);
         if is_first {
             self.audit_soon();
         }
@@ -267,12 +267,12 @@ impl<D: Disk> Monitor<D> {
     pub fn record_removal(&self, incarnation: &str) -> io::Result<()> {
         let mut journal = self.journal.clone();
         Loss::Membership.record("the member was removed", &mut journal);
-        journal.notes.removed_in = Some(incarnation.to_owned());
+        journal.meta.removed_in = Some(incarnation.to_owned());
         self.files.save(&journal)
     }
 
     fn is_verifying(&self) -> bool {
-        self.journal.notes.is_provisional
+        self.journal.meta.is_provisional
     }
 
     /// Defers a snapshot until a hash check has finished. Otherwise a corrupted leader could spread
@@ -295,25 +295,25 @@ impl<D: Disk> Monitor<D> {
     /// # Errors
     /// If the journal has a flag that is no longer safe, and even overwriting it in place fails.
     /// The member must then stop.
-    pub fn poll(&mut self, facts: Facts<'_>) -> io::Result<Option<Action>> {
-        let Facts { uptime, cluster, .. } = facts;
-        let has_met_damage =
-            facts.reader.has_met_damage() || self.corruption_outside_hash_checks(facts).is_some();
-        let is_damage_new = has_met_damage && !self.has_met_damage;
-        if is_damage_new || facts.alarms != self.alarms {
-            self.has_met_damage = has_met_damage;
-            self.alarms = facts.alarms.to_vec();
+    pub fn poll(&mut self, state: Facts<'_>) -> io::Result<Option<Action>> {
+        let Facts { uptime, cluster, .. } = state;
+        let is_corrupted =
+            state.reader.has_met_damage() || self.corruption_outside_hash_checks(state).is_some();
+        let is_newly_corrupted = is_corrupted && !self.is_corrupted;
+        if is_newly_corrupted || state.alarms != self.alarms {
+            self.is_corrupted = is_corrupted;
+            self.alarms = state.alarms.to_vec();
             self.audit_soon();
         }
-        self.update_journal(facts)?;
-        self.watch_learners(facts);
-        let is_verified = self.verdict() == Some(Verdict::Confirmed) || self.is_right_but_outvoted;
+        self.update_journal(state)?;
+        self.check_learners(state);
+        let is_verified = self.verdict() == Some(Verdict::Confirmed) || self.is_correct_minority;
         let may_promote = is_verified
             && !self.stored.is_provisional()
             && !self.options.is_dry_run
             && uptime >= self.promotion_at;
         if may_promote && awaits_promotion(cluster) {
-            self.promotion_at = uptime + 4 * RETRY_PAUSE;
+            self.promotion_at = uptime + 4 * RETRY_BACKOFF;
             // The hash check's linearizable read has shown that this learner is ready.
             let promotion = ConfProposal::promotion(cluster.local_id(), 0);
             let promotion = ConfProposal { needs_ready_learner: false, ..promotion };
@@ -321,28 +321,28 @@ impl<D: Disk> Monitor<D> {
         }
         // If the quorum needs the receivers of the snapshots, no hash check can end before they
         // have them.
-        let is_undoubted = self.verdict() < Some(Verdict::Disputed);
-        let must_skip_audit =
+        let is_trusted = self.verdict() < Some(Verdict::Disputed);
+        let must_skip_check =
             !self.snapshots.is_empty() && !self.has_quorum_without_receivers(cluster);
-        if is_undoubted && must_skip_audit {
+        if is_trusted && must_skip_check {
             return Ok(self.snapshots.pop().map(Action::SendSnapshot));
         }
-        let may_audit = is_local_published(cluster)
-            || has_met_damage
-            || self.refused_at.is_some()
+        let may_check = is_local_published(cluster)
+            || is_corrupted
+            || self.rejected_at.is_some()
             || !self.snapshots.is_empty();
-        if uptime >= self.hash_check_at && may_audit {
-            return Ok(Some(self.begin_hash_check(facts)));
+        if uptime >= self.hash_check_at && may_check {
+            return Ok(Some(self.start_hash_check(state)));
         }
         Ok(None)
     }
 
-    fn begin_hash_check(&mut self, facts: Facts<'_>) -> Action {
-        self.hash_check_at = facts.uptime;
-        self.revision = facts.reader.current_revision();
-        let mut revisions = revisions_to_compare(self.revision, facts);
-        let is_in_doubt = self.verdict().is_some_and(|verdict| verdict != Verdict::Confirmed);
-        if is_in_doubt && let Some(confirmed) = self.confirmed_hash() {
+    fn start_hash_check(&mut self, state: Facts<'_>) -> Action {
+        self.hash_check_at = state.uptime;
+        self.revision = state.reader.current_revision();
+        let mut revisions = revisions_to_compare(self.revision, state);
+        let is_unconfirmed = self.verdict().is_some_and(|result| result != Verdict::Confirmed);
+        if is_unconfirmed && let Some(confirmed) = self.confirmed_hash() {
             // The hash of the last confirmed revision shows which side has changed since.
             revisions.push(confirmed.revision);
         }
@@ -351,16 +351,19 @@ impl<D: Disk> Monitor<D> {
 
     /// Raises an alarm for a learner that has added itself at a wrong URL, since it keeps others
     /// from healing.
-    fn watch_learners(&mut self, Facts { uptime, cluster, releases, .. }: Facts<'_>) {
-        let silent = cluster.members().find(|member| {
+    fn check_learners(&mut self, Facts { uptime, cluster, releases, .. }: Facts<'_>) {
+        let unresponsive = cluster.members().find(|member| {
             let is_new =
                 member.is_learner && !member.is_started() && member.id != cluster.local_id();
             is_new && !releases.contains_key(&member.id) && Role::of(member.id).is_some()
         });
-        let known = self.silent_learner.filter(|known| silent.is_some_and(|it| it.id == known.id));
-        let since = known.map_or(uptime, |known| known.since);
-        self.silent_learner = silent.map(|learner| SilentLearner { id: learner.id, since });
-        let overdue = if uptime >= since + LEARNER_SILENCE_MAX { silent } else { None };
+        let previous = self
+            .unresponsive_learner
+            .filter(|previous| unresponsive.is_some_and(|member| member.id == previous.id));
+        let since = previous.map_or(uptime, |previous| previous.since);
+        self.unresponsive_learner =
+            unresponsive.map(|learner| UnresponsiveLearner { id: learner.id, since });
+        let overdue = if uptime >= since + LEARNER_RESPONSE_TIMEOUT { unresponsive } else { None };
         self.learner_alarm = overdue.map(|learner| {
             format!(
                 "a learner has added itself at {:?} and never answered there, and may keep others from healing. Start it with \
@@ -376,34 +379,34 @@ impl<D: Disk> Monitor<D> {
         cluster.is_quorum(cluster.voters().filter(|voter| !waits(voter)).count())
     }
 
-    fn corruption_outside_hash_checks(&self, facts: Facts<'_>) -> Option<&'static str> {
-        if facts.reader.has_met_damaged_row() {
+    fn corruption_outside_hash_checks(&self, state: Facts<'_>) -> Option<&'static str> {
+        if state.reader.has_met_damaged_row() {
             return Some("a read has met a damaged row");
         }
         self.files.is_database_gone().then_some("its file was deleted")
     }
 
-    fn update_journal(&mut self, facts: Facts<'_>) -> io::Result<()> {
-        let notes = &mut self.journal.notes;
-        if facts.history.rewrites() != self.rewrites {
-            self.rewrites = facts.history.rewrites();
-            notes.has_known_origin = false;
+    fn update_journal(&mut self, state: Facts<'_>) -> io::Result<()> {
+        let meta = &mut self.journal.meta;
+        if state.history.rewrites() != self.rewrites {
+            self.rewrites = state.history.rewrites();
+            meta.has_known_origin = false;
         }
-        if !notes.history.has_same_outline(facts.history) {
-            notes.history = facts.history.clone();
+        if !meta.history.has_same_terms(state.history) {
+            meta.history = state.history.clone();
         }
-        if facts.uptime > STABLE_AFTER {
+        if state.uptime > STABLE_AFTER {
             self.journal.attempts = 0;
         }
-        if is_local_published(facts.cluster) && !self.is_verifying() {
-            self.journal.advance(Stage::Sound, facts.cluster);
+        if is_local_published(state.cluster) && !self.is_verifying() {
+            self.journal.advance(Stage::Healthy, state.cluster);
         }
         // A journal says that the member has run, which an initial member must not claim before the
         // others know of it.
         if self.journal.stage == Stage::New {
             return Ok(());
         }
-        let updated = self.stored.update(&self.files, &self.journal, facts.uptime);
+        let updated = self.stored.update(&self.files, &self.journal, state.uptime);
         if self.options.is_dry_run { Ok(()) } else { updated }
     }
 
@@ -419,84 +422,84 @@ impl<D: Disk> Monitor<D> {
     ///
     /// # Errors
     /// As [`Monitor::poll`].
-    pub fn on_audit(&mut self, facts: Facts<'_>, mut audit: Audit) -> io::Result<Vec<Action>> {
-        let cluster = facts.cluster;
-        self.add_other_corruption(facts, &mut audit);
-        let claim = self.claim(&audit);
-        let was_sound = self.is_sound();
-        let mut verdict = self.evaluate(&audit, &claim, cluster);
-        self.is_right_but_outvoted =
-            verdict == Verdict::Outvoted && !was_sound && self.proves_right(&audit, cluster);
-        let is_unproven = verdict == Verdict::Outvoted
+    pub fn on_audit(&mut self, state: Facts<'_>, mut check: Audit) -> io::Result<Vec<Action>> {
+        let cluster = state.cluster;
+        self.add_other_corruption(state, &mut check);
+        let local_state = self.local_state(&check);
+        let was_healthy = self.is_sound();
+        let mut result = self.evaluate(&check, &local_state, cluster);
+        self.is_correct_minority =
+            result == Verdict::Outvoted && !was_healthy && self.is_proven_correct(&check, cluster);
+        let is_unproven = result == Verdict::Outvoted
             && !self.is_verifying()
-            && audit.lacks_healthy_proof(&claim, cluster);
-        if self.is_right_but_outvoted || is_unproven {
-            verdict = Verdict::Diverged;
+            && check.lacks_healthy_proof(&local_state, cluster);
+        if self.is_correct_minority || is_unproven {
+            result = Verdict::Diverged;
         }
-        let last = LastAudit { time: facts.time, revision: self.revision, verdict };
+        let last = LastAudit { time: state.time, revision: self.revision, verdict: result };
         self.status.last_audit = Some(last);
-        *self.status.audits.entry(verdict).or_default() += 1;
+        *self.status.audits.entry(result).or_default() += 1;
 
-        if verdict < Verdict::Disputed {
-            self.journal.notes.copies = 0;
+        if result < Verdict::Disputed {
+            self.journal.meta.copies = 0;
         }
         // Voters with a different history, whose messages this member rejects, matter only if it
         // has no quorum without them.
-        let is_cut_off = !audit.is_current && audit.foreign(cluster).next().is_some();
-        if is_cut_off
-            && self.can_yield_to_other_history(facts, &audit)
-            && self.can_record_loss(facts.uptime)
+        let is_isolated = !check.is_current && check.diverged_voters(cluster).next().is_some();
+        if is_isolated
+            && self.can_yield_to_other_history(state, &check)
+            && self.can_record_loss(state.uptime)
         {
-            self.journal.notes.resumptions = self.journal.notes.resumptions.saturating_add(1);
+            self.journal.meta.resumptions = self.journal.meta.resumptions.saturating_add(1);
             return Ok(vec![Action::Stop(Loss::Entries, HELD_BY_OTHER_HISTORY.to_owned())]);
         }
 
         let mut actions = Vec::new();
-        match verdict {
-            Verdict::Unknown | Verdict::Disputed if is_cut_off => {
+        match result {
+            Verdict::Unknown | Verdict::Disputed if is_isolated => {
                 self.status.alarm = Some(Obstacle::OtherHistory.to_string());
             }
             Verdict::Unknown => {}
-            Verdict::Confirmed => actions = self.on_confirmed(facts, &audit),
+            Verdict::Confirmed => actions = self.on_confirmed(state, &check),
             Verdict::Disputed => self.status.alarm = Some(DISPUTED.to_owned()),
-            Verdict::Diverged => self.on_diverged(&audit, &claim, cluster),
+            Verdict::Diverged => self.on_diverged(&check, &local_state, cluster),
             // Only a second such result stops the member, because the hash of an etcd member can be
             // wrong during a compaction.
-            Verdict::Outvoted | Verdict::Damaged if was_sound => {}
+            Verdict::Outvoted | Verdict::Damaged if was_healthy => {}
             Verdict::Outvoted | Verdict::Damaged => {
-                let reason = self.describe(&audit);
-                let advice = match self.obstacle(facts, &audit, &claim) {
+                let reason = self.describe(&check);
+                let advice = match self.stop_blocker(state, &check, &local_state) {
                     None if self.options.is_dry_run => DRY_RUN.to_owned(),
-                    None if self.can_record_loss(facts.uptime) => {
+                    None if self.can_record_loss(state.uptime) => {
                         return Ok(vec![Action::Stop(Loss::Damage, reason)]);
                     }
                     None => JOURNAL_UNWRITABLE.to_owned(),
-                    Some(obstacle) => obstacle.to_string(),
+                    Some(blocker) => blocker.to_string(),
                 };
                 self.status.alarm = Some(format!("{reason}; {advice}"));
             }
         }
-        if audit.has_foreign_voter() {
-            self.journal.notes.has_known_origin = false;
+        if check.has_diverged_voter() {
+            self.journal.meta.has_known_origin = false;
         }
-        let snapshot_actions = self.release_snapshots(&audit, &claim, verdict, cluster);
+        let snapshot_actions = self.release_snapshots(&check, &local_state, result, cluster);
         actions.extend(snapshot_actions);
-        self.schedule(facts.uptime, verdict, was_sound);
-        self.update_journal(facts)?;
+        self.schedule(state.uptime, result, was_healthy);
+        self.update_journal(state)?;
         Ok(actions)
     }
 
     /// Adds corruption that was detected outside a hash check, or by a change of a confirmed hash.
-    fn add_other_corruption(&mut self, facts: Facts<'_>, audit: &mut Audit) {
-        let outside = self.corruption_outside_hash_checks(facts);
-        if audit.damage.is_none() {
-            audit.damage = outside.map(str::to_owned);
+    fn add_other_corruption(&mut self, state: Facts<'_>, check: &mut Audit) {
+        let outside = self.corruption_outside_hash_checks(state);
+        if check.damage.is_none() {
+            check.damage = outside.map(str::to_owned);
         }
-        self.has_met_damage = audit.damage.is_some();
+        self.is_corrupted = check.damage.is_some();
         let is_undecided =
-            matches!(audit.verdict(facts.cluster), Verdict::Unknown | Verdict::Disputed);
-        if is_undecided && self.confirmed_hash().is_some_and(|hash| audit.has_changed(hash)) {
-            audit.damage = Some(HASH_CHANGED.to_owned());
+            matches!(check.evaluate(state.cluster), Verdict::Unknown | Verdict::Disputed);
+        if is_undecided && self.confirmed_hash().is_some_and(|hash| check.has_changed(hash)) {
+            check.damage = Some(HASH_CHANGED.to_owned());
         }
     }
 
@@ -504,133 +507,139 @@ impl<D: Disk> Monitor<D> {
     /// them: a majority, or any voter if the data is only a restored backup. Startup recovery may
     /// decide otherwise after the stop, so each such stop doubles the time for which the member
     /// must have run.
-    fn can_yield_to_other_history(&self, facts: Facts<'_>, audit: &Audit) -> bool {
-        let hash = audit.hashes.first().copied();
-        let holders = audit.foreign(facts.cluster).filter(|it| it.has_hash(hash)).count();
-        let are_enough =
-            facts.cluster.is_quorum(holders) || (holders > 0 && audit.own.history.is_restored());
-        let stops = self.journal.notes.resumptions.min(RESUMED_DOUBLINGS_MAX);
-        let has_run_long_enough = facts.uptime >= RESUMED_PAUSE * ((1 << stops) - 1);
+    fn can_yield_to_other_history(&self, state: Facts<'_>, check: &Audit) -> bool {
+        let hash = check.hashes.first().copied();
+        let matching_voters =
+            check.diverged_voters(state.cluster).filter(|peer| peer.has_hash(hash)).count();
+        let are_enough = state.cluster.is_quorum(matching_voters)
+            || (matching_voters > 0 && check.own.history.is_restored());
+        let stops = self.journal.meta.resumptions.min(RESUMED_DOUBLINGS_MAX);
+        let has_run_long_enough = state.uptime >= RESUMED_BACKOFF * ((1 << stops) - 1);
         are_enough && has_run_long_enough && !self.options.is_dry_run
     }
 
-    fn claim<'a>(&self, audit: &'a Audit) -> Claim<'a> {
-        let notes = &self.journal.notes;
+    fn local_state<'a>(&self, check: &'a Audit) -> LocalState<'a> {
+        let meta = &self.journal.meta;
         // Members without self-healing show no history. But histories fork only at elections, so
         // they still share this member's if the term has not changed since a majority confirmed the
         // data.
-        let is_same_term = notes.confirmed_term == audit.own.history.last_term();
-        let is_presumed = is_same_term || audit.damage.is_some() || self.is_verifying();
-        Claim {
-            index: audit.own.index,
-            history: &audit.own.history,
-            hash: audit.hashes.first().copied(),
-            has_known_origin: notes.has_known_origin,
+        let is_same_term = meta.confirmed_term == check.own.history.last_term();
+        let is_presumed = is_same_term || check.damage.is_some() || self.is_verifying();
+        LocalState {
+            index: check.own.index,
+            history: &check.own.history,
+            hash: check.hashes.first().copied(),
+            has_known_origin: meta.has_known_origin,
             presumed: if is_presumed { Relation::Contains } else { Relation::Unknown },
         }
     }
 
-    fn evaluate(&self, audit: &Audit, claim: &Claim<'_>, cluster: &Cluster) -> Verdict {
-        let verdict = audit.verdict(cluster);
-        let has_majority = |relation| audit.has_majority(claim, relation, cluster);
-        match verdict {
+    fn evaluate(&self, check: &Audit, local_state: &LocalState<'_>, cluster: &Cluster) -> Verdict {
+        let result = check.evaluate(cluster);
+        let has_majority = |relation| check.has_majority(local_state, relation, cluster);
+        match result {
             // An unverified copy from the leader has no changes that the others could lack, so it
             // never counts as diverged.
-            _ if self.is_verifying() => verdict,
-            Verdict::Confirmed => verdict,
+            _ if self.is_verifying() => result,
+            Verdict::Confirmed => result,
             _ if has_majority(Relation::Differs) => Verdict::Diverged,
             Verdict::Outvoted if !has_majority(Relation::Contains) => Verdict::Diverged,
-            _ => verdict,
+            _ => result,
         }
     }
 
     /// Whether the data is correct although it is outvoted, which happens if several members have
     /// the same corruption. A successor knows that if it has built its data from the Raft log.
     /// Others know it if a confirmed hash has changed only on the other side.
-    fn proves_right(&self, audit: &Audit, cluster: &Cluster) -> bool {
-        (self.is_verifying() && audit.own.history.is_from_start())
-            || self.confirmed_hash().is_some_and(|hash| audit.is_outvoted_on(hash, cluster))
+    fn is_proven_correct(&self, check: &Audit, cluster: &Cluster) -> bool {
+        (self.is_verifying() && check.own.history.is_from_start())
+            || self.confirmed_hash().is_some_and(|hash| check.is_outvoted_on(hash, cluster))
     }
 
     fn confirmed_hash(&self) -> Option<KvHash> {
-        let (hash, compact_revision, revision) = self.journal.notes.confirmed_hash?;
+        let (hash, compact_revision, revision) = self.journal.meta.confirmed_hash?;
         Some(KvHash { hash, compact_revision, revision })
     }
 
-    fn on_confirmed(&mut self, facts: Facts<'_>, audit: &Audit) -> Vec<Action> {
+    fn on_confirmed(&mut self, state: Facts<'_>, check: &Audit) -> Vec<Action> {
         self.status.alarm = None;
-        self.was_right_but_outvoted = false;
-        let notes = &mut self.journal.notes;
-        notes.has_known_origin = true;
-        notes.confirmed_term = audit.own.history.last_term();
+        self.was_correct_minority = false;
+        let meta = &mut self.journal.meta;
+        meta.has_known_origin = true;
+        meta.confirmed_term = check.own.history.last_term();
         let stable =
-            audit.hashes.first().filter(|it| !may_change_by_compaction(facts.reader, **it));
-        notes.confirmed_hash = stable.map(|it| (it.hash, it.compact_revision, it.revision));
-        notes.resumptions = 0;
-        if notes.is_provisional
-            && let Some(replacement) = &mut notes.last_replacement
+            check.hashes.first().filter(|hash| !may_change_by_compaction(state.reader, **hash));
+        meta.confirmed_hash = stable.map(|hash| (hash.hash, hash.compact_revision, hash.revision));
+        meta.resumptions = 0;
+        if meta.is_provisional
+            && let Some(replacement) = &mut meta.last_replacement
         {
-            replacement.verified_at.get_or_insert(facts.time);
+            replacement.verified_at.get_or_insert(state.time);
         }
-        notes.is_provisional = false;
+        meta.is_provisional = false;
         // Of two histories that contradict each other over the same data, that of the lower ID
         // prevails, if both members follow a leader. The hashes say nothing about changes since the
         // hash check began.
-        let is_unchanged = facts.reader.current_revision() == self.revision;
-        let local_id = facts.cluster.local_id();
-        let adopted = audit.agreeing().filter(|(id, testimony)| {
-            let prevails = is_unchanged && *id < local_id && audit.witnesses[id].is_current;
-            prevails || !testimony.history.conflicts_with(&audit.own.history)
+        let is_unchanged = state.reader.current_revision() == self.revision;
+        let local_id = state.cluster.local_id();
+        let adopted = check.agreeing().filter(|(id, report)| {
+            let prevails = is_unchanged && *id < local_id && check.witnesses[id].is_current;
+            prevails || !report.history.conflicts_with(&check.own.history)
         });
         let mut actions: Vec<_> =
-            adopted.map(|(_, it)| Action::Adopt(it.history.clone())).collect();
+            adopted.map(|(_, report)| Action::Adopt(report.history.clone())).collect();
         if !self.options.is_dry_run {
-            let refuted = self.alarms.iter().filter(|id| audit.refutes_alarm(**id, facts.cluster));
+            let refuted = self.alarms.iter().filter(|id| check.refutes_alarm(**id, state.cluster));
             actions.extend(refuted.copied().map(Action::ClearAlarm));
         }
         actions
     }
 
     /// Raises the alarm of a member that keeps its data although a majority has other data.
-    fn on_diverged(&mut self, audit: &Audit, claim: &Claim<'_>, cluster: &Cluster) {
-        let notes = &mut self.journal.notes;
-        let obstacle = if self.is_right_but_outvoted {
+    fn on_diverged(&mut self, check: &Audit, local_state: &LocalState<'_>, cluster: &Cluster) {
+        let meta = &mut self.journal.meta;
+        let blocker = if self.is_correct_minority {
             // A successor regains its predecessor's vote. Only an operator can discard the data,
             // even after a restart.
-            notes.is_provisional = false;
-            notes.has_known_origin = false;
-            self.was_right_but_outvoted = true;
+            meta.is_provisional = false;
+            meta.has_known_origin = false;
+            self.was_correct_minority = true;
             Obstacle::MajorityInDoubt
-        } else if self.was_right_but_outvoted {
-            self.is_right_but_outvoted = true;
+        } else if self.was_correct_minority {
+            self.is_correct_minority = true;
             Obstacle::MajorityInDoubt
-        } else if audit.has_majority(claim, Relation::Differs, cluster) {
+        } else if check.has_majority(local_state, Relation::Differs, cluster) {
             // The others may overtake this member, and it would then look merely corrupted.
-            notes.has_known_origin = false;
+            meta.has_known_origin = false;
             Obstacle::OtherHistory
         } else {
             // A peer that only lags proves nothing.
             Obstacle::Unproven
         };
-        self.status.alarm = Some(obstacle.to_string());
+        self.status.alarm = Some(blocker.to_string());
     }
 
-    fn describe(&self, audit: &Audit) -> String {
-        let what = match self.is_verifying() {
+    fn describe(&self, check: &Audit) -> String {
+        let summary = match self.is_verifying() {
             true => "the data from the leader failed verification",
             false => "the database is damaged",
         };
-        let damage = audit.damage.as_deref();
+        let corruption = check.damage.as_deref();
         format!(
-            "{what}: {}",
-            damage.unwrap_or("its hash differs from that of a majority of the voters")
+            "{summary}: {}",
+            corruption.unwrap_or("its hash differs from that of a majority of the voters")
         )
     }
 
     /// What keeps a corrupted member from stopping. It stops only if it is likely to get new data,
     /// because it may be unable to start again.
-    fn obstacle(&self, facts: Facts<'_>, audit: &Audit, claim: &Claim<'_>) -> Option<Obstacle> {
-        let cluster = facts.cluster;
+    fn stop_blocker(
+        &self,
+        state: Facts<'_>,
+        check: &Audit,
+        local_state: &LocalState<'_>,
+    ) -> Option<Obstacle> {
+        let cluster = state.cluster;
         let is_unverified_learner = self.is_verifying() && cluster.is_local_learner();
         if known_bug!("heal-breaks-quorum") {
             return None;
@@ -638,19 +647,21 @@ impl<D: Disk> Monitor<D> {
         if is_unverified_learner {
             return None;
         }
-        let claim =
-            Claim { has_known_origin: claim.has_known_origin || self.is_verifying(), ..*claim };
-        let sources = audit.sources(&claim, cluster);
+        let local_state = LocalState {
+            has_known_origin: local_state.has_known_origin || self.is_verifying(),
+            ..*local_state
+        };
+        let sources = check.sources(&local_state, cluster);
         if !cluster.is_quorum(sources.len()) {
-            let is_unproven = audit.lacks_healthy_proof(&claim, cluster);
+            let is_unproven = check.lacks_healthy_proof(&local_state, cluster);
             return Some(if is_unproven { Obstacle::Unproven } else { Obstacle::Needed });
         }
         let gets_copy =
-            !self.is_verifying() && sources.iter().any(|id| audit.witnesses[id].repairs());
-        if !gets_copy && let Err(error) = cluster.check_room_for_learner(facts.releases) {
+            !self.is_verifying() && sources.iter().any(|id| check.witnesses[id].repairs());
+        if !gets_copy && let Err(error) = cluster.check_room_for_learner(state.releases) {
             return Some(Obstacle::NoRoom(LearnerLimit::behind(error, cluster.version())));
         }
-        (facts.uptime < self.earliest_stop).then_some(Obstacle::Pause)
+        (state.uptime < self.earliest_stop).then_some(Obstacle::Pause)
     }
 
     /// Sends or withholds the snapshots. A leader whose data is in doubt sends none, even if the
@@ -658,66 +669,65 @@ impl<D: Disk> Monitor<D> {
     /// leadership.
     fn release_snapshots(
         &mut self,
-        audit: &Audit,
-        claim: &Claim<'_>,
-        verdict: Verdict,
+        check: &Audit,
+        local_state: &LocalState<'_>,
+        result: Verdict,
         cluster: &Cluster,
     ) -> Vec<Action> {
         // A receiver that lags cannot prove that it has this member's history. So corruption can
         // look like divergence until another leader has sent the snapshot.
-        let is_suspect = match verdict {
+        let is_suspect = match result {
             Verdict::Diverged => {
-                !self.is_right_but_outvoted
-                    && !audit.has_majority(claim, Relation::Differs, cluster)
+                !self.is_correct_minority
+                    && !check.has_majority(local_state, Relation::Differs, cluster)
             }
-            verdict => matches!(verdict, Verdict::Outvoted | Verdict::Damaged),
+            result => matches!(result, Verdict::Outvoted | Verdict::Damaged),
         };
         // A compaction during the hash check invalidates the comparison, but the next hash check
         // can query the same voter.
         let is_no_receiver = |id: u64| self.snapshots.iter().all(|message| message.to != id);
-        let may_differ = |it: &Witness| it.is_current && it.is_sound() && !it.has_hash(claim.hash);
-        let awaits_comparison = verdict == Verdict::Unknown
+        let may_differ = |peer: &Witness| {
+            peer.is_current && peer.is_healthy() && !peer.has_hash(local_state.hash)
+        };
+        let awaits_comparison = result == Verdict::Unknown
             && !self.snapshots.is_empty()
             && self.missed_comparisons < MISSED_COMPARISONS_MAX
-            && audit
-                .witnesses
-                .iter()
-                .any(|(id, witness)| is_no_receiver(*id) && may_differ(witness));
+            && check.witnesses.iter().any(|(id, peer)| is_no_receiver(*id) && may_differ(peer));
         if awaits_comparison {
             self.missed_comparisons += 1;
-        } else if verdict != Verdict::Unknown || !self.snapshots.is_empty() {
+        } else if result != Verdict::Unknown || !self.snapshots.is_empty() {
             self.missed_comparisons = 0;
         }
         let snapshots = self.snapshots.drain(..);
-        let is_undoubted = verdict < Verdict::Disputed && !awaits_comparison;
-        if is_undoubted || self.is_right_but_outvoted {
+        let is_trusted = result < Verdict::Disputed && !awaits_comparison;
+        if is_trusted || self.is_correct_minority {
             return snapshots.map(Action::SendSnapshot).collect();
         }
         let status = raft::SnapshotStatus::Failure;
         let mut events: Vec<_> =
-            snapshots.map(|it| Event::SnapshotSent { to: it.to, status }).collect();
+            snapshots.map(|message| Event::SnapshotSent { to: message.to, status }).collect();
         if is_suspect && !events.is_empty() {
-            events.extend(audit.next_leader(claim, cluster).map(Event::TransferLeader));
+            events.extend(check.next_leader(local_state, cluster).map(Event::TransferLeader));
         }
         events.into_iter().map(Action::Consensus).collect()
     }
 
     /// Sets the time of the next hash check. The retry delay grows with the duration of a hash
     /// check, so that members with a large database do not hash all the time.
-    fn schedule(&mut self, now: Duration, verdict: Verdict, was_sound: bool) {
-        let took = now.saturating_sub(self.hash_check_at);
+    fn schedule(&mut self, now: Duration, result: Verdict, was_healthy: bool) {
+        let elapsed = now.saturating_sub(self.hash_check_at);
         let retries = self.retries;
         self.retries = 0;
         let interval = self.options.interval;
-        let pause = match verdict {
+        let delay = match result {
             Verdict::Confirmed if self.alarms.is_empty() => interval,
-            Verdict::Outvoted | Verdict::Damaged if was_sound => RETRY_PAUSE,
+            Verdict::Outvoted | Verdict::Damaged if was_healthy => RETRY_BACKOFF,
             _ => {
                 self.retries = DOUBLINGS_MAX.min(retries + 1);
-                interval.min(took.max(RETRY_PAUSE) * (1 << retries))
+                interval.min(elapsed.max(RETRY_BACKOFF) * (1 << retries))
             }
         };
-        self.hash_check_at = now.saturating_add(pause);
+        self.hash_check_at = now.saturating_add(delay);
     }
 }
 
@@ -733,11 +743,11 @@ fn awaits_promotion(cluster: &Cluster) -> bool {
 
 /// The newest revision, and during an alarm that of the last compaction, whose hash may have caused
 /// the alarm.
-fn revisions_to_compare(current: i64, facts: Facts<'_>) -> Vec<i64> {
-    let newest = revision_to_ask(current, facts.reader.compact_revision());
-    if facts.alarms.is_empty() {
+fn revisions_to_compare(current: i64, state: Facts<'_>) -> Vec<i64> {
+    let newest = revision_to_ask(current, state.reader.compact_revision());
+    if state.alarms.is_empty() {
         return vec![newest];
     }
-    let compaction = facts.reader.compaction_hashes().pop();
+    let compaction = state.reader.compaction_hashes().pop();
     [newest].into_iter().chain(compaction.map(|hash| hash.revision)).collect()
 }

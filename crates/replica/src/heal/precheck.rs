@@ -36,23 +36,23 @@ impl<'a, D: Disk> Precheck<'a, D> {
     /// Whether the member would be kept out if all `awaited` URLs reported another history.
     pub fn is_in_doubt(
         &self,
-        testimonies: &BTreeMap<String, Testimony>,
+        reports: &BTreeMap<String, Testimony>,
         awaited: &BTreeSet<String>,
     ) -> bool {
-        let may_be_foreign = |voter: &&Member| {
-            self.is_foreign(voter, testimonies)
+        let may_have_diverged = |voter: &&Member| {
+            self.has_diverged(voter, reports)
                 || voter.peer_urls.iter().any(|url| awaited.contains(url))
         };
-        cluster::is_majority(self.voters().filter(may_be_foreign).count(), self.voters().count())
+        cluster::is_majority(self.voters().filter(may_have_diverged).count(), self.voters().count())
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
         self.journal.members.iter().filter(|member| !member.is_learner)
     }
 
-    fn is_foreign(&self, voter: &Member, testimonies: &BTreeMap<String, Testimony>) -> bool {
-        let mut given = voter.peer_urls.iter().filter_map(|url| testimonies.get(url));
-        given.any(|it| it.history.conflicts_with(&self.journal.notes.history))
+    fn has_diverged(&self, voter: &Member, reports: &BTreeMap<String, Testimony>) -> bool {
+        let mut voter_reports = voter.peer_urls.iter().filter_map(|url| reports.get(url));
+        voter_reports.any(|report| report.history.conflicts_with(&self.journal.meta.history))
     }
 
     /// Takes the status reports by URL, and returns whether the member may start. Otherwise it
@@ -61,16 +61,16 @@ impl<'a, D: Disk> Precheck<'a, D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn finish(mut self, testimonies: &BTreeMap<String, Testimony>) -> io::Result<bool> {
-        let foreign = self.voters().filter(|voter| self.is_foreign(voter, testimonies)).count();
-        let may_start = !cluster::is_majority(foreign, self.voters().count());
-        if foreign > 0 {
+    pub fn finish(mut self, reports: &BTreeMap<String, Testimony>) -> io::Result<bool> {
+        let diverged = self.voters().filter(|voter| self.has_diverged(voter, reports)).count();
+        let may_start = !cluster::is_majority(diverged, self.voters().count());
+        if diverged > 0 {
             if may_start {
                 // A voter of another history may lead, and add its entries to this member's.
-                self.journal.notes.has_known_origin = false;
-                self.journal.stage = Stage::Sound;
+                self.journal.meta.has_known_origin = false;
+                self.journal.stage = Stage::Healthy;
             } else {
-                self.journal.stage = Stage::Foreign;
+                self.journal.stage = Stage::Isolated;
             }
             match self.files.save(&self.journal) {
                 Err(_) if may_start => self.files.revoke_known_origin()?,

@@ -18,19 +18,19 @@ pub(super) fn id_to_join(peer_urls: &[String], seed: u64, role: Role) -> u64 {
     role.id(member_id(peer_urls, &seed.to_string()))
 }
 
-/// Whether `theirs`, the members as another one lists them, has a successor in the place of the
-/// local member of `own`. A member that an operator has removed has none.
+/// Whether `remote_view`, the members as another one lists them, has a successor in the place of
+/// the local member of `local_view`. A member that an operator has removed has none.
 #[must_use]
-pub fn is_replaced(own: &Cluster, theirs: &Cluster) -> bool {
+pub fn is_replaced(local_view: &Cluster, remote_view: &Cluster) -> bool {
     if known_bug!("heal-ignores-returned-volume") {
         return false;
     }
-    let Some(local) = own.member(own.local_id()) else { return false };
+    let Some(local) = local_view.member(local_view.local_id()) else { return false };
     let is_successor = |member: &Member| {
         let has_same_url = member.peer_urls.iter().any(|url| local.peer_urls.contains(url));
         has_same_url && member.id != local.id && Role::of(member.id).is_some()
     };
-    theirs.id() == own.id() && theirs.members().any(is_successor)
+    remote_view.id() == local_view.id() && remote_view.members().any(is_successor)
 }
 
 #[cfg(test)]

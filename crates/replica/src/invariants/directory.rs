@@ -68,27 +68,29 @@ impl<D: Disk> Directory<'_, D> {
 
         // Records that cannot be read are reported by `check_rows`.
         let rows = backend::Reader::of_file(file);
-        let (Ok(version), Ok(is_old_storage), Ok((members, mut known))) = (
+        let (Ok(version), Ok(is_old_storage), Ok((members, mut known_ids))) = (
             cluster::load_version(&rows),
             LoggedMembers::count_in(&rows),
             cluster::load_members(&rows),
         ) else {
             return Ok(());
         };
-        let is_before = |release| is_old_storage && version.is_none_or(|it| it < release);
-        known.extend(members.into_keys());
-        known.extend(newest.conf_state.iter().flat_map(ids));
+        let is_before = |release| is_old_storage && version.is_none_or(|version| version < release);
+        known_ids.extend(members.into_keys());
+        known_ids.extend(newest.conf_state.iter().flat_map(ids));
         if is_before(WITHOUT_SNAP_FILES) {
-            match self.old_start(&records, &newest) {
+            match self.legacy_start_snapshot(&records, &newest) {
                 Ok(snapshot) => {
-                    known.extend(snapshot.iter().flat_map(|it| ids(&it.metadata.conf_state)));
+                    known_ids.extend(
+                        snapshot.iter().flat_map(|snapshot| ids(&snapshot.metadata.conf_state)),
+                    );
                     findings.extend(snapshot.iter().flat_map(check_snapshot));
                 }
                 Err(finding) => findings.push(finding),
             }
         }
         let local_id = replay.metadata.node_id;
-        let replayer = Replayer { local_id, known, allows_v2: is_before(WITHOUT_V2) };
+        let replayer = Replayer { local_id, known_ids, allows_v2: is_before(WITHOUT_V2) };
         findings.extend(replayer.check(&replay.entries));
         Ok(())
     }
@@ -136,7 +138,7 @@ impl<D: Disk> Directory<'_, D> {
 
     /// The snapshot at which etcd 3.5 and 3.6 start: the newest one that has both a record and an
     /// intact file. Without one, they read the WAL from its beginning.
-    fn old_start(
+    fn legacy_start_snapshot(
         &self,
         records: &[SnapshotRecord],
         newest: &SnapshotRecord,

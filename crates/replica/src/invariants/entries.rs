@@ -38,7 +38,7 @@ pub(super) struct Replayer {
     /// The member whose log it is.
     pub(super) local_id: u64,
     /// The present and the removed members.
-    pub(super) known: BTreeSet<u64>,
+    pub(super) known_ids: BTreeSet<u64>,
     /// Whether etcd 3.5 may run on the files.
     pub(super) allows_v2: bool,
 }
@@ -65,7 +65,7 @@ impl Replayer {
             _ => return Err(EntryFault::Request),
         }
         match legacy::published(data) {
-            Some((id, _)) if !self.known.contains(&id) => Err(EntryFault::UnknownMember(id)),
+            Some((id, _)) if !self.known_ids.contains(&id) => Err(EntryFault::UnknownMember(id)),
             _ => Ok(()),
         }
     }
@@ -76,11 +76,11 @@ impl Replayer {
         let connects = match change.change_type {
             ConfChangeType::RemoveNode => return Ok(()),
             // etcd rejects the update of an unknown member before it reads the context.
-            ConfChangeType::UpdateNode if !self.known.contains(&id) => return Ok(()),
+            ConfChangeType::UpdateNode if !self.known_ids.contains(&id) => return Ok(()),
             ConfChangeType::UpdateNode => true,
             // The addition of a known member is a promotion, or is rejected.
             ConfChangeType::AddNode | ConfChangeType::AddLearnerNode => {
-                self.known.insert(id) && change.context != cluster::promote_context(id)
+                self.known_ids.insert(id) && change.context != cluster::promote_context(id)
             }
         };
         let member = Member::from_json(&change.context).map_err(|_| EntryFault::Context(id))?;

@@ -107,18 +107,18 @@ pub fn check_rows(file: &ReadTx) -> Vec<Finding> {
 pub fn check_rows_from(file: &ReadTx, starts: &[Option<&[u8]>; Bucket::COUNT]) -> Vec<Finding> {
     let is_old = LoggedMembers::count_in(&backend::Reader::of_file(file.clone()));
     let is_upgraded = is_old.is_ok_and(|is_old| !is_old);
-    let mut pass = Pass { is_upgraded, findings: Vec::new(), unnamed: 0 };
-    let read = pass.read(file, starts);
-    let Pass { mut findings, unnamed, .. } = pass;
-    if unnamed > 0 {
-        findings.push(Finding::MoreRows(unnamed));
+    let mut scan = Scan { is_upgraded, findings: Vec::new(), omitted: 0 };
+    let read = scan.read(file, starts);
+    let Scan { mut findings, omitted, .. } = scan;
+    if omitted > 0 {
+        findings.push(Finding::MoreRows(omitted));
     }
     findings.extend(read.err().map(Finding::from));
     // Releases before 3.7 take Raft's configuration from the Raft log, and some of them have left
     // promoted learners in the records.
     if is_upgraded
         && starts[Bucket::Members as usize].is_some()
-        && cluster::conf_state_of(file).is_ok_and(|it| has_only_learners(&it))
+        && cluster::conf_state_of(file).is_ok_and(|conf_state| has_only_learners(&conf_state))
     {
         findings.push(Finding::NoVoter);
     }
@@ -130,17 +130,17 @@ pub(super) fn has_only_learners(conf_state: &ConfState) -> bool {
 }
 
 fn has_binary_role(user: &[u8]) -> bool {
-    User::decode(user).is_ok_and(|user| user.roles.iter().any(|it| str::from_utf8(it).is_err()))
+    User::decode(user).is_ok_and(|user| user.roles.iter().any(|role| str::from_utf8(role).is_err()))
 }
 
-struct Pass {
+struct Scan {
     /// Whether the storage version is 3.7 or later.
     is_upgraded: bool,
     findings: Vec<Finding>,
-    unnamed: u64,
+    omitted: u64,
 }
 
-impl Pass {
+impl Scan {
     fn read(
         &mut self,
         file: &ReadTx,
@@ -148,10 +148,10 @@ impl Pass {
     ) -> Result<(), bolt::Error> {
         let mut buckets = file.root()?.cursor();
         while let Some(Item { key: name, .. }) = buckets.next()? {
-            let known = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name);
-            let wanted = known.and_then(|bucket| Some((bucket, starts[bucket as usize]?)));
-            match (buckets.bucket()?, wanted) {
-                (None, _) => self.note(|| Finding::NotABucket(name.to_vec())),
+            let etcd_bucket = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name);
+            let to_scan = etcd_bucket.and_then(|bucket| Some((bucket, starts[bucket as usize]?)));
+            match (buckets.bucket()?, to_scan) {
+                (None, _) => self.record(|| Finding::NotABucket(name.to_vec())),
                 (Some(rows), Some((bucket, start))) => {
                     self.read_bucket(bucket, start, rows.cursor().in_bulk())?
                 }
@@ -184,18 +184,18 @@ impl Pass {
                 _ => check_row(bucket, key, value),
             };
             if let Err(fault) = checked {
-                self.note(|| Finding::Row { bucket, key: key.to_vec(), fault });
+                self.record(|| Finding::Row { bucket, key: key.to_vec(), fault });
             }
             row = rows.next()?;
         }
         Ok(())
     }
 
-    fn note(&mut self, finding: impl FnOnce() -> Finding) {
+    fn record(&mut self, finding: impl FnOnce() -> Finding) {
         if self.findings.len() < ROW_FINDINGS_MAX {
             self.findings.push(finding());
         } else {
-            self.unnamed += 1;
+            self.omitted += 1;
         }
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct Overlap {
 }
 
 impl Overlap {
-    pub(super) fn count(rows: &Reader, entries: &[Entry]) -> Option<Self> {
+    pub(super) fn count(reader: &Reader, entries: &[Entry]) -> Option<Self> {
         let puts = Vec::from_iter(entries.iter().flat_map(puts));
         let pairs: FxHashSet<_> = puts.iter().map(|put| (put.key, put.value)).collect();
         let keys: FxHashSet<_> = puts.iter().map(|put| put.key).collect();
@@ -37,7 +37,7 @@ impl Overlap {
         let mut overlap = Self { logged: puts.len(), ..Self::default() };
         // A new cluster is at revision 1.
         let first = Rev::first_of(2).to_key();
-        let scanned = rows.scan(Bucket::Key, &first, &[], 0, |revision, row| {
+        let scanned = reader.scan(Bucket::Key, &first, &[], 0, |revision, row| {
             if let Some((_, false)) = Rev::from_key(revision)
                 && let Ok(KeyValueRef { key, value, .. }) = KeyValueRef::decode(row)
             {
@@ -72,12 +72,12 @@ impl Overlap {
 /// Whether these entries have the last write of the database. If that is a deletion by a range or a
 /// lease, which names no key, they must have the last put, too.
 #[must_use]
-pub fn has_last_write(rows: &Reader, entries: &[Entry]) -> bool {
-    find_last_write(rows, entries).is_some()
+pub fn has_last_write(reader: &Reader, entries: &[Entry]) -> bool {
+    find_last_write(reader, entries).is_some()
 }
 
-fn find_last_write<'a>(rows: &Reader, entries: &'a [Entry]) -> Option<&'a Entry> {
-    let file = rows.snapshot();
+fn find_last_write<'a>(reader: &Reader, entries: &'a [Entry]) -> Option<&'a Entry> {
+    let file = reader.snapshot();
     let mut cursor = file.cursor(Bucket::Key.name()).ok()??;
     let is_tombstone = |key: &[u8]| matches!(Rev::from_key(key), Some((_, true)));
     let mut row = cursor.last().ok()??;
@@ -101,8 +101,8 @@ fn find_last_write<'a>(rows: &Reader, entries: &'a [Entry]) -> Option<&'a Entry>
 }
 
 /// Whether neither the database nor the entries have a put.
-pub(super) fn have_no_puts(rows: &Reader, entries: &[Entry]) -> bool {
-    mvcc::stored_revision(rows).is_ok_and(|revision| revision <= 1)
+pub(super) fn have_no_puts(reader: &Reader, entries: &[Entry]) -> bool {
+    mvcc::stored_revision(reader).is_ok_and(|revision| revision <= 1)
         && entries.iter().flat_map(puts).next().is_none()
 }
 

@@ -7,7 +7,7 @@ fn ticks(reads: &mut Reads, count: usize) -> Vec<ReadDelay> {
 }
 
 #[test]
-fn a_late_answer_to_an_earlier_question_counts() {
+fn a_late_response_to_an_earlier_request_counts() {
     let mut reads = Reads::new(1, 0, 2, 5);
     reads.request(7);
     let first = reads.issue().expect("a question");
@@ -39,7 +39,7 @@ fn reads_that_clients_have_given_up_take_no_memory() {
         }
         reads.tick();
         let waiting = reads.issued.iter().map(|(_, reads)| reads.len()).sum::<usize>();
-        assert!(waiting + reads.asked.len() <= 20, "{reads:?}");
+        assert!(waiting + reads.queued.len() <= 20, "{reads:?}");
         assert!(reads.issued.len() <= 20, "{reads:?}");
     }
     let context = reads.issue().or(last).expect("a question");
@@ -47,11 +47,11 @@ fn reads_that_clients_have_given_up_take_no_memory() {
     let ready = reads.take_ready(3);
     assert!(ready.contains(&999) && !ready.contains(&900), "{ready:?}");
     ticks(&mut reads, 100);
-    assert!(reads.asked.is_empty() && reads.issued.is_empty());
+    assert!(reads.queued.is_empty() && reads.issued.is_empty());
 }
 
 #[test]
-fn delays_are_told_until_clients_have_given_up() {
+fn delays_are_reported_until_clients_have_given_up() {
     let mut reads = Reads::new(1, 0, 2, 5);
     assert_eq!(ticks(&mut reads, 9), [], "there is no read");
     reads.request(7);

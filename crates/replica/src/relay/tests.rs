@@ -5,7 +5,7 @@ use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 const BATCH_MAX: usize = 1024;
-const OWN_ID: u64 = 1;
+const LOCAL_ID: u64 = 1;
 
 /// A relay with a clock of its own. A request's token is the ID of its lease.
 struct Follower {
@@ -16,7 +16,7 @@ struct Follower {
 
 impl Follower {
     fn new() -> Self {
-        let mut relay = Relay::new(OWN_ID, BATCH_MAX);
+        let mut relay = Relay::new(LOCAL_ID, BATCH_MAX);
         relay.follow(2);
         Self { relay, now: Duration::ZERO, extra_max: 0 }
     }
@@ -26,17 +26,17 @@ impl Follower {
         let mut follower = Self::new();
         follower.renew(0..1);
         let (attempt, _) = follower.begin().expect("an attempt");
-        follower.answer_all(attempt, 1, End::Single);
+        follower.respond_to_all(attempt, 1, End::Single);
         follower
     }
 
-    fn ask(&mut self, id: u64, request: Request) {
+    fn submit(&mut self, id: u64, request: Request) {
         let deadline = self.now + TIMEOUT;
         self.relay.add(Question { token: id, client: 0, deadline, request });
     }
 
     fn renew(&mut self, ids: Range<u64>) {
-        ids.for_each(|id| self.ask(id, Request::Renew(id as i64)));
+        ids.for_each(|id| self.submit(id, Request::Renew(id as i64)));
     }
 
     /// The next attempt, with its leases.
@@ -48,15 +48,15 @@ impl Follower {
         Some((attempt.id, attempt.requests.into_iter().map(lease).collect()))
     }
 
-    fn begin_all(&mut self) -> Vec<(u64, Vec<u64>)> {
+    fn start_all(&mut self) -> Vec<(u64, Vec<u64>)> {
         std::iter::from_fn(|| self.begin()).collect()
     }
 
     fn next_leases(&mut self) -> Vec<u64> {
-        self.begin_all().into_iter().flat_map(|(_, leases)| leases).collect()
+        self.start_all().into_iter().flat_map(|(_, leases)| leases).collect()
     }
 
-    fn answer_all(&mut self, id: u64, count: usize, end: End) -> Vec<u64> {
+    fn respond_to_all(&mut self, id: u64, count: usize, end: End) -> Vec<u64> {
         let tokens = (0..count).filter_map(|at| self.relay.on_answer(id, at)).collect();
         self.relay.on_end(id, end, self.now);
         tokens
@@ -65,16 +65,18 @@ impl Follower {
     /// Has a leader respond to all pending requests, each attempt after `delay`. Returns the time
     /// that this has taken, and the most attempts at once.
     fn serve(&mut self, delay: Duration, end: End) -> (Duration, usize) {
-        let begun = self.now;
+        let started = self.now;
         let mut in_flight = VecDeque::new();
-        let mut most = 0;
+        let mut max = 0;
         while !self.relay.is_empty() {
-            for (attempt, leases) in self.begin_all() {
+            for (attempt, leases) in self.start_all() {
                 in_flight.push_back((self.now + delay, attempt, leases.len()));
             }
-            most = most.max(in_flight.len());
+            max = max.max(in_flight.len());
             self.now += Duration::from_millis(1);
-            while let Some(&(_, attempt, count)) = in_flight.front().filter(|it| it.0 <= self.now) {
+            while let Some(&(_, attempt, count)) =
+                in_flight.front().filter(|attempt| attempt.0 <= self.now)
+            {
                 in_flight.pop_front();
                 for position in (if end == End::Single { count - 1 } else { 0 })..count {
                     self.relay.on_answer(attempt, position).expect("an open question");
@@ -82,7 +84,7 @@ impl Follower {
                 self.relay.on_end(attempt, end, self.now);
             }
         }
-        (self.now - begun, most)
+        (self.now - started, max)
     }
 }
 
@@ -95,7 +97,7 @@ fn a_burst_takes_one_round_trip_and_one_more_to_find_out_that_the_leader_is_etcd
     for request in REQUESTS {
         for (end, count, round_trips) in [(End::Whole, 50_000, 1), (End::Single, 5000, 2)] {
             let mut follower = Follower { extra_max: usize::MAX, ..Follower::new() };
-            (0..count).for_each(|id| follower.ask(id, request(id as i64)));
+            (0..count).for_each(|id| follower.submit(id, request(id as i64)));
             let (took, _) = follower.serve(delay, end);
             assert!(took < delay * round_trips + delay / 4, "{end:?}: {took:?}");
         }
@@ -116,13 +118,13 @@ fn etcd_gets_as_many_requests_at_once_as_the_delay_needs_and_the_descriptors_all
 }
 
 #[test]
-fn no_question_waits_for_the_answers_to_others() {
+fn no_request_waits_for_the_responses_to_others() {
     let mut follower = Follower { extra_max: usize::MAX, ..Follower::new() };
     let mut attempts = 0;
     for id in 0..1000 {
         follower.renew(id..id + 1);
-        attempts += follower.begin_all().len();
-        let waiting = follower.relay.queues[Kind::Renewal as usize].waiting.len() as u64;
+        attempts += follower.start_all().len();
+        let waiting = follower.relay.queues[Kind::KeepAlive as usize].waiting.len() as u64;
         assert!(waiting <= 3 + id / 32, "{waiting} after {id} ms");
         follower.now += Duration::from_millis(1);
     }
@@ -142,19 +144,19 @@ fn a_client_does_not_wait_behind_the_burst_of_another() {
 }
 
 #[test]
-fn a_leader_may_take_batches_only_of_renewals() {
+fn a_leader_may_take_batches_only_of_keep_alives() {
     let mut follower = Follower::new();
-    (0..3).for_each(|id| follower.ask(id, Request::TimeToLive { id: id as i64, keys: false }));
-    assert_eq!(follower.serve(GATHER_TIME, End::Single).1, 2);
+    (0..3).for_each(|id| follower.submit(id, Request::TimeToLive { id: id as i64, keys: false }));
+    assert_eq!(follower.serve(LINGER_TIME, End::Single).1, 2);
     follower.renew(3..6);
-    assert_eq!(follower.begin_all().len(), 1);
+    assert_eq!(follower.start_all().len(), 1);
 }
 
 #[test]
-fn slow_failures_do_not_hold_up_new_renewals() {
+fn slow_failures_do_not_hold_up_new_keep_alives() {
     let mut follower = Follower::of_etcd();
     follower.renew(0..16);
-    let attempts = follower.begin_all();
+    let attempts = follower.start_all();
     follower.now += 2 * RETRY_INTERVAL;
     for (attempt, _) in attempts {
         follower.relay.on_end(attempt, End::Failed, follower.now);
@@ -164,88 +166,88 @@ fn slow_failures_do_not_hold_up_new_renewals() {
 }
 
 #[test]
-fn a_burst_is_answered_in_few_requests_without_pauses() {
+fn a_burst_is_served_in_few_requests_without_pauses() {
     let mut follower = Follower::new();
     let count = 100 * BATCH_MAX as u64;
     follower.renew(0..count);
-    let mut answered = Vec::new();
+    let mut served = Vec::new();
     for _ in 0..100 {
         let (attempt, leases) = follower.begin().expect("a batch");
         assert_eq!(follower.begin(), None);
-        answered.extend(follower.answer_all(attempt, leases.len(), End::Whole));
+        served.extend(follower.respond_to_all(attempt, leases.len(), End::Whole));
     }
-    assert!(answered.into_iter().eq(0..count));
+    assert!(served.into_iter().eq(0..count));
     assert!(follower.relay.is_empty());
 }
 
 #[test]
-fn clients_that_wait_for_their_answers_are_never_delayed() {
+fn clients_that_wait_for_their_responses_are_never_delayed() {
     for clients in [1, 2, 16] {
         let mut follower = Follower::new();
         for round in 0..3 {
             follower.renew(round * clients..(round + 1) * clients);
             let (attempt, leases) = follower.begin().expect("no pause");
             assert_eq!(leases.len() as u64, clients);
-            follower.answer_all(attempt, leases.len(), End::Whole);
+            follower.respond_to_all(attempt, leases.len(), End::Whole);
         }
     }
 }
 
 #[test]
-fn renewals_that_overlap_are_gathered_briefly() {
+fn keep_alives_that_overlap_are_gathered_briefly() {
     let mut follower = Follower::new();
     follower.renew(0..2);
     let (attempt, _) = follower.begin().expect("no pause");
     follower.renew(2..3);
-    follower.answer_all(attempt, 2, End::Whole);
+    follower.respond_to_all(attempt, 2, End::Whole);
     follower.renew(3..4);
     assert!(follower.relay.expire(follower.now).is_empty());
     assert_eq!(follower.begin(), None);
-    assert_eq!(follower.relay.next_due(follower.now), Some(GATHER_TIME));
-    follower.now = GATHER_TIME;
+    assert_eq!(follower.relay.next_due(follower.now), Some(LINGER_TIME));
+    follower.now = LINGER_TIME;
     assert_eq!(follower.next_leases(), [2, 3]);
 }
 
 #[test]
-fn a_slow_renewal_holds_up_no_other_for_long() {
+fn a_slow_keep_alive_holds_up_no_other_for_long() {
     let mut follower = Follower::new();
     follower.renew(0..1);
     let (slow, _) = follower.begin().expect("an attempt");
     follower.renew(1..3);
-    follower.now += GATHER_TIME;
+    follower.now += LINGER_TIME;
     let (half_slow, leases) = follower.begin().expect("another attempt");
     assert_eq!(leases, [1, 2]);
     assert_eq!(follower.relay.on_answer(half_slow, 1), Some(2));
     follower.renew(3..4);
-    follower.now += GATHER_TIME;
+    follower.now += LINGER_TIME;
     assert_eq!(follower.next_leases(), [3]);
-    assert_eq!(follower.answer_all(slow, 1, End::Whole), [0]);
+    assert_eq!(follower.respond_to_all(slow, 1, End::Whole), [0]);
 }
 
 #[test]
 fn only_a_follower_pauses_between_batches() {
     for is_local in [false, true] {
         let mut member = Follower::new();
-        member.relay.follow(if is_local { OWN_ID } else { 3 });
+        member.relay.follow(if is_local { LOCAL_ID } else { 3 });
         member.renew(0..2);
         let (attempt, _) = member.begin().expect("a batch");
-        member.answer_all(attempt, 2, End::Whole);
+        member.respond_to_all(attempt, 2, End::Whole);
         member.renew(2..3);
         assert_eq!(member.begin().is_some(), is_local);
     }
 }
 
 #[test]
-fn a_flood_at_the_leader_waits_in_the_relay_until_earlier_questions_are_answered() {
+fn a_flood_at_the_leader_waits_in_the_relay_until_earlier_requests_are_served() {
     let mut leader = Follower { extra_max: usize::MAX, ..Follower::new() };
-    leader.relay.follow(OWN_ID);
-    leader.renew(0..4 * OWN_UNANSWERED_MAX as u64);
+    leader.relay.follow(LOCAL_ID);
+    leader.renew(0..4 * LOCAL_OUTSTANDING_MAX as u64);
     let mut attempts = Vec::new();
     for _ in 0..100 {
-        attempts.extend(leader.begin_all());
-        leader.now += GATHER_TIME;
+        attempts.extend(leader.start_all());
+        leader.now += LINGER_TIME;
     }
-    assert_eq!(attempts.len(), OWN_UNANSWERED_MAX / BATCH_MAX);
+    assert_eq!(attempts.len(), LOCAL_OUTSTANDING_MAX / BATCH_MAX);
     assert_eq!(leader.relay.on_answer(attempts[0].0, 0), Some(0));
     assert_eq!(leader.next_leases().len(), BATCH_MAX);
 }
@@ -257,60 +259,60 @@ fn etcd_gets_the_rest_of_a_batch_one_by_one() {
     let (attempt, _) = follower.begin().expect("a batch");
     assert_eq!(follower.relay.on_answer(attempt, 99), Some(99));
     follower.relay.on_end(attempt, End::Single, follower.now);
-    follower.now += GATHER_TIME;
-    let attempts = follower.begin_all();
-    assert_eq!(attempts.len(), Kind::Renewal.reserved_attempts());
+    follower.now += LINGER_TIME;
+    let attempts = follower.start_all();
+    assert_eq!(attempts.len(), Kind::KeepAlive.reserved_attempts());
     assert!(attempts.iter().zip(0..).all(|((_, leases), id)| *leases == [id]));
 }
 
 #[test]
-fn questions_that_get_no_answer_leave_connections_for_new_renewals() {
+fn requests_that_get_no_response_leave_connections_for_new_keep_alives() {
     let mut follower = Follower::of_etcd();
     follower.renew(0..16);
-    for (attempt, _) in follower.begin_all() {
+    for (attempt, _) in follower.start_all() {
         follower.relay.on_end(attempt, End::Failed, follower.now);
     }
     assert_eq!(follower.begin(), None);
-    (100..200).for_each(|id| follower.ask(id, Request::TimeToLive { id: 0, keys: true }));
-    follower.relay.is_single[Kind::TimeToLive.page()] = true;
+    (100..200).for_each(|id| follower.submit(id, Request::TimeToLive { id: 0, keys: true }));
+    follower.relay.is_unbatched[Kind::TimeToLive.endpoint()] = true;
     follower.now += RETRY_INTERVAL;
-    assert_eq!(follower.begin_all().len(), 16);
+    assert_eq!(follower.start_all().len(), 16);
     follower.renew(500..501);
     assert_eq!(follower.next_leases(), [500]);
 }
 
 #[test]
-fn a_new_leader_gets_all_open_questions_at_once_and_the_old_one_is_not_heard() {
+fn a_new_leader_gets_all_open_requests_at_once_and_the_old_one_is_not_heard() {
     let mut follower = Follower::of_etcd();
     follower.renew(0..40);
-    let attempts = follower.begin_all();
-    follower.answer_all(attempts[0].0, 1, End::Single);
+    let attempts = follower.start_all();
+    follower.respond_to_all(attempts[0].0, 1, End::Single);
     follower.relay.on_end(attempts[1].0, End::Failed, follower.now);
     assert!(follower.relay.follow(3));
     let (_, mut leases) = follower.begin().expect("a batch");
     leases.sort_unstable();
     assert!(leases.into_iter().eq(1..40));
     for (attempt, _) in attempts {
-        assert!(follower.answer_all(attempt, 1, End::Single).is_empty());
+        assert!(follower.respond_to_all(attempt, 1, End::Single).is_empty());
     }
 }
 
 #[test]
-fn each_question_ends_once_when_the_leader_is_silent() {
+fn each_request_ends_once_when_the_leader_is_unresponsive() {
     let mut follower = Follower::new();
     let count = 100 * BATCH_MAX as u64;
     follower.renew(0..count);
     let deadline = follower.now + TIMEOUT;
     let mut attempts = Vec::new();
     while follower.now < deadline {
-        attempts.extend(follower.begin_all());
+        attempts.extend(follower.start_all());
         follower.now += TIMEOUT / 20;
     }
-    assert_eq!(attempts.len(), Kind::Renewal.reserved_attempts());
+    assert_eq!(attempts.len(), Kind::KeepAlive.reserved_attempts());
     assert!(follower.relay.expire(deadline - CHECK_INTERVAL).is_empty());
     assert!(follower.relay.expire(deadline).into_iter().eq(0..count));
     for (attempt, leases) in attempts {
-        assert!(follower.answer_all(attempt, leases.len(), End::Whole).is_empty());
+        assert!(follower.respond_to_all(attempt, leases.len(), End::Whole).is_empty());
     }
     assert!(follower.relay.is_empty());
 }
@@ -319,7 +321,7 @@ fn each_question_ends_once_when_the_leader_is_silent() {
 fn attempts_that_fail_together_move_on_by_one_url() {
     let mut follower = Follower::of_etcd();
     follower.renew(0..4);
-    for (attempt, _) in follower.begin_all() {
+    for (attempt, _) in follower.start_all() {
         follower.relay.on_end(attempt, End::Failed, follower.now);
     }
     let attempt = follower.relay.begin(0, RETRY_INTERVAL).expect("a repetition");

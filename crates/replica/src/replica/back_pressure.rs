@@ -15,7 +15,8 @@ impl Replica {
     /// proposals.
     #[must_use]
     pub fn holds_proposals(&self) -> bool {
-        !self.held.is_empty() || self.backlog.as_ref().is_some_and(Backlog::is_holding)
+        !self.pending_proposals.is_empty()
+            || self.backlog.as_ref().is_some_and(Backlog::has_deferred)
     }
 
     /// Whether Raft should get a peer's message. If not, the message is dropped, or its proposals
@@ -23,7 +24,7 @@ impl Replica {
     pub(super) fn admit_message(&mut self, message: &mut Message, out: &mut Vec<Effect>) -> bool {
         // Raft must check the proposals that were meant for the leader of another term.
         let term = self.node.basic_status().hard_state.term;
-        let leads = self.leads() && [0, term].contains(&message.term);
+        let is_leader = self.is_leader() && [0, term].contains(&message.term);
         let is_stalled = self.is_stalled();
         let applied = self.applied();
         let waits_for_wal = self.applying.last_index().is_none() && !self.writes.is_idle();
@@ -60,12 +61,14 @@ impl Replica {
                 is_admitted
             }
             MessageType::Prop
-                if leads && entries.iter().all(|entry| entry.entry_type == EntryType::Normal) =>
+                if is_leader
+                    && entries.iter().all(|entry| entry.entry_type == EntryType::Normal) =>
             {
                 // A proposal that does not fit is dropped, as Raft drops one. Its client's request
                 // times out.
-                let held = entries.drain(..).filter(|entry| backlog.hold(entry.data.len()));
-                self.held.extend(held.map(|entry| Proposal { id: FORWARDED, data: entry.data }));
+                let pending = entries.drain(..).filter(|entry| backlog.try_defer(entry.data.len()));
+                self.pending_proposals
+                    .extend(pending.map(|entry| Proposal { id: FORWARDED, data: entry.data }));
                 false
             }
             MessageType::Vote => {
@@ -79,12 +82,12 @@ impl Replica {
     /// Passes waiting proposals to Raft: all of them on a follower, and on a leader those that fit
     /// the backlog.
     pub(super) fn propose_within_backlog(&mut self, out: &mut Vec<Effect>) {
-        let leads = self.leads();
+        let is_leader = self.is_leader();
         let Some(backlog) = &mut self.backlog else { return };
-        if !leads {
+        if !is_leader {
             // Their sender may propose them again, so they must not reach the next leader from
             // here.
-            self.held.retain(|proposal| {
+            self.pending_proposals.retain(|proposal| {
                 if proposal.id == FORWARDED {
                     backlog.release(proposal.data.len());
                 }
@@ -93,16 +96,17 @@ impl Replica {
         }
         // The leader's reads and writes wait for its apply, so the writes of other members must not
         // overload it.
-        if leads && self.applying.is_overloaded() {
-            return backlog.end_turn();
+        if is_leader && self.applying.is_overloaded() {
+            return backlog.end_iteration();
         }
-        let fits = |proposal: &&Proposal| !leads || backlog.admit(proposal.data.len(), u64::MAX);
-        let count = self.held.iter().take_while(fits).count();
-        backlog.end_turn();
-        if count < self.held.len() {
+        let fits =
+            |proposal: &&Proposal| !is_leader || backlog.admit(proposal.data.len(), u64::MAX);
+        let count = self.pending_proposals.iter().take_while(fits).count();
+        backlog.end_iteration();
+        if count < self.pending_proposals.len() {
             self.warn_of_backlog("holds proposals back", out);
         }
-        self.propose_held(count, out);
+        self.propose_pending(count, out);
     }
 
     fn warn_of_backlog(&mut self, action: &str, out: &mut Vec<Effect>) {

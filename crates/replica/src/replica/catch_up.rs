@@ -7,6 +7,14 @@ use wal::Excerpt;
 use super::Replica;
 use crate::message::Effect;
 
+/// A follower whose next entry is no longer in memory.
+struct SlowFollower {
+    id: u64,
+    next_index: u64,
+    /// Whether flow control allows no further append to it.
+    is_inflight_full: bool,
+}
+
 impl Replica {
     /// Requests the next entries of each such follower that could be sent more.
     pub(super) fn read_for_followers(&mut self, out: &mut Vec<Effect>) {
@@ -17,15 +25,23 @@ impl Replica {
                 if progress.state == ProgressState::Replicate
                     && self.node.storage().is_evicted(progress.next_index)
                 {
-                    behind.push((id, progress.next_index, progress.inflights.is_full()));
+                    behind.push(SlowFollower {
+                        id,
+                        next_index: progress.next_index,
+                        is_inflight_full: progress.inflights.is_full(),
+                    });
                 }
             });
         }
         let log = self.node.storage_mut();
-        log.unload(|follower| behind.iter().any(|(id, ..)| *id == follower));
-        for (follower, index, _) in behind.into_iter().filter(|(.., is_full)| !is_full) {
+        log.unload(|follower| behind.iter().any(|slow| slow.id == follower));
+        for SlowFollower { id: follower, next_index, is_inflight_full } in behind {
+            if is_inflight_full {
+                continue;
+            }
             out.extend(
-                log.look_up(follower, index).map(|lookup| Effect::ReadLog { follower, lookup }),
+                log.look_up(follower, next_index)
+                    .map(|lookup| Effect::ReadLog { follower, lookup }),
             );
         }
     }

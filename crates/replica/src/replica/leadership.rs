@@ -12,10 +12,10 @@ const CANDIDACY_TICKS: u32 = 2;
 
 /// The `reject_hint` in the vote requests of a candidate that will wait out a former leader before
 /// it expires leases. etcd ignores it.
-const OUTWAITS_FORMER_LEADER: u64 = 1;
+const WAITS_FOR_OLD_LEASES: u64 = 1;
 
-pub(super) fn mark_candidacy(request: Message) -> Message {
-    Message { reject_hint: OUTWAITS_FORMER_LEADER, ..request }
+pub(super) fn mark_vote_request(request: Message) -> Message {
+    Message { reject_hint: WAITS_FOR_OLD_LEASES, ..request }
 }
 
 /// Whether a message is a vote request that must wait for an election timeout after the leader has
@@ -24,9 +24,9 @@ pub(super) fn mark_candidacy(request: Message) -> Message {
 /// An etcd leader that is only cut off acknowledges keep-alives for up to two election timeouts. An
 /// etcd successor covers that only if its election takes one of them. A transfer of leadership,
 /// which has a context, never waits.
-pub(super) fn is_too_early(message: &Message) -> bool {
+pub(super) fn is_premature_vote(message: &Message) -> bool {
     matches!(message.msg_type, MessageType::PreVote | MessageType::Vote)
-        && message.reject_hint != OUTWAITS_FORMER_LEADER
+        && message.reject_hint != WAITS_FOR_OLD_LEASES
         && message.context.is_empty()
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Leadership {
 }
 
 impl Replica {
-    pub(super) fn leads(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.node.basic_status().soft_state.lead == self.options.id
     }
 
@@ -61,15 +61,15 @@ impl Replica {
     /// disk, and so can continue without it. A leader applies an entry, and responds to its client,
     /// only after persisting the entry itself.
     // DIFF(etcd): in etcd, it stays the leader, and clients get no responses.
-    pub(super) fn give_way(&mut self, out: &mut Vec<Effect>) {
+    pub(super) fn transfer_if_disk_stalled(&mut self, out: &mut Vec<Effect>) {
         let status = self.node.basic_status();
-        let mut stored = u64::MAX;
+        let mut persisted_index = u64::MAX;
         self.node.with_progress(|id, progress| {
             if id == status.id {
-                stored = progress.match_index;
+                persisted_index = progress.match_index;
             }
         });
-        if status.hard_state.commit <= stored || status.lead_transferee != 0 {
+        if status.hard_state.commit <= persisted_index || status.lead_transferee != 0 {
             return;
         }
         let Some(successor) = self.successor() else { return };
@@ -89,17 +89,17 @@ impl Replica {
     /// If so many seem gone that no quorum remains, there is no early election. It could succeed
     /// only because they are alive after all, as when a proxy in front of all members restarts, and
     /// it would then depose a healthy leader.
-    pub(super) fn handle_gone(&mut self, id: u64) {
+    pub(super) fn handle_peer_exit(&mut self, id: u64) {
         let status = self.node.basic_status();
-        if id == status.id || self.leads() || !self.options.pre_vote {
+        if id == status.id || self.is_leader() || !self.options.pre_vote {
             return;
         }
-        self.gone.insert(id);
+        self.exited.insert(id);
         let mut voters = 0;
         let mut remaining = Vec::new();
         self.node.with_progress(|other, progress| {
             voters += usize::from(!progress.is_learner);
-            if !progress.is_learner && !self.gone.contains(&other) {
+            if !progress.is_learner && !self.exited.contains(&other) {
                 remaining.push(other);
             }
         });
@@ -118,14 +118,14 @@ impl Replica {
             let first = before as u32 * CANDIDACY_TICKS;
             let ticks = first..first + CANDIDACY_TICKS;
             self.candidacy = Some(Candidacy { term: status.hard_state.term, ticks });
-            self.try_to_lead();
+            self.campaign_if_due();
         }
     }
 
     /// Campaigns if that is due. A later term ends the candidacy, because an election is in
     /// progress then. Over a high-latency link or on a slow disk it takes more than a tick, and
     /// another campaign would disrupt it.
-    pub(super) fn try_to_lead(&mut self) {
+    pub(super) fn campaign_if_due(&mut self) {
         let Some(Candidacy { term, ticks }) = &mut self.candidacy else { return };
         let status = self.node.basic_status();
         if ticks.end == 0 || status.soft_state.lead != 0 || status.hard_state.term != *term {
@@ -135,7 +135,7 @@ impl Replica {
         let is_due = ticks.start == 0;
         *ticks = ticks.start.saturating_sub(1)..ticks.end - 1;
         if is_due && !self.is_stalled() {
-            // Raft refuses if this member must not start an election now.
+            // Raft rejects it if this member must not start an election now.
             let _ = self.node.campaign();
         }
     }
@@ -150,14 +150,15 @@ impl Replica {
     /// On the leader: the best voter to lead next. It was active recently and has most of the log.
     #[must_use]
     pub fn successor(&self) -> Option<u64> {
-        if !self.leads() {
+        if !self.is_leader() {
             return None;
         }
         let mut best = None;
         self.node.with_progress(|id, progress| {
-            let able = id != self.options.id && !progress.is_learner && progress.recent_active;
+            let is_eligible =
+                id != self.options.id && !progress.is_learner && progress.recent_active;
             let candidate = (progress.match_index, std::cmp::Reverse(id));
-            if able && best.is_none_or(|best| candidate > best) {
+            if is_eligible && best.is_none_or(|best| candidate > best) {
                 best = Some(candidate);
             }
         });
@@ -172,12 +173,12 @@ impl Replica {
 
     /// If this member is the only voter, starts an election at once, without waiting for an
     /// election timeout.
-    pub(super) fn campaign_alone(&mut self) {
-        if self.applied < self.last_change {
+    pub(super) fn campaign_if_only_voter(&mut self) {
+        if self.applied < self.last_conf_change_index {
             return;
         }
         let status = self.node.basic_status();
-        let alone = {
+        let is_only_voter = {
             let mut voters = 0;
             let mut includes_self = false;
             self.node.with_progress(|id, progress| {
@@ -188,7 +189,7 @@ impl Replica {
         };
         let is_idle = status.soft_state.lead == 0
             && status.soft_state.raft_state == raft::StateType::Follower;
-        if alone && is_idle {
+        if is_only_voter && is_idle {
             let _ = self.node.campaign();
         }
     }
@@ -203,7 +204,7 @@ impl Replica {
             return;
         }
         self.leadership = leadership;
-        self.settling_ticks = self.options.election_ticks;
+        self.first_apply_ticks = self.options.election_ticks;
         if leadership.leader.is_some() && self.reads.are_waiting() {
             out.push(Effect::ReadDelayed(ReadDelay::LeaderChanged));
         }
@@ -212,9 +213,9 @@ impl Replica {
         self.demote(out);
         let is_leader = leader == self.options.id;
         if is_leader {
-            self.begin_tenure();
+            self.start_leader_state();
         } else {
-            self.placement.end_tenure();
+            self.placement.clear_leader_state();
             // Only a leader tracks the snapshots that it sends.
             self.snapshots_in_flight = 0;
         }

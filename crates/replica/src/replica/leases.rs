@@ -65,7 +65,7 @@ impl Replica {
         // and any voter may be one.
         // DIFF(etcd): in etcd, leases are extended once, and the election itself is expected to
         // take the other timeout.
-        if leases.take_extension_end(now) && self.has_silent_voter() {
+        if leases.take_extension_end(now) && self.has_unresponsive_voter() {
             leases.extend(now + self.options.tick * self.options.election_ticks);
         }
         // The entries are in the log only after the next flush, so no response may be decided after
@@ -76,7 +76,7 @@ impl Replica {
         {
             leases.end_round();
         }
-        out.extend(leases.begin_round(now).map(Effect::LeasesDue));
+        out.extend(leases.start_round(now).map(Effect::LeasesDue));
         if let Some(context) = leases.next_confirmation(now) {
             self.node.read_index(context);
         }
@@ -85,26 +85,27 @@ impl Replica {
     }
 
     /// Whether another voter has stored nothing of this leader's term.
-    fn has_silent_voter(&self) -> bool {
-        let mut is_silent = false;
+    fn has_unresponsive_voter(&self) -> bool {
+        let mut is_unresponsive = false;
         self.node.with_progress(|id, progress| {
-            is_silent |= id != self.options.id && !progress.is_learner && progress.match_index == 0;
+            is_unresponsive |=
+                id != self.options.id && !progress.is_learner && progress.match_index == 0;
         });
-        is_silent
+        is_unresponsive
     }
 
     pub(super) fn handle_lease_query(
         &mut self,
         token: u64,
-        question: LeaseQuestion,
+        request: LeaseQuestion,
         out: &mut Vec<Effect>,
     ) {
-        let found = match (&mut self.leases, question) {
-            (Some(leases), question) => leases.request(token, question),
+        let response = match (&mut self.leases, request) {
+            (Some(leases), request) => leases.request(token, request),
             (None, LeaseQuestion::Sort(ids)) => Some(LeaseAnswer::Sorted(ids)),
             (None, _) => Some(LeaseAnswer::NotPrimary),
         };
-        respond(found.map(|found| (token, found)).into_iter().collect(), out);
+        respond(response.map(|response| (token, response)).into_iter().collect(), out);
     }
 
     /// Only the leader of their term proposes the requests. A deposed one could revoke a lease that
@@ -117,8 +118,8 @@ impl Replica {
     }
 }
 
-fn respond(answers: Vec<(u64, LeaseAnswer)>, out: &mut Vec<Effect>) {
-    if !answers.is_empty() {
-        out.push(Effect::LeaseAnswers(answers));
+fn respond(responses: Vec<(u64, LeaseAnswer)>, out: &mut Vec<Effect>) {
+    if !responses.is_empty() {
+        out.push(Effect::LeaseAnswers(responses));
     }
 }

@@ -96,7 +96,7 @@ impl Replica {
             let has_committed = hard_state.is_some_and(|state| state.commit > before.commit);
             self.drop_repeated_acks(&mut message.responses, has_committed);
         }
-        self.writes.begin(message.responses.len());
+        self.writes.submit(message.responses.len());
         out.push(Effect::Persist(Persist {
             must_sync: changes_term_or_vote || !message.entries.is_empty() || snapshot.is_some(),
             snapshot,
@@ -127,7 +127,7 @@ impl Replica {
     pub(super) fn handle_snapshot_sent(&mut self, to: u64, status: SnapshotStatus) {
         if status == SnapshotStatus::Finish && self.snapshots_in_flight > 0 {
             let last = self.node.storage().last_index();
-            let backlog = last.saturating_sub(self.snapshots_begun_at);
+            let backlog = last.saturating_sub(self.snapshots_start_index);
             self.keep_log_until = self.keep_log_until.max(last + 2 * backlog);
         }
         self.snapshots_in_flight = self.snapshots_in_flight.saturating_sub(1);
@@ -137,12 +137,13 @@ impl Replica {
     /// Requests that a snapshot be saved, and compacts the Raft log. Some entries before the
     /// snapshot stay for followers that are only slightly behind. Does nothing if a newer snapshot
     /// from the leader has replaced this one.
-    pub(super) fn cut_log(&mut self, snapshot: Snapshot, out: &mut Vec<Effect>) {
+    pub(super) fn compact_log(&mut self, snapshot: Snapshot, out: &mut Vec<Effect>) {
         let index = snapshot.metadata.index;
         // On a full disk, the entries that would end the wait for a receiver may never come.
         let mut is_awaited = false;
-        self.node
-            .with_progress(|id, it| is_awaited |= id != self.options.id && it.match_index < index);
+        self.node.with_progress(|id, progress| {
+            is_awaited |= id != self.options.id && progress.match_index < index
+        });
         if !is_awaited || self.leadership.leader != Some(self.options.id) {
             self.keep_log_until = 0;
         }
@@ -151,10 +152,10 @@ impl Replica {
             return;
         }
         if let Some(backlog) = &mut self.backlog {
-            backlog.cut(index);
+            backlog.compact(index);
         }
         let has_receiver = (self.snapshots_in_flight > 0 || index < self.keep_log_until)
-            && log.committed_bytes() - self.snapshots_begun_bytes <= RECEIVER_BYTES_MAX;
+            && log.committed_bytes() - self.snapshots_start_bytes <= RECEIVER_BYTES_MAX;
         let keep_from = if has_receiver {
             log.first_index().min(index)
         } else {

@@ -12,18 +12,18 @@ use crate::message::{ConfProposal, Effect, Proposal};
 pub const HELD_PROPOSALS_MAX: usize = 4096;
 
 /// The maximum number of membership changes that wait. Only one can be in progress at a time.
-const HELD_CHANGES_MAX: usize = 64;
+const PENDING_CHANGES_MAX: usize = 64;
 
 /// The fraction of the leader's log that a learner must have to be promoted, as in etcd.
-const READY_LEARNER: f64 = 0.9;
+const READY_PERCENT: f64 = 0.9;
 
 impl Replica {
     pub(super) fn propose_as_leader(&mut self, term: u64, data: Vec<Bytes>) {
         let status = self.node.basic_status();
-        let leads = status.soft_state.lead == status.id && status.hard_state.term == term;
-        if leads {
+        let is_leader = status.soft_state.lead == status.id && status.hard_state.term == term;
+        if is_leader {
             let entries = data.into_iter().map(|data| Entry { data, ..Entry::default() }).collect();
-            // If Raft refuses, the proposer will propose again if it still matters.
+            // If Raft rejects it, the proposer will propose again if it still matters.
             let _ = self.node.propose_entries(entries);
         }
     }
@@ -32,18 +32,18 @@ impl Replica {
     /// not wait, because only the leader knows whether the learner is ready.
     pub(super) fn propose_conf_change(&mut self, proposal: ConfProposal, out: &mut Vec<Effect>) {
         let id = proposal.change.id;
-        let refusal = if self.is_stopping {
+        let rejection = if self.is_stopping {
             Some(api::Error::Stopped)
         } else if proposal.needs_ready_learner {
             self.promote(&proposal.change)
-        } else if self.held_changes.len() >= HELD_CHANGES_MAX {
+        } else if self.pending_changes.len() >= PENDING_CHANGES_MAX {
             Some(api::Error::TooManyRequests)
         } else {
-            self.held_changes.push_back((self.options.change_ticks, proposal.change));
+            self.pending_changes.push_back((self.options.change_ticks, proposal.change));
             None
         };
-        if let Some(refusal) = refusal {
-            refuse(vec![id], refusal, out);
+        if let Some(rejection) = rejection {
+            reject(vec![id], rejection, out);
         }
     }
 
@@ -52,40 +52,40 @@ impl Replica {
         if self.node.basic_status().soft_state.lead == 0 {
             return Some(api::Error::NoLeader);
         }
-        self.refuse_promotion(change.node_id).or_else(|| {
-            // Raft refuses if too much is uncommitted or leadership is being transferred.
+        self.check_learner_ready(change.node_id).or_else(|| {
+            // Raft rejects it if too much is uncommitted or leadership is being transferred.
             self.node.propose_conf_change(change).err().map(|_| api::Error::NoLeader)
         })
     }
 
     /// Proposes the waiting membership changes. A leader rejects them until it has applied the
     /// entries that were in its log when it was elected.
-    pub(super) fn propose_held_changes(&mut self) {
-        if self.held_changes.is_empty() && self.early_change.is_none() {
+    pub(super) fn propose_pending_changes(&mut self) {
+        if self.pending_changes.is_empty() && self.early_change.is_none() {
             return;
         }
-        let is_settling = self.is_settling();
-        if !self.leads() {
+        let awaits_first_apply = self.awaits_first_apply();
+        if !self.is_leader() {
             self.early_change = None;
-        } else if let Some(message) = self.early_change.take_if(|_| !is_settling) {
-            // If Raft refuses, the client's request times out.
+        } else if let Some(message) = self.early_change.take_if(|_| !awaits_first_apply) {
+            // If Raft rejects it, the client's request times out.
             let _ = self.node.step(*message);
         }
-        while let Some((_, change)) = self.held_changes.front()
+        while let Some((_, change)) = self.pending_changes.front()
             && self.leadership.leader.is_some()
-            && !is_settling
+            && !awaits_first_apply
             && self.node.propose_conf_change(change).is_ok()
         {
-            self.held_changes.pop_front();
+            self.pending_changes.pop_front();
         }
     }
 
     /// Whether membership changes wait because no entry of the current term is applied yet. Writes
     /// overtake them meanwhile, and their clients may give up. So they wait for only one election
     /// timeout, and Raft then takes them or drops them permanently, as in etcd.
-    fn is_settling(&self) -> bool {
+    fn awaits_first_apply(&self) -> bool {
         let applied_term = self.node.storage().term(self.applied).ok();
-        self.settling_ticks > 0 && applied_term != Some(self.leadership.term)
+        self.first_apply_ticks > 0 && applied_term != Some(self.leadership.term)
     }
 
     /// Whether Raft would drop a forwarded membership change only because this leader is new. One
@@ -98,57 +98,62 @@ impl Replica {
         let first_unapplied = || self.node.storage().first_index().max(self.applied + 1);
         matches!(&message.entries[..], [entry] if is_change(entry))
             && self.early_change.is_none()
-            && self.leads()
-            && self.is_settling()
+            && self.is_leader()
+            && self.awaits_first_apply()
             && !self.entries_from(first_unapplied()).iter().any(is_change)
     }
 
     /// Why a learner must not be promoted, if so. It needs nine tenths of the leader's log, as in
     /// etcd.
-    fn refuse_promotion(&self, learner: u64) -> Option<api::Error> {
+    fn check_learner_ready(&self, learner: u64) -> Option<api::Error> {
         let status = self.node.basic_status();
         if status.soft_state.lead != status.id {
             return Some(api::Error::NotLeader);
         }
-        let mut own = 0;
-        let mut found = None;
+        let mut leader_match = 0;
+        let mut learner_progress = None;
         self.node.with_progress(|id, progress| {
             if id == status.id {
-                own = progress.match_index;
+                leader_match = progress.match_index;
             }
             if id == learner {
-                found = Some((progress.match_index, progress.is_learner));
+                learner_progress = Some((progress.match_index, progress.is_learner));
             }
         });
-        match found {
+        match learner_progress {
             None => Some(api::Error::MemberNotFound),
             Some((_, false)) => Some(api::Error::MemberNotLearner),
-            Some((at, true)) if (at as f64) < own as f64 * READY_LEARNER => {
+            Some((learner_match, true))
+                if (learner_match as f64) < leader_match as f64 * READY_PERCENT =>
+            {
                 Some(api::Error::LearnerNotReady)
             }
             Some(_) => None,
         }
     }
 
-    pub(super) fn hold(&mut self, mut proposals: Vec<Proposal>, out: &mut Vec<Effect>) {
+    pub(super) fn queue_proposals(&mut self, mut proposals: Vec<Proposal>, out: &mut Vec<Effect>) {
         let has_leader = self.leadership.leader.is_some();
-        let refusal = if self.is_stopping {
+        let rejection = if self.is_stopping {
             api::Error::Stopped
         } else if let Some(backlog) = &mut self.backlog {
-            self.held.extend(proposals.extract_if(.., |it| backlog.hold(it.data.len())));
+            self.pending_proposals.extend(
+                proposals.extract_if(.., |proposal| backlog.try_defer(proposal.data.len())),
+            );
             api::Error::TooManyRequests
-        } else if !has_leader && self.held.len() + proposals.len() > HELD_PROPOSALS_MAX {
+        } else if !has_leader && self.pending_proposals.len() + proposals.len() > HELD_PROPOSALS_MAX
+        {
             api::Error::TooManyRequests
         } else {
-            self.held.extend(proposals);
+            self.pending_proposals.extend(proposals);
             return;
         };
-        refuse(proposals.into_iter().map(|proposal| proposal.id).collect(), refusal, out);
+        reject(proposals.into_iter().map(|proposal| proposal.id).collect(), rejection, out);
     }
 
     /// Passes the oldest waiting proposals to the leader. If that is this member, Raft accepts all
     /// or none; in the latter case they are tried again.
-    pub(super) fn propose_held(&mut self, count: usize, out: &mut Vec<Effect>) {
+    pub(super) fn propose_pending(&mut self, count: usize, out: &mut Vec<Effect>) {
         if count == 0 || self.leadership.leader.is_none() {
             return;
         }
@@ -160,16 +165,18 @@ impl Replica {
                 self.forward(count, leader, status.hard_state.term, out)
             }
             _ => {
-                let entries = self.held.range(..count).map(entry_of).collect();
+                let entries = self.pending_proposals.range(..count).map(entry_of).collect();
                 if self.node.propose_entries(entries).is_err() {
                     return;
                 }
             }
         }
         match &mut self.backlog {
-            None => self.held.clear(),
+            None => self.pending_proposals.clear(),
             Some(backlog) => {
-                for proposal in std::iter::from_fn(|| self.held.pop_front()).take(count) {
+                for proposal in
+                    std::iter::from_fn(|| self.pending_proposals.pop_front()).take(count)
+                {
                     backlog.release(proposal.data.len());
                 }
             }
@@ -181,13 +188,13 @@ impl Replica {
     // DIFF(etcd): in etcd, proposals are valid in any term, so a write that is lost with its leader
     // can only time out.
     fn forward(&mut self, count: usize, leader: u64, term: u64, out: &mut Vec<Effect>) {
-        let mut followed = Vec::with_capacity(count);
+        let mut tracked = Vec::with_capacity(count);
         let mut others = Vec::new();
-        for proposal in self.held.range(..count) {
-            let is_followed = self.forwarded.add(proposal.id, &proposal.data, term);
-            if is_followed { &mut followed } else { &mut others }.push(entry_of(proposal));
+        for proposal in self.pending_proposals.range(..count) {
+            let is_tracked = self.forwarded.add(proposal.id, &proposal.data, term);
+            if is_tracked { &mut tracked } else { &mut others }.push(entry_of(proposal));
         }
-        for (term, entries) in [(term, followed), (0, others)] {
+        for (term, entries) in [(term, tracked), (0, others)] {
             if !entries.is_empty() {
                 out.push(Effect::Send(Message {
                     msg_type: MessageType::Prop,
@@ -204,9 +211,13 @@ impl Replica {
     /// Tracks this member's own uncommitted proposals if it has just ceased to lead, before its
     /// successor can replace them.
     #[cold]
-    pub(super) fn follow_own_entries(&mut self) {
-        if self.leadership.leader == Some(self.options.id) && !self.leads() {
-            self.forwarded.add_own(self.options.id, self.leadership.term, &self.unsettled());
+    pub(super) fn track_local_proposals(&mut self) {
+        if self.leadership.leader == Some(self.options.id) && !self.is_leader() {
+            self.forwarded.add_local(
+                self.options.id,
+                self.leadership.term,
+                &self.unsubmitted_entries(),
+            );
         }
     }
 
@@ -221,15 +232,15 @@ impl Replica {
 
     /// Reports the proposals that a probe's response puts in doubt.
     #[cold]
-    pub(super) fn doubt_overdue(&mut self, out: &mut Vec<Effect>) {
-        let ids = self.forwarded.doubt(&self.unsettled());
+    pub(super) fn report_in_doubt(&mut self, out: &mut Vec<Effect>) {
+        let ids = self.forwarded.take_in_doubt(&self.unsubmitted_entries());
         if !ids.is_empty() {
             out.push(Effect::InDoubt(ids));
         }
     }
 
     /// The entries of the log that apply has not been given.
-    fn unsettled(&self) -> Vec<Entry> {
+    fn unsubmitted_entries(&self) -> Vec<Entry> {
         self.entries_from(self.node.storage().first_index().max(self.last_submitted_index() + 1))
     }
 
@@ -249,7 +260,7 @@ fn entry_of(proposal: &Proposal) -> Entry {
     Entry { data: proposal.data.clone(), ..Entry::default() }
 }
 
-pub(super) fn refuse(ids: Vec<u64>, error: api::Error, out: &mut Vec<Effect>) {
+pub(super) fn reject(ids: Vec<u64>, error: api::Error, out: &mut Vec<Effect>) {
     if !ids.is_empty() {
         out.push(Effect::Refused(ids, error));
     }

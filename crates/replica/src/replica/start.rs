@@ -132,14 +132,14 @@ impl Replica {
     pub fn new(options: Options, boot: Boot) -> Result<Self, BootError> {
         let mut storage = LogCache::new(options.cache_bytes);
         let mut applied = 0;
-        let mut last_change = 0;
-        let mut founders = None;
+        let mut last_conf_change_index = 0;
+        let mut initial_peers = None;
         let mut backlog = options.log_bytes.map(|bytes| Backlog::new(bytes, 0));
         match boot {
             Boot::New(peers) => {
                 // Raft writes one configuration change for each initial member.
-                last_change = peers.len() as u64;
-                founders = Some(peers);
+                last_conf_change_index = peers.len() as u64;
+                initial_peers = Some(peers);
             }
             Boot::Join => {}
             Boot::Restart { hard_state, before_first, entries, conf_state, applied: index } => {
@@ -147,7 +147,7 @@ impl Replica {
                 let mut changes = entries.iter().rev().filter(|entry| {
                     entry.index <= hard_state.commit && entry.entry_type != EntryType::Normal
                 });
-                last_change = changes.next().map_or(0, |entry| entry.index);
+                last_conf_change_index = changes.next().map_or(0, |entry| entry.index);
                 restore(&mut storage, hard_state, before_first, &entries, conf_state, index)?;
                 if let Some(backlog) = &mut backlog {
                     backlog.replace(index);
@@ -156,7 +156,7 @@ impl Replica {
             }
         }
         let mut node = RawNode::new(raft_config(&options, applied), storage)?;
-        if let Some(peers) = founders {
+        if let Some(peers) = initial_peers {
             node.bootstrap(&peers)?;
         }
         let mut replica = Self {
@@ -172,29 +172,29 @@ impl Replica {
             backlog,
             options,
             node,
-            held: VecDeque::new(),
-            held_changes: VecDeque::new(),
+            pending_proposals: VecDeque::new(),
+            pending_changes: VecDeque::new(),
             early_change: None,
-            settling_ticks: 0,
+            first_apply_ticks: 0,
             applying: Applying::default(),
             acknowledged: AppendAck::default(),
             leader_ack: LeaderAck::default(),
             applied,
-            last_change,
+            last_conf_change_index,
             installed: 0,
             snapshots_in_flight: 0,
-            snapshots_begun_at: 0,
-            snapshots_begun_bytes: 0,
+            snapshots_start_index: 0,
+            snapshots_start_bytes: 0,
             keep_log_until: 0,
             leadership: Leadership::default(),
             placement: Placement::default(),
             committed: 0,
-            gone: BTreeSet::new(),
+            exited: BTreeSet::new(),
             candidacy: None,
             former_leader_ticks: 0,
             is_stopping: false,
         };
-        replica.campaign_alone();
+        replica.campaign_if_only_voter();
         Ok(replica)
     }
 }
@@ -208,7 +208,9 @@ fn raft_config(options: &Options, applied: u64) -> Config {
         max_committed_size_per_ready: COMMITTED_BYTES_MAX,
         max_uncommitted_entries_size: UNCOMMITTED_BYTES_MAX,
         max_inflight_msgs: options.inflight_messages_max,
-        max_inflight_bytes: options.log_bytes.map_or(0, |it| MESSAGE_BYTES_MAX.max(it as u64)),
+        max_inflight_bytes: options
+            .log_bytes
+            .map_or(0, |bytes| MESSAGE_BYTES_MAX.max(bytes as u64)),
         check_quorum: true,
         pre_vote: options.pre_vote,
         seed: options.seed,

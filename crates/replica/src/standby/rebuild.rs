@@ -11,7 +11,7 @@ use super::Error;
 use crate::boot::Files;
 use crate::{FILE_MODE, founding};
 
-const PART_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 
 const _: () = assert!(REVISION_MAX <= mvcc::BUMPED_REVISION_MAX);
 
@@ -68,20 +68,20 @@ pub(super) fn follower<D: Disk>(
     Backend::open(files.disk.clone(), &files.database_path(), backend::Options::default())?;
     files.disk.sync_dir(&files.snap_dir())?;
     let ids = wal::Metadata { node_id, cluster_id: plan.cluster_id };
-    let mut log = Wal::create(files.disk.clone(), &files.wal_dir, &ids, options)?;
+    let mut wal = Wal::create(files.disk.clone(), &files.wal_dir, &ids, options)?;
     // Without a term this would look like an interrupted first start, which follows the flags.
-    log.save(&HardState { term: founding::TERM, vote: 0, commit: 0 }, &[], true)?;
-    Ok(log.close()?)
+    wal.save(&HardState { term: founding::TERM, vote: 0, commit: 0 }, &[], true)?;
+    Ok(wal.close()?)
 }
 
 fn copy(from: &impl File, to: &impl File, mut progress: impl FnMut(u64)) -> std::io::Result<()> {
     let length = from.len()?;
-    let mut part = Vec::new();
-    for offset in (0..length).step_by(PART_BYTES as usize) {
+    let mut chunk = Vec::new();
+    for offset in (0..length).step_by(CHUNK_BYTES as usize) {
         progress(offset);
-        part.resize((length - offset).min(PART_BYTES) as usize, 0);
-        from.read_exact_at(&mut part, offset)?;
-        to.write_all_at(&part, offset)?;
+        chunk.resize((length - offset).min(CHUNK_BYTES) as usize, 0);
+        from.read_exact_at(&mut chunk, offset)?;
+        to.write_all_at(&chunk, offset)?;
     }
     to.sync_all()
 }

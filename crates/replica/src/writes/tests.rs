@@ -18,8 +18,8 @@ fn the_age_is_that_of_the_oldest_pending_write() {
         (0, 1, 0),
         (0, 0, 0),
     ];
-    for (number, (begun, ended, expected)) in ages.into_iter().enumerate() {
-        writes.begin(begun);
+    for (number, (started, ended, expected)) in ages.into_iter().enumerate() {
+        writes.submit(started);
         writes.end(ended);
         writes.tick();
         assert_eq!(writes.oldest(), expected, "{number}: {writes:?}");

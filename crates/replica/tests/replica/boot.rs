@@ -125,7 +125,7 @@ fn a_power_failure_during_a_restart_never_leaves_the_database_ahead_of_the_log()
         let opened = open(&disk);
         disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
         let first = restart(opened, &Start::Ordinary).ok();
-        let finished_at = first.map(|it| it.storage.backend.consistent_index().index);
+        let finished_at = first.map(|loaded| loaded.storage.backend.consistent_index().index);
         let crashed = disk.crashed_with(Survival::Nothing, |_| 0);
         let again = restart(open(&crashed), &Start::Ordinary).expect("a member");
         let applied = again.storage.backend.consistent_index().index;
@@ -167,7 +167,7 @@ fn changes_that_are_not_applied_do_not_count_yet() {
 
 /// Releases from 3.8 on write no `.snap` files, and the files may also get lost.
 #[test]
-fn a_log_that_begins_later_needs_no_file() {
+fn a_log_that_starts_later_needs_no_file() {
     let mut fixture = Fixture::new(&[member(1)], 7);
     let before: Vec<Entry> = (1..=5).map(|index| entry(index, None)).collect();
     fixture.entries(&before, 5);
@@ -206,7 +206,7 @@ fn members_of_old_releases_are_corrected() {
 }
 
 #[test]
-fn a_damaged_database_counts_as_unused_only_if_it_is_tiny_and_has_no_log() {
+fn a_corrupted_database_counts_as_unused_only_if_it_is_tiny_and_has_no_log() {
     for (bytes, has_log, is_unused) in
         [(256 << 10, false, true), (260 << 10, false, false), (256 << 10, true, false)]
     {
@@ -321,9 +321,9 @@ fn a_forced_start_keeps_every_write_of_the_wal() {
         assert_eq!([&entries[1], &entries[3]], [&logged[1], &logged[3]]);
         let committed = EntryId { term: hard_state.term, index: hard_state.commit };
         assert_eq!(committed, EntryId { term: 2, index: entries.len() as u64 });
-        let changes = entries.into_iter().filter(|it| it.entry_type == EntryType::ConfChange);
-        let changes = changes.map(|it| ConfChange::decode(it.data).expect("a change"));
-        let removals = changes.filter(|it| it.change_type == RemoveNode);
+        let changes = entries.into_iter().filter(|entry| entry.entry_type == EntryType::ConfChange);
+        let changes = changes.map(|entry| ConfChange::decode(entry.data).expect("a change"));
+        let removals = changes.filter(|change| change.change_type == RemoveNode);
         assert_eq!(removals.map(|it| it.node_id).collect::<Vec<_>>(), removed);
     }
 }
@@ -359,7 +359,7 @@ fn a_power_failure_during_a_forced_start_loses_no_write() {
 }
 
 #[test]
-fn a_forced_start_that_could_not_serve_is_refused_before_any_file_changes() {
+fn a_forced_start_that_could_not_serve_is_rejected_before_any_file_changes() {
     use ConfChangeType::{AddLearnerNode, RemoveNode};
     let local = Member { peer_urls: vec!["http://localhost:2380".to_owned()], ..member(2) };
     let gap = "adjusted commit index 4 exceeds the last WAL entry index 3";

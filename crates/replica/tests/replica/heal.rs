@@ -17,7 +17,7 @@ use replica::heal::{
     Verdict, Witness,
 };
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 fn url(id: u64) -> String {
     format!("http://m{id}:2380")
@@ -57,11 +57,11 @@ fn stopped_files(loss: Option<Loss>) -> Files<MemDisk> {
     files
 }
 
-fn clearance(files: Files<MemDisk>, id: u64) -> Clearance<MemDisk> {
-    clearance_with_limit(files, id, 1)
+fn recovery(files: Files<MemDisk>, id: u64) -> Clearance<MemDisk> {
+    recovery_with_limit(files, id, 1)
 }
 
-fn clearance_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> Clearance<MemDisk> {
+fn recovery_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> Clearance<MemDisk> {
     let applicant = Applicant {
         name: format!("m{id}"),
         peer_urls: vec![url(id)],
@@ -69,24 +69,25 @@ fn clearance_with_limit(files: Files<MemDisk>, id: u64, max_learners: usize) -> 
         is_standby: false,
         others: (1..=3).filter(|other| *other != id).map(member).collect(),
         max_learners,
-        patience: PATIENCE,
+        patience: TIMEOUT,
     };
     Clearance::new(files, applicant).expect("a clearance")
 }
 
 /// The second in which startup recovery starts its member, if only member 3 responds, and with this
 /// list.
-fn start_time(mut clearance: Clearance<MemDisk>, list: Option<Cluster>) -> Option<u64> {
+fn start_time(mut recovery: Clearance<MemDisk>, list: Option<Cluster>) -> Option<u64> {
     (0..60).find(|second| {
-        let answers = list.iter().map(|list| (url(3), Answer::Stale(list.clone()))).collect();
-        let round = Round { elapsed: Duration::from_secs(*second), answers, ..Round::default() };
-        matches!(clearance.step(&round).expect("a step"), Step::Start(_))
+        let responses = list.iter().map(|list| (url(3), Answer::Stale(list.clone()))).collect();
+        let round =
+            Round { elapsed: Duration::from_secs(*second), answers: responses, ..Round::default() };
+        matches!(recovery.step(&round).expect("a step"), Step::Start(_))
     })
 }
 
 #[test]
 fn rolled_back_members_return_one_at_a_time_and_only_beside_a_running_one() {
-    let rolled_back = |id| clearance(stopped_files(Some(Loss::Entries)), id);
+    let rolled_back = |id| recovery(stopped_files(Some(Loss::Entries)), id);
     assert_eq!([1, 2].map(|id| start_time(rolled_back(id), Some(cluster()))), [Some(2), Some(3)]);
     assert_eq!(start_time(rolled_back(1), None), None);
 }
@@ -95,8 +96,8 @@ fn rolled_back_members_return_one_at_a_time_and_only_beside_a_running_one() {
 fn an_added_member_joins_for_the_quorum_but_an_emptied_one_does_not() {
     let added = Member { id: 1, peer_urls: vec![url(1)], ..Member::default() };
     let list = Cluster::from_members(7, [added, member(2), member(3)]);
-    assert_eq!(start_time(clearance(empty_files(), 1), Some(list)), Some(2));
-    assert_eq!(start_time(clearance(empty_files(), 1), Some(cluster())), None);
+    assert_eq!(start_time(recovery(empty_files(), 1), Some(list)), Some(2));
+    assert_eq!(start_time(recovery(empty_files(), 1), Some(cluster())), None);
 }
 
 fn witness(is_current: bool, hash: PeerHash) -> Witness {
@@ -104,7 +105,7 @@ fn witness(is_current: bool, hash: PeerHash) -> Witness {
 }
 
 #[test]
-fn a_sound_member_waits_for_silent_voters_only_if_they_could_keep_it_out() {
+fn a_healthy_member_waits_for_unresponsive_voters_only_if_they_could_keep_it_out() {
     let files = stopped_files(None);
     let mut running = Running::new(files.clone());
     running.audit(1, [(true, 5), (true, 5)]);
@@ -124,16 +125,16 @@ fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
     running.audit(1, [(true, 5), (true, 5)]);
     running.poll();
     running.monitor.record_loss(Loss::Membership, "a test").expect("a journal");
-    let mut clearance = clearance(files, 1);
+    let mut recovery = recovery(files, 1);
     let mut step = |hash| {
         let mut round = Round::default();
         for id in [2, 3] {
-            clearance.on_call(id, 1, vec![url(id)]);
+            recovery.on_call(id, 1, vec![url(id)]);
             round.answers.insert(url(id), Answer::Current(cluster()));
-            let heard = clearance.revision_to_compare().map(|_| (url(id), witness(true, hash)));
+            let heard = recovery.revision_to_compare().map(|_| (url(id), witness(true, hash)));
             round.witnesses.extend(heard);
         }
-        clearance.step(&round).expect("a step")
+        recovery.step(&round).expect("a step")
     };
     assert!(matches!(step(PeerHash::Compacted), Step::Propose { .. }));
     assert!(matches!(step(PeerHash::Future), Step::Wait(Obstacle::OtherHistory)));
@@ -144,11 +145,12 @@ fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
     let without_wal = empty_files();
     put_a_key(&without_wal, EntryId { term: 2, index: 20 });
     for files in [stopped_files(Some(Loss::Entries)), without_wal] {
-        let mut clearance = clearance(files, 1);
+        let mut recovery = recovery(files, 1);
         for hash in [PeerHash::Future, PeerHash::Compacted] {
-            let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-            let witnesses = [2, 3].map(|id| (url(id), witness(true, hash))).into();
-            let step = clearance.step(&Round { answers, witnesses, ..Round::default() });
+            let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
+            let peers = [2, 3].map(|id| (url(id), witness(true, hash))).into();
+            let step =
+                recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
             assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
         }
     }
@@ -162,13 +164,14 @@ fn a_member_whose_hash_a_quorum_contradicts_stays_out_while_they_have_no_leader(
     running.audit(2, [(true, 5), (true, 5)]);
     running.poll();
     running.monitor.record_loss(Loss::Entries, "a test").expect("a journal");
-    let mut clearance = clearance(files, 1);
+    let mut recovery = recovery(files, 1);
     let other = PeerHash::Known(KvHash { hash: 6, compact_revision: -1, revision: 2 });
     for is_current in [true, true, false] {
-        let answer = if is_current { Answer::Current } else { Answer::Stale };
-        let answers = [2, 3].map(|id| (url(id), answer(cluster()))).into();
-        let witnesses = [2, 3].map(|id| (url(id), witness(is_current, other))).into();
-        let step = clearance.step(&Round { answers, witnesses, ..Round::default() });
+        let response = if is_current { Answer::Current } else { Answer::Stale };
+        let responses = [2, 3].map(|id| (url(id), response(cluster()))).into();
+        let peers = [2, 3].map(|id| (url(id), witness(is_current, other))).into();
+        let step =
+            recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
         assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
     }
 }
@@ -187,16 +190,20 @@ fn put_a_key(files: &Files<MemDisk>, applied: EntryId) {
 }
 
 #[test]
-fn a_restored_backup_is_of_another_origin_although_its_log_begins_like_a_founders() {
+fn a_restored_backup_is_of_another_origin_although_its_log_starts_like_an_initial_members() {
     let files = stopped_files(Some(Loss::Entries));
     put_a_key(&files, EntryId { term: 1, index: 1 });
 
     let mut founder = Testimony { index: 20, is_sound: true, ..Testimony::default() };
     founder.history.start_at(EntryId { term: 1, index: 1 }, 1);
     let founder = Witness { testimony: Some(founder), ..witness(true, PeerHash::Compacted) };
-    let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-    let witnesses = [2, 3].map(|id| (url(id), founder.clone())).into();
-    let step = clearance(files, 1).step(&Round { answers, witnesses, ..Round::default() });
+    let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
+    let peers = [2, 3].map(|id| (url(id), founder.clone())).into();
+    let step = recovery(files, 1).step(&Round {
+        answers: responses,
+        witnesses: peers,
+        ..Round::default()
+    });
     assert!(matches!(step, Ok(Step::Wait(Obstacle::Restored))), "{step:?}");
 }
 
@@ -209,18 +216,18 @@ fn a_member_becomes_a_second_learner_only_among_members_of_quorate() {
         (3..5, 6, Some(LearnerLimit::InDoubt(2))),
         (2..5, 5, Some(LearnerLimit::Version)),
     ] {
-        let mut clearance = clearance_with_limit(empty_files(), 1, 2);
-        [2, 3].into_iter().for_each(|id| clearance.on_call(id, 1, vec![url(id)]));
+        let mut recovery = recovery_with_limit(empty_files(), 1, 2);
+        [2, 3].into_iter().for_each(|id| recovery.on_call(id, 1, vec![url(id)]));
         let round = Round {
             answers: [2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into(),
             quorate_urls: quorate.map(url).collect(),
             cluster_version: Some(cluster::Version::new(3, minor, 0)),
             ..Round::default()
         };
-        assert!(clearance.needs_releases(&round));
+        assert!(recovery.needs_releases(&round));
         // The flags do not name the learner.
-        assert!(matches!(clearance.step(&round), Ok(Step::Wait(Obstacle::Unasked))));
-        match clearance.step(&round).expect("a step") {
+        assert!(matches!(recovery.step(&round), Ok(Step::Wait(Obstacle::Unasked))));
+        match recovery.step(&round).expect("a step") {
             Step::Propose { .. } => assert_eq!(limit, None),
             Step::Wait(Obstacle::NoRoom(found)) => assert_eq!(limit, Some(found)),
             step => panic!("{step:?}"),
@@ -236,8 +243,8 @@ fn an_empty_member_copies_a_restored_one_or_says_why_it_waits() {
         let waiting_urls = waiting.iter().copied().map(url).collect();
         let mut round = Round { waiting_urls, ..Round::default() };
         round.answers.insert(url(2), second);
-        round.answers.extend(third.map(|answer| (url(3), answer)));
-        clearance(empty_files(), 1).step(&round).expect("a step")
+        round.answers.extend(third.map(|response| (url(3), response)));
+        recovery(empty_files(), 1).step(&round).expect("a step")
     };
     let restored = || Answer::Restored(list.clone());
     for step in [step(restored(), Some(Answer::Empty), &[]), step(restored(), None, &[3])] {
@@ -252,21 +259,22 @@ fn an_empty_member_copies_a_restored_one_or_says_why_it_waits() {
 
 #[test]
 fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
-    let mut first = clearance(empty_files(), 1);
+    let mut first = recovery(empty_files(), 1);
     [2, 3].into_iter().for_each(|id| first.on_call(id, 1, vec![url(id)]));
-    let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-    let Ok(Step::Propose { message, .. }) = first.step(&Round { answers, ..Round::default() })
+    let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
+    let Ok(Step::Propose { message, .. }) =
+        first.step(&Round { answers: responses, ..Round::default() })
     else {
         panic!("no removal");
     };
     for (entries, returns) in [(message.entries, true), (Vec::new(), false)] {
-        let mut testimony = Testimony::default();
-        testimony.history.follow(&apply::Input::Entries(entries));
-        let heard = Witness { testimony: Some(testimony), ..witness(true, PeerHash::Compacted) };
+        let mut report = Testimony::default();
+        report.history.follow(&apply::Input::Entries(entries));
+        let heard = Witness { testimony: Some(report), ..witness(true, PeerHash::Compacted) };
         let rest = Cluster::from_members(7, [2, 3].map(member));
-        let answers = [2, 3].map(|id| (url(id), Answer::Current(rest.clone()))).into();
-        let mut round = Round { answers, ..Round::default() };
-        let mut second = clearance(empty_files(), 1);
+        let responses = [2, 3].map(|id| (url(id), Answer::Current(rest.clone()))).into();
+        let mut round = Round { answers: responses, ..Round::default() };
+        let mut second = recovery(empty_files(), 1);
         assert!(matches!(second.step(&round), Ok(Step::Wait(Obstacle::Unlisted))));
         assert!(second.revision_to_compare().is_some());
         round.witnesses.insert(url(2), heard);
@@ -288,7 +296,7 @@ impl Running {
         let opened = backend::Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
         let (mut backend, _committer) = opened.expect("a backend");
         let (store, _) = mvcc::Store::restore(&mut backend).expect("a store");
-        let options = MonitorOptions { interval: PATIENCE, is_dry_run: false };
+        let options = MonitorOptions { interval: TIMEOUT, is_dry_run: false };
         let monitor = Monitor::new(files, options, &Start::Ordinary).expect("a monitor");
         Self { monitor, reader: store.reader() }
     }
@@ -319,20 +327,21 @@ impl Running {
 
     /// Runs a hash check in a term. Each peer is current or not, and has a hash. Returns whether
     /// the member stops.
-    fn audit(&mut self, term: u64, witnesses: [(bool, u32); 2]) -> bool {
+    fn audit(&mut self, term: u64, peers: [(bool, u32); 2]) -> bool {
         // The corruption is in a later revision. A change in the confirmed one would show that the
         // others are wrong.
-        let revision = if witnesses == [(true, 5); 2] { 9 } else { 10 };
+        let revision = if peers == [(true, 5); 2] { 9 } else { 10 };
         let hash = |hash| KvHash { hash, compact_revision: 0, revision };
         let mut own = Testimony { index: 20, ..Testimony::default() };
         own.history.start_at(EntryId { term, index: 20 }, 9);
-        let witnesses = witnesses.map(|(is_current, theirs)| {
+        let peers = peers.map(|(is_current, remote)| {
             // Only a status report can show that a member lags although it has the revision.
-            let testimony = (!is_current).then(|| Testimony { index: 19, ..Testimony::default() });
-            Witness { testimony, ..witness(is_current, PeerHash::Known(hash(theirs))) }
+            let report = (!is_current).then(|| Testimony { index: 19, ..Testimony::default() });
+            Witness { testimony: report, ..witness(is_current, PeerHash::Known(hash(remote))) }
         });
-        let witnesses = (2..).zip(witnesses).collect();
-        let audit = Audit { is_current: true, own, damage: None, hashes: vec![hash(5)], witnesses };
+        let peers = (2..).zip(peers).collect();
+        let audit =
+            Audit { is_current: true, own, damage: None, hashes: vec![hash(5)], witnesses: peers };
         let actions = self.with_facts(|monitor, facts| monitor.on_audit(facts, audit));
         actions.expect("a journal").iter().any(|action| matches!(action, Action::Stop(..)))
     }
@@ -346,19 +355,18 @@ fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
     {
         let mut running = Running::new(stopped_files(None));
         running.audit(2, [(true, 5), (true, 5)]);
-        let testimony = Testimony { is_sound: is_other_sound, ..Testimony::default() };
-        let other =
-            Witness { testimony: Some(testimony), ..witness(true, PeerHash::Known(hash(7))) };
+        let report = Testimony { is_sound: is_other_sound, ..Testimony::default() };
+        let other = Witness { testimony: Some(report), ..witness(true, PeerHash::Known(hash(7))) };
         let hashes = vec![hash(own)];
-        let witnesses = [(2, other)].into();
-        let audit = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
+        let peers = [(2, other)].into();
+        let audit = Audit { is_current: true, hashes, witnesses: peers, ..Audit::default() };
         running.with_facts(|monitor, facts| monitor.on_audit(facts, audit)).expect("a journal");
         assert_eq!(running.monitor.verdict(), Some(verdict));
     }
 }
 
 #[test]
-fn a_verdict_is_on_the_disk_before_the_member_acts_on_it() {
+fn a_result_is_on_the_disk_before_the_member_acts_on_it() {
     let files = stopped_files(None);
     let mut running = Running::new(files.clone());
     running.audit(2, [(true, 5), (true, 5)]);
@@ -369,17 +377,21 @@ fn a_verdict_is_on_the_disk_before_the_member_acts_on_it() {
 }
 
 #[test]
-fn a_damaged_member_does_not_return_to_a_majority_that_lacks_its_data() {
-    let mut clearance = clearance(stopped_files(Some(Loss::Damage)), 1);
-    let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-    let witnesses = [2, 3].map(|id| (url(id), witness(true, PeerHash::Future))).into();
-    let step =
-        clearance.step(&Round { elapsed: 9 * PATIENCE, answers, witnesses, ..Round::default() });
+fn a_corrupted_member_does_not_return_to_a_majority_that_lacks_its_data() {
+    let mut recovery = recovery(stopped_files(Some(Loss::Damage)), 1);
+    let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
+    let peers = [2, 3].map(|id| (url(id), witness(true, PeerHash::Future))).into();
+    let step = recovery.step(&Round {
+        elapsed: 9 * TIMEOUT,
+        answers: responses,
+        witnesses: peers,
+        ..Round::default()
+    });
     assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
 }
 
 #[test]
-fn members_without_testimony_outvote_only_within_the_term_of_a_confirmation() {
+fn members_without_a_status_report_outvote_only_within_the_term_of_a_confirmation() {
     for (term, stops) in [(2, true), (3, false)] {
         let mut running = Running::new(stopped_files(None));
         running.audit(2, [(true, 5), (true, 5)]);
@@ -389,7 +401,7 @@ fn members_without_testimony_outvote_only_within_the_term_of_a_confirmation() {
 }
 
 #[test]
-fn a_damaged_voter_does_not_prove_that_the_sound_ones_have_all_data() {
+fn a_corrupted_voter_does_not_prove_that_the_healthy_ones_have_all_data() {
     let mut five = Cluster::from_members(7, (1..=5).map(member));
     five.set_ids(1, 7);
     let hash = |hash| KvHash { hash, compact_revision: 0, revision: 10 };
@@ -403,15 +415,16 @@ fn a_damaged_voter_does_not_prove_that_the_sound_ones_have_all_data() {
         testimony: Some(Testimony { is_sound, ..own.clone() }),
         ..etcd.clone()
     };
-    for (last, verdict, obstacle) in [
+    for (last, verdict, blocker) in [
         (quorate(false), Verdict::Outvoted, Obstacle::Needed),
         (etcd.clone(), Verdict::Diverged, Obstacle::Unproven),
     ] {
         let mut running = Running::new(stopped_files(None));
         running.audit(2, [(true, 5), (true, 5)]);
-        let witnesses = (2..).zip([quorate(true), quorate(true), quorate(false), last]).collect();
+        let peers = (2..).zip([quorate(true), quorate(true), quorate(false), last]).collect();
         let hashes = vec![hash(5)];
-        let audit = Audit { is_current: true, own: own.clone(), damage: None, hashes, witnesses };
+        let audit =
+            Audit { is_current: true, own: own.clone(), damage: None, hashes, witnesses: peers };
         for _ in 0..2 {
             let actions = running.with_facts(|monitor, facts| {
                 monitor.on_audit(Facts { cluster: &five, ..facts }, audit.clone())
@@ -420,12 +433,12 @@ fn a_damaged_voter_does_not_prove_that_the_sound_ones_have_all_data() {
         }
         assert_eq!(running.monitor.verdict(), Some(verdict));
         let status = running.monitor.status();
-        assert!(status.alarm.as_ref().is_some_and(|it| it.ends_with(&obstacle.to_string())));
+        assert!(status.alarm.as_ref().is_some_and(|it| it.ends_with(&blocker.to_string())));
     }
 }
 
 #[test]
-fn a_witness_that_lags_once_does_not_end_the_healing() {
+fn a_peer_that_lags_once_does_not_end_the_healing() {
     let mut running = Running::new(stopped_files(None));
     running.audit(2, [(true, 5), (true, 5)]);
     assert!(!running.audit(2, [(true, 6), (false, 6)]));
@@ -448,7 +461,7 @@ fn join(
         is_standby: false,
         others: vec![member(1)],
         max_learners: 1,
-        patience: PATIENCE,
+        patience: TIMEOUT,
     };
     let join = Join {
         incarnation: String::new(),
@@ -456,12 +469,12 @@ fn join(
         seed: at,
         token: token.map(str::to_owned),
     };
-    let mut clearance =
+    let mut recovery =
         Clearance::new(files.clone(), applicant).expect("a clearance").with_join(join);
-    let answers = [1, 2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into();
-    let witnesses = [1, 2, 3].map(|id| (url(id), witness(true, PeerHash::Compacted))).into();
-    let round = Round { answers, witnesses, ..Round::default() };
-    let mut steps = (0..3).map(|_| clearance.step(&round).expect("a step"));
+    let responses = [1, 2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into();
+    let peers = [1, 2, 3].map(|id| (url(id), witness(true, PeerHash::Compacted))).into();
+    let round = Round { answers: responses, witnesses: peers, ..Round::default() };
+    let mut steps = (0..3).map(|_| recovery.step(&round).expect("a step"));
     steps.find(|step| !matches!(step, Step::Wait(_))).expect("a decision")
 }
 
@@ -489,7 +502,7 @@ fn a_member_whose_url_is_corrected_removes_its_own_learner_and_joins() {
 }
 
 #[test]
-fn a_learner_that_never_answers_is_an_alarm_until_it_is_gone() {
+fn a_learner_that_never_responds_is_an_alarm_until_it_is_gone() {
     let (blocked, id) = cluster_after_typo(&empty_files());
     let mut running = Running::new(stopped_files(None));
     let mut alarm = |seconds, cluster: &Cluster| {
@@ -509,10 +522,12 @@ fn a_learner_that_never_answers_is_an_alarm_until_it_is_gone() {
 
 #[test]
 fn a_member_stays_out_of_a_cluster_with_another_token() {
-    let founders =
+    let initial_members =
         (1..=3).map(|id| Member { id: cluster::member_id(&[url(id)], "production"), ..member(id) });
-    let founded =
-        Cluster::from_members(cluster::cluster_id(founders.clone().map(|it| it.id)), founders);
+    let founded = Cluster::from_members(
+        cluster::cluster_id(initial_members.clone().map(|member| member.id)),
+        initial_members,
+    );
     let replaced = cluster();
     for (list, token, is_founder, joins) in [
         (&founded, Some("staging"), true, false),
@@ -530,11 +545,11 @@ fn a_member_stays_out_of_a_cluster_with_another_token() {
 
 #[test]
 fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_it() {
-    for (damage, theirs, hands_over) in [(None, 6, false), (Some("a page".to_owned()), 5, true)] {
+    for (damage, remote, hands_over) in [(None, 6, false), (Some("a page".to_owned()), 5, true)] {
         let mut running = Running::new(stopped_files(None));
         let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-        let witnesses = [(2, witness(false, PeerHash::Known(hash(theirs))))].into();
-        let audit = Audit { damage, hashes: vec![hash(5)], witnesses, ..Audit::default() };
+        let peers = [(2, witness(false, PeerHash::Known(hash(remote))))].into();
+        let audit = Audit { damage, hashes: vec![hash(5)], witnesses: peers, ..Audit::default() };
         let mut actions = running
             .with_facts(|monitor, facts| monitor.on_audit(facts, audit.clone()))
             .expect("a journal");
@@ -546,8 +561,9 @@ fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_i
             running.with_facts(|monitor, facts| monitor.on_audit(facts, audit)).expect("a journal"),
         );
         assert!(!actions.iter().any(|action| matches!(action, Action::SendSnapshot(_))));
-        let is_handover =
-            |it: &Action| matches!(it, Action::Consensus(replica::Event::TransferLeader(2)));
+        let is_handover = |action: &Action| {
+            matches!(action, Action::Consensus(replica::Event::TransferLeader(2)))
+        };
         assert_eq!(actions.iter().any(is_handover), hands_over);
     }
 }
@@ -558,11 +574,14 @@ fn a_snapshot_waits_for_some_more_audits_if_a_voter_is_there_to_compare() {
         let mut running = Running::new(stopped_files(None));
         let sent = (0..9).position(|_| {
             running.monitor.hold_snapshot(raft::Message { to: 3, ..raft::Message::default() });
-            let witnesses = [(2, witness(is_third_current, PeerHash::Compacted))].into();
+            let peers = [(2, witness(is_third_current, PeerHash::Compacted))].into();
             let hashes = vec![KvHash { hash: 5, compact_revision: 0, revision: 9 }];
-            let audit = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
+            let audit = Audit { is_current: true, hashes, witnesses: peers, ..Audit::default() };
             let actions = running.with_facts(|monitor, facts| monitor.on_audit(facts, audit));
-            actions.expect("a journal").iter().any(|it| matches!(it, Action::SendSnapshot(_)))
+            actions
+                .expect("a journal")
+                .iter()
+                .any(|action| matches!(action, Action::SendSnapshot(_)))
         });
         assert_eq!(sent, Some(expected));
     }

@@ -237,78 +237,83 @@ fn each_row_that_etcd_cannot_load_is_named() {
 fn each_contradiction_in_a_directory_is_reported() {
     let plants: &[(Plant, &str)] = &[
         (
-            |it| it.put(Bucket::Key, Rev::first_of(2).to_tombstone_key(), *b"\x0a\x03key"),
+            |files| files.put(Bucket::Key, Rev::first_of(2).to_tombstone_key(), *b"\x0a\x03key"),
             "at the revision of its put",
         ),
         (
-            |it| {
-                it.upgrade();
-                it.store_as_learner();
+            |files| {
+                files.upgrade();
+                files.store_as_learner();
             },
             "only learners",
         ),
         (
-            |it| {
-                it.upgrade();
-                it.put(Bucket::AuthUsers, "ann", USER_WITH_BINARY_ROLE);
+            |files| {
+                files.upgrade();
+                files.put(Bucket::AuthUsers, "ann", USER_WITH_BINARY_ROLE);
             },
             "a role whose name is not UTF-8",
         ),
-        (|it| it.member_id = 0, "belongs to the member 0"),
-        (|it| it.entries[0].index += 1, "the log cannot be read"),
-        (|it| it.hard_state.commit = 7, "ends at entry 6, but has committed entry 7"),
-        (|it| it.apply(7), "has applied entry 7, but the log ends at entry 6"),
+        (|files| files.member_id = 0, "belongs to the member 0"),
+        (|files| files.entries[0].index += 1, "the log cannot be read"),
+        (|files| files.hard_state.commit = 7, "ends at entry 6, but has committed entry 7"),
+        (|files| files.apply(7), "has applied entry 7, but the log ends at entry 6"),
         (
-            |it| it.put(Bucket::Meta, "term", 2_u64.to_be_bytes()),
+            |files| files.put(Bucket::Meta, "term", 2_u64.to_be_bytes()),
             "is at term 2, but the log only at term 1",
         ),
         (
-            |it| it.apply(4),
+            |files| files.apply(4),
             "only applied entry 4, and there is no newer one in 0000000000000005.snap.db",
         ),
         (
-            |it| {
-                it.apply(4);
-                it.receive();
+            |files| {
+                files.apply(4);
+                files.receive();
             },
             "no newer one in 0000000000000005.snap.db",
         ),
         (
-            |it| {
-                it.put(Bucket::Alarm, "\x08", "");
-                it.receive();
+            |files| {
+                files.put(Bucket::Alarm, "\x08", "");
+                files.receive();
             },
             "0000000000000005.snap.db: the row",
         ),
-        (|it| it.has_snap_file = false, "0000000000000001-0000000000000005.snap is missing"),
-        (|it| it.snapshot.data = Bytes::new(), "no valid v2 store"),
+        (|files| files.has_snap_file = false, "0000000000000001-0000000000000005.snap is missing"),
+        (|files| files.snapshot.data = Bytes::new(), "no valid v2 store"),
         (
-            |it| it.snapshot.data = Cluster::from_members(9, [Member::default()]).v2_snapshot(),
+            |files| {
+                files.snapshot.data = Cluster::from_members(9, [Member::default()]).v2_snapshot()
+            },
             "no valid v2 store",
         ),
-        (|it| it.snapshot.metadata.conf_state.learners = vec![1], "no valid configuration"),
+        (|files| files.snapshot.metadata.conf_state.learners = vec![1], "no valid configuration"),
         (
-            |it| it.append(EntryType::ConfChangeV2, ""),
+            |files| files.append(EntryType::ConfChangeV2, ""),
             "entry 7 of the log: it has the type EntryConfChangeV2",
         ),
-        (|it| it.append(EntryType::Normal, "\x0a"), "it is not a request"),
-        (|it| it.append(EntryType::Normal, "\x22\x00"), "it is not a request"),
+        (|files| files.append(EntryType::Normal, "\x0a"), "it is not a request"),
+        (|files| files.append(EntryType::Normal, "\x22\x00"), "it is not a request"),
         (
-            |it| {
-                it.upgrade();
-                it.append(EntryType::Normal, V2_REQUEST);
+            |files| {
+                files.upgrade();
+                files.append(EntryType::Normal, V2_REQUEST);
             },
             "a request of the API v2",
         ),
-        (|it| it.append(EntryType::Normal, publish(2)), "the name of 2, which was never a member"),
-        (|it| it.append(EntryType::ConfChange, "\x10"), "not a change of the members"),
-        (|it| it.change(ConfChangeType::AddNode, 2, "{"), "does not describe the member 2"),
         (
-            |it| it.change(ConfChangeType::AddNode, 2, r#"{"id":2}"#),
+            |files| files.append(EntryType::Normal, publish(2)),
+            "the name of 2, which was never a member",
+        ),
+        (|files| files.append(EntryType::ConfChange, "\x10"), "not a change of the members"),
+        (|files| files.change(ConfChangeType::AddNode, 2, "{"), "does not describe the member 2"),
+        (
+            |files| files.change(ConfChangeType::AddNode, 2, r#"{"id":2}"#),
             "does not describe the member 2",
         ),
         (
-            |it| it.change(ConfChangeType::UpdateNode, 1, member(2).to_json()),
+            |files| files.change(ConfChangeType::UpdateNode, 1, member(2).to_json()),
             "does not describe the member 1",
         ),
     ];
@@ -321,25 +326,25 @@ fn each_contradiction_in_a_directory_is_reported() {
 fn what_crashes_and_old_releases_leave_is_no_finding() {
     let states: &[Plant] = &[
         |_| {},
-        |it| it.hard_state.commit = SNAPSHOT_INDEX,
+        |files| files.hard_state.commit = SNAPSHOT_INDEX,
         Files::receive,
         Files::store_as_learner,
-        |it| it.put(Bucket::Key, revision(1000), ""),
-        |it| it.put(Bucket::AuthUsers, "ann", USER_WITH_BINARY_ROLE),
-        |it| {
-            it.has_whole_log = true;
-            it.has_snap_file = false;
+        |files| files.put(Bucket::Key, revision(1000), ""),
+        |files| files.put(Bucket::AuthUsers, "ann", USER_WITH_BINARY_ROLE),
+        |files| {
+            files.has_whole_log = true;
+            files.has_snap_file = false;
         },
-        |it| {
-            it.upgrade();
-            it.has_snap_file = false;
+        |files| {
+            files.upgrade();
+            files.has_snap_file = false;
         },
-        |it| it.put(Bucket::Meta, "storageVersion", ""),
-        |it| it.append(EntryType::Normal, V2_REQUEST),
-        |it| it.change(ConfChangeType::AddNode, 2, cluster::promote_context(2)),
-        |it| {
-            it.change(ConfChangeType::AddNode, 2, member(2).to_json());
-            it.append(EntryType::Normal, publish(2));
+        |files| files.put(Bucket::Meta, "storageVersion", ""),
+        |files| files.append(EntryType::Normal, V2_REQUEST),
+        |files| files.change(ConfChangeType::AddNode, 2, cluster::promote_context(2)),
+        |files| {
+            files.change(ConfChangeType::AddNode, 2, member(2).to_json());
+            files.append(EntryType::Normal, publish(2));
         },
     ];
     for (number, state) in states.iter().enumerate() {
@@ -348,7 +353,7 @@ fn what_crashes_and_old_releases_leave_is_no_finding() {
 }
 
 #[test]
-fn a_damaged_snapshot_file_is_reported_and_left_alone() {
+fn a_corrupted_snapshot_file_is_reported_and_left_alone() {
     let disk = Files::sound().write();
     let file = disk.open(&in_snap_dir(SNAP_FILE), Open::ReadWrite).expect("the file");
     file.write_all_at(b"damage", 100).expect("written");
@@ -380,7 +385,7 @@ fn a_row_in_place_of_a_bucket_is_reported() {
     file.read_exact_at(&mut bytes, 0).expect("read");
     // All buckets are small enough to lie in the page of their list. The flags of its first record
     // follow the page's header.
-    let is_list = |page: &[u8]| page.windows(b"cluster".len()).any(|it| it == b"cluster");
+    let is_list = |page: &[u8]| page.windows(b"cluster".len()).any(|window| window == b"cluster");
     let page = bytes.chunks(4096).position(is_list).expect("the list of buckets");
     file.write_all_at(&[0], page as u64 * 4096 + 16).expect("written");
     let file = bolt::open_read_only(&disk, &in_snap_dir("db")).expect("a database");

@@ -114,14 +114,14 @@ fn append(index: u64, term: u64, commit: u64) -> Message {
 }
 
 #[test]
-fn a_follower_answers_its_leader_when_the_entry_is_on_disk() {
+fn a_follower_responds_to_its_leader_when_the_entry_is_on_disk() {
     let mut follower = member(1, 7);
     let effects = step(&mut follower, Event::Peer(append(1, 2, 1)));
     let sends = |effect: &Effect| matches!(effect, Effect::Send(_));
     assert!(!effects.iter().any(sends), "{effects:?}");
     let sent = settle(&mut follower, effects);
-    let answers = |effect: &Effect| matches!(effect, Effect::Send(m) if m.msg_type == MessageType::AppResp && m.to == 2 && m.index == 2);
-    assert!(sent.iter().any(answers), "{sent:?}");
+    let responses = |effect: &Effect| matches!(effect, Effect::Send(m) if m.msg_type == MessageType::AppResp && m.to == 2 && m.index == 2);
+    assert!(sent.iter().any(responses), "{sent:?}");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn leader_only_proposals_are_dropped_outside_their_term() {
 }
 
 #[test]
-fn with_little_memory_a_silent_follower_is_sent_few_bytes() {
+fn with_little_memory_an_unresponsive_follower_is_sent_few_bytes() {
     let mut replica = leader(7);
     let accepted = Message { index: 2, ..from(2, MessageType::AppResp, 2) };
     step(&mut replica, Event::Peer(accepted));
@@ -153,7 +153,9 @@ fn with_little_memory_a_silent_follower_is_sent_few_bytes() {
         let effects = step(&mut replica, Event::ProposeAsLeader { term: 2, data });
         sent += settle(&mut replica, effects)
             .iter()
-            .filter(|it| matches!(it, Effect::Send(m) if m.to == 2 && !m.entries.is_empty()))
+            .filter(
+                |effect| matches!(effect, Effect::Send(m) if m.to == 2 && !m.entries.is_empty()),
+            )
             .count();
     }
     assert_eq!(sent, 2, "the second one exceeds a megabyte");
@@ -195,7 +197,8 @@ fn a_first_start_has_no_warnings() {
         for effect in settle(&mut replica, std::mem::take(&mut effects)) {
             match effect {
                 Effect::Apply(entries) => {
-                    let changes = entries.iter().filter(|it| it.entry_type != EntryType::Normal);
+                    let changes =
+                        entries.iter().filter(|entry| entry.entry_type != EntryType::Normal);
                     let changes = changes.map(|entry| {
                         let change = ConfChange::decode(entry.data.clone()).expect("a change");
                         (entry.index, change.to_v2())
@@ -277,19 +280,19 @@ fn only_a_leader_promotes_and_only_ready_learners() {
         let change = change(node_id);
         Event::ProposeConfChange(ConfProposal { change, needs_ready_learner: true })
     };
-    let refusal = |effects: Vec<Effect>| {
+    let rejection = |effects: Vec<Effect>| {
         effects.into_iter().find_map(|effect| match effect {
             Effect::Refused(ids, error) => Some((ids, error)),
             _ => None,
         })
     };
     let mut follower = member(1, 7);
-    assert_eq!(refusal(step(&mut follower, promote(3))), Some((vec![77], api::Error::NoLeader)));
+    assert_eq!(rejection(step(&mut follower, promote(3))), Some((vec![77], api::Error::NoLeader)));
     let mut replica = leader(7);
-    let refused = refusal(step(&mut replica, promote(3)));
-    assert_eq!(refused, Some((vec![77], api::Error::MemberNotLearner)));
-    let refused = refusal(step(&mut replica, promote(9)));
-    assert_eq!(refused, Some((vec![77], api::Error::MemberNotFound)));
+    let rejected = rejection(step(&mut replica, promote(3)));
+    assert_eq!(rejected, Some((vec![77], api::Error::MemberNotLearner)));
+    let rejected = rejection(step(&mut replica, promote(9)));
+    assert_eq!(rejected, Some((vec![77], api::Error::MemberNotFound)));
 }
 
 /// The type and receiver of each message among the effects.
@@ -306,8 +309,8 @@ fn sent(effects: &[Effect]) -> Vec<(MessageType, u64)> {
 fn stall(stored_by: &[u64], ticks: u32, stores: bool) -> Vec<(MessageType, u64)> {
     let mut replica = leader(7);
     let stored = |id, index| {
-        let answer = from(id, MessageType::AppResp, 2);
-        Event::Peer(Message { index, ..answer })
+        let response = from(id, MessageType::AppResp, 2);
+        Event::Peer(Message { index, ..response })
     };
     for id in [2, 3] {
         let effects = step(&mut replica, stored(id, 2));
@@ -455,8 +458,8 @@ fn a_change_of_the_members_waits_for_a_leader() {
     let mut follower = member(1, 7);
     step(&mut follower, event());
     let effects = step(&mut follower, Event::Stop);
-    let is_refused = |effect: &Effect| matches!(effect, Effect::Refused(ids, api::Error::Stopped) if ids == &[77]);
-    assert!(effects.iter().any(is_refused), "{effects:?}");
+    let is_rejected = |effect: &Effect| matches!(effect, Effect::Refused(ids, api::Error::Stopped) if ids == &[77]);
+    assert!(effects.iter().any(is_rejected), "{effects:?}");
 }
 
 #[test]
@@ -655,11 +658,11 @@ fn a_leader_holds_proposals_in_order_while_its_database_is_behind() {
         effects.extend(step(&mut replica, event));
     }
     assert_log_ends_at(&replica, 5);
-    let refused = effects.iter().flat_map(|effect| match effect {
+    let rejected = effects.iter().flat_map(|effect| match effect {
         Effect::Refused(ids, api::Error::TooManyRequests) => ids.clone(),
         _ => Vec::new(),
     });
-    assert_eq!(refused.collect::<Vec<_>>(), [8, 10, 12, 14, 16, 18, 20]);
+    assert_eq!(rejected.collect::<Vec<_>>(), [8, 10, 12, 14, 16, 18, 20]);
 
     settle(&mut replica, effects);
     step(&mut replica, Event::Peer(Message { index: 5, ..from(2, MessageType::AppResp, 2) }));
@@ -686,7 +689,7 @@ fn a_leader_keeps_a_bounded_log_for_the_receiver_of_a_snapshot() {
             Event::Peer(from(3, MessageType::HeartbeatResp, 2)),
         ] {
             let effects = step(&mut replica, event);
-            let pins = |it: &Effect| matches!(it, Effect::SaveSnapshot { keep_from, .. } if *keep_from < index);
+            let pins = |effect: &Effect| matches!(effect, Effect::SaveSnapshot { keep_from, .. } if *keep_from < index);
             pinned += usize::from(settle(&mut replica, effects).iter().any(pins));
         }
     }

@@ -37,7 +37,9 @@ struct History {
 impl History {
     fn founded(ids: &[u64]) -> Self {
         let empty = Self { entries: Vec::new(), term: 1, request_id: 1 };
-        ids.iter().fold(empty, |it, id| it.change(ConfChangeType::AddNode, *id)).in_term(2)
+        ids.iter()
+            .fold(empty, |history, id| history.change(ConfChangeType::AddNode, *id))
+            .in_term(2)
     }
 
     /// Another cluster that was bootstrapped with the same flags.
@@ -69,7 +71,7 @@ impl History {
 
     /// Each character of `keys` is a key.
     fn puts(self, keys: &str, value: &'static str) -> Self {
-        keys.bytes().fold(self, |it, key| it.put(put(key, value)))
+        keys.bytes().fold(self, |history, key| history.put(put(key, value)))
     }
 
     fn put(self, put: pb::PutRequest) -> Self {
@@ -132,8 +134,8 @@ impl History {
         }
         let state = HardState { term: self.term, vote: 1, commit: self.entries.len() as u64 };
         log.save(&state, &self.entries[snapshot..], true).expect("saved");
-        for folder in ["/", "/data", "/data/member"] {
-            disk.sync_dir(folder.as_ref()).expect("synced");
+        for dir in ["/", "/data", "/data/member"] {
+            disk.sync_dir(dir.as_ref()).expect("synced");
         }
         disk
     }
@@ -181,7 +183,7 @@ fn start(disk: &MemDisk) -> Result<Started, Error> {
 
 /// Checks that the start is rejected, and changes no file.
 #[track_caller]
-fn refusal(disk: &MemDisk) -> Error {
+fn rejection(disk: &MemDisk) -> Error {
     let read = |(path, len): (PathBuf, u64)| {
         let mut bytes = vec![0; len as usize];
         disk.open(&path, Open::Read).expect("a file").read_exact_at(&mut bytes, 0).expect("read");
@@ -242,7 +244,7 @@ fn a_power_failure_during_a_replay_loses_nothing() {
     for after in 0.. {
         let disk = history.beside(history.database(3), 6);
         disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
-        let is_complete = open(&disk).and_then(|mut it| it.read_log()).is_ok();
+        let is_complete = open(&disk).and_then(|mut opened| opened.read_log()).is_ok();
         for survival in [Survival::Nothing, Survival::All] {
             let crashed = disk.crashed_with(survival, |_| 0);
             assert_eq!(start(&crashed).expect("a start"), expected, "after {after} operations");
@@ -268,23 +270,23 @@ fn nothing_is_replayed_without_proof() {
         history.beside(without_request(twin.database(3)), 6),
         history.beside(without_request(same_end.database(3)), 6),
     ] {
-        assert!(matches!(refusal(&disk), Error::DatabaseBehind { .. }));
+        assert!(matches!(rejection(&disk), Error::DatabaseBehind { .. }));
     }
 }
 
 #[test]
-fn a_database_newer_than_the_wal_is_refused() {
+fn a_database_newer_than_the_wal_is_rejected() {
     let earlier = History::founded(&[1]).puts("ab", "1");
     let later =
         earlier.clone().change(ConfChangeType::AddNode, 2).change(ConfChangeType::RemoveNode, 1);
     for snapshot in [0, 2] {
-        let error = refusal(&earlier.beside(later.database(5), snapshot));
+        let error = rejection(&earlier.beside(later.database(5), snapshot));
         assert!(matches!(error, Error::DatabaseAhead { applied: 5, last: 3, .. }), "{error}");
     }
 }
 
 #[test]
-fn the_database_of_another_cluster_is_refused_at_any_index() {
+fn the_database_of_another_cluster_is_rejected_at_any_index() {
     let own = History::founded(&[1]).puts("abcdef", "1");
     for other in [
         History::founded(&[2]).puts("abcdefg", "1"),
@@ -295,10 +297,10 @@ fn the_database_of_another_cluster_is_refused_at_any_index() {
         for snapshot in [0, 5, 7] {
             for applied in [3, 6, 7] {
                 let disk = own.beside(other.database(applied), snapshot);
-                assert!(matches!(refusal(&disk), Error::Foreign(_)));
+                assert!(matches!(rejection(&disk), Error::Foreign(_)));
                 assert!(matches!(verify(&disk).last(), Some(Finding::Foreign(_))));
             }
-            refusal(&own.beside(other.database(8), snapshot));
+            rejection(&own.beside(other.database(8), snapshot));
         }
     }
 }
@@ -306,19 +308,19 @@ fn the_database_of_another_cluster_is_refused_at_any_index() {
 #[test]
 fn the_last_request_tells_twins_apart_whatever_they_have_written() {
     let workloads: [fn(History) -> History; 4] = [
-        |it| it.txn("1"),
-        |it| it.put(pb::PutRequest { lease: 404, ..put(b'a', "fails") }),
-        |it| it.no_space(pb::alarm_request::AlarmAction::Activate).puts("a", "fails"),
-        |it| it.puts("a", "1").in_term(3).push(EntryType::Normal, Vec::new()),
+        |history| history.txn("1"),
+        |history| history.put(pb::PutRequest { lease: 404, ..put(b'a', "fails") }),
+        |history| history.no_space(pb::alarm_request::AlarmAction::Activate).puts("a", "fails"),
+        |history| history.puts("a", "1").in_term(3).push(EntryType::Normal, Vec::new()),
     ];
     for workload in workloads {
         let own = workload(History::founded(&[1, 2, 3]));
         let last = own.entries.len();
         for snapshot in [0, 3, last] {
             let disk = own.beside(workload(History::twin(&[1, 2, 3])).database(last), snapshot);
-            assert!(matches!(refusal(&disk), Error::Foreign(Mismatch::Request(_))));
+            assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Request(_))));
             open(&disk).expect("a database").committer.defrag().expect("a copy");
-            assert!(matches!(refusal(&disk), Error::Foreign(Mismatch::Request(_))));
+            assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Request(_))));
             start(&own.beside(own.database(last), snapshot)).expect("its own database");
         }
     }
@@ -333,10 +335,10 @@ fn a_restore_forgets_the_last_request_of_the_backup() {
 }
 
 #[test]
-fn without_the_last_request_rows_contradict_only_if_damage_cannot_explain_them() {
+fn without_the_last_request_rows_contradict_only_if_corruption_cannot_explain_them() {
     let one = || History::founded(&[1]);
     let three = || History::founded(&[1, 2, 3]);
-    let idle = |it: History| it.push(EntryType::Normal, Vec::new());
+    let idle = |history: History| history.push(EntryType::Normal, Vec::new());
     for (logged, stored, is_foreign) in [
         (one().txn("1").txn("2"), one().txn("3").txn("4"), true),
         (one().puts("abc", "1"), one().puts("aBC", "1"), true),
@@ -355,7 +357,7 @@ fn without_the_last_request_rows_contradict_only_if_damage_cannot_explain_them()
         for snapshot in [0, last] {
             let disk = logged.beside(without_request(stored.database(last)), snapshot);
             if is_foreign {
-                assert!(matches!(refusal(&disk), Error::Foreign(Mismatch::Writes)));
+                assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Writes)));
             } else {
                 start(&disk).expect("a start");
             }
@@ -364,12 +366,12 @@ fn without_the_last_request_rows_contradict_only_if_damage_cannot_explain_them()
 }
 
 #[test]
-fn clusters_that_share_a_founder_are_told_apart() {
+fn clusters_that_share_an_initial_member_are_distinguished() {
     let own = History::founded(&[1, 2]).puts("abcd", "1");
-    for founders in [&[1][..], &[1, 3], &[1, 2, 3]] {
-        let other = History::founded(founders).puts("abcd", "1");
+    for initial_members in [&[1][..], &[1, 3], &[1, 2, 3]] {
+        let other = History::founded(initial_members).puts("abcd", "1");
         for snapshot in [0, 3, 6] {
-            let error = refusal(&own.beside(other.database(4), snapshot));
+            let error = rejection(&own.beside(other.database(4), snapshot));
             assert!(matches!(error, Error::Foreign(Mismatch::Members)), "{error}");
         }
     }

@@ -124,7 +124,7 @@ fn a_defragmentation_never_gets_the_reserve_but_the_database_that_it_has_made_do
 }
 
 #[test]
-fn a_new_segment_gets_the_room_of_old_ones_but_not_the_reserve() {
+fn a_new_segment_gets_the_space_of_old_ones_but_not_the_reserve() {
     let mut member = Member::new(10 * SEGMENT, 100 * SEGMENT);
     member.measure(0, 0);
     let path = Path::new(WAL).join("0.tmp");
@@ -136,7 +136,7 @@ fn a_new_segment_gets_the_room_of_old_ones_but_not_the_reserve() {
 }
 
 #[test]
-fn a_write_waits_for_room_unless_the_member_is_not_needed_or_stops() {
+fn a_write_waits_for_space_unless_the_member_is_not_needed_or_stops() {
     let mut member = Member::new(10 * SEGMENT, 10 * SEGMENT);
     assert_eq!(member.refuse(0, "db", Duration::ZERO), Recourse::Repeat);
     assert_eq!(member.refuse(0, "db", 100 * TIMEOUT), Recourse::Wait);

@@ -46,9 +46,9 @@ fn options() -> Options {
 
 impl Member {
     fn run(&mut self, line: &str) -> String {
-        let mut words = line.split_whitespace();
-        let command = words.next().expect("a command");
-        let arguments: Vec<&str> = words.collect();
+        let mut tokens = line.split_whitespace();
+        let command = tokens.next().expect("a command");
+        let arguments: Vec<&str> = tokens.collect();
         let mut out = Vec::new();
         if command == "new" || command == "restart" {
             match self.boot(command, &arguments) {

@@ -73,7 +73,7 @@ impl Disk for Mounted {
 
 #[test]
 fn each_disk_is_checked_and_keeps_no_trace_of_that() {
-    for (wal_dir, point, free, is_writable, refusal) in [
+    for (wal_dir, point, free, is_writable, rejection) in [
         ("/log", "/log", 128, true, None),
         ("/log", "/log", 127, true, Some("/log needs")),
         ("/log", "/log", 999, false, Some("cannot write to /log")),
@@ -84,8 +84,8 @@ fn each_disk_is_checked_and_keeps_no_trace_of_that() {
         ("/log", "/data/member/snap", 999, true, Some("snap is on another disk")),
     ] {
         let memory = MemDisk::new();
-        for folder in ["/data/member/snap", wal_dir] {
-            memory.create_dir_all(Path::new(folder), 0o700).expect("a folder");
+        for dir in ["/data/member/snap", wal_dir] {
+            memory.create_dir_all(Path::new(dir), 0o700).expect("a folder");
         }
         let db = memory.open(Path::new("/data/member/snap/db"), Open::Create(0o600));
         let db = db.expect("a database");
@@ -93,14 +93,14 @@ fn each_disk_is_checked_and_keeps_no_trace_of_that() {
         assert!(db.try_lock().expect("no fault"));
         let names = || {
             let folders = ["/data", "/data/member", "/data/member/snap", wal_dir];
-            folders.map(|folder| memory.list(Path::new(folder)).expect("a folder"))
+            folders.map(|dir| memory.list(Path::new(dir)).expect("a folder"))
         };
         let before = names();
         let disk = Mounted { disk: memory.clone(), point, free_bytes: free * MB, is_writable };
         let files = Files { disk, member_dir: "/data/member".into(), wal_dir: wal_dir.into() };
         let found = StandbyFiles(files).check_room().err().map(|error| error.to_string());
-        assert_eq!(found.is_some(), refusal.is_some(), "{point}, {free} MB: {found:?}");
-        assert!(found.unwrap_or_default().contains(refusal.unwrap_or_default()), "{refusal:?}");
+        assert_eq!(found.is_some(), rejection.is_some(), "{point}, {free} MB: {found:?}");
+        assert!(found.unwrap_or_default().contains(rejection.unwrap_or_default()), "{rejection:?}");
         assert_eq!(names(), before);
     }
 }

@@ -5,7 +5,7 @@ fn flow(client: u32, connection: u32) -> Flow {
 }
 
 /// Queues `count` items whose ID is `id`, and whose cost and memory are `cost`.
-fn push(queue: &mut FairQueue, flow: Flow, id: u64, cost: u64, count: usize) -> Vec<Ticket> {
+fn push(queue: &mut FairQueue, flow: Flow, id: u64, cost: u64, count: usize) -> Vec<QueueHandle> {
     (0..count).map(|_| queue.push(flow, Queued { id, cost, bytes: cost as usize })).collect()
 }
 
@@ -59,7 +59,7 @@ fn a_modest_flow_comes_first_but_starves_no_other() {
 }
 
 #[test]
-fn the_first_item_keeps_its_place_until_it_is_taken() {
+fn the_first_item_keeps_its_slot_until_it_is_taken() {
     let mut queue = FairQueue::default();
     push(&mut queue, flow(1, 1), 0, 5, 1);
     push(&mut queue, flow(2, 1), 1, 6, 1);
@@ -70,14 +70,18 @@ fn the_first_item_keeps_its_place_until_it_is_taken() {
 #[test]
 fn a_flow_keeps_its_order_and_leaves_nothing_behind() {
     let mut queue = FairQueue::default();
-    let tickets: Vec<_> =
+    let last_sequence: Vec<_> =
         (0..6).flat_map(|id| push(&mut queue, flow(1, 1), id, 9 - id, 1)).collect();
     for gone in [0, 3, 5] {
-        assert_eq!(queue.remove(tickets[gone]).map(|item| item.id), Some(gone as u64));
-        assert_eq!(queue.remove(tickets[gone]), None);
+        assert_eq!(queue.remove(last_sequence[gone]).map(|item| item.id), Some(gone as u64));
+        assert_eq!(queue.remove(last_sequence[gone]), None);
     }
     assert_eq!([0; 3].map(|_| pop(&mut queue).id), [1, 2, 4]);
-    assert!(queue.is_empty() && queue.schedule.times.is_empty() && queue.schedule.order.is_empty());
+    assert!(
+        queue.is_empty()
+            && queue.schedule.tags_by_class.is_empty()
+            && queue.schedule.order.is_empty()
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ const MB: usize = 1_000_000;
 
 /// The path from proposal to result, with admission control in front.
 struct Path {
-    door: Door,
+    harness: Harness,
     delay: Duration,
     bytes_per_second: usize,
     /// How long each write takes in apply.
@@ -28,10 +28,10 @@ struct Path {
 
 impl Path {
     fn new(delay: Duration, bytes_per_second: usize) -> Self {
-        let mut door = Door::default();
-        door.state.memory_max = 256 << 20;
+        let mut harness = Harness::default();
+        harness.state.memory_max = 256 << 20;
         Self {
-            door,
+            harness,
             delay,
             bytes_per_second,
             apply_time: Duration::ZERO,
@@ -48,7 +48,7 @@ impl Path {
     fn add(&mut self, connection: u32, bytes: usize, reach: Reach) -> u64 {
         self.last_id += 1;
         let call = Put { id: self.last_id, connection, data: self.value.slice(..bytes), reach };
-        let Door { admission, state, now } = &mut self.door;
+        let Harness { admission, state, now } = &mut self.harness;
         admission.add(self.last_id, call, "", false, state, *now).expect("memory");
         self.last_id
     }
@@ -56,11 +56,11 @@ impl Path {
     /// Proposes the admitted writes, lets a millisecond pass, and returns the writes that are
     /// applied.
     fn step(&mut self) -> Vec<Put> {
-        for id in self.door.end_turn() {
-            let call = self.door.admission.get(id).expect("it waits");
+        for id in self.harness.end_iteration() {
+            let call = self.harness.admission.get(id).expect("it waits");
             let bytes = call.data.len();
             let sending = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
-            self.link_free_at = self.link_free_at.max(self.door.now) + sending;
+            self.link_free_at = self.link_free_at.max(self.harness.now) + sending;
             let committed = self.link_free_at + self.delay;
             self.apply_free_at = self.apply_free_at.max(committed) + self.apply_time;
             let mut done = self.apply_free_at;
@@ -70,28 +70,28 @@ impl Path {
             }
             self.results.insert((done, id));
         }
-        let Door { admission, state, now } = &mut self.door;
+        let Harness { admission, state, now } = &mut self.harness;
         *now += MS;
         let mut applied = Vec::new();
         while let Some(&(_, id)) = self.results.first().filter(|(at, _)| *at <= *now) {
             self.results.pop_first();
             state.apply_time += self.apply_time;
-            let is_scan = admission.get(id).is_some_and(|it| it.reach == Reach::LongRange);
-            let took = self.apply_time + self.scan_time * u32::from(is_scan);
-            applied.extend(admission.take_applied(id, took, state, *now));
+            let is_scan = admission.get(id).is_some_and(|put| put.reach == Reach::LongRange);
+            let apply_time = self.apply_time + self.scan_time * u32::from(is_scan);
+            applied.extend(admission.take_applied(id, apply_time, state, *now));
         }
         applied
     }
 
     /// Sends writes at once, each on a connection of its own, and returns how long they take.
     fn burst(&mut self, count: u32, bytes: usize, reach: Reach) -> Duration {
-        let begun = self.door.now;
+        let started_at = self.harness.now;
         (1..=count).for_each(|connection| _ = self.add(connection, bytes, reach));
         let mut open = count as usize;
         while open > 0 {
-            open -= self.step().iter().filter(|it| it.connection > 0).count();
+            open -= self.step().iter().filter(|put| put.connection > 0).count();
         }
-        self.door.now - begun
+        self.harness.now - started_at
     }
 
     /// Connection 1 keeps `count` writes open, and connection 0 one small write, for this time.
@@ -103,24 +103,30 @@ impl Path {
         reach: Reach,
         time: Duration,
     ) -> (u32, Duration) {
-        let open = self.door.admission.writes.values().filter(|it| it.call.connection == 1).count();
+        let open = self
+            .harness
+            .admission
+            .writes
+            .values()
+            .filter(|write| write.call.connection == 1)
+            .count();
         (open..count).for_each(|_| _ = self.add(1, bytes, reach));
-        let end = self.door.now + time;
-        let mut small = (self.add(0, 100, Reach::Keys), self.door.now);
+        let end = self.harness.now + time;
+        let mut small = (self.add(0, 100, Reach::Keys), self.harness.now);
         let mut done = 0;
         let mut longest = Duration::ZERO;
-        while self.door.now < end {
+        while self.harness.now < end {
             for write in self.step() {
                 if write.connection == 1 {
                     done += 1;
                     self.add(1, bytes, reach);
                 } else if write.id == small.0 {
-                    longest = longest.max(self.door.now - small.1);
-                    small = (self.add(0, 100, Reach::Keys), self.door.now);
+                    longest = longest.max(self.harness.now - small.1);
+                    small = (self.add(0, 100, Reach::Keys), self.harness.now);
                 }
             }
         }
-        (done, longest.max(self.door.now - small.1))
+        (done, longest.max(self.harness.now - small.1))
     }
 }
 
@@ -133,8 +139,11 @@ fn a_burst_of_any_kind_shares_its_round_trips() {
             for before in [Duration::ZERO, 5 * SECOND] {
                 let mut path = Path::new(delay, 1000 * MB);
                 path.saturate(0, 0, Reach::Keys, before);
-                let took = path.burst(1000, bytes, reach);
-                assert!(took <= 2 * delay + 100 * MS, "{took:?}: {delay:?}, {bytes}, {reach:?}");
+                let apply_time = path.burst(1000, bytes, reach);
+                assert!(
+                    apply_time <= 2 * delay + 100 * MS,
+                    "{apply_time:?}: {delay:?}, {bytes}, {reach:?}"
+                );
             }
         }
     }
@@ -143,20 +152,20 @@ fn a_burst_of_any_kind_shares_its_round_trips() {
 #[test]
 fn long_ranges_of_many_connections_wait_for_apply_and_not_for_each_other() {
     let mut path = Path::new(400 * MS, 1000 * MB);
-    let took = path.burst(200, 100, Reach::LongRange);
+    let apply_time = path.burst(200, 100, Reach::LongRange);
     // They leave at the pace of the millisecond that is assumed for each, and share one delay.
-    assert!(took <= path.delay + 210 * MS, "{took:?}");
+    assert!(apply_time <= path.delay + 210 * MS, "{apply_time:?}");
 }
 
 #[test]
-fn scans_that_run_beside_apply_always_leave_room_for_small_writes() {
+fn scans_that_run_beside_apply_always_leave_space_for_small_writes() {
     for (delay, scan) in [(MS, 250 * MS), (MS, 3 * SECOND), (100 * MS, 3 * SECOND)] {
         // The small writes begin late, when the scans alone have shaped the window.
         for quiet in [Duration::ZERO, 10 * SECOND] {
             let mut path = Path::new(delay, 1000 * MB);
             path.scan_time = scan;
             (0..5).for_each(|_| _ = path.add(1, 100, Reach::LongRange));
-            while path.door.now < quiet {
+            while path.harness.now < quiet {
                 path.step().iter().for_each(|_| _ = path.add(1, 100, Reach::LongRange));
             }
             let (done, longest) = path.saturate(5, 100, Reach::LongRange, 60 * SECOND);
@@ -169,7 +178,7 @@ fn scans_that_run_beside_apply_always_leave_room_for_small_writes() {
 }
 
 #[test]
-fn the_window_follows_a_delay_that_begins_under_load() {
+fn the_window_follows_a_delay_that_starts_under_load() {
     for delay in [100 * MS, 400 * MS, 1200 * MS] {
         let mut path = Path::new(MS, 200 * MB);
         path.saturate(200, 50_000, Reach::Keys, SECOND);
@@ -181,13 +190,13 @@ fn the_window_follows_a_delay_that_begins_under_load() {
 }
 
 #[test]
-fn a_queue_on_the_way_does_not_stretch_the_window_without_end() {
+fn a_queue_on_the_way_does_not_grow_the_window_without_end() {
     for (delay, megabytes) in [(MS, 300), (MS, 50), (50 * MS, 10)] {
         let mut path = Path::new(delay, megabytes * MB);
         path.saturate(500, 100_000, Reach::Keys, 10 * SECOND);
         let (done, longest) = path.saturate(500, 100_000, Reach::Keys, 20 * SECOND);
-        let plain = delay + Duration::from_secs_f64(WINDOW as f64 / (megabytes * MB) as f64);
-        assert!(longest <= 8 * plain, "{longest:?} at {megabytes} MB/s");
+        let min_window = delay + Duration::from_secs_f64(WINDOW as f64 / (megabytes * MB) as f64);
+        assert!(longest <= 8 * min_window, "{longest:?} at {megabytes} MB/s");
         assert!(done as usize >= megabytes * 10 * 20 * 8 / 10, "{done} at {megabytes} MB/s");
     }
 }
@@ -200,19 +209,19 @@ fn the_queue_of_other_windows_is_not_taken_for_distance() {
         path.delay = queued;
         for _ in 0..30 {
             path.saturate(500, 100_000, Reach::Keys, SECOND);
-            assert!(path.door.admission.window.in_flight() <= windows_max * WINDOW, "{delay:?}");
+            assert!(path.harness.admission.window.in_flight() <= windows_max * WINDOW, "{delay:?}");
         }
     }
 }
 
 #[test]
-fn a_short_stall_leaves_the_window_plain() {
+fn a_short_stall_leaves_the_window_minimal() {
     let mut path = Path::new(MS, 300 * MB);
     path.saturate(50, MB, Reach::Keys, 3 * SECOND);
     path.link_free_at += 500 * MS;
     for _ in 0..200 {
         path.saturate(50, MB, Reach::Keys, 10 * MS);
-        assert!(path.door.admission.window.in_flight() <= WINDOW);
+        assert!(path.harness.admission.window.in_flight() <= WINDOW);
     }
 }
 
@@ -228,32 +237,33 @@ fn time_in_apply_is_no_delay() {
 
 #[test]
 fn ranges_that_prove_costly_are_charged_while_they_wait() {
-    let mut door = Door::default();
-    door.put(1..=3, 2, LARGE);
+    let mut harness = Harness::default();
+    harness.put(1..=3, 2, LARGE);
     for id in 4..=1000 {
         let call = Put { id, connection: 1, data: Bytes::new(), reach: Reach::ShortRange };
-        door.admission.add(id, call, "", false, &door.state, door.now).expect("memory");
+        harness.admission.add(id, call, "", false, &harness.state, harness.now).expect("memory");
     }
-    let first = door.end_turn();
+    let first = harness.end_iteration();
     assert!(first.len() > 10 && first.len() < 100, "what the window has left");
     for id in (1..=3).chain(first) {
-        door.admission.take_applied(id, SECOND, &door.state, door.now);
+        harness.admission.take_applied(id, SECOND, &harness.state, harness.now);
     }
-    assert_eq!(door.end_turn().len(), 2);
-    let shown = |connection| door.admission.has_shown_long_ranges(Flow { client: 1, connection });
+    assert_eq!(harness.end_iteration().len(), 2);
+    let shown =
+        |connection| harness.admission.has_shown_long_ranges(Flow { client: 1, connection });
     assert!(shown(1) && !shown(2));
 }
 
 #[test]
-fn a_stalled_member_gets_one_stretched_window_and_then_plain_ones() {
-    let mut door = Door::default();
-    door.state.memory_max = 256 << 20;
+fn a_stalled_member_gets_one_grown_window_and_then_minimal_ones() {
+    let mut harness = Harness::default();
+    harness.state.memory_max = 256 << 20;
     let mut ids = 1..;
     let mut submitted = 0;
     for second in 0..60 {
-        ids.by_ref().take(10).for_each(|id| _ = door.try_put(id, 1, LARGE));
-        door.expire_at(second);
-        submitted += door.end_turn().len() * LARGE;
+        ids.by_ref().take(10).for_each(|id| _ = harness.try_put(id, 1, LARGE));
+        harness.expire_at(second);
+        submitted += harness.end_iteration().len() * LARGE;
     }
     assert!(submitted > 32 << 20 && submitted <= (64 << 20) + 2 * WINDOW as usize);
 }

@@ -34,44 +34,44 @@ pub(super) struct StoredJournal {
 
 impl StoredJournal {
     pub(super) fn new(journal: Journal) -> Self {
-        let may_claim_origin = journal.notes.has_known_origin;
+        let may_claim_origin = journal.meta.has_known_origin;
         Self { journal, may_claim_origin, error: None, retry_at: Duration::ZERO }
     }
 
     pub(super) fn is_provisional(&self) -> bool {
-        self.journal.notes.is_provisional
+        self.journal.meta.is_provisional
     }
 
     pub(super) fn error(&self) -> Option<&io::Error> {
         self.error.as_ref()
     }
 
-    /// Writes `wanted` if it has changed, or if a retry is due. Fails only if a known origin cannot
-    /// be revoked.
+    /// Writes `desired` if it has changed, or if a retry is due. Fails only if a known origin
+    /// cannot be revoked.
     pub(super) fn update<D: Disk>(
         &mut self,
         files: &Files<D>,
-        wanted: &Journal,
+        desired: &Journal,
         now: Duration,
     ) -> io::Result<()> {
         let is_due =
-            if self.error.is_some() { now >= self.retry_at } else { *wanted != self.journal };
+            if self.error.is_some() { now >= self.retry_at } else { *desired != self.journal };
         if is_due {
-            self.write(files, wanted, now);
+            self.write(files, desired, now);
         }
-        if self.may_claim_origin && !wanted.notes.has_known_origin {
+        if self.may_claim_origin && !desired.meta.has_known_origin {
             files.revoke_known_origin()?;
             self.may_claim_origin = false;
         }
         Ok(())
     }
 
-    /// Writes `wanted` at once. [`StoredJournal::error`] has the result.
-    pub(super) fn write<D: Disk>(&mut self, files: &Files<D>, wanted: &Journal, now: Duration) {
-        match files.save(wanted) {
-            Ok(()) => *self = Self::new(wanted.clone()),
+    /// Writes `desired` at once. [`StoredJournal::error`] has the result.
+    pub(super) fn write<D: Disk>(&mut self, files: &Files<D>, desired: &Journal, now: Duration) {
+        match files.save(desired) {
+            Ok(()) => *self = Self::new(desired.clone()),
             Err(error) => {
-                self.may_claim_origin |= wanted.notes.has_known_origin;
+                self.may_claim_origin |= desired.meta.has_known_origin;
                 self.error = Some(error);
                 self.retry_at = now + RETRY_INTERVAL;
             }

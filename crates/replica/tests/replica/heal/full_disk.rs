@@ -63,7 +63,7 @@ fn a_successor_serves_only_when_its_verification_is_stored() {
 }
 
 #[test]
-fn a_damaged_member_stops_only_when_it_can_record_why() {
+fn a_corrupted_member_stops_only_when_it_can_record_why() {
     let files = stopped_files(None);
     let mut running = Running::new(files.clone());
     running.audit(2, AGREEING);
@@ -82,8 +82,9 @@ fn a_known_origin_is_revoked_on_a_full_disk_or_the_member_stops() {
     let mut rewritten = History::default();
     rewritten.start_at(raft::EntryId { term: 2, index: 20 }, 9);
     rewritten.start_at(raft::EntryId { term: 3, index: 10 }, 9);
-    let mut poll =
-        || running.with_facts(|it, facts| it.poll(Facts { history: &rewritten, ..facts }));
+    let mut poll = || {
+        running.with_facts(|monitor, facts| monitor.poll(Facts { history: &rewritten, ..facts }))
+    };
 
     fill(&files);
     files.disk.set_failing(Some((Operation::Write, ErrorKind::StorageFull)));

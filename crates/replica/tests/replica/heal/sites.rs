@@ -41,7 +41,7 @@ fn applicant(id: u64, named: &[u64]) -> Applicant {
         is_standby: id > 3,
         others: named.iter().copied().map(member).collect(),
         max_learners: 4,
-        patience: PATIENCE,
+        patience: TIMEOUT,
     }
 }
 
@@ -52,7 +52,7 @@ fn emptied(id: u64, named: &[u64]) -> Clearance<MemDisk> {
 /// The cluster to which the member `local` makes its first proposal, or else what it waits for. All
 /// members of `sides` dial it, and respond to its queries.
 fn outcome(
-    mut clearance: Clearance<MemDisk>,
+    mut recovery: Clearance<MemDisk>,
     local: u64,
     sides: &[Side<'_>],
     adjust: impl Fn(&mut Round),
@@ -62,28 +62,28 @@ fn outcome(
         let elapsed = Duration::from_secs(second);
         let cluster_version = Some(cluster::Version::new(3, 7, 0));
         let mut round = Round { elapsed, cluster_version, ..Round::default() };
-        if clearance.is_empty_founder() {
+        if recovery.is_empty_founder() {
             round.answers.insert(url(local), Answer::Empty);
         }
-        let asked = clearance.urls();
+        let asked = recovery.urls();
         for &(ids, list) in sides {
             for &id in ids {
-                clearance.on_call(id, local, vec![url(id)]);
+                recovery.on_call(id, local, vec![url(id)]);
                 if !asked.contains(&url(id)) {
                     continue;
                 }
                 let has_served = list.members().any(Member::is_published);
-                let answer = if has_served { Answer::Current } else { Answer::Stale };
-                round.answers.insert(url(id), answer(list.clone()));
+                let response = if has_served { Answer::Current } else { Answer::Stale };
+                round.answers.insert(url(id), response(list.clone()));
                 round.witnesses.insert(url(id), witness(has_served, PeerHash::Compacted));
                 round.quorate_urls.insert(url(id));
                 round.standby_urls.extend((id > 3).then(|| url(id)));
             }
         }
         adjust(&mut round);
-        match clearance.step(&round).expect("a step") {
+        match recovery.step(&round).expect("a step") {
             Step::Propose { cluster_id, .. } => return Ok(cluster_id),
-            Step::Wait(obstacle) => last = obstacle,
+            Step::Wait(blocker) => last = blocker,
             step => panic!("{step:?}"),
         }
     }
@@ -156,8 +156,8 @@ fn a_member_of_the_second_site_does_not_return_to_a_cluster_that_was_taken_over(
         let sides: [Side<'_>; 2] =
             [(&[1, 2, 3], &list(OLD, &[1, 2, 3], &learners)), (&[8, 9], &grown)];
         let join = Join { incarnation: String::new(), is_wanted: true, seed: 1, token: None };
-        let clearance = emptied(4, &[1, 2, 3]).with_join(join);
-        assert_eq!(outcome(clearance, 4, &sides, |_| {}), Err(Obstacle::TakenOver));
+        let recovery = emptied(4, &[1, 2, 3]).with_join(join);
+        assert_eq!(outcome(recovery, 4, &sides, |_| {}), Err(Obstacle::TakenOver));
     }
 }
 
@@ -169,7 +169,7 @@ fn a_voter_heals_while_the_second_site_is_down() {
 
     // A standby that responds must still run quorate.
     let beside_etcd: [Side<'_>; 1] = [(&[2, 3, 4], &old())];
-    let as_etcd = |round: &mut Round| round.quorate_urls.retain(|it| *it != url(4));
+    let as_etcd = |round: &mut Round| round.quorate_urls.retain(|peer_url| *peer_url != url(4));
     assert_eq!(
         outcome(emptied(1, &[2, 3]), 1, &beside_etcd, as_etcd),
         Err(Obstacle::NoRoom(LearnerLimit::InDoubt(4)))
@@ -179,9 +179,9 @@ fn a_voter_heals_while_the_second_site_is_down() {
 #[test]
 fn a_member_without_a_journal_keeps_to_the_cluster_of_its_log() {
     let files = stopped_files(Some(Loss::Entries));
-    let clearance = Clearance::new(files, applicant(1, &[2, 3])).expect("a clearance");
+    let recovery = Clearance::new(files, applicant(1, &[2, 3])).expect("a clearance");
     let other = list(9, &[1, 2, 3], &[]);
-    assert_eq!(outcome(clearance, 1, &[(&[2, 3], &other)], |_| {}), Err(Obstacle::NoQuorum));
+    assert_eq!(outcome(recovery, 1, &[(&[2, 3], &other)], |_| {}), Err(Obstacle::NoQuorum));
 }
 
 #[test]
@@ -201,8 +201,8 @@ fn a_member_heals_when_all_that_its_flags_name_have_left() {
         assert_eq!(heal(4, &[1, 2, 3], &[(&[5, 6], &now)]), Ok(now.id()));
     }
     let last_founder = Applicant { is_founder: true, ..applicant(1, &[2, 3]) };
-    let clearance = Clearance::new(empty_files(), last_founder).expect("a clearance");
-    assert_eq!(outcome(clearance, 1, &[(&[8, 9], &list(OLD, &[1, 8, 9], &[]))], |_| {}), Ok(OLD));
+    let recovery = Clearance::new(empty_files(), last_founder).expect("a clearance");
+    assert_eq!(outcome(recovery, 1, &[(&[8, 9], &list(OLD, &[1, 8, 9], &[]))], |_| {}), Ok(OLD));
 }
 
 #[test]
@@ -216,8 +216,8 @@ fn callers_do_not_lead_a_member_away_from_flags_that_may_be_right() {
         cluster(),
         Cluster::from_members(OLD, [member(1), member(2), member(3), namesake]),
     ];
-    for theirs in lists {
-        assert_eq!(heal(4, &[5, 6], &[(&[1, 2, 3], &theirs)]), Err(Obstacle::OnlyStrangers));
+    for remote in lists {
+        assert_eq!(heal(4, &[5, 6], &[(&[1, 2, 3], &remote)]), Err(Obstacle::OnlyStrangers));
     }
     let two: [Side<'_>; 2] = [(&[5, 6], &list(OLD, &[4, 5, 6], &[])), (&[8, 9], &new(&[4, 8, 9]))];
     assert_eq!(heal(4, &[1], &two), Err(Obstacle::TwoClusters));

@@ -61,24 +61,26 @@ fn a_member_without_a_wal_is_replaced_beside_members_that_have_compacted_the_sam
     for (hash, is_replaced) in [(before, true), (after, true), (wrong, false)] {
         let files = empty_files();
         drop(Database::new(&files));
-        let mut clearance = clearance(files, 1);
-        [2, 3].into_iter().for_each(|id| clearance.on_call(id, 1, vec![url(id)]));
-        let answers = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-        let witnesses = [2, 3].map(|id| (url(id), witness(true, PeerHash::Known(hash)))).into();
-        let step = clearance.step(&Round { answers, witnesses, ..Round::default() });
+        let mut recovery = recovery(files, 1);
+        [2, 3].into_iter().for_each(|id| recovery.on_call(id, 1, vec![url(id)]));
+        let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
+        let peers = [2, 3].map(|id| (url(id), witness(true, PeerHash::Known(hash)))).into();
+        let step =
+            recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
         assert_eq!(matches!(step, Ok(Step::Propose { .. })), is_replaced, "{step:?}");
     }
 }
 
 #[test]
-fn a_compaction_at_the_confirmed_revision_is_no_damage() {
+fn a_compaction_at_the_confirmed_revision_is_no_corruption() {
     let files = empty_files();
     let mut database = Database::new(&files);
     let mut running = Running { reader: database.store.reader(), ..Running::new(files) };
     let mut audit = |hash, voters: &[u64]| {
-        let witnesses = voters.iter().map(|id| (*id, witness(true, PeerHash::Known(hash))));
-        let witnesses = witnesses.collect();
-        let audit = Audit { is_current: true, hashes: vec![hash], witnesses, ..Audit::default() };
+        let peers = voters.iter().map(|id| (*id, witness(true, PeerHash::Known(hash))));
+        let peers = peers.collect();
+        let audit =
+            Audit { is_current: true, hashes: vec![hash], witnesses: peers, ..Audit::default() };
         running.with_facts(|monitor, facts| monitor.on_audit(facts, audit)).expect("a journal");
         running.monitor.verdict()
     };

@@ -148,7 +148,7 @@ fn a_follower_that_catches_up_fetches_little_ahead_of_a_slow_wal_or_a_slow_apply
             let mut message = append(last, 1, 1000);
             message.entries[0].data = vec![0; 10].into();
             let effects = step(&mut follower, Event::Peer(message));
-            let stores = |it: &Effect| matches!(it, Effect::Persist(it) if !it.entries.is_empty());
+            let stores = |effect: &Effect| matches!(effect, Effect::Persist(effect) if !effect.entries.is_empty());
             last += u64::from(effects.iter().any(stores));
             if !is_wal_slow {
                 settle(&mut follower, effects);

@@ -38,7 +38,8 @@ fn logged_changes(mut leader: Replica, events: Vec<Event>) -> usize {
     let mut effects = Vec::new();
     events.into_iter().for_each(|event| leader.handle(event, &mut effects));
     leader.flush(&mut effects);
-    let passes_on = |it: &Effect| matches!(it, Effect::Send(m) if m.msg_type == MessageType::Prop);
+    let passes_on =
+        |effect: &Effect| matches!(effect, Effect::Send(m) if m.msg_type == MessageType::Prop);
     assert!(!effects.iter().any(passes_on), "{effects:?}");
     let entries = persists(effects).into_iter().flat_map(|persist| persist.entries);
     entries.filter(|entry| entry.entry_type.is_conf_change()).count()

@@ -42,9 +42,9 @@ fn there_is_no_early_election_if_the_whole_network_seems_gone() {
         (vec![Event::Gone(2), heartbeat(3)], 0),
     ];
     for (events, expected) in cases {
-        let story = format!("{events:?}");
+        let scenario = format!("{events:?}");
         let count = campaigns(&mut follower(3), events.into_iter().chain(ticks()));
-        assert_eq!(count, expected, "{story}");
+        assert_eq!(count, expected, "{scenario}");
     }
 }
 

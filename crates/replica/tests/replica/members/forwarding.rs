@@ -144,7 +144,7 @@ fn probe_after_tick(replica: &mut Replica) -> Option<Message> {
     probe
 }
 
-fn answer(probe: Message, index: u64) -> Event {
+fn response(probe: Message, index: u64) -> Event {
     let entries = probe.entries;
     Event::Peer(Message { index, entries, ..from(2, MessageType::ReadIndexResp, 2) })
 }
@@ -163,7 +163,7 @@ fn a_proposal_is_in_doubt_once_a_later_message_has_reached_the_leader_and_the_lo
     probe_after_tick(&mut follower).expect("a probe, which gets lost");
     let probe = probe_after_tick(&mut follower).expect("another one");
     step(&mut follower, propose(&[14]));
-    assert_eq!(doubts_after(&mut follower, answer(probe, 2)).0, [0; 0], "the follower is behind");
+    assert_eq!(doubts_after(&mut follower, response(probe, 2)).0, [0; 0], "the follower is behind");
     assert_eq!(doubts_after(&mut follower, appended(&[11, 12], 2)).0, [13]);
     let message = Message { from: 3, log_term: 2, ..append(2, 3, 3) };
     assert_eq!(lost_after(&mut follower, Event::Peer(message)), [12, 13, 14]);
@@ -181,7 +181,7 @@ fn no_probe_is_sent_while_a_slow_leader_commits_overdue_proposals() {
         assert_eq!(probe_after_tick(&mut follower), None);
     }
     let probe = probe_after_tick(&mut follower).expect("a probe");
-    assert_eq!(doubts_after(&mut follower, answer(probe, 3)).0, [13]);
+    assert_eq!(doubts_after(&mut follower, response(probe, 3)).0, [13]);
     assert_eq!(probe_after_tick(&mut follower), None, "one report is enough");
 }
 
@@ -194,7 +194,7 @@ fn an_overtaken_proposal_is_probed_however_slow_the_leader_is() {
     probe_after_tick(&mut follower);
     doubts_after(&mut follower, appended(&[14], 2));
     let probe = probe_after_tick(&mut follower).expect("a probe");
-    assert_eq!(doubts_after(&mut follower, answer(probe, 2)).0, [11, 12, 13]);
+    assert_eq!(doubts_after(&mut follower, response(probe, 2)).0, [11, 12, 13]);
 }
 
 #[test]

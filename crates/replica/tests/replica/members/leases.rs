@@ -139,7 +139,7 @@ impl Leader {
                 self.rounds.push(due.expired.len());
                 self.inputs.push_back(Input::LeasesDue(due));
             }
-            Effect::LeaseAnswers(answers) => self.answers.extend(answers),
+            Effect::LeaseAnswers(responses) => self.answers.extend(responses),
             Effect::Send(message) if self.followers.contains(&message.to) => {
                 let msg_type = match message.msg_type {
                     MessageType::Vote => MessageType::VoteResp,
@@ -190,22 +190,22 @@ impl Leader {
         self.run(Event::Propose(proposals));
     }
 
-    fn ask(&mut self, question: LeaseQuestion) -> Option<LeaseAnswer> {
+    fn request(&mut self, query: LeaseQuestion) -> Option<LeaseAnswer> {
         self.answers.clear();
-        self.run(Event::Lease { token: 9, question });
-        self.last_answer()
+        self.run(Event::Lease { token: 9, question: query });
+        self.last_response()
     }
 
-    fn last_answer(&self) -> Option<LeaseAnswer> {
-        self.answers.last().map(|(_, answer)| answer.clone())
+    fn last_response(&self) -> Option<LeaseAnswer> {
+        self.answers.last().map(|(_, response)| response.clone())
     }
 
     fn renew(&mut self, id: i64) -> Option<LeaseAnswer> {
-        self.ask(LeaseQuestion::Renew(id))
+        self.request(LeaseQuestion::Renew(id))
     }
 
     fn remaining(&mut self, id: i64) -> i64 {
-        match self.ask(LeaseQuestion::TimeToLive(id)) {
+        match self.request(LeaseQuestion::TimeToLive(id)) {
             Some(LeaseAnswer::Alive { remaining, .. }) => remaining,
             other => panic!("{other:?}"),
         }
@@ -228,11 +228,14 @@ impl Leader {
 }
 
 #[test]
-fn a_lease_lasts_for_its_ttl_after_the_last_renewal() {
+fn a_lease_lasts_for_its_ttl_after_the_last_keep_alive() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 5), grant(2, 4)]);
     assert_eq!(leader.remaining(1), 4);
-    assert_eq!(leader.ask(LeaseQuestion::Sort(vec![1, 2])), Some(LeaseAnswer::Sorted(vec![2, 1])));
+    assert_eq!(
+        leader.request(LeaseQuestion::Sort(vec![1, 2])),
+        Some(LeaseAnswer::Sorted(vec![2, 1]))
+    );
     leader.wait(3.0);
     // A rejected grant does not count as a keep-alive.
     leader.propose([grant(1, 5)]);
@@ -244,7 +247,7 @@ fn a_lease_lasts_for_its_ttl_after_the_last_renewal() {
 }
 
 #[test]
-fn renewals_are_answered_while_apply_is_stalled() {
+fn keep_alives_are_served_while_apply_is_stalled() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 2), grant(2, 2)]);
     leader.is_apply_stalled = true;
@@ -260,7 +263,7 @@ fn renewals_are_answered_while_apply_is_stalled() {
 }
 
 #[test]
-fn renewals_are_answered_while_the_disk_is_stalled() {
+fn keep_alives_are_served_while_the_disk_is_stalled() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 2)]);
     leader.stalled_writes = Some(Vec::new());
@@ -273,7 +276,7 @@ fn renewals_are_answered_while_the_disk_is_stalled() {
 }
 
 #[test]
-fn an_answer_waits_for_the_entries_about_its_lease() {
+fn a_response_waits_for_the_entries_about_its_lease() {
     let cases = [
         (vec![revoke(1)], 1, Some(LeaseAnswer::NotFound)),
         (vec![revoke(1), grant(1, 9)], 1, renewed(9)),
@@ -289,17 +292,17 @@ fn an_answer_waits_for_the_entries_about_its_lease() {
         leader.propose(requests.clone());
         assert_eq!(leader.renew(id), None);
         leader.resume_apply();
-        assert_eq!(leader.last_answer(), expected);
+        assert_eq!(leader.last_response(), expected);
 
         let mut successor = Leader::elected(vec![grant(1, 5)], requests, &[2, 3]);
         assert_eq!(successor.renew(id), None);
         successor.resume_apply();
-        assert_eq!(successor.last_answer(), expected);
+        assert_eq!(successor.last_response(), expected);
     }
 }
 
 #[test]
-fn a_renewal_counts_without_a_quorum_but_is_not_acknowledged() {
+fn a_keep_alive_counts_without_a_quorum_but_is_not_acknowledged() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 2)]);
     leader.wait(1.1);
@@ -309,7 +312,7 @@ fn a_renewal_counts_without_a_quorum_but_is_not_acknowledged() {
     leader.wait(0.5);
     assert_eq!(leader.rounds, [0; 0]);
     leader.wait(2.0);
-    assert_eq!(leader.last_answer(), Some(LeaseAnswer::NotPrimary));
+    assert_eq!(leader.last_response(), Some(LeaseAnswer::NotPrimary));
     assert_eq!(leader.renew(1), Some(LeaseAnswer::NotPrimary));
 }
 
@@ -323,9 +326,8 @@ fn only_a_lease_that_lasts_is_vouched_for_without_a_round_trip() {
     leader.followers.clear();
     assert_eq!(leader.renew(1), renewed(60));
     assert_eq!(leader.remaining(1), 59);
-    for question in [LeaseQuestion::Renew(2), LeaseQuestion::TimeToLive(3), LeaseQuestion::Renew(4)]
-    {
-        assert_eq!(leader.ask(question), None);
+    for query in [LeaseQuestion::Renew(2), LeaseQuestion::TimeToLive(3), LeaseQuestion::Renew(4)] {
+        assert_eq!(leader.request(query), None);
     }
 }
 
@@ -340,19 +342,19 @@ fn a_successor_honours_what_a_leader_that_is_cut_off_acknowledges() {
         let mut successor = Leader::elected(vec![grant(1, 3)], Vec::new(), &[2, 3]);
         successor.resume_apply();
         successor.now += leap;
-        let mut answers = 0;
+        let mut responses = 0;
         while former.renew(1).is_some() {
-            answers += 1;
+            responses += 1;
             former.wait(0.1);
             successor.wait(0.1);
         }
-        assert_eq!(answers, 8);
+        assert_eq!(responses, 8);
         assert!(successor.ticks_until_end(1) >= 30);
     }
 }
 
 #[test]
-fn a_leader_that_hands_over_answers_only_after_a_new_confirmation() {
+fn a_leader_that_hands_over_responds_only_after_a_new_confirmation() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 5)]);
     leader.followers.clear();
@@ -360,7 +362,7 @@ fn a_leader_that_hands_over_answers_only_after_a_new_confirmation() {
     assert_eq!(leader.renew(1), None);
     leader.followers.push(3);
     leader.wait(0.1);
-    assert_eq!(leader.last_answer(), renewed(5));
+    assert_eq!(leader.last_response(), renewed(5));
 }
 
 #[test]
@@ -370,10 +372,10 @@ fn keys_are_read_when_all_that_was_committed_is_applied() {
     leader.is_apply_stalled = true;
     leader.propose([put(0, 1)]);
     leader.followers.clear();
-    assert_eq!(leader.ask(LeaseQuestion::TimeToLiveBeforeKeys(1)), None);
+    assert_eq!(leader.request(LeaseQuestion::TimeToLiveBeforeKeys(1)), None);
     assert!(leader.replica.awaits_applied());
     leader.resume_apply();
-    assert_eq!(leader.last_answer(), Some(LeaseAnswer::Alive { remaining: 4, granted: 5 }));
+    assert_eq!(leader.last_response(), Some(LeaseAnswer::Alive { remaining: 4, granted: 5 }));
 }
 
 #[test]
@@ -396,7 +398,7 @@ fn a_lease_that_changes_while_apply_encodes_its_revocation_stays() {
 
 /// A keep-alive has waited for an entry for so long that its lease has expired meanwhile.
 #[test]
-fn no_renewal_is_acknowledged_behind_a_revocation() {
+fn no_keep_alive_is_acknowledged_behind_a_revocation() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 2)]);
     leader.is_apply_stalled = true;
@@ -411,11 +413,11 @@ fn no_renewal_is_acknowledged_behind_a_revocation() {
     assert_eq!(leader.renew(1), None);
     leader.wait(3.0);
     leader.resume_apply();
-    assert_eq!(leader.last_answer(), Some(LeaseAnswer::NotFound));
+    assert_eq!(leader.last_response(), Some(LeaseAnswer::NotFound));
 }
 
 #[test]
-fn a_suspended_leader_first_reads_the_renewals_that_have_waited() {
+fn a_suspended_leader_first_reads_the_keep_alives_that_have_waited() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 2), grant(2, 2)]);
     leader.now += Duration::from_secs(60);
@@ -453,9 +455,10 @@ fn after_a_leader_has_gone_only_candidates_that_outwait_it_get_an_early_vote() {
             _ => None,
         })
     };
-    let ours = sent(follower(1).1, MessageType::PreVote).expect("the first candidate");
-    let of_etcd = Message { reject_hint: 0, ..ours.clone() };
-    for (request, ticks, expected) in [(&ours, 0, true), (&of_etcd, 9, false), (&of_etcd, 10, true)]
+    let local = sent(follower(1).1, MessageType::PreVote).expect("the first candidate");
+    let of_etcd = Message { reject_hint: 0, ..local.clone() };
+    for (request, ticks, expected) in
+        [(&local, 0, true), (&of_etcd, 9, false), (&of_etcd, 10, true)]
     {
         let mut voter = follower(3).0;
         for _ in 0..ticks {
@@ -479,7 +482,7 @@ fn expired_leases_go_in_rounds_of_bounded_work_without_a_pause() {
 }
 
 #[test]
-fn a_renewal_is_acknowledged_when_its_checkpoint_is_cleared() {
+fn a_keep_alive_is_acknowledged_when_its_checkpoint_is_cleared() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 1000), grant(2, 1000)]);
     leader.wait(299.9);
@@ -487,7 +490,7 @@ fn a_renewal_is_acknowledged_when_its_checkpoint_is_cleared() {
     leader.wait(0.1);
     assert_eq!(leader.renew(1), None, "the checkpoint is on its way");
     leader.resume_apply();
-    assert_eq!(leader.last_answer(), renewed(1000));
+    assert_eq!(leader.last_response(), renewed(1000));
     let remaining = [1, 2].map(|id| leader.lease(id).map(|lease| lease.remaining_ttl));
     assert_eq!(remaining, [Some(0), Some(700)]);
 }
@@ -515,7 +518,7 @@ fn a_long_lease_loses_half_of_each_term_however_short() {
 }
 
 #[test]
-fn an_early_checkpoint_does_not_undo_a_renewal_by_the_former_leader() {
+fn an_early_checkpoint_does_not_undo_a_keep_alive_by_the_former_leader() {
     let mut leader =
         Leader::elected(vec![grant(1, 1000), checkpoint(1, 50)], vec![checkpoint(1, 0)], &[2, 3]);
     leader.wait(3.0);
@@ -524,7 +527,7 @@ fn an_early_checkpoint_does_not_undo_a_renewal_by_the_former_leader() {
 }
 
 #[test]
-fn the_last_voter_answers_what_has_waited_for_the_removed_ones() {
+fn the_last_voter_serves_what_has_waited_for_the_removed_ones() {
     let mut leader = Leader::new();
     leader.followers.clear();
     for _ in 0..100 {

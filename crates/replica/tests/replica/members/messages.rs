@@ -21,10 +21,10 @@ fn leader_of(voters: &[u64]) -> Replica {
     };
     let mut replica = Replica::new(options(1, 7), boot).expect("a member");
     let ticks = (0..20).map(|_| Event::Tick);
-    let answers = [MessageType::VoteResp, MessageType::AppResp].into_iter().flat_map(|kind| {
+    let responses = [MessageType::VoteResp, MessageType::AppResp].into_iter().flat_map(|kind| {
         voters[1..].iter().map(move |id| Event::Peer(Message { index: 2, ..from(*id, kind, 2) }))
     });
-    for event in ticks.chain(answers) {
+    for event in ticks.chain(responses) {
         let effects = step(&mut replica, event);
         settle(&mut replica, effects);
     }
@@ -48,7 +48,7 @@ fn a_read_needs_no_heartbeats_only_if_its_sender_and_the_leader_are_a_quorum_in_
 }
 
 #[test]
-fn a_follower_asks_the_leader_of_its_present_term_for_a_read_index() {
+fn a_follower_queries_the_leader_of_its_present_term_for_a_read_index() {
     let mut follower = member(1, 7);
     step(&mut follower, Event::Peer(from(2, MessageType::Heartbeat, 2)));
     let mut effects = Vec::new();
@@ -76,23 +76,23 @@ fn a_read_outlasts_an_election() {
     let mut effects = step(&mut follower, Event::Peer(from(3, MessageType::Heartbeat, 3)));
     effects.extend(step(&mut follower, Event::Tick));
     let entries = request_to(3, effects).entries;
-    let answer = Message { index: 1, entries, ..from(3, MessageType::ReadIndexResp, 3) };
-    let effects = step(&mut follower, Event::Peer(answer));
+    let response = Message { index: 1, entries, ..from(3, MessageType::ReadIndexResp, 3) };
+    let effects = step(&mut follower, Event::Peer(response));
     assert!(effects.iter().any(|effect| matches!(effect, Effect::ReadReady(ids) if *ids == [1])));
 }
 
 #[test]
-fn a_follower_does_not_answer_a_new_commit_index_but_a_probe() {
+fn a_follower_does_not_respond_to_a_new_commit_index_but_a_probe() {
     let mut follower = member(1, 7);
-    let mut answers = |message| {
+    let mut responses = |message| {
         let effects = step(&mut follower, Event::Peer(message));
         sent(&settle(&mut follower, effects)).len()
     };
     let empty =
         |term| Message { index: 2, log_term: 2, commit: 2, ..from(2, MessageType::App, term) };
-    assert_eq!(answers(append(1, 2, 1)), 1);
-    assert_eq!(answers(empty(2)), 0);
-    assert_eq!(answers(empty(2)), 1, "the leader has missed the first answer");
-    assert_eq!(answers(Message { log_term: 2, ..append(2, 2, 2) }), 1);
-    assert_eq!(answers(Message { index: 3, commit: 3, ..empty(3) }), 1, "another leader");
+    assert_eq!(responses(append(1, 2, 1)), 1);
+    assert_eq!(responses(empty(2)), 0);
+    assert_eq!(responses(empty(2)), 1, "the leader has missed the first answer");
+    assert_eq!(responses(Message { log_term: 2, ..append(2, 2, 2) }), 1);
+    assert_eq!(responses(Message { index: 3, commit: 3, ..empty(3) }), 1, "another leader");
 }

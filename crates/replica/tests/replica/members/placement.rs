@@ -26,20 +26,20 @@ fn leader_of_five(is_handed: bool) -> Replica {
     replica
 }
 
-/// Plays rounds in which members 2 and 3 respond with the priorities that `told` gives for the
+/// Plays rounds in which members 2 and 3 respond with the priorities that `reported` gives for the
 /// round, but never take over. Returns each round in which one is told to, and which.
 fn transfers(
     replica: &mut Replica,
     rounds: u32,
-    told: impl Fn(u32) -> [Option<u64>; 2],
+    reported: impl Fn(u32) -> [Option<u64>; 2],
 ) -> Vec<(u32, u64)> {
     let mut transfers = Vec::new();
     for tick in 0..10 * rounds {
         let round = tick / 10;
-        for (id, priority) in [2, 3].into_iter().zip(told(round)) {
+        for (id, priority) in [2, 3].into_iter().zip(reported(round)) {
             let Some(reject_hint) = priority else { continue };
-            let answer = Message { reject_hint, ..from(id, MessageType::HeartbeatResp, 2) };
-            messages_after(replica, Event::Peer(answer));
+            let response = Message { reject_hint, ..from(id, MessageType::HeartbeatResp, 2) };
+            messages_after(replica, Event::Peer(response));
         }
         let orders = messages_after(replica, Event::Tick).into_iter();
         transfers.extend(
@@ -64,8 +64,9 @@ fn a_leader_stays_unless_a_higher_priority_is_fit_all_the_time() {
         |round| (round % 9 > 2).then_some(9),
         |round| Some(if round % 9 == 0 { 0 } else { 9 }),
     ];
-    for (number, told) in cases.into_iter().enumerate() {
-        let attempts = transfers(&mut leader_of_five(false), 50, |round| [Some(0), told(round)]);
+    for (number, reported) in cases.into_iter().enumerate() {
+        let attempts =
+            transfers(&mut leader_of_five(false), 50, |round| [Some(0), reported(round)]);
         assert_eq!(attempts, [], "case {number}");
     }
 }
@@ -84,13 +85,13 @@ fn a_higher_priority_that_lacks_entries_does_not_hold_up_writes() {
 
 #[test]
 fn a_leadership_that_was_handed_over_is_kept_until_the_former_leader_restarts() {
-    let told = |_| [Some(9), Some(0)];
-    assert_eq!(transfers(&mut leader_of_five(true), 310, told), [(299, 2)]);
+    let reported = |_| [Some(9), Some(0)];
+    assert_eq!(transfers(&mut leader_of_five(true), 310, reported), [(299, 2)]);
     for (gone, expected) in [(2, &[(9, 2)][..]), (3, &[])] {
         let mut replica = leader_of_five(true);
-        assert_eq!(transfers(&mut replica, 50, told), []);
+        assert_eq!(transfers(&mut replica, 50, reported), []);
         messages_after(&mut replica, Event::Gone(gone));
-        assert_eq!(transfers(&mut replica, 20, told), expected);
+        assert_eq!(transfers(&mut replica, 20, reported), expected);
     }
 }
 

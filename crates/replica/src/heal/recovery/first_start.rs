@@ -18,37 +18,42 @@ impl<D: Disk> Clearance<D> {
     /// A member that an operator added to an established cluster waits for all peers only until a
     /// timeout, since the quorum may need it.
     pub(super) fn first_start_without_quorum(&mut self, round: &Round) -> io::Result<Step> {
-        let answers = &round.answers;
-        let lists: Vec<&Cluster> = answers.values().filter_map(|it| self.list_in(it)).collect();
+        let responses = &round.answers;
+        let lists: Vec<&Cluster> =
+            responses.values().filter_map(|response| self.member_list(response)).collect();
         let (local, others): (Vec<&Member>, Vec<&Member>) =
             lists.iter().flat_map(|list| list.members()).partition(|member| self.is_local(member));
-        let mut restored = answers.values().find(|answer| matches!(answer, Answer::Restored(_)));
+        let mut restored =
+            responses.values().find(|response| matches!(response, Answer::Restored(_)));
         if known_bug!("heal-bootstraps-second-cluster") {
             restored = None;
         }
-        let wait = |obstacle| {
-            Step::Wait(if restored.is_some() { Obstacle::BesideRestored } else { obstacle })
+        let wait = |blocker| {
+            Step::Wait(if restored.is_some() { Obstacle::BesideRestored } else { blocker })
         };
         let shows_earlier_run =
             |list: &&Cluster| local.iter().any(|member| may_have_run(member, list));
         if lists.iter().any(shows_earlier_run) {
             return Ok(wait(Obstacle::NoQuorum));
         }
-        let is_valid = |it: &Answer| matches!(it, Answer::Empty) || self.list_in(it).is_some();
+        let is_valid = |response: &Answer| {
+            matches!(response, Answer::Empty) || self.member_list(response).is_some()
+        };
         // A member with `--initial-cluster-state=existing` bootstraps no empty cluster, but waits
         // for the restored data, too.
         let awaits_backup = |url: &String| restored.is_some() && round.waiting_urls.contains(url);
-        let has_answered = |member: &Member| {
+        let has_responded = |member: &Member| {
             member
                 .peer_urls
                 .iter()
-                .any(|url| answers.get(url).is_some_and(is_valid) || awaits_backup(url))
+                .any(|url| responses.get(url).is_some_and(is_valid) || awaits_backup(url))
         };
         let is_in_all_lists = local.len() == lists.len();
         let is_unanimous =
-            is_in_all_lists && others.into_iter().chain(&self.applicant.others).all(has_answered);
+            is_in_all_lists && others.into_iter().chain(&self.config.others).all(has_responded);
         let is_needed = |list: &&Cluster| {
-            let present = list.voters().filter(|it| self.is_local(it) || has_answered(it));
+            let present =
+                list.voters().filter(|voter| self.is_local(voter) || has_responded(voter));
             list.members().any(Member::is_published) && list.is_quorum(present.count())
         };
         let is_added = is_in_all_lists
@@ -56,17 +61,17 @@ impl<D: Disk> Clearance<D> {
             && lists.iter().all(is_needed);
         if let Some(member) = local.first()
             && is_added
-            && round.elapsed >= self.applicant.patience
+            && round.elapsed >= self.config.patience
         {
             return Ok(Step::Start(Start::First(member.id)));
         }
-        Ok(match (local.first(), restored.and_then(|answer| self.list_in(answer))) {
+        Ok(match (local.first(), restored.and_then(|response| self.member_list(response))) {
             _ if !is_unanimous => wait(Obstacle::Unanswered),
             // An initial member would have the same log as the restored member, but not its data.
             // Without a log it gets a snapshot.
             (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id, None)?,
             (Some(member), None) => Step::Start(Start::First(member.id)),
-            (None, _) if self.applicant.is_founder => Step::Start(Start::Founder),
+            (None, _) if self.config.is_founder => Step::Start(Start::Founder),
             (None, _) => Step::Wait(Obstacle::Unanswered),
         })
     }

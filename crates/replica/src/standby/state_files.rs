@@ -18,6 +18,12 @@ const CLOCKS: &str = "standby-clocks";
 /// By how much two clocks may differ because their readings are rounded.
 const ROUNDING: Duration = Duration::from_secs(2);
 
+/// The contents of the file [`CLOCKS`].
+struct Clocks {
+    time: Duration,
+    uptime: Duration,
+}
+
 impl<D: Disk> StandbyFiles<D> {
     /// Stores the announcement of a switchover.
     ///
@@ -32,8 +38,8 @@ impl<D: Disk> StandbyFiles<D> {
     /// default.
     pub fn announcement(&self, cluster_id: u64) -> Announcement {
         let bytes = self.0.read(&self.0.member_dir.join(ANNOUNCEMENT)).ok().flatten();
-        let noted = bytes.and_then(|bytes| serde_json::from_slice::<Announcement>(&bytes).ok());
-        noted.filter(|it| it.cluster_id == cluster_id).unwrap_or_default()
+        let stored = bytes.and_then(|bytes| serde_json::from_slice::<Announcement>(&bytes).ok());
+        stored.filter(|announcement| announcement.cluster_id == cluster_id).unwrap_or_default()
     }
 
     /// Stores which cluster has taken over from the member's own. `None` clears the record, after a
@@ -66,21 +72,21 @@ impl<D: Disk> StandbyFiles<D> {
     /// The age of the data that an earlier run has left. It is unknown if the wall clock has
     /// advanced less than the uptime proves.
     pub fn age(&self, time: Duration, uptime: Duration) -> Option<Duration> {
-        if let Some((noted_time, noted_uptime)) = self.clocks() {
+        if let Some(Clocks { time: stored_time, uptime: stored_uptime }) = self.clocks() {
             // A lower uptime means that the machine has rebooted since.
-            let least = uptime.checked_sub(noted_uptime).unwrap_or(uptime);
-            if time.saturating_add(ROUNDING) < noted_time.saturating_add(least) {
+            let min_elapsed = uptime.checked_sub(stored_uptime).unwrap_or(uptime);
+            if time.saturating_add(ROUNDING) < stored_time.saturating_add(min_elapsed) {
                 return None;
             }
         }
         time.checked_sub(self.current_at()?)
     }
 
-    fn clocks(&self) -> Option<(Duration, Duration)> {
+    fn clocks(&self) -> Option<Clocks> {
         let bytes = self.0.read(&self.0.member_dir.join(CLOCKS)).ok()??;
         let (time, uptime) = str::from_utf8(&bytes).ok()?.split_once(' ')?;
         let seconds = |text: &str| text.parse().ok().map(Duration::from_secs);
-        seconds(time).zip(seconds(uptime))
+        Some(Clocks { time: seconds(time)?, uptime: seconds(uptime)? })
     }
 }
 

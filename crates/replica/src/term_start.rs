@@ -12,8 +12,8 @@ pub struct Opening {
     pub(crate) term: u64,
     /// The index of the leader's empty entry.
     pub(crate) index: u64,
-    /// The [`stamp`] of the term, once it has a request.
-    pub(crate) stamp: Option<u32>,
+    /// The [`checksum`] of the term, once it has a request.
+    pub(crate) checksum: Option<u32>,
 }
 
 impl Opening {
@@ -24,14 +24,18 @@ impl Opening {
         term_before: impl FnOnce(u64) -> Option<u64>,
     ) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
-        if self.term == last.term && self.stamp.is_some() {
+        if self.term == last.term && self.checksum.is_some() {
             return;
         }
-        let of_term = &entries[entries.partition_point(|entry| entry.term < last.term)..];
+        let term_entries = &entries[entries.partition_point(|entry| entry.term < last.term)..];
         if first.term < last.term || term_before(first.index).is_some_and(|term| term < last.term) {
-            *self = Self { term: last.term, index: of_term[0].index, stamp: stamp(of_term) };
+            *self = Self {
+                term: last.term,
+                index: term_entries[0].index,
+                checksum: checksum(term_entries),
+            };
         } else if self.term == last.term {
-            self.stamp = stamp(of_term);
+            self.checksum = checksum(term_entries);
         } else {
             *self = Self::default();
         }
@@ -39,6 +43,6 @@ impl Opening {
 }
 
 /// The checksum of the first request among entries. Requests have IDs that are never repeated.
-pub(crate) fn stamp(entries: &[Entry]) -> Option<u32> {
+pub(crate) fn checksum(entries: &[Entry]) -> Option<u32> {
     entries.iter().find(|entry| !entry.data.is_empty()).map(|entry| crc32c::crc32c(&entry.data))
 }

@@ -7,7 +7,7 @@ use cluster::Cluster;
 use cluster::hashes::majority;
 use mvcc::KvHash;
 
-use super::witness::{Claim, Relation};
+use super::peer_report::{LocalState, Relation};
 use super::{PeerHash, Testimony, Witness, check_pages};
 use crate::to_hash;
 
@@ -36,8 +36,8 @@ fn local_hash(reader: &mvcc::Reader, revision: i64) -> Result<Option<KvHash>, St
         Ok((hash, _)) if is_of_compaction_without_keys(reader, hash) => Ok(None),
         Ok((hash, _)) => Ok(Some(hash)),
         Err(mvcc::Error::Compacted | mvcc::Error::Future | mvcc::Error::Retired) => Ok(None),
-        Err(damage @ (mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. })) => {
-            Err(damage.to_string())
+        Err(corruption @ (mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. })) => {
+            Err(corruption.to_string())
         }
     }
 }
@@ -55,9 +55,9 @@ pub(super) fn may_change_by_compaction(reader: &mvcc::Reader, hash: KvHash) -> b
 }
 
 fn has_no_keys(reader: &mvcc::Reader, revision: i64) -> bool {
-    let all =
+    let all_keys =
         mvcc::RangeArgs { range_end: b"\0", revision, count_only: true, ..Default::default() };
-    reader.range(&all, |_| {}).is_ok_and(|found| found.count == 0)
+    reader.range(&all_keys, |_| {}).is_ok_and(|range| range.count == 0)
 }
 
 /// The result of a hash check. Only voters count, because a learner has just copied the leader's
@@ -125,114 +125,129 @@ impl Audit {
     /// awaited.
     #[must_use]
     pub fn is_confirmed(&self, cluster: &Cluster) -> bool {
-        let are_tables_undisputed = self.tables_verdict(cluster) <= Verdict::Confirmed;
-        are_tables_undisputed && self.verdict(cluster) == Verdict::Confirmed
+        let do_tables_agree = self.compare_tables(cluster) <= Verdict::Confirmed;
+        do_tables_agree && self.evaluate(cluster) == Verdict::Confirmed
     }
 
     /// The result from pages and hashes alone. It ignores histories, and so is never
     /// [`Verdict::Diverged`].
-    pub(super) fn verdict(&self, cluster: &Cluster) -> Verdict {
+    pub(super) fn evaluate(&self, cluster: &Cluster) -> Verdict {
         if self.damage.is_some() {
             return Verdict::Damaged;
         }
-        let mut verdicts =
-            (0..self.hashes.len()).map(|at| majority_verdict(&self.votes(at), cluster));
+        let mut results = (0..self.hashes.len())
+            .map(|position| compare_with_majority(&self.votes(position), cluster));
         // Only the first comparison covers the present data, so the others cannot confirm it.
-        let first = verdicts.next().unwrap_or(Verdict::Unknown);
+        let first = results.next().unwrap_or(Verdict::Unknown);
         // The hash of leases, users and roles counts only if a majority contradicts it: in etcd
         // 3.4, each member computed its own password hashes.
-        let tables = Some(self.tables_verdict(cluster)).filter(|it| *it == Verdict::Outvoted);
-        let others = verdicts.chain(tables).filter(|verdict| *verdict != Verdict::Confirmed);
+        let tables =
+            Some(self.compare_tables(cluster)).filter(|result| *result == Verdict::Outvoted);
+        let others = results.chain(tables).filter(|result| *result != Verdict::Confirmed);
         match others.fold(first, Ord::max) {
             Verdict::Confirmed if !self.is_current => Verdict::Unknown,
             Verdict::Outvoted if !self.is_current => Verdict::Disputed,
-            Verdict::Disputed if tables.is_none() && self.are_dissenters_corrupted() => {
-                if self.is_deciding_learner(cluster) {
+            Verdict::Disputed if tables.is_none() && self.are_differing_voters_corrupted() => {
+                if self.is_tie_breaking_learner(cluster) {
                     Verdict::Confirmed
                 } else {
                     Verdict::Unknown
                 }
             }
-            verdict => verdict,
+            result => result,
         }
     }
 
     /// Whether all voters with a different hash report themselves as corrupted. That breaks a tie.
-    fn are_dissenters_corrupted(&self) -> bool {
-        (0..self.hashes.len()).map(|at| self.votes(at)).all(|votes| {
-            let mut dissent = votes.others.iter().filter(|(_, vote)| **vote != votes.local);
-            dissent.all(|(id, _)| !self.witnesses[id].is_sound())
+    fn are_differing_voters_corrupted(&self) -> bool {
+        (0..self.hashes.len()).map(|position| self.votes(position)).all(|votes| {
+            let mut differing = votes.others.iter().filter(|(_, vote)| **vote != votes.local);
+            differing.all(|(id, _)| !self.witnesses[id].is_healthy())
         })
     }
 
     /// Whether this is a learner that has responses from all voters, and has the hash of a healthy
     /// one. The corrupted ones cannot be replaced until it votes, so each would wait for the other.
-    fn is_deciding_learner(&self, cluster: &Cluster) -> bool {
+    fn is_tie_breaking_learner(&self, cluster: &Cluster) -> bool {
         let votes = self.votes(0);
-        let is_backed = self.agreeing().any(|(_, testimony)| testimony.is_sound);
-        let has_heard_all = cluster.voters().all(|voter| votes.others.contains_key(&voter.id));
-        cluster.is_local_learner() && self.is_current && is_backed && has_heard_all
+        let has_healthy_match = self.agreeing().any(|(_, report)| report.is_sound);
+        let have_all_responded = cluster.voters().all(|voter| votes.others.contains_key(&voter.id));
+        cluster.is_local_learner() && self.is_current && has_healthy_match && have_all_responded
     }
 
     /// Whether this member's own hash differs from an earlier one over the same revisions. That
     /// needs no peer.
     pub(super) fn has_changed(&self, earlier: KvHash) -> bool {
-        self.hashes.iter().any(|own| to_hash(*own).contradicts(to_hash(earlier)))
+        self.hashes.iter().any(|local| to_hash(*local).contradicts(to_hash(earlier)))
     }
 
-    /// The comparable responses for the requested revision at position `at`. `None` stands for a
-    /// member that has caught up and still lacks it.
-    fn votes(&self, at: usize) -> Votes<Option<u32>> {
-        let local = to_hash(self.hashes[at]);
-        let vote = |witness: &Witness| match witness.hashes.get(at).copied()?? {
+    /// The comparable responses for the requested revision at position `position`. `None` stands
+    /// for a member that has caught up and still lacks it.
+    fn votes(&self, position: usize) -> Votes<Option<u32>> {
+        let local = to_hash(self.hashes[position]);
+        let vote = |peer: &Witness| match peer.hashes.get(position).copied()?? {
             PeerHash::Known(hash) => local.is_comparable(to_hash(hash)).then_some(Some(hash.hash)),
-            PeerHash::Future => witness.is_current.then_some(None),
+            PeerHash::Future => peer.is_current.then_some(None),
             PeerHash::Compacted => None,
         };
-        let others = self.witnesses.iter().filter_map(|(id, witness)| Some((*id, vote(witness)?)));
+        let others = self.witnesses.iter().filter_map(|(id, peer)| Some((*id, vote(peer)?)));
         Votes { local: Some(local.value), others: others.collect() }
     }
 
     /// Whether this member has a hash that a majority contradicts.
     pub(super) fn is_outvoted_on(&self, hash: KvHash, cluster: &Cluster) -> bool {
-        let at = self.hashes.iter().position(|own| *own == hash);
-        at.is_some_and(|at| majority_verdict(&self.votes(at), cluster) == Verdict::Outvoted)
+        let position = self.hashes.iter().position(|local| *local == hash);
+        position.is_some_and(|position| {
+            compare_with_majority(&self.votes(position), cluster) == Verdict::Outvoted
+        })
     }
 
-    fn tables_verdict(&self, cluster: &Cluster) -> Verdict {
+    fn compare_tables(&self, cluster: &Cluster) -> Verdict {
         let Some(local) = self.own.tables else { return Verdict::Unknown };
-        let others = self.witnesses.iter().filter_map(|(id, witness)| {
-            let tables = witness.testimony.as_ref()?.tables?;
+        let others = self.witnesses.iter().filter_map(|(id, peer)| {
+            let tables = peer.testimony.as_ref()?.tables?;
             tables.is_comparable(&local).then_some((*id, tables.hash))
         });
-        majority_verdict(&Votes { local: local.hash, others: others.collect() }, cluster)
+        compare_with_majority(&Votes { local: local.hash, others: others.collect() }, cluster)
     }
 
     /// Whether a majority of the voters stands in this relation to the member.
-    pub(super) fn has_majority(&self, claim: &Claim<'_>, of: Relation, cluster: &Cluster) -> bool {
-        cluster.is_quorum(self.voters(cluster).filter(|it| claim.relation(it) == of).count())
+    pub(super) fn has_majority(
+        &self,
+        local_state: &LocalState<'_>,
+        relation: Relation,
+        cluster: &Cluster,
+    ) -> bool {
+        cluster.is_quorum(
+            self.voters(cluster).filter(|peer| local_state.relation(peer) == relation).count(),
+        )
     }
 
     /// Whether the healthy voters have a quorum, but too few of them prove that they have all of
     /// this member's data. The proof of a corrupted voter is of no use, since it cannot supply that
     /// data.
-    pub(super) fn lacks_healthy_proof(&self, claim: &Claim<'_>, cluster: &Cluster) -> bool {
-        let sound = || self.voters(cluster).filter(|it| it.is_sound());
-        let current = sound().filter(|it| it.is_current && it.hash_at_local_revision().is_some());
-        let proving = sound().filter(|it| claim.relation(it) == Relation::Contains);
+    pub(super) fn lacks_healthy_proof(
+        &self,
+        local_state: &LocalState<'_>,
+        cluster: &Cluster,
+    ) -> bool {
+        let healthy = || self.voters(cluster).filter(|peer| peer.is_healthy());
+        let current =
+            healthy().filter(|peer| peer.is_current && peer.hash_at_local_revision().is_some());
+        let proving = healthy().filter(|peer| local_state.relation(peer) == Relation::Contains);
         cluster.is_quorum(current.count()) && !cluster.is_quorum(proving.count())
     }
 
     /// The other voters that could take this member's place: they are healthy, agree with each
     /// other, and have all that it has.
-    pub(super) fn sources(&self, claim: &Claim<'_>, cluster: &Cluster) -> Vec<u64> {
+    pub(super) fn sources(&self, local_state: &LocalState<'_>, cluster: &Cluster) -> Vec<u64> {
         let mut groups: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for voter in cluster.voters() {
-            if let Some(witness) = self.witnesses.get(&voter.id)
-                && let Some(PeerHash::Known(hash)) = witness.hash_at_local_revision()
-                && witness.is_current
-                && witness.is_sound()
-                && claim.relation(witness) == Relation::Contains
+            if let Some(peer) = self.witnesses.get(&voter.id)
+                && let Some(PeerHash::Known(hash)) = peer.hash_at_local_revision()
+                && peer.is_current
+                && peer.is_healthy()
+                && local_state.relation(peer) == Relation::Contains
             {
                 let data = (hash.hash, hash.compact_revision, hash.revision);
                 groups.entry(data).or_default().push(voter.id);
@@ -243,36 +258,44 @@ impl Audit {
 
     /// The voter that should lead in the place of this corrupted one: a source, or else the healthy
     /// voter with its revision that is most up to date. Without a quorum there are no sources.
-    pub(super) fn next_leader(&self, claim: &Claim<'_>, cluster: &Cluster) -> Option<u64> {
-        let is_fit = |it: &Witness| it.is_sound() && it.has_any_hash();
-        let voters = cluster.voters().filter_map(|it| self.witnesses.get_key_value(&it.id));
-        let index = |it: &Witness| it.testimony.as_ref().map(|testimony| testimony.index);
-        let furthest = voters.filter(|(_, it)| is_fit(it)).max_by_key(|(_, it)| index(it));
-        let source = self.sources(claim, cluster).first().copied();
+    pub(super) fn next_leader(
+        &self,
+        local_state: &LocalState<'_>,
+        cluster: &Cluster,
+    ) -> Option<u64> {
+        let is_eligible = |peer: &Witness| peer.is_healthy() && peer.has_any_hash();
+        let voters = cluster.voters().filter_map(|voter| self.witnesses.get_key_value(&voter.id));
+        let index = |peer: &Witness| peer.testimony.as_ref().map(|report| report.index);
+        let furthest =
+            voters.filter(|(_, peer)| is_eligible(peer)).max_by_key(|(_, peer)| index(peer));
+        let source = self.sources(local_state, cluster).first().copied();
         source.or(furthest.map(|(id, _)| *id))
     }
 
     /// The voters whose history contradicts this member's.
-    pub(super) fn foreign<'a>(&'a self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Witness> {
-        self.voters(cluster).filter(|witness| witness.conflicts_with(&self.own.history))
+    pub(super) fn diverged_voters<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+    ) -> impl Iterator<Item = &'a Witness> {
+        self.voters(cluster).filter(|peer| peer.conflicts_with(&self.own.history))
     }
 
     /// Whether a voter has different data and a different history. As a leader it may have added
     /// its entries to this member's, which the history does not show if the terms have the same
     /// number.
-    pub(super) fn has_foreign_voter(&self) -> bool {
+    pub(super) fn has_diverged_voter(&self) -> bool {
         let local = self.hashes.first().copied().map(PeerHash::Known);
         let mut others =
-            self.witnesses.values().filter(|witness| witness.hash_at_local_revision() != local);
-        others.any(|witness| witness.conflicts_with(&self.own.history))
+            self.witnesses.values().filter(|peer| peer.hash_at_local_revision() != local);
+        others.any(|peer| peer.conflicts_with(&self.own.history))
     }
 
     /// The other members that have this member's hash, with their status reports.
     pub(super) fn agreeing(&self) -> impl Iterator<Item = (u64, &Testimony)> {
         let local = self.hashes.first().copied().map(PeerHash::Known);
         let same =
-            self.witnesses.iter().filter(move |(_, it)| it.hash_at_local_revision() == local);
-        same.filter_map(|(id, witness)| Some((*id, witness.testimony.as_ref()?)))
+            self.witnesses.iter().filter(move |(_, peer)| peer.hash_at_local_revision() == local);
+        same.filter_map(|(id, peer)| Some((*id, peer.testimony.as_ref()?)))
     }
 
     fn voters<'a>(&'a self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Witness> {
@@ -282,15 +305,16 @@ impl Audit {
     /// Whether the CORRUPT alarm of a member no longer applies: no voter differs, and the member is
     /// gone or has the same data. The ID 0 stands for all voters.
     pub(super) fn refutes_alarm(&self, id: u64, cluster: &Cluster) -> bool {
-        let votes: Vec<_> = (0..self.hashes.len()).map(|at| self.votes(at)).collect();
-        let Some(present) = votes.first() else { return false };
-        let has_answered = |id| id == cluster.local_id() || present.others.contains_key(&id);
+        let votes: Vec<_> = (0..self.hashes.len()).map(|position| self.votes(position)).collect();
+        let Some(latest) = votes.first() else { return false };
+        let has_responded = |id| id == cluster.local_id() || latest.others.contains_key(&id);
         let is_for_all_voters = id == 0;
-        let mut accused =
-            cluster.members().filter(|it| it.id == id || (is_for_all_voters && !it.is_learner));
+        let mut alarmed = cluster
+            .members()
+            .filter(|member| member.id == id || (is_for_all_voters && !member.is_learner));
         let is_unanimous =
             votes.iter().all(|votes| votes.others.values().all(|vote| *vote == votes.local));
-        is_unanimous && accused.all(|member| has_answered(member.id))
+        is_unanimous && alarmed.all(|member| has_responded(member.id))
     }
 }
 
@@ -300,14 +324,14 @@ struct Votes<T> {
     others: BTreeMap<u64, T>,
 }
 
-fn majority_verdict<T: PartialEq>(votes: &Votes<T>, cluster: &Cluster) -> Verdict {
+fn compare_with_majority<T: PartialEq>(votes: &Votes<T>, cluster: &Cluster) -> Verdict {
     let local = &votes.local;
     let vote = |id| if id == cluster.local_id() { Some(local) } else { votes.others.get(&id) };
-    let cast = || cluster.voters().filter_map(|voter| Some((voter.id, vote(voter.id)?)));
-    match majority(cast(), cluster.voters().count()) {
+    let voter_hashes = || cluster.voters().filter_map(|voter| Some((voter.id, vote(voter.id)?)));
+    match majority(voter_hashes(), cluster.voters().count()) {
         Some(winner) if winner == local => Verdict::Confirmed,
         Some(_) => Verdict::Outvoted,
-        None if cast().all(|(_, vote)| vote == local) => Verdict::Unknown,
+        None if voter_hashes().all(|(_, vote)| vote == local) => Verdict::Unknown,
         None => Verdict::Disputed,
     }
 }
@@ -320,61 +344,61 @@ mod tests {
 
     /// The check result for the first of `hashes`, which are ID, hash and compact revision. Members
     /// 1 to 3 vote, and 4 is a learner.
-    fn verdict(hashes: &[(u64, u32, i64)]) -> Verdict {
+    fn result(hashes: &[(u64, u32, i64)]) -> Verdict {
         let member = |id| Member { id, is_learner: id == 4, ..Member::default() };
         let hash = |(_, hash, compact_revision)| KvHash { hash, compact_revision, revision: 9 };
-        let witness = |it| Witness {
+        let peer = |vote| Witness {
             is_current: true,
             testimony: None,
-            hashes: vec![Some(PeerHash::Known(hash(it)))],
+            hashes: vec![Some(PeerHash::Known(hash(vote)))],
         };
-        let audit = Audit {
+        let check = Audit {
             is_current: true,
             hashes: vec![hash(hashes[0])],
-            witnesses: hashes[1..].iter().map(|it| (it.0, witness(*it))).collect(),
+            witnesses: hashes[1..].iter().map(|vote| (vote.0, peer(*vote))).collect(),
             ..Audit::default()
         };
         let mut cluster = Cluster::from_members(1, (1..=4).map(member));
         cluster.set_ids(hashes[0].0, 1);
-        audit.verdict(&cluster)
+        check.evaluate(&cluster)
     }
 
     #[test]
     fn a_majority_of_the_voters_decides() {
-        assert_eq!(verdict(&[(1, 7, 0), (2, 7, 0), (3, 8, 0)]), Verdict::Confirmed);
-        assert_eq!(verdict(&[(1, 7, 0), (2, 8, 0), (3, 8, 0)]), Verdict::Outvoted);
-        assert_eq!(verdict(&[(1, 7, 0), (2, 8, 0), (3, 9, 0)]), Verdict::Disputed);
+        assert_eq!(result(&[(1, 7, 0), (2, 7, 0), (3, 8, 0)]), Verdict::Confirmed);
+        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (3, 8, 0)]), Verdict::Outvoted);
+        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (3, 9, 0)]), Verdict::Disputed);
     }
 
     #[test]
     fn learners_and_hashes_of_other_revisions_do_not_count() {
-        assert_eq!(verdict(&[(4, 7, 0), (1, 7, 0)]), Verdict::Unknown);
-        assert_eq!(verdict(&[(1, 7, 0), (2, 8, 0), (4, 8, 0)]), Verdict::Disputed);
-        assert_eq!(verdict(&[(1, 7, 0), (2, 8, 5), (3, 8, 5)]), Verdict::Unknown);
+        assert_eq!(result(&[(4, 7, 0), (1, 7, 0)]), Verdict::Unknown);
+        assert_eq!(result(&[(1, 7, 0), (2, 8, 0), (4, 8, 0)]), Verdict::Disputed);
+        assert_eq!(result(&[(1, 7, 0), (2, 8, 5), (3, 8, 5)]), Verdict::Unknown);
     }
 
     #[test]
-    fn a_learner_decides_a_tie_only_against_a_voter_that_knows_of_its_damage() {
+    fn a_learner_decides_a_tie_only_against_a_voter_that_knows_of_its_corruption() {
         let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-        let witness = |is_sound, answer: Option<u32>| Witness {
+        let peer = |is_sound, response: Option<u32>| Witness {
             is_current: true,
             testimony: Some(Testimony { is_sound, ..Testimony::default() }),
-            hashes: vec![answer.map(hash).map(PeerHash::Known)],
+            hashes: vec![response.map(hash).map(PeerHash::Known)],
         };
         let member = |id| Member { id, is_learner: id == 3, ..Member::default() };
         let mut cluster = Cluster::from_members(1, (1..=3).map(member));
         cluster.set_ids(3, 1);
-        for (source, other, verdict) in [
-            (witness(true, Some(7)), witness(false, Some(8)), Verdict::Confirmed),
-            (witness(true, Some(7)), witness(true, Some(8)), Verdict::Disputed),
-            (witness(false, Some(7)), witness(false, Some(8)), Verdict::Unknown),
+        for (source, other, result) in [
+            (peer(true, Some(7)), peer(false, Some(8)), Verdict::Confirmed),
+            (peer(true, Some(7)), peer(true, Some(8)), Verdict::Disputed),
+            (peer(false, Some(7)), peer(false, Some(8)), Verdict::Unknown),
             // Nothing has been compared with the source's data.
-            (witness(true, Some(7)), witness(false, None), Verdict::Unknown),
+            (peer(true, Some(7)), peer(false, None), Verdict::Unknown),
         ] {
             let hashes = vec![hash(7)];
             let witnesses = [(1, source), (2, other)].into();
-            let audit = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
-            assert_eq!(audit.verdict(&cluster), verdict);
+            let check = Audit { is_current: true, hashes, witnesses, ..Audit::default() };
+            assert_eq!(check.evaluate(&cluster), result);
         }
     }
 
@@ -409,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_makes_room_for_a_snapshot_is_not_damaged() {
+    fn a_store_that_makes_space_for_a_snapshot_is_not_corrupted() {
         let opened =
             backend::Backend::open(platform::MemDisk::new(), "db".as_ref(), Default::default());
         let (mut backend, _committer) = opened.expect("a backend");

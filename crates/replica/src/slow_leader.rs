@@ -12,9 +12,9 @@ use std::time::Duration;
 /// Checks and probes in a tick, while there are writes.
 const CHECKS_PER_TICK: u32 = 4;
 /// A leader is not slow if it delays a write by less than a tick divided by this.
-const HARMLESS_PARTS: u32 = 5;
+const MIN_DELAY_DIVISOR: u32 = 5;
 /// A slow leader delays a write at least this many times as long as a follower takes to store it.
-const SLOWER: u32 = 4;
+const SLOWNESS_FACTOR: u32 = 4;
 /// A round with fewer probes proves nothing.
 const PROBES_MIN: usize = 3;
 /// The number of election timeouts for which a leader must be slow in every round.
@@ -22,7 +22,7 @@ const SLOW_TIMEOUTS_MIN: u32 = 5;
 
 /// The measurements of one leader in one term.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct SlowLeaderDetector {
     id: u64,
     tick: Duration,
     election_timeout: Duration,
@@ -43,25 +43,25 @@ struct LastCheck {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slowness {
     /// How long a write waits for the leader.
-    pub(crate) own: Duration,
+    pub(crate) leader_delay: Duration,
     /// The fastest follower.
     pub(crate) follower: u64,
     /// How long that one takes to store an entry.
-    pub(crate) theirs: Duration,
+    pub(crate) follower_delay: Duration,
 }
 
 /// The measurements of about one election timeout. A round begins with a write, so an idle leader
 /// needs no checks.
 #[derive(Debug)]
 struct Round {
-    begun: Duration,
+    started_at: Duration,
     /// When the next check is due.
     due: Duration,
     /// The sum of the squares of the times by which checks were late, in square microseconds.
-    pauses: u128,
+    squared_lateness: u128,
     probe: Option<Probe>,
     /// When the last probe has begun.
-    probed: Duration,
+    probe_started_at: Duration,
     /// For each voter, how long it took to store the entries of the probes.
     delays: BTreeMap<u64, Vec<Duration>>,
 }
@@ -74,13 +74,13 @@ struct Probe {
     stored: Vec<u64>,
 }
 
-impl Pace {
+impl SlowLeaderDetector {
     pub(crate) fn new(id: u64, tick: Duration, election_ticks: u32) -> Self {
         let election_timeout = tick * election_ticks;
         Self { id, tick, election_timeout, last_check: None, round: None, slow_for: Duration::ZERO }
     }
 
-    /// When [`Pace::check`] must be called at the latest.
+    /// When [`SlowLeaderDetector::check`] must be called at the latest.
     pub(crate) fn due(&self) -> Option<Duration> {
         self.round.as_ref().map(|round| round.due)
     }
@@ -100,30 +100,31 @@ impl Pace {
             // New entries were sent off by the flush that followed the last check.
             let sent = previous.at;
             let round = self.round.get_or_insert_with(|| Round::new(sent, sent + interval));
-            let is_probe_due = round.delays.is_empty() || sent >= round.probed + interval;
+            let is_probe_due = round.delays.is_empty() || sent >= round.probe_started_at + interval;
             if round.probe.is_none() && is_probe_due {
                 round.probe = Some(Probe { index: last_index, stored: Vec::new() });
-                round.probed = sent;
+                round.probe_started_at = sent;
             }
         }
         let round = self.round.as_mut()?;
         if let Some(late) = now.checked_sub(round.due) {
-            round.pauses += late.as_micros().pow(2);
+            round.squared_lateness += late.as_micros().pow(2);
             round.due = now + interval;
         }
         if round.probe.is_some() {
-            round.follow_probe(now, &voters(), self.id, self.tick);
+            round.update_probe(now, &voters(), self.id, self.tick);
         }
-        if round.probe.is_some() || now < round.begun + self.election_timeout {
+        if round.probe.is_some() || now < round.started_at + self.election_timeout {
             return None;
         }
-        if round.probes() < PROBES_MIN && now < round.probed + self.election_timeout {
+        if round.probes() < PROBES_MIN && now < round.probe_started_at + self.election_timeout {
             return None;
         }
         let round = self.round.take()?;
-        let span = now - round.begun;
-        let slowness =
-            round.slowness(self.id, span).filter(|it| it.own >= self.tick / HARMLESS_PARTS);
+        let span = now - round.started_at;
+        let slowness = round
+            .slowness(self.id, span)
+            .filter(|slowness| slowness.leader_delay >= self.tick / MIN_DELAY_DIVISOR);
         self.slow_for = match slowness {
             // One long pause is not enough.
             Some(_) => self.slow_for + span.min(2 * self.election_timeout),
@@ -141,8 +142,15 @@ pub(crate) struct Voter {
 }
 
 impl Round {
-    fn new(begun: Duration, due: Duration) -> Self {
-        Self { begun, due, pauses: 0, probe: None, probed: begun, delays: BTreeMap::new() }
+    fn new(started_at: Duration, due: Duration) -> Self {
+        Self {
+            started_at,
+            due,
+            squared_lateness: 0,
+            probe: None,
+            probe_started_at: started_at,
+            delays: BTreeMap::new(),
+        }
     }
 
     fn probes(&self) -> usize {
@@ -151,12 +159,12 @@ impl Round {
 
     /// Records who has stored the probe's entry. Once the leader has, it waits for followers only
     /// until `limit`.
-    fn follow_probe(&mut self, now: Duration, voters: &[Voter], leader: u64, limit: Duration) {
+    fn update_probe(&mut self, now: Duration, voters: &[Voter], leader: u64, limit: Duration) {
         let Some(probe) = &mut self.probe else { return };
-        let delay = now - self.probed;
-        let is_over = delay >= limit && probe.stored.contains(&leader);
+        let delay = now - self.probe_started_at;
+        let is_timed_out = delay >= limit && probe.stored.contains(&leader);
         for &Voter { id, match_index } in voters {
-            if (match_index >= probe.index || is_over) && !probe.stored.contains(&id) {
+            if (match_index >= probe.index || is_timed_out) && !probe.stored.contains(&id) {
                 probe.stored.push(id);
                 // A follower that has not responded must never look faster than the leader.
                 let delay = if match_index >= probe.index { delay } else { Duration::MAX };
@@ -170,14 +178,19 @@ impl Round {
 
     /// Compares the leader with its fastest follower.
     fn slowness(self, leader: u64, span: Duration) -> Option<Slowness> {
-        let enough = self.delays.into_iter().filter(|(_, delays)| delays.len() >= PROBES_MIN);
+        let sampled = self.delays.into_iter().filter(|(_, delays)| delays.len() >= PROBES_MIN);
         let mut medians: BTreeMap<u64, Duration> =
-            enough.map(|(id, delays)| (id, median(delays))).collect();
+            sampled.map(|(id, delays)| (id, median(delays))).collect();
         // A write hits a pause with probability pause / span, and then waits for half of it.
-        let paused = self.pauses / (2 * span.as_micros().max(1));
-        let own = medians.remove(&leader)?.saturating_add(Duration::from_micros(paused as u64));
-        let (follower, theirs) = medians.into_iter().min_by_key(|(_, delay)| *delay)?;
-        (own / SLOWER >= theirs).then_some(Slowness { own, follower, theirs })
+        let scheduling_delay = self.squared_lateness / (2 * span.as_micros().max(1));
+        let leader_delay =
+            medians.remove(&leader)?.saturating_add(Duration::from_micros(scheduling_delay as u64));
+        let (follower, follower_delay) = medians.into_iter().min_by_key(|(_, delay)| *delay)?;
+        (leader_delay / SLOWNESS_FACTOR >= follower_delay).then_some(Slowness {
+            leader_delay,
+            follower,
+            follower_delay,
+        })
     }
 }
 

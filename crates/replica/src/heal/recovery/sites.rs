@@ -2,7 +2,7 @@
 //!
 //! A member with neither data nor a journal does not know its cluster, and its flags may name only
 //! the primary site. So it follows every member list before it decides. It also queries unlisted
-//! peers that dial it (`strangers`), which can reveal a failover. The member joins them only if its
+//! peers that dial it, which can reveal a failover. The member joins them only if its
 //! flags are outdated, because the old voters keep dialing the members of the new cluster.
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::heal::Obstacle;
 use crate::role::Role;
 
 /// The maximum number of cluster IDs to track. Healthy members never report this many.
-const SEEN_MAX: usize = 256;
+const CLUSTER_IDS_MAX: usize = 256;
 
 impl<D: Disk> Clearance<D> {
     fn knows_cluster(&self) -> bool {
@@ -29,7 +29,7 @@ impl<D: Disk> Clearance<D> {
     /// Records the cluster IDs in a round, and returns it without the responses that the member
     /// must not act on.
     pub(super) fn filter_responses(&mut self, round: &Round) -> Round {
-        if self.seen_cluster_ids.len() >= SEEN_MAX {
+        if self.seen_cluster_ids.len() >= CLUSTER_IDS_MAX {
             self.seen_cluster_ids.clear();
         }
         let lists = round.answers.values().filter_map(Answer::cluster);
@@ -47,12 +47,12 @@ impl<D: Disk> Clearance<D> {
         &self,
         round: &'a Round,
     ) -> impl Iterator<Item = (&'a String, &'a Answer)> {
-        round.answers.iter().filter(|(url, _)| !self.applicant.peer_urls.contains(url))
+        round.answers.iter().filter(|(url, _)| !self.config.peer_urls.contains(url))
     }
 
     /// Whether only unlisted peers respond, and the named members have timed out.
     pub(super) fn has_only_unlisted_peers(&self, round: &Round) -> bool {
-        round.elapsed >= self.applicant.patience
+        round.elapsed >= self.config.patience
             && self.peer_responses(round).next().is_some()
             && self.peer_responses(round).all(|(url, _)| self.unlisted_urls.contains(url))
     }
@@ -60,79 +60,86 @@ impl<D: Disk> Clearance<D> {
     /// Whether the unlisted peers replace the members in the flags, as after a switchover, a
     /// failover, a restore on other machines, or the replacement of all initial members.
     fn follows_unlisted_peers(&self, round: &Round) -> bool {
-        let shows_it = |answer| self.list_in(answer).is_some_and(|it| self.has_outlived_flags(it));
+        let is_replacement =
+            |response| self.member_list(response).is_some_and(|list| self.are_flags_outdated(list));
         self.has_only_unlisted_peers(round)
-            && self.peer_responses(round).all(|(_, it)| shows_it(it))
+            && self.peer_responses(round).all(|(_, response)| is_replacement(response))
     }
 
     /// Whether this member has run in `cluster`, and all others that its flags name have left it.
     /// Flags that were corrected after a failover do not lead back in this way: the old cluster
     /// lists the members that they name, or has this one as a standby.
-    fn has_outlived_flags(&self, cluster: &Cluster) -> bool {
-        let Some(local) = cluster.members().find(|it| self.is_local(it)) else { return false };
-        let has_other_name = local.is_started() && local.name != self.applicant.name;
+    fn are_flags_outdated(&self, cluster: &Cluster) -> bool {
+        let Some(local) = cluster.members().find(|member| self.is_local(member)) else {
+            return false;
+        };
+        let has_other_name = local.is_started() && local.name != self.config.name;
         if has_other_name || !may_have_run(local, cluster) {
             return false;
         }
-        let named = &self.applicant.others;
+        let named = &self.config.others;
         let listed = cluster.peer_urls();
         if named.iter().flat_map(|member| &member.peer_urls).any(|url| listed.contains(url)) {
             return false;
         }
         // A standby may have taken over alone, and name members that it has added since. Those
         // would not be barred.
-        let is_standby = self.applicant.is_standby && Role::after(local) == Role::Learner;
+        let is_standby = self.config.is_standby && Role::after(local) == Role::Learner;
         !is_standby || named.iter().any(|member| cluster.is_barred(&member.peer_urls))
     }
 
     /// Collects the URLs for the next round from responses and incoming connections. Returns
     /// whether `round` has not queried one of them.
     pub(super) fn learn_urls(&mut self, round: &Round) -> bool {
-        let asked = self.named_urls();
+        let queried = self.known_urls();
         let lists: Vec<&Cluster> =
-            round.answers.values().filter_map(|answer| self.list_in(answer)).collect();
+            round.answers.values().filter_map(|response| self.member_list(response)).collect();
         self.learned_urls = lists.iter().flat_map(|list| list.peer_urls()).collect();
-        let named = self.named_urls();
-        let mut strangers = BTreeSet::new();
+        let named = self.known_urls();
+        let mut unlisted = BTreeSet::new();
         // The members in a journal are more recent than the flags, and need no such help.
         if self.journal.members.is_empty() {
-            for (id, url) in &self.caller_urls {
+            for (id, url) in &self.dialer_urls {
                 let is_listed = lists.iter().any(|list| list.member(*id).is_some());
-                if !is_listed && !named.contains(url) && !self.applicant.peer_urls.contains(url) {
-                    strangers.insert(url.clone());
+                if !is_listed && !named.contains(url) && !self.config.peer_urls.contains(url) {
+                    unlisted.insert(url.clone());
                 }
             }
         }
-        let has_unasked = named.difference(&asked).any(|url| !round.answers.contains_key(url))
-            || !strangers.is_subset(&self.unlisted_urls);
-        self.unlisted_urls = strangers;
-        has_unasked
+        let has_unqueried = named.difference(&queried).any(|url| !round.answers.contains_key(url))
+            || !unlisted.is_subset(&self.unlisted_urls);
+        self.unlisted_urls = unlisted;
+        has_unqueried
     }
 
     /// Why a member that does not know its cluster must not adopt the one in the responses.
-    pub(super) fn obstacle_to_choice(&self, round: &Round, has_unasked: bool) -> Option<Obstacle> {
+    pub(super) fn check_cluster_choice(
+        &self,
+        round: &Round,
+        has_unqueried: bool,
+    ) -> Option<Obstacle> {
         if known_bug!("heal-rejoins-fenced-cluster") {
             return None;
         }
         if self.knows_cluster() {
             return None;
         }
-        // A cluster that has never served, such as that of a restored member, is no rival. A member
-        // that joins a failover lists no members until it has the data.
-        let is_rival =
-            |it: &&Cluster| it.members().len() == 0 || it.members().any(Member::is_published);
-        let rivals = round.answers.values().filter_map(Answer::cluster).filter(is_rival);
-        let ids: BTreeSet<u64> = rivals.map(Cluster::id).collect();
+        // A cluster that has never served, such as that of a restored member, does not count. A
+        // member that joins a failover lists no members until it has the data.
+        let is_candidate =
+            |list: &&Cluster| list.members().len() == 0 || list.members().any(Member::is_published);
+        let candidates = round.answers.values().filter_map(Answer::cluster).filter(is_candidate);
+        let ids: BTreeSet<u64> = candidates.map(Cluster::id).collect();
         if ids.len() > 1 {
             return Some(Obstacle::TwoClusters);
         }
-        has_unasked.then_some(Obstacle::Unasked)
+        has_unqueried.then_some(Obstacle::Unasked)
     }
 
     /// What keeps a member that may be of the standby site from getting new data in `cluster`,
     /// where it is `listed`. The voters of the primary site heal regardless, since a failover may
     /// have been a drill.
-    pub(super) fn obstacle_to_return(
+    pub(super) fn check_rejoin(
         &self,
         cluster: &Cluster,
         listed: Option<&Member>,
@@ -141,9 +148,9 @@ impl<D: Disk> Clearance<D> {
         let is_learner = listed.is_some_and(|member| Role::after(member) == Role::Learner);
         // A switchover promotes standbys, and may have ended in a failover. Initial members have
         // voted from the start.
-        let has_flag = self.applicant.is_standby && !self.knows_cluster();
-        let founders = if has_flag { initial_members(cluster) } else { Vec::new() };
-        let may_be_standby = |member: &Member| has_flag && !founders.contains(&member.id);
+        let has_flag = self.config.is_standby && !self.knows_cluster();
+        let initial_ids = if has_flag { initial_members(cluster) } else { Vec::new() };
+        let may_be_standby = |member: &Member| has_flag && !initial_ids.contains(&member.id);
         let is_in_primary_site =
             listed.is_some_and(|member| !is_learner && !may_be_standby(member));
         if known_bug!("heal-rejoins-fenced-cluster") {
@@ -155,7 +162,7 @@ impl<D: Disk> Clearance<D> {
         if self.is_superseded(cluster, round) {
             return Some(Obstacle::TakenOver);
         }
-        if has_flag && round.elapsed < self.applicant.patience / 2 {
+        if has_flag && round.elapsed < self.config.patience / 2 {
             // Unlisted peers may still be about to connect.
             return Some(Obstacle::Unasked);
         }
@@ -164,28 +171,30 @@ impl<D: Disk> Clearance<D> {
         }
         // Once a switchover is complete, all voters have the flag, and the learners are in the
         // other site.
-        let is_moving = cluster.voters().any(|voter| {
-            let has_answered = voter.peer_urls.iter().any(|url| round.answers.contains_key(url));
-            has_answered && !voter.peer_urls.iter().any(|url| round.standby_urls.contains(url))
+        let is_switching_over = cluster.voters().any(|voter| {
+            let has_responded = voter.peer_urls.iter().any(|url| round.answers.contains_key(url));
+            has_responded && !voter.peer_urls.iter().any(|url| round.standby_urls.contains(url))
         });
-        let may_be_partner = |other: &Member| match other.is_learner {
-            true => is_learner || is_moving,
+        let may_share_site = |other: &Member| match other.is_learner {
+            true => is_learner || is_switching_over,
             false => may_be_standby(other),
         };
         // A member that knows no cluster either has nothing to report, and may be waiting for this
         // one.
-        let is_heard =
+        let is_reachable =
             |url: &String| round.answers.contains_key(url) || round.waiting_urls.contains(url);
-        let mut others = cluster.members().filter(|it| it.is_started() && !self.is_local(it));
-        let is_in_doubt = others.any(|it| may_be_partner(it) && !it.peer_urls.iter().any(is_heard));
-        is_in_doubt.then_some(Obstacle::SilentPartner)
+        let mut others =
+            cluster.members().filter(|other| other.is_started() && !self.is_local(other));
+        let is_unverified =
+            others.any(|other| may_share_site(other) && !other.peer_urls.iter().any(is_reachable));
+        is_unverified.then_some(Obstacle::SilentPartner)
     }
 
     /// Whether a failover has fenced this cluster.
     fn is_superseded(&self, cluster: &Cluster, round: &Round) -> bool {
         let mut reporters =
             round.superseded_urls.iter().filter_map(|url| round.answers.get(url)?.cluster());
-        reporters.any(|theirs| theirs.id() == cluster.id())
+        reporters.any(|remote| remote.id() == cluster.id())
             || self.seen_cluster_ids.iter().any(|id| succeeds(*id, cluster.id()))
     }
 }

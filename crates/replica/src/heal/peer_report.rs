@@ -39,15 +39,15 @@ pub struct Testimony {
 }
 
 impl Testimony {
-    /// Whether the local member of `own` has removed itself, and its place is kept for its
+    /// Whether the local member of `cluster` has removed itself, and its slot is reserved for its
     /// successor.
     #[must_use]
-    pub fn keeps_place_of(&self, own: &Cluster) -> bool {
+    pub fn keeps_place_of(&self, cluster: &Cluster) -> bool {
         if known_bug!("heal-ignores-returned-volume") {
             return false;
         }
-        let local = own.member(own.local_id());
-        local.is_some_and(|local| self.history.vacancies.find(&local.peer_urls).is_some())
+        let local = cluster.member(cluster.local_id());
+        local.is_some_and(|local| self.history.reservations.find(&local.peer_urls).is_some())
     }
 
     /// Encodes the response body for peers.
@@ -72,7 +72,7 @@ mod tables {
         tables: &Option<TablesHash>,
         to: S,
     ) -> Result<S::Ok, S::Error> {
-        tables.map(|it| (it.hash, it.since, it.until)).serialize(to)
+        tables.map(|tables| (tables.hash, tables.since, tables.until)).serialize(to)
     }
 
     pub(super) fn deserialize<'a, D: Deserializer<'a>>(
@@ -103,11 +103,11 @@ impl Witness {
 
     /// See [`Testimony::repairs`].
     pub(super) fn repairs(&self) -> bool {
-        self.testimony.as_ref().is_some_and(|testimony| testimony.repairs)
+        self.testimony.as_ref().is_some_and(|report| report.repairs)
     }
 
     pub(super) fn conflicts_with(&self, history: &History) -> bool {
-        self.testimony.as_ref().is_some_and(|it| it.history.conflicts_with(history))
+        self.testimony.as_ref().is_some_and(|peer| peer.history.conflicts_with(history))
     }
 
     /// Whether it has this hash for the revision that this member has reached.
@@ -121,8 +121,8 @@ impl Witness {
     }
 
     /// See [`Testimony::is_sound`]. A member without self-healing counts as healthy.
-    pub(super) fn is_sound(&self) -> bool {
-        self.testimony.as_ref().is_none_or(|testimony| testimony.is_sound)
+    pub(super) fn is_healthy(&self) -> bool {
+        self.testimony.as_ref().is_none_or(|report| report.is_sound)
     }
 }
 
@@ -139,7 +139,7 @@ pub(super) enum Relation {
 
 /// What is known about this member's data when it is compared.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Claim<'a> {
+pub(super) struct LocalState<'a> {
     pub(super) index: u64,
     pub(super) history: &'a History,
     /// The hash at its newest revision, if the database can be read.
@@ -152,30 +152,31 @@ pub(super) struct Claim<'a> {
     pub(super) presumed: Relation,
 }
 
-impl Claim<'_> {
-    pub(super) fn relation(&self, witness: &Witness) -> Relation {
-        let testimony = witness.testimony.as_ref();
-        let lacks_revision = witness.hash_at_local_revision() == Some(PeerHash::Future);
-        let is_behind = lacks_revision || testimony.is_some_and(|it| it.index < self.index);
+impl LocalState<'_> {
+    pub(super) fn relation(&self, peer: &Witness) -> Relation {
+        let report = peer.testimony.as_ref();
+        let lacks_revision = peer.hash_at_local_revision() == Some(PeerHash::Future);
+        let is_behind = lacks_revision || report.is_some_and(|report| report.index < self.index);
         if known_bug!("heal-drops-newer-data") && is_behind {
             return Relation::Contains;
         }
         if known_bug!("heal-counts-foreign-hashes") && !is_behind {
             return Relation::Contains;
         }
-        if witness.conflicts_with(self.history) {
+        if peer.conflicts_with(self.history) {
             return Relation::Differs;
         }
         if is_behind {
-            return if witness.is_current { Relation::Differs } else { Relation::Unknown };
+            return if peer.is_current { Relation::Differs } else { Relation::Unknown };
         }
-        if witness.has_hash(self.hash) {
+        if peer.has_hash(self.hash) {
             return Relation::Contains;
         }
-        if witness.hash_at_local_revision().is_none() {
+        if peer.hash_at_local_revision().is_none() {
             return Relation::Unknown;
         }
-        let shares_a_term = testimony.is_some_and(|it| it.history.shares_a_term_with(self.history));
+        let shares_a_term =
+            report.is_some_and(|report| report.history.shares_a_term_with(self.history));
         let relation = if shares_a_term { Relation::Contains } else { self.presumed };
         // An unknown origin voids a proof, but not the evidence against one.
         if relation == Relation::Contains && !self.has_known_origin {
@@ -185,12 +186,12 @@ impl Claim<'_> {
     }
 
     /// Whether the peer has a different hash over the same revisions.
-    pub(super) fn is_contradicted_by(&self, witness: &Witness) -> bool {
-        let (Some(own), Some(PeerHash::Known(theirs))) =
-            (self.hash, witness.hash_at_local_revision())
+    pub(super) fn is_contradicted_by(&self, peer: &Witness) -> bool {
+        let (Some(local), Some(PeerHash::Known(remote))) =
+            (self.hash, peer.hash_at_local_revision())
         else {
             return false;
         };
-        to_hash(own).contradicts(to_hash(theirs))
+        to_hash(local).contradicts(to_hash(remote))
     }
 }

@@ -21,9 +21,9 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use self::first_start::may_have_run;
 pub use self::join::Join;
 use self::repair::Repair;
-use super::holdings::LocalData;
-use super::journal::{Journal, Notes, Stage};
-use super::vacancy::Vacancy;
+use super::journal::{Journal, JournalMeta, Stage};
+use super::local_data::LocalData;
+use super::reservation::Reservation;
 use super::{Files, History, LearnerLimit, Obstacle, Refusal, Replacement, Witness, successor};
 use crate::boot::Start;
 
@@ -31,7 +31,7 @@ use crate::boot::Start;
 /// minutes.
 const DOUBLINGS_MAX: u32 = 10;
 
-/// The member that wants to start, as its flags describe it.
+/// The configuration of the member that is starting, from its flags.
 #[derive(Clone, Debug)]
 pub struct Applicant {
     /// Its name.
@@ -46,8 +46,8 @@ pub struct Applicant {
     pub others: Vec<Member>,
     /// Its `--max-learners`.
     pub max_learners: usize,
-    /// How long a corrupted member waits for its replacement before it starts on its own data. It
-    /// must outlast an election.
+    /// The timeout after which a corrupted member stops waiting for its replacement, and starts on
+    /// its own data. It must outlast an election.
     pub patience: Duration,
 }
 
@@ -130,11 +130,11 @@ pub enum Step {
 pub struct Clearance<D> {
     files: Files<D>,
     journal: Journal,
-    applicant: Applicant,
+    config: Applicant,
     /// Set if the member may add itself to a cluster that does not know it.
     join: Option<Join>,
     /// The local data that a replacement would discard.
-    holdings: Option<LocalData>,
+    local_data: Option<LocalData>,
     /// A copy from the leader that was never verified. It needs no proof, but the others may have
     /// lost their data since.
     unverified_copy: Option<LocalData>,
@@ -147,16 +147,16 @@ pub struct Clearance<D> {
     /// Whether the member starts on its corrupted data if it cannot be replaced.
     may_resume: bool,
     /// Whether the member was missing from the member list, so that the peers must be queried for
-    /// vacancies.
+    /// reservations.
     is_unlisted: bool,
     /// Since when other members have run without a quorum.
-    needed_since: Option<Duration>,
+    no_quorum_since: Option<Duration>,
     /// The peer URLs in the last responses.
     learned_urls: BTreeSet<String>,
     /// For each member that has dialed this process, the ID that it wanted to reach.
-    dialed_ids: BTreeMap<u64, u64>,
+    dial_targets: BTreeMap<u64, u64>,
     /// The first peer URL of each of these members.
-    caller_urls: BTreeMap<u64, String>,
+    dialer_urls: BTreeMap<u64, String>,
     /// The URLs that are queried only because their members have dialed this process.
     unlisted_urls: BTreeSet<String>,
     /// The cluster IDs in all responses so far.
@@ -170,21 +170,21 @@ impl<D: Disk> Clearance<D> {
     /// # Errors
     /// If the disk fails.
     pub fn resume(files: &Files<D>, wants_force: bool) -> io::Result<Option<Start>> {
-        if !files.has_log()? {
+        if !files.has_wal()? {
             return Ok(None);
         }
         let mut journal = files.load()?;
-        let is_intact = matches!(journal.stage, Stage::New | Stage::Sound);
+        let is_intact = matches!(journal.stage, Stage::New | Stage::Healthy);
         // If the flag was there before the member stopped itself, it says nothing about the data
         // that is corrupted now.
-        let mut is_left_over = journal.notes.was_forced && !is_intact;
+        let mut is_stale_flag = journal.meta.was_forced && !is_intact;
         if known_bug!("heal-repeats-force-new-cluster") {
-            is_left_over = false;
+            is_stale_flag = false;
         }
-        if wants_force && !is_left_over && !journal.notes.is_provisional {
-            journal.stage = Stage::Sound;
-            journal.notes.history = History::default();
-            journal.notes.was_forced = true;
+        if wants_force && !is_stale_flag && !journal.meta.is_provisional {
+            journal.stage = Stage::Healthy;
+            journal.meta.history = History::default();
+            journal.meta.was_forced = true;
             // A start that is rejected must change no file.
             if crate::boot::check_force(files).is_ok() && !crate::boot::has_foreign_database(files)
             {
@@ -192,8 +192,8 @@ impl<D: Disk> Clearance<D> {
             }
             return Ok(Some(Start::Forced));
         }
-        if is_intact && journal.notes.was_forced {
-            journal.notes.was_forced = false;
+        if is_intact && journal.meta.was_forced {
+            journal.meta.was_forced = false;
             // The next start tries again. Until then, the stale flag can only keep corrupted data
             // from being forced.
             let _ = files.save(&journal);
@@ -209,41 +209,41 @@ impl<D: Disk> Clearance<D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn new(files: Files<D>, applicant: Applicant) -> io::Result<Self> {
+    pub fn new(files: Files<D>, config: Applicant) -> io::Result<Self> {
         let mut journal = files.load()?;
         let may_resume =
-            journal.stage == Stage::Damaged && !journal.notes.is_provisional && files.has_log()?;
+            journal.stage == Stage::Corrupted && !journal.meta.is_provisional && files.has_wal()?;
         if journal.stage == Stage::Resuming {
             // The operator may repair the files before the next start.
-            journal.stage = Stage::Damaged;
+            journal.stage = Stage::Corrupted;
             files.save(&journal)?;
         }
-        let mut holdings = LocalData::read(&files, &journal.notes.history)?;
+        let mut local_data = LocalData::read(&files, &journal.meta.history)?;
         // A member that joins a failover has no journal until it has served.
-        let logged_id = holdings.as_ref().map_or(0, |it| it.cluster_id);
-        if journal.cluster_id == 0 || succeeds(logged_id, journal.cluster_id) {
-            journal.cluster_id = logged_id;
+        let wal_cluster_id = local_data.as_ref().map_or(0, |data| data.cluster_id);
+        if journal.cluster_id == 0 || succeeds(wal_cluster_id, journal.cluster_id) {
+            journal.cluster_id = wal_cluster_id;
         }
-        let unverified_copy = if journal.notes.is_provisional { holdings.take() } else { None };
+        let unverified_copy = if journal.meta.is_provisional { local_data.take() } else { None };
         let file = bolt::open_to_mend(&files.disk, &files.database_path()).ok();
-        let has_log = holdings.as_ref().is_some_and(|it| it.log.is_some());
-        let may_mend = journal.stage == Stage::Damaged && has_log;
+        let has_wal = local_data.as_ref().is_some_and(|data| data.wal.is_some());
+        let may_repair = journal.stage == Stage::Corrupted && has_wal;
         Ok(Self {
-            repair: Repair::new(file, may_mend),
+            repair: Repair::new(file, may_repair),
             files,
             journal,
-            applicant,
+            config,
             join: None,
-            is_proven: holdings.is_none(),
+            is_proven: local_data.is_none(),
             was_ahead: false,
-            holdings,
+            local_data,
             unverified_copy,
             may_resume,
             is_unlisted: false,
-            needed_since: None,
+            no_quorum_since: None,
             learned_urls: BTreeSet::new(),
-            dialed_ids: BTreeMap::new(),
-            caller_urls: BTreeMap::new(),
+            dial_targets: BTreeMap::new(),
+            dialer_urls: BTreeMap::new(),
             unlisted_urls: BTreeSet::new(),
             seen_cluster_ids: BTreeSet::new(),
         })
@@ -251,49 +251,50 @@ impl<D: Disk> Clearance<D> {
 
     /// Whether this member responds to its peers with [`Answer::Empty`].
     pub fn is_empty_founder(&self) -> bool {
-        self.is_new() && self.applicant.is_founder
+        self.is_new() && self.config.is_founder
     }
 
     fn is_new(&self) -> bool {
-        self.journal.stage == Stage::New && self.holdings.is_none()
+        self.journal.stage == Stage::New && self.local_data.is_none()
     }
 
     /// Records that the member `from` has dialed this process to reach the member `to`. `peer_urls`
     /// are the caller's.
     pub fn on_call(&mut self, from: u64, to: u64, peer_urls: Vec<String>) {
         /// Larger than any cluster. A bound is needed because any process can connect.
-        const CALLERS_MAX: usize = 256;
-        if self.dialed_ids.len() == CALLERS_MAX {
-            self.dialed_ids.clear();
-            self.caller_urls.clear();
+        const DIALERS_MAX: usize = 256;
+        if self.dial_targets.len() == DIALERS_MAX {
+            self.dial_targets.clear();
+            self.dialer_urls.clear();
         }
-        self.dialed_ids.insert(from, to);
-        self.caller_urls.extend(peer_urls.first().map(|url| (from, url.clone())));
+        self.dial_targets.insert(from, to);
+        self.dialer_urls.extend(peer_urls.first().map(|url| (from, url.clone())));
         // The cluster has grown since this member bootstrapped it alone.
         if !self.knows_others() {
-            self.applicant.others.push(Member { peer_urls, ..Member::default() });
+            self.config.others.push(Member { peer_urls, ..Member::default() });
         }
     }
 
     /// Whether the flags, the journal or a caller have named another member.
     pub fn knows_others(&self) -> bool {
-        self.named_urls().iter().any(|url| !self.applicant.peer_urls.contains(url))
+        self.known_urls().iter().any(|url| !self.config.peer_urls.contains(url))
     }
 
     /// The peer URLs to query. The member's own are among them, since another process may run under
     /// its name.
     pub fn urls(&self) -> BTreeSet<String> {
-        &self.named_urls() | &self.unlisted_urls
+        &self.known_urls() | &self.unlisted_urls
     }
 
     /// Those of [`Clearance::urls`] that the flags, the journal or a response name.
-    fn named_urls(&self) -> BTreeSet<String> {
-        let known = self.applicant.others.iter().chain(&self.journal.members);
-        let others = known.flat_map(|member| &member.peer_urls).chain(&self.learned_urls);
-        let own = &self.applicant.peer_urls;
-        let mut urls: BTreeSet<_> = others.filter(|url| !own.contains(url)).cloned().collect();
+    fn known_urls(&self) -> BTreeSet<String> {
+        let members = self.config.others.iter().chain(&self.journal.members);
+        let others = members.flat_map(|member| &member.peer_urls).chain(&self.learned_urls);
+        let advertised = &self.config.peer_urls;
+        let mut urls: BTreeSet<_> =
+            others.filter(|url| !advertised.contains(url)).cloned().collect();
         if !urls.is_empty() {
-            urls.extend(own.iter().cloned());
+            urls.extend(advertised.iter().cloned());
         }
         urls
     }
@@ -301,21 +302,24 @@ impl<D: Disk> Clearance<D> {
     /// The revision at which each responding peer must also be queried for its hash and status
     /// ([`Witness`]).
     pub fn revision_to_compare(&self) -> Option<i64> {
-        let holdings = if self.is_proven { None } else { self.holdings.as_ref() };
-        let revision = holdings.or(self.unverified_copy.as_ref()).map(|holdings| holdings.revision);
+        let local_data = if self.is_proven { None } else { self.local_data.as_ref() };
+        let revision =
+            local_data.or(self.unverified_copy.as_ref()).map(|local_data| local_data.revision);
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
-        // Without data to compare, the peers are still queried for their vacancies and histories.
-        // Any revision will do.
-        let needs_testimonies = self.is_unlisted || is_replacing;
-        if needs_testimonies { revision.or(Some(1)) } else { revision }
+        // Without data to compare, the peers are still queried for their reservations and
+        // histories. Any revision will do.
+        let needs_reports = self.is_unlisted || is_replacing;
+        if needs_reports { revision.or(Some(1)) } else { revision }
     }
 
     /// Whether a round needs [`Round::quorate_urls`] and [`Round::cluster_version`], because this
     /// member may be a second learner.
     pub fn needs_releases(&self, round: &Round) -> bool {
-        let lists = round.answers.values().filter_map(|answer| self.list_in(answer));
-        self.applicant.max_learners > 1
-            && lists.flat_map(Cluster::members).any(|it| it.is_learner && !self.is_local(it))
+        let lists = round.answers.values().filter_map(|response| self.member_list(response));
+        self.config.max_learners > 1
+            && lists
+                .flat_map(Cluster::members)
+                .any(|member| member.is_learner && !self.is_local(member))
     }
 
     /// Takes the responses of one round, and returns the next step.
@@ -329,8 +333,8 @@ impl<D: Disk> Clearance<D> {
         if self.repair.is_repaired() {
             return self.start_repaired();
         }
-        if let Stage::Yielding { id } = self.journal.stage {
-            return self.yield_backup(id);
+        if let Stage::DiscardingBackup { id } = self.journal.stage {
+            return self.discard_backup(id);
         }
         let has_only_unlisted_peers = self.has_only_unlisted_peers(round);
         let round = &mut self.filter_responses(round);
@@ -343,27 +347,31 @@ impl<D: Disk> Clearance<D> {
         };
         // The others may lose their data, too, so each step of a replacement needs a proof of its
         // own.
-        let uses_up_proof = matches!(
+        let invalidates_proof = matches!(
             step,
             Step::Propose { .. }
                 | Step::Copy(_)
                 | Step::Wait(Obstacle::NoQuorum | Obstacle::NoCopy)
         );
-        if uses_up_proof {
-            self.is_proven = self.holdings.is_none();
+        if invalidates_proof {
+            self.is_proven = self.local_data.is_none();
         }
         let is_needed = matches!(step, Step::Wait(Obstacle::NoQuorum | Obstacle::Overtaken))
-            && round.answers.values().any(|answer| self.list_in(answer).is_some());
-        self.needed_since = is_needed.then(|| self.needed_since.unwrap_or(round.elapsed));
+            && round.answers.values().any(|response| self.member_list(response).is_some());
+        if is_needed {
+            self.no_quorum_since.get_or_insert(round.elapsed);
+        } else {
+            self.no_quorum_since = None;
+        }
         self.resume_if_stuck(step, round)
     }
 
     /// Starts the member on its own data if it may, and `step` shows that the others cannot heal
-    /// it. Otherwise returns `step`, in which a more precise obstacle may replace a general one.
+    /// it. Otherwise returns `step`, in which a more precise reason may replace a general one.
     fn resume_if_stuck(&mut self, step: Step, round: &Round) -> io::Result<Step> {
         let reason = match &step {
             Step::Wait(Obstacle::NoQuorum)
-                if self.is_rolled_back() && self.is_next_to_return(round) =>
+                if self.is_rolled_back() && self.is_next_to_rejoin(round) =>
             {
                 Obstacle::Needed.to_string()
             }
@@ -380,15 +388,15 @@ impl<D: Disk> Clearance<D> {
                 return Ok(Step::Wait(Obstacle::OtherHistory));
             }
             _ if !self.may_resume => return Ok(step),
-            Step::Refuse(refusal) => refusal.to_string(),
+            Step::Refuse(rejection) => rejection.to_string(),
             Step::Wait(Obstacle::Pause) => return Ok(step),
             // Like a healthy member, it stays isolated from a majority with a different history,
             // because Raft would mix their data.
             Step::Wait(Obstacle::OtherHistory) if self.is_ahead(round) => return Ok(step),
             Step::Wait(Obstacle::OtherHistory) => Obstacle::OtherHistory.to_string(),
-            Step::Wait(_) if round.elapsed < self.applicant.patience => return Ok(step),
+            Step::Wait(_) if round.elapsed < self.config.patience => return Ok(step),
             Step::Wait(Obstacle::NoQuorum) => Obstacle::Needed.to_string(),
-            Step::Wait(obstacle) => obstacle.to_string(),
+            Step::Wait(blocker) => blocker.to_string(),
             Step::Start(_) | Step::Propose { .. } | Step::Copy(_) => return Ok(step),
         };
         self.set_stage(Stage::Resuming)?;
@@ -396,54 +404,55 @@ impl<D: Disk> Clearance<D> {
     }
 
     fn is_rolled_back(&self) -> bool {
-        self.journal.stage == Stage::Lost && self.holdings.is_some()
+        self.journal.stage == Stage::Lost && self.local_data.is_some()
     }
 
     fn is_restored(&self) -> bool {
-        self.holdings.as_ref().is_some_and(LocalData::is_restored)
+        self.local_data.as_ref().is_some_and(LocalData::is_restored)
     }
 
     /// Whether the member has stopped because of corruption, and still has its WAL.
     fn is_corrupted(&self) -> bool {
-        self.journal.stage == Stage::Damaged && self.intact_log().is_some()
+        self.journal.stage == Stage::Corrupted && self.intact_wal().is_some()
     }
 
     /// Whether a member whose WAL was rolled back may vote again, because the others cannot replace
     /// it. Without self-healing it would do so at once. Here such members return one at a time, and
     /// only while another member is running. The first quorum then includes that member, and so
     /// elects no leader with a shorter log than its own.
-    fn is_next_to_return(&self, round: &Round) -> bool {
-        let Some(list) = round.answers.values().find_map(|answer| self.list_in(answer)) else {
+    fn is_next_to_rejoin(&self, round: &Round) -> bool {
+        let Some(list) = round.answers.values().find_map(|response| self.member_list(response))
+        else {
             return false;
         };
-        let Some(place) = list.voters().position(|voter| self.is_local(voter)) else {
+        let Some(position) = list.voters().position(|voter| self.is_local(voter)) else {
             return false;
         };
-        let Some(since) = self.needed_since else { return false };
-        let wait = self.applicant.patience / 2 * (place as u32 + 2);
+        let Some(since) = self.no_quorum_since else { return false };
+        let wait = self.config.patience / 2 * (position as u32 + 2);
         round.elapsed.saturating_sub(since) >= wait
     }
 
     fn decide(&mut self, round: &Round) -> io::Result<Step> {
-        let has_unasked = self.learn_urls(round);
-        for url in &self.applicant.peer_urls {
+        let has_unqueried = self.learn_urls(round);
+        for url in &self.config.peer_urls {
             if known_bug!("heal-removes-running-member") {
                 break;
             }
-            let answer = round.answers.get(url);
-            if answer.is_some_and(|answer| self.list_in(answer).is_some()) {
+            let response = round.answers.get(url);
+            if response.is_some_and(|response| self.member_list(response).is_some()) {
                 return Ok(Step::Refuse(Refusal::Running(url.clone())));
             }
         }
-        if let Some(obstacle) = self.obstacle_to_choice(round, has_unasked) {
-            return Ok(Step::Wait(obstacle));
+        if let Some(blocker) = self.check_cluster_choice(round, has_unqueried) {
+            return Ok(Step::Wait(blocker));
         }
-        let contact = self.contact(round);
-        if let Some(step) = self.compare_histories(round, contact.as_ref())? {
+        let current_peer = self.current_peer(round);
+        if let Some(step) = self.compare_histories(round, current_peer.as_ref())? {
             return Ok(step);
         }
-        Ok(match contact {
-            Some(contact) => self.with_contact(&contact, round)?,
+        Ok(match current_peer {
+            Some(current_peer) => self.decide_with_peer(&current_peer, round)?,
             None if self.is_new() => self.first_start_without_quorum(round)?,
             None if !self.knows_others() => Step::Refuse(Refusal::Alone),
             None => Step::Wait(Obstacle::NoQuorum),
@@ -451,25 +460,25 @@ impl<D: Disk> Clearance<D> {
     }
 
     /// The members in a response, unless they are of another cluster or the sender knows none yet.
-    fn list_in<'a>(&self, answer: &'a Answer) -> Option<&'a Cluster> {
-        let cluster = answer.cluster()?;
-        let own_id = self.journal.cluster_id;
-        let is_ours = own_id == 0 || own_id == cluster.id();
-        (is_ours && cluster.members().len() > 0).then_some(cluster)
+    fn member_list<'a>(&self, response: &'a Answer) -> Option<&'a Cluster> {
+        let cluster = response.cluster()?;
+        let local_cluster_id = self.journal.cluster_id;
+        let is_same_cluster = local_cluster_id == 0 || local_cluster_id == cluster.id();
+        (is_same_cluster && cluster.members().len() > 0).then_some(cluster)
     }
 
     fn is_local(&self, member: &Member) -> bool {
-        member.peer_urls.iter().any(|url| self.applicant.peer_urls.contains(url))
+        member.peer_urls.iter().any(|url| self.config.peer_urls.contains(url))
     }
 
-    fn contact<'a>(&self, round: &'a Round) -> Option<Contact<'a>> {
-        round.answers.iter().find_map(|(url, answer)| {
-            if !matches!(answer, Answer::Current(_)) {
+    fn current_peer<'a>(&self, round: &'a Round) -> Option<CurrentPeer<'a>> {
+        round.answers.iter().find_map(|(url, response)| {
+            if !matches!(response, Answer::Current(_)) {
                 return None;
             }
-            let cluster = self.list_in(answer)?;
+            let cluster = self.member_list(response)?;
             let member = cluster.members().find(|member| member.peer_urls.contains(url))?;
-            Some(Contact { url, id: member.id, cluster })
+            Some(CurrentPeer { url, id: member.id, cluster })
         })
     }
 
@@ -482,7 +491,7 @@ impl<D: Disk> Clearance<D> {
         condition: impl Fn(&Member, &str) -> bool,
     ) -> bool {
         let is_current = |url: &String| match round.answers.get(url) {
-            Some(Answer::Current(theirs)) => theirs.id() == cluster.id(),
+            Some(Answer::Current(remote)) => remote.id() == cluster.id(),
             _ => false,
         };
         let others = cluster.voters().filter(|voter| !self.is_local(voter));
@@ -493,41 +502,45 @@ impl<D: Disk> Clearance<D> {
     }
 
     /// Decides the next step if another member has given a current response.
-    fn with_contact(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
-        if let Some(step) = self.withdraw(contact, round) {
+    fn decide_with_peer(
+        &mut self,
+        current_peer: &CurrentPeer<'_>,
+        round: &Round,
+    ) -> io::Result<Step> {
+        if let Some(step) = self.withdraw(current_peer, round) {
             return Ok(step);
         }
-        let cluster = contact.cluster;
+        let cluster = current_peer.cluster;
         let listed = cluster.members().find(|member| self.is_local(member));
-        if listed.is_none() && cluster.is_barred(&self.applicant.peer_urls) {
+        if listed.is_none() && cluster.is_barred(&self.config.peer_urls) {
             return Ok(Step::Refuse(Refusal::Barred));
         }
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
-        let vacancy = self.vacancy(round);
+        let reservation = self.reservation(round);
         let was_unlisted = self.is_unlisted;
         self.is_unlisted = listed.is_none() && !is_replacing;
-        let has_no_place = self.is_unlisted && vacancy.is_none();
+        let has_no_slot = self.is_unlisted && reservation.is_none();
 
         if let Some(member) = listed {
             if self.is_new() && !may_have_run(member, cluster) {
                 return Ok(Step::Start(Start::First(member.id)));
             }
-            if member.is_started() && member.name != self.applicant.name {
+            if member.is_started() && member.name != self.config.name {
                 return Ok(Step::Refuse(Refusal::OtherName(member.name.clone())));
             }
         }
-        if has_no_place && !was_unlisted {
-            // The next round queries the peers for their vacancies.
+        if has_no_slot && !was_unlisted {
+            // The next round queries the peers for their reservations.
             return Ok(Step::Wait(Obstacle::Unlisted));
         }
-        if has_no_place && !self.may_join() {
+        if has_no_slot && !self.may_join() {
             return Ok(Step::Refuse(Refusal::NotListed));
         }
         if !self.has_quorum(cluster, round, |_, _| true) {
             return Ok(Step::Wait(Obstacle::NoQuorum));
         }
-        if !is_replacing && let Some(obstacle) = self.obstacle_to_return(cluster, listed, round) {
-            return Ok(Step::Wait(obstacle));
+        if !is_replacing && let Some(blocker) = self.check_rejoin(cluster, listed, round) {
+            return Ok(Step::Wait(blocker));
         }
         if !self.is_proven {
             return Ok(Step::Wait(Obstacle::Unproven));
@@ -536,25 +549,25 @@ impl<D: Disk> Clearance<D> {
         if let Stage::Replacing { old, new } = self.journal.stage
             && listed.is_some_and(|member| member.id == new && !member.is_published())
         {
-            return self.start_successor(Vacancy { old, new }, contact, round);
+            return self.start_successor(Reservation { old, new }, current_peer, round);
         }
-        if let Some(step) = listed.and_then(|member| self.plan_copy(member, contact, round)) {
+        if let Some(step) = listed.and_then(|member| self.plan_copy(member, current_peer, round)) {
             return Ok(step);
         }
         if let Err(limit) = self.check_learner_limit(cluster, round) {
             return Ok(Step::Wait(Obstacle::NoRoom(limit)));
         }
         Ok(match (self.journal.stage, listed) {
-            (_, Some(member)) => self.remove(member, contact, round)?,
-            (_, None) if has_no_place || self.is_joining() => self.join(contact, round)?,
-            (Stage::Replacing { new, .. }, None) => self.add(new, contact),
+            (_, Some(member)) => self.remove(member, current_peer, round)?,
+            (_, None) if has_no_slot || self.is_joining() => self.join(current_peer, round)?,
+            (Stage::Replacing { new, .. }, None) => self.add(new, current_peer),
             (_, None) => {
-                let Vacancy { old, new } = vacancy.expect("others were refused");
-                let peer_urls = self.own_urls();
-                self.begin_replacement(old, new, cluster)?;
+                let Reservation { old, new } = reservation.expect("others were refused");
+                let peer_urls = self.local_urls();
+                self.start_replacement(old, new, cluster)?;
                 self.journal.members.push(Member { id: old, peer_urls, ..Member::default() });
                 self.files.save(&self.journal)?;
-                self.add(new, contact)
+                self.add(new, current_peer)
             }
         })
     }
@@ -562,62 +575,74 @@ impl<D: Disk> Clearance<D> {
     /// Gives up the member's files, and starts it as the successor that the cluster has added.
     fn start_successor(
         &mut self,
-        Vacancy { old, new }: Vacancy,
-        contact: &Contact<'_>,
+        Reservation { old, new }: Reservation,
+        current_peer: &CurrentPeer<'_>,
         round: &Round,
     ) -> io::Result<Step> {
         // A second process with this member's configuration can come this far, too, if it has found
-        // the vacancy.
-        let is_dialed = self.dialed_ids.values().any(|id| [old, new].contains(id));
+        // the reservation.
+        let is_dialed = self.dial_targets.values().any(|id| [old, new].contains(id));
         if !is_dialed {
             return Ok(Step::Wait(Obstacle::NotCalled));
         }
-        if self.journal.notes.is_provisional {
+        if self.journal.meta.is_provisional {
             self.files.discard_data()?;
         } else {
-            self.files.set_aside()?;
+            self.files.quarantine_data()?;
         }
-        let source = round.witnesses.get(contact.url).and_then(|it| it.testimony.as_ref());
-        self.take_data_from(contact.cluster, new, source.map(|it| &it.history))
+        let source = round.witnesses.get(current_peer.url).and_then(|peer| peer.testimony.as_ref());
+        self.take_data_from(current_peer.cluster, new, source.map(|report| &report.history))
     }
 
     /// Checks that the cluster accepts this member as a learner. Members that run quorate are
     /// expected to have this one's `--max-learners`.
     fn check_learner_limit(&self, cluster: &Cluster, round: &Round) -> Result<(), LearnerLimit> {
-        let max_learners = self.applicant.max_learners;
+        let max_learners = self.config.max_learners;
         let others = cluster.members().filter(|member| !self.is_local(member)).map(|member| {
             let is_quorate = member.peer_urls.iter().any(|url| round.quorate_urls.contains(url));
-            let has_answered = member.peer_urls.iter().any(|url| round.answers.contains_key(url));
-            let release = is_quorate.then_some(PeerRelease::Quorate { max_learners });
-            (member, release.or(has_answered.then_some(PeerRelease::Unnamed)))
+            let has_responded = member.peer_urls.iter().any(|url| round.answers.contains_key(url));
+            let release = if is_quorate {
+                Some(PeerRelease::Quorate { max_learners })
+            } else if has_responded {
+                Some(PeerRelease::Unnamed)
+            } else {
+                None
+            };
+            (member, release)
         });
         cluster::check_room_for_learner(round.cluster_version, max_learners, others)
             .map_err(|error| LearnerLimit::behind(error, round.cluster_version))
     }
 
-    /// The vacancy that an up-to-date peer has reserved for this member's successor.
-    fn vacancy(&self, round: &Round) -> Option<Vacancy> {
-        let urls = self.own_urls();
-        let mut current = round.witnesses.iter().filter(|(url, witness)| {
-            let list = round.answers.get(*url).and_then(|answer| self.list_in(answer));
-            witness.is_current && list.is_some()
+    /// The reservation that an up-to-date peer has reserved for this member's successor.
+    fn reservation(&self, round: &Round) -> Option<Reservation> {
+        let urls = self.local_urls();
+        let mut current = round.witnesses.iter().filter(|(url, peer)| {
+            let list = round.answers.get(*url).and_then(|response| self.member_list(response));
+            peer.is_current && list.is_some()
         });
-        current.find_map(|(_, it)| it.testimony.as_ref()?.history.vacancies.find(&urls))
+        current.find_map(|(_, peer)| peer.testimony.as_ref()?.history.reservations.find(&urls))
     }
 
     /// The member's URLs as the cluster has last listed them, or else as the flags give them.
-    fn own_urls(&self) -> Vec<String> {
+    fn local_urls(&self) -> Vec<String> {
         match self.journal.members.iter().find(|member| self.is_local(member)) {
             Some(member) => member.peer_urls.clone(),
-            None => BTreeSet::from_iter(self.applicant.peer_urls.clone()).into_iter().collect(),
+            None => BTreeSet::from_iter(self.config.peer_urls.clone()).into_iter().collect(),
         }
     }
 
     /// Removes the old member. This cannot cause quorum loss: a majority is up without the member,
     /// and dials this process under the member's ID, so it is not connected to another instance.
-    fn remove(&mut self, old: &Member, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
-        let has_called = |voter: &Member, _: &str| self.dialed_ids.get(&voter.id) == Some(&old.id);
-        let mut is_dialed_by_quorum = self.has_quorum(contact.cluster, round, has_called);
+    fn remove(
+        &mut self,
+        old: &Member,
+        current_peer: &CurrentPeer<'_>,
+        round: &Round,
+    ) -> io::Result<Step> {
+        let has_dialed =
+            |voter: &Member, _: &str| self.dial_targets.get(&voter.id) == Some(&old.id);
+        let mut is_dialed_by_quorum = self.has_quorum(current_peer.cluster, round, has_dialed);
         if known_bug!("heal-removes-running-member") {
             is_dialed_by_quorum = true;
         }
@@ -627,37 +652,37 @@ impl<D: Disk> Clearance<D> {
         let new = successor::id_after(old);
         let stage = Stage::Replacing { old: old.id, new };
         if self.journal.stage != stage {
-            if round.elapsed < self.pause() {
+            if round.elapsed < self.backoff() {
                 return Ok(Step::Wait(Obstacle::Pause));
             }
-            self.begin_replacement(old.id, new, contact.cluster)?;
+            self.start_replacement(old.id, new, current_peer.cluster)?;
             self.files.save(&self.journal)?;
         }
-        let change = Vacancy { old: old.id, new }.removal();
-        Ok(contact.propose(new, &change, format!("remove the member {:x}", old.id)))
+        let change = Reservation { old: old.id, new }.removal();
+        Ok(current_peer.propose(new, &change, format!("remove the member {:x}", old.id)))
     }
 
     /// The backoff before a replacement, so that a bad disk does not cause constant membership
     /// changes.
-    fn pause(&self) -> Duration {
+    fn backoff(&self) -> Duration {
         match (self.journal.stage, self.journal.attempts) {
             (Stage::Replacing { .. }, _) | (_, 0) => Duration::ZERO,
             (_, attempts) => Duration::from_secs(1 << (attempts - 1).min(DOUBLINGS_MAX)),
         }
     }
 
-    fn begin_replacement(&mut self, old_id: u64, new_id: u64, cluster: &Cluster) -> io::Result<()> {
+    fn start_replacement(&mut self, old_id: u64, new_id: u64, cluster: &Cluster) -> io::Result<()> {
         if known_bug!("heal-deletes-quarantine-early") {
-            self.files.discard_aside()?;
+            self.files.discard_quarantine()?;
         }
-        self.prepare_to_set_aside()?;
-        let notes = &mut self.journal.notes;
-        let mut reason = std::mem::take(&mut notes.reason);
+        self.prepare_quarantine()?;
+        let meta = &mut self.journal.meta;
+        let mut reason = std::mem::take(&mut meta.reason);
         if reason.is_empty() {
             reason.push_str("the log or the whole data directory was gone");
         }
-        notes.last_replacement = Some(Replacement { old_id, new_id, reason, verified_at: None });
-        notes.replacements = notes.replacements.saturating_add(1);
+        meta.last_replacement = Some(Replacement { old_id, new_id, reason, verified_at: None });
+        meta.replacements = meta.replacements.saturating_add(1);
         self.journal.attempts = self.journal.attempts.saturating_add(1);
         self.journal.advance(Stage::Replacing { old: old_id, new: new_id }, cluster);
         self.may_resume = false;
@@ -666,22 +691,22 @@ impl<D: Disk> Clearance<D> {
 
     /// Deletes the files that an earlier replacement quarantined, and records the history of the
     /// local data in the journal.
-    fn prepare_to_set_aside(&mut self) -> io::Result<()> {
-        let Some(holdings) = &self.holdings else { return Ok(()) };
+    fn prepare_quarantine(&mut self) -> io::Result<()> {
+        let Some(local_data) = &self.local_data else { return Ok(()) };
         if !matches!(self.journal.stage, Stage::Replacing { .. }) {
             // These files belong to a predecessor of verified data.
-            self.files.discard_aside()?;
+            self.files.discard_quarantine()?;
         }
         // With this record, the proof can be repeated after a crash that has left only some of the
         // files in place.
-        self.journal.notes.history = holdings.history.clone();
-        self.journal.notes.has_known_origin = true;
+        self.journal.meta.history = local_data.history.clone();
+        self.journal.meta.has_known_origin = true;
         Ok(())
     }
 
     /// Adds the successor as a learner, with the URLs of the old member.
-    fn add(&self, new: u64, contact: &Contact<'_>) -> Step {
-        let peer_urls = self.own_urls();
+    fn add(&self, new: u64, current_peer: &CurrentPeer<'_>) -> Step {
+        let peer_urls = self.local_urls();
         let member = Member { id: new, peer_urls, is_learner: true, ..Member::default() };
         let change = ConfChange {
             change_type: ConfChangeType::AddLearnerNode,
@@ -689,7 +714,7 @@ impl<D: Disk> Clearance<D> {
             context: Bytes::from(member.to_json()),
             ..ConfChange::default()
         };
-        contact.propose(new, &change, format!("add the learner {new:x}"))
+        current_peer.propose(new, &change, format!("add the learner {new:x}"))
     }
 
     /// Starts the member without data, as the member `id` of `cluster`, whose history is `source`.
@@ -699,16 +724,16 @@ impl<D: Disk> Clearance<D> {
         id: u64,
         source: Option<&History>,
     ) -> io::Result<Step> {
-        let Notes { was_forced, repairs, replacements, last_replacement, .. } =
-            self.journal.notes.clone();
-        self.journal.notes = Notes {
+        let JournalMeta { was_forced, repairs, replacements, last_replacement, .. } =
+            self.journal.meta.clone();
+        self.journal.meta = JournalMeta {
             history: source.map(History::awaiting).unwrap_or_default(),
             is_provisional: true,
             was_forced,
             repairs,
             replacements,
             last_replacement,
-            ..Notes::default()
+            ..JournalMeta::default()
         };
         self.journal.advance(Stage::Verifying { id }, cluster);
         self.files.save(&self.journal)?;
@@ -722,13 +747,13 @@ impl<D: Disk> Clearance<D> {
 }
 
 /// A member that has given a current response.
-struct Contact<'a> {
+struct CurrentPeer<'a> {
     url: &'a str,
     id: u64,
     cluster: &'a Cluster,
 }
 
-impl Contact<'_> {
+impl CurrentPeer<'_> {
     /// Builds the message with which a follower forwards a membership change. Any member accepts it
     /// and forwards it to the leader.
     fn propose(&self, from: u64, change: &ConfChange, purpose: String) -> Step {

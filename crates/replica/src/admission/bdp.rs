@@ -28,7 +28,7 @@ const ESTIMATE_TTL: Duration = Duration::from_secs(10);
 const ESTIMATE_TTL_DELAYS: u32 = 32;
 /// The window is at most the write memory limit divided by this, and at most [`WINDOWS_MAX`]
 /// minimum windows.
-const MEMORY_PARTS: u64 = 4;
+const MEMORY_DIVISOR: u64 = 4;
 const WINDOWS_MAX: u64 = 32;
 
 /// The BDP estimator of one thread.
@@ -39,7 +39,7 @@ pub(super) struct WindowScaler<T> {
     /// When the last result arrived.
     last_result_at: Option<T>,
     /// When the first write after that result was proposed.
-    unanswered_since: Option<T>,
+    waiting_since: Option<T>,
 }
 
 /// The write that is being timed.
@@ -68,27 +68,28 @@ struct Estimate<T> {
 
 impl<T> Default for WindowScaler<T> {
     fn default() -> Self {
-        Self { probe: None, estimate: None, last_result_at: None, unanswered_since: None }
+        Self { probe: None, estimate: None, last_result_at: None, waiting_since: None }
     }
 }
 
 impl<T: Time> WindowScaler<T> {
     /// The size of the window, which is at least [`Member::window`].
     pub(super) fn size(&self, member: &impl Member, now: T) -> u64 {
-        let waited = self.unanswered_since.map_or(Duration::ZERO, |since| now - since);
+        let waited = self.waiting_since.map_or(Duration::ZERO, |since| now - since);
         if waited >= member.request_timeout() {
             // More writes would only pile up before a member that has stalled.
             return member.window();
         }
         let estimate = self.estimate.as_ref();
-        let fresh = estimate
-            .filter(|it| now < it.measured_at + ESTIMATE_TTL + it.delay * ESTIMATE_TTL_DELAYS);
+        let fresh = estimate.filter(|estimate| {
+            now < estimate.measured_at + ESTIMATE_TTL + estimate.delay * ESTIMATE_TTL_DELAYS
+        });
         // At startup or after an idle period, the wait for the first result is a lower bound on the
         // delay.
         let is_startup =
             self.last_result_at.is_none_or(|at| now >= at + PERIOD) && member.unapplied() == 0;
         let startup_window = if is_startup { bandwidth_delay_product(waited, member) } else { 0 };
-        startup_window.max(fresh.map_or(0, |it| it.size)).max(member.window())
+        startup_window.max(fresh.map_or(0, |estimate| estimate.size)).max(member.window())
     }
 
     /// Whether the next write that is proposed should be timed.
@@ -99,14 +100,14 @@ impl<T: Time> WindowScaler<T> {
 
     /// Starts timing a write. `in_flight` includes its cost.
     #[inline]
-    pub(super) fn begin_probe(&mut self, id: u64, in_flight: u64, member: &impl Member, now: T) {
+    pub(super) fn start_probe(&mut self, id: u64, in_flight: u64, member: &impl Member, now: T) {
         self.probe = Some(Probe { id, sent: now, apply_time: member.apply_time(), in_flight });
     }
 
     /// Records that writes were proposed.
     #[inline]
     pub(super) fn on_sent(&mut self, now: T) {
-        self.unanswered_since.get_or_insert(now);
+        self.waiting_since.get_or_insert(now);
     }
 
     /// Stops timing a write whose result will come late or never.
@@ -119,7 +120,7 @@ impl<T: Time> WindowScaler<T> {
     #[inline]
     pub(super) fn on_result(&mut self, id: u64, member: &impl Member, now: T) {
         self.last_result_at = Some(now);
-        self.unanswered_since = None;
+        self.waiting_since = None;
         if let Some(probe) = self.probe.take_if(|probe| probe.id == id) {
             let applying = member.apply_time().saturating_sub(probe.apply_time);
             self.measure((now - probe.sent).saturating_sub(applying), probe.in_flight, member, now);
@@ -161,18 +162,18 @@ impl<T: Time> WindowScaler<T> {
             measured_at: now,
             size: 0,
         });
-        let shortest = estimate.period_min;
+        let period_min = estimate.period_min;
         let end = estimate.period_end;
         estimate.measured_at = now;
         if now < end {
-            estimate.period_min = shortest.min(waited);
+            estimate.period_min = period_min.min(waited);
         } else {
-            let sample = if now < end + PERIOD { shortest } else { waited };
+            let sample = if now < end + PERIOD { period_min } else { waited };
             // A sample this short may be queueing delay, caused by this window and those of other
             // threads and members.
-            let is_queue =
+            let is_queueing_delay =
                 is_loaded && sample <= estimate.delay.max(WINDOW_TIME) * (WINDOW_GAIN + 1);
-            estimate.delay = if is_queue { estimate.delay.min(sample) } else { sample };
+            estimate.delay = if is_queueing_delay { estimate.delay.min(sample) } else { sample };
             estimate.period_min = waited;
             estimate.period_end = period_end;
         }
@@ -181,7 +182,7 @@ impl<T: Time> WindowScaler<T> {
 
 /// The member's nominal bandwidth times `delay`, capped by its memory limit and by [`WINDOWS_MAX`].
 fn bandwidth_delay_product(delay: Duration, member: &impl Member) -> u64 {
-    let max = (member.memory_max() as u64 / MEMORY_PARTS).min(member.window() * WINDOWS_MAX);
+    let max = (member.memory_max() as u64 / MEMORY_DIVISOR).min(member.window() * WINDOWS_MAX);
     scale(member.window(), delay, WINDOW_TIME).min(max)
 }
 

@@ -11,41 +11,41 @@ use super::{Files, JOURNAL};
 pub(crate) struct DirPair {
     path: PathBuf,
     /// The quarantine directory, on the same file system.
-    pub(crate) aside: PathBuf,
+    pub(crate) quarantine_dir: PathBuf,
 }
 
 impl<D: Disk> Files<D> {
     /// Moves the WAL, the database and the snapshots into a directory with this name. Their own
     /// directories stay, because they may be mount points.
-    pub(crate) fn move_data(&self, aside_name: &str) -> io::Result<()> {
-        for DirPair { path: dir, aside } in self.data_dirs(aside_name) {
+    pub(crate) fn move_data(&self, quarantine_name: &str) -> io::Result<()> {
+        for DirPair { path: dir, quarantine_dir } in self.data_dirs(quarantine_name) {
             let names = self.data_in(&dir)?;
             if names.is_empty() {
                 continue;
             }
-            self.make_dir(&aside)?;
+            self.make_dir(&quarantine_dir)?;
             for name in names {
-                self.disk.rename(&dir.join(&name), &aside.join(&name))?;
+                self.disk.rename(&dir.join(&name), &quarantine_dir.join(&name))?;
             }
-            self.disk.sync_dir(&aside)?;
+            self.disk.sync_dir(&quarantine_dir)?;
             self.disk.sync_dir(&dir)?;
         }
         Ok(())
     }
 
     /// Like [`Files::move_data`], with the journal.
-    pub(crate) fn set_all_aside(&self, name: &str) -> io::Result<()> {
+    pub(crate) fn quarantine_all(&self, name: &str) -> io::Result<()> {
         self.move_data(name)?;
-        let aside = self.member_dir.join(name);
+        let quarantine_dir = self.member_dir.join(name);
         if self.disk.exists(&self.journal_path())? {
-            self.disk.rename(&self.journal_path(), &aside.join(JOURNAL))?;
+            self.disk.rename(&self.journal_path(), &quarantine_dir.join(JOURNAL))?;
         }
         // An earlier attempt may have ended between its last rename and the fsyncs.
         for dir in self.data_dirs(name) {
-            self.disk.sync_dir(&dir.aside)?;
+            self.disk.sync_dir(&dir.quarantine_dir)?;
             self.disk.sync_dir(&dir.path)?;
         }
-        self.disk.sync_dir(&aside)?;
+        self.disk.sync_dir(&quarantine_dir)?;
         self.disk.sync_dir(&self.member_dir)
     }
 
@@ -70,21 +70,24 @@ impl<D: Disk> Files<D> {
         Ok(names)
     }
 
-    pub(crate) fn data_dirs(&self, aside_name: &str) -> [DirPair; 2] {
-        [self.wal_dir_pair(aside_name), self.snap_dir_pair(aside_name)]
+    pub(crate) fn data_dirs(&self, quarantine_name: &str) -> [DirPair; 2] {
+        [self.wal_dir_pair(quarantine_name), self.snap_dir_pair(quarantine_name)]
     }
 
-    fn wal_dir_pair(&self, aside_name: &str) -> DirPair {
+    fn wal_dir_pair(&self, quarantine_name: &str) -> DirPair {
         let is_inside = self.wal_dir.starts_with(&self.member_dir);
-        let aside = if is_inside {
-            self.member_dir.join(aside_name).join("wal")
+        let quarantine_dir = if is_inside {
+            self.member_dir.join(quarantine_name).join("wal")
         } else {
-            self.wal_dir.join(aside_name)
+            self.wal_dir.join(quarantine_name)
         };
-        DirPair { path: self.wal_dir.clone(), aside }
+        DirPair { path: self.wal_dir.clone(), quarantine_dir }
     }
 
-    pub(crate) fn snap_dir_pair(&self, aside_name: &str) -> DirPair {
-        DirPair { path: self.snap_dir(), aside: self.member_dir.join(aside_name).join("snap") }
+    pub(crate) fn snap_dir_pair(&self, quarantine_name: &str) -> DirPair {
+        DirPair {
+            path: self.snap_dir(),
+            quarantine_dir: self.member_dir.join(quarantine_name).join("snap"),
+        }
     }
 }

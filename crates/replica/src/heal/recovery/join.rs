@@ -7,7 +7,7 @@ use cluster::{Cluster, Member, cluster_id, member_id};
 use platform::Disk;
 use raft::{ConfChange, ConfChangeType};
 
-use super::{Clearance, Contact, Round, Step};
+use super::{Clearance, CurrentPeer, Round, Step};
 use crate::heal::journal::Stage;
 use crate::heal::{Obstacle, Refusal, successor};
 use crate::role::Role;
@@ -45,7 +45,7 @@ impl<D: Disk> Clearance<D> {
         if self.journal.stage != Stage::Removed {
             return None;
         }
-        self.journal.notes.removed_in.as_ref()
+        self.journal.meta.removed_in.as_ref()
     }
 
     pub(super) fn stays_removed(&self) -> bool {
@@ -55,7 +55,7 @@ impl<D: Disk> Clearance<D> {
     /// Whether the member may add itself: it has no data, or that of a member which was removed in
     /// an earlier incarnation.
     pub(super) fn may_join(&self) -> bool {
-        let is_empty = self.holdings.is_none() && self.unverified_copy.is_none();
+        let is_empty = self.local_data.is_none() && self.unverified_copy.is_none();
         self.join.as_ref().is_some_and(|join| join.is_wanted)
             && (is_empty || self.removed_in().is_some())
     }
@@ -66,7 +66,7 @@ impl<D: Disk> Clearance<D> {
 
     /// Whether a cluster that has served responds, and does not count on this member.
     pub(super) fn waits_to_join(&self, round: &Round) -> bool {
-        let lists = || round.answers.values().filter_map(|answer| self.list_in(answer));
+        let lists = || round.answers.values().filter_map(|response| self.member_list(response));
         let members = || lists().flat_map(|list| list.members());
         (self.may_join() || self.is_joining())
             && members().any(Member::is_published)
@@ -75,9 +75,12 @@ impl<D: Disk> Clearance<D> {
 
     /// Removes the learner that this member has added under other peer URLs, and has never run as.
     /// It would count against `--max-learners`.
-    pub(super) fn withdraw(&self, contact: &Contact<'_>, round: &Round) -> Option<Step> {
+    pub(super) fn withdraw(&self, current_peer: &CurrentPeer<'_>, round: &Round) -> Option<Step> {
         let Stage::Replacing { old: NO_PREDECESSOR, new } = self.journal.stage else { return None };
-        let learner = contact.cluster.member(new).filter(|it| it.is_learner && !it.is_started())?;
+        let learner = current_peer
+            .cluster
+            .member(new)
+            .filter(|member| member.is_learner && !member.is_started())?;
         let is_running = learner.peer_urls.iter().any(|url| round.answers.contains_key(url));
         if self.is_local(learner) || is_running {
             return None;
@@ -86,7 +89,7 @@ impl<D: Disk> Clearance<D> {
         let change = ConfChange { change_type, node_id: new, ..ConfChange::default() };
         let purpose =
             format!("remove the learner {new:x}, which has this member's former peer URLs");
-        Some(contact.propose(new, &change, purpose))
+        Some(current_peer.propose(new, &change, purpose))
     }
 
     /// Whether the cluster seems to have another token. A token shows only in the IDs of initial
@@ -96,40 +99,44 @@ impl<D: Disk> Clearance<D> {
         let Some(token) = self.join.as_ref().and_then(|join| join.token.as_ref()) else {
             return false;
         };
-        let is_founder = |member: &Member| member.id == member_id(&member.peer_urls, token);
-        !cluster.members().any(is_founder)
-            && (self.applicant.is_founder || !initial_members(cluster).is_empty())
+        let is_initial_member = |member: &Member| member.id == member_id(&member.peer_urls, token);
+        !cluster.members().any(is_initial_member)
+            && (self.config.is_founder || !initial_members(cluster).is_empty())
     }
 
     /// Adds the member as a learner. The caller has checked that the voters have a quorum, all of
     /// the member's data, and a free learner slot.
-    pub(super) fn join(&mut self, contact: &Contact<'_>, round: &Round) -> io::Result<Step> {
-        let cluster = contact.cluster;
+    pub(super) fn join(
+        &mut self,
+        current_peer: &CurrentPeer<'_>,
+        round: &Round,
+    ) -> io::Result<Step> {
+        let cluster = current_peer.cluster;
         let Some(&Join { seed, .. }) = self.join.as_ref().filter(|join| join.is_wanted) else {
             return Ok(Step::Refuse(Refusal::NotListed));
         };
-        if let Some(namesake) = cluster.member_by_name(&self.applicant.name) {
-            return Ok(Step::Refuse(Refusal::NameTaken(namesake.peer_urls.clone())));
+        if let Some(same_name) = cluster.member_by_name(&self.config.name) {
+            return Ok(Step::Refuse(Refusal::NameTaken(same_name.peer_urls.clone())));
         }
         if self.has_other_token(cluster) {
-            return Ok(Step::Refuse(Refusal::OtherToken(contact.url.to_owned())));
+            return Ok(Step::Refuse(Refusal::OtherToken(current_peer.url.to_owned())));
         }
-        // Only the peers' status responses show whether a vacancy is reserved for this member.
-        let is_heard = |_: &Member, url: &str| round.witnesses.contains_key(url);
-        if !self.is_joining() && !self.has_quorum(cluster, round, is_heard) {
+        // Only the peers' status responses show whether a reservation is reserved for this member.
+        let has_responded = |_: &Member, url: &str| round.witnesses.contains_key(url);
+        if !self.is_joining() && !self.has_quorum(cluster, round, has_responded) {
             return Ok(Step::Wait(Obstacle::Unlisted));
         }
-        let role = if self.applicant.is_standby { Role::Learner } else { Role::Voter };
+        let role = if self.config.is_standby { Role::Learner } else { Role::Voter };
         // The ID of an earlier start is not tried again, because an operator may have removed it
         // since.
-        let new = successor::id_to_join(&self.applicant.peer_urls, seed, role);
+        let new = successor::id_to_join(&self.config.peer_urls, seed, role);
         let stage = Stage::Replacing { old: NO_PREDECESSOR, new };
         if self.journal.stage != stage {
-            self.prepare_to_set_aside()?;
+            self.prepare_quarantine()?;
             self.journal.advance(stage, cluster);
             self.files.save(&self.journal)?;
         }
-        Ok(self.add(new, contact))
+        Ok(self.add(new, current_peer))
     }
 }
 

@@ -10,14 +10,14 @@ use crate::boot::Files;
 use crate::{DIR_MODE, FILE_MODE};
 
 /// The disk space for a new WAL and its next segment. Both are preallocated at their full size.
-const LOG_BYTES: u64 = 2 * wal::SEGMENT_BYTES;
+const WAL_BYTES: u64 = 2 * wal::SEGMENT_BYTES;
 /// How much larger than the old database the new one may be. The source adds records to its copy,
 /// and the others get that copy.
 const GROWTH_BYTES: u64 = 32 << 20;
 /// The file that stands for the old ones, and the directory to which it is moved. etcd ignores
 /// these names if a crash leaves them.
 const PROBE: &str = "tmp-probe.tmp";
-const PROBE_ASIDE: &str = "probe.tmp";
+const PROBE_DIR: &str = "probe.tmp";
 
 impl<D: Disk> StandbyFiles<D> {
     /// Checks that the files of the running member can be quarantined, and that the new ones fit
@@ -37,40 +37,41 @@ impl<D: Disk> StandbyFiles<D> {
         }
         // The WAL is charged to both directories, since even two file systems may draw on the same
         // space.
-        let all_bytes = file.len()? + GROWTH_BYTES + LOG_BYTES;
-        for (dir, needed) in [(snap_dir, all_bytes), (wal_dir, LOG_BYTES)] {
+        let total_bytes = file.len()? + GROWTH_BYTES + WAL_BYTES;
+        for (dir, needed) in [(snap_dir, total_bytes), (wal_dir, WAL_BYTES)] {
             if disk.free_bytes(dir).is_some_and(|free| free < needed) {
                 return Err(Error::NoRoom(dir.clone(), needed));
             }
         }
-        let log_keeper = if wal_dir.starts_with(member_dir) { member_dir } else { wal_dir };
-        try_move(disk, wal_dir, log_keeper)?;
+        let wal_quarantine_parent =
+            if wal_dir.starts_with(member_dir) { member_dir } else { wal_dir };
+        try_move(disk, wal_dir, wal_quarantine_parent)?;
         try_move(disk, snap_dir, member_dir)?;
         // Startup rejects a data directory that it cannot write to.
         member_dir.parent().map_or(Ok(()), |data_dir| try_move(disk, data_dir, data_dir))
     }
 }
 
-/// Writes a file in `dir`, and moves it to a new directory in `keeper`, as a failover does with the
-/// old files.
-fn try_move<D: Disk>(disk: &D, dir: &Path, keeper: &Path) -> Result<(), Error> {
+/// Writes a file in `dir`, and moves it to a new directory in `quarantine_parent`, as a failover
+/// does with the old files.
+fn try_move<D: Disk>(disk: &D, dir: &Path, quarantine_parent: &Path) -> Result<(), Error> {
     let probe = dir.join(PROBE);
-    let aside = keeper.join(PROBE_ASIDE);
+    let quarantine = quarantine_parent.join(PROBE_DIR);
     let failed = |path: &Path, error: io::Error| match error.kind() {
         ErrorKind::CrossesDevices => Error::OtherDisk(dir.to_owned()),
         _ => Error::Unwritable(path.to_owned(), error),
     };
-    disk.create_dir_all(&aside, DIR_MODE).map_err(|error| failed(keeper, error))?;
+    disk.create_dir_all(&quarantine, DIR_MODE).map_err(|error| failed(quarantine_parent, error))?;
     let moved = disk.open(&probe, Open::Truncate(FILE_MODE)).and_then(|file| {
         file.write_all_at(&[0], 0)?;
         file.sync_all()?;
-        disk.rename(&probe, &aside.join(PROBE))
+        disk.rename(&probe, &quarantine.join(PROBE))
     });
     if moved.is_err() {
         // The file may not have been created.
         let _ = disk.remove(&probe);
     }
-    let removed = disk.remove_dir_all(&aside);
+    let removed = disk.remove_dir_all(&quarantine);
     moved.map_err(|error| failed(dir, error))?;
-    removed.map_err(|error| failed(keeper, error))
+    removed.map_err(|error| failed(quarantine_parent, error))
 }

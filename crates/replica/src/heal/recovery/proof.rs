@@ -1,0 +1,185 @@
+//! Compares a stopped member's data with that of its peers. A replacement requires proof that they
+//! have all of it.
+
+use std::io;
+
+use cluster::{Cluster, Member};
+use platform::Disk;
+
+use super::{Clearance, CurrentPeer, Round, Start, Step};
+use crate::heal::journal::Stage;
+use crate::heal::peer_report::{LocalState, Relation};
+use crate::heal::{Obstacle, PeerHash, Witness};
+
+impl<D: Disk> Clearance<D> {
+    /// Replaces the compaction hash of this member's data by its ordinary hash in all responses.
+    /// Both stand for the same data.
+    pub(super) fn normalize_hashes(&self, round: &mut Round) {
+        let Some(local_data) = self.local_data.as_ref().or(self.unverified_copy.as_ref()) else {
+            return;
+        };
+        let (Some(local_hash), Some(compacted)) = (local_data.hash, local_data.compaction_hash)
+        else {
+            return;
+        };
+        for response in round.witnesses.values_mut().flat_map(|peer| &mut peer.hashes) {
+            if *response == Some(PeerHash::Known(compacted)) {
+                *response = Some(PeerHash::Known(local_hash));
+            }
+        }
+    }
+
+    /// Sets `is_proven` if the others have all of this member's data. Returns a step if they have a
+    /// different history, or if a member that was isolated for that reason may run again.
+    pub(super) fn compare_histories(
+        &mut self,
+        round: &Round,
+        current_peer: Option<&CurrentPeer<'_>>,
+    ) -> io::Result<Option<Step>> {
+        let relation = |url: &str| self.relation(round.witnesses.get(url)?);
+        let is_ahead = self.is_ahead(round);
+        if self.is_proven {
+            let is_last_copy = self.unverified_copy.is_some() && is_ahead;
+            return Ok(is_last_copy.then_some(Step::Wait(Obstacle::OtherHistory)));
+        }
+        let contains = |_: &Member, url: &str| relation(url) == Some(Relation::Contains);
+        let is_proven =
+            current_peer.is_some_and(|peer| self.has_quorum(peer.cluster, round, contains));
+        let same_cluster =
+            || round.answers.iter().filter(|(_, response)| self.member_list(response).is_some());
+        let differs =
+            !is_proven && same_cluster().any(|(url, _)| relation(url) == Some(Relation::Differs));
+        let have_all_responded = same_cluster().all(|(url, _)| round.witnesses.contains_key(url));
+        // A cluster that has overtaken this member and compacted no longer shows the difference,
+        // and would overwrite its data.
+        let is_unrelated =
+            current_peer.is_some_and(|peer| !self.shares_a_term_with_quorum(peer.cluster, round));
+        self.was_ahead = !is_proven && (is_ahead || self.was_ahead);
+        if is_ahead && self.journal.meta.has_known_origin {
+            // The others may overtake this member, and it would then look merely corrupted.
+            self.journal.meta.has_known_origin = false;
+            self.files.save(&self.journal)?;
+        }
+        if self.journal.stage == Stage::Isolated
+            && current_peer.is_none()
+            && let Some((id, list)) = self.find_newer_peer(round)
+        {
+            if !self.is_next_to_rejoin(round) {
+                return Ok(Some(Step::Wait(Obstacle::Overtaken)));
+            }
+            self.prepare_quarantine()?;
+            self.journal.advance(Stage::DiscardingBackup { id }, list);
+            self.files.save(&self.journal)?;
+            return self.discard_backup(id).map(Some);
+        }
+        let is_isolated = self.must_stay_isolated(round);
+        let may_rejoin = have_all_responded && !is_isolated && !is_unrelated;
+        match self.journal.stage {
+            // The others have come to the same data by another history. The member loses nothing,
+            // but its log is of no use.
+            Stage::Isolated if is_proven && is_isolated => {
+                self.set_stage(Stage::Lost)?;
+                self.is_proven = true;
+            }
+            Stage::Isolated if is_proven || may_rejoin => {
+                self.set_stage(Stage::Healthy)?;
+                return Ok(Some(Step::Start(Start::Ordinary)));
+            }
+            Stage::Isolated => return Ok(Some(Step::Wait(Obstacle::OtherHistory))),
+            // The entries or the removal that have stopped this member are not of its history.
+            Stage::Lost | Stage::Removed if differs => self.set_stage(Stage::Isolated)?,
+            _ => self.is_proven = is_proven,
+        }
+        Ok(differs.then_some(Step::Wait(Obstacle::OtherHistory)))
+    }
+
+    fn shares_a_term_with_quorum(&self, cluster: &Cluster, round: &Round) -> bool {
+        self.has_quorum(cluster, round, |_, url| {
+            let remote = round.witnesses.get(url).and_then(|peer| peer.testimony.as_ref());
+            let (Some(remote), Some(local)) = (remote, &self.local_data) else { return false };
+            remote.history.shares_a_term_with(&local.history)
+        })
+    }
+
+    /// Whether the member must not run beside those of another history: they are a majority, or one
+    /// of them would let Raft mix the two.
+    fn must_stay_isolated(&self, round: &Round) -> bool {
+        let Some(local_data) = &self.local_data else { return false };
+        let diverged_peer = |url: &String| {
+            round.witnesses.get(url).filter(|peer| {
+                peer.conflicts_with(&local_data.history)
+                    || self.relation(peer) == Some(Relation::Differs)
+            })
+        };
+        round.answers.iter().any(|(url, response)| {
+            let (Some(list), Some(peer)) = (self.member_list(response), diverged_peer(url)) else {
+                return false;
+            };
+            let is_diverged =
+                |member: &&Member| member.peer_urls.iter().any(|url| diverged_peer(url).is_some());
+            !peer.repairs() || list.is_quorum(list.voters().filter(is_diverged).count())
+        })
+    }
+
+    /// The member's ID, and the member list of a running peer whose data includes this member's
+    /// restored backup and later writes. `None` if there is no such peer, or if another one runs on
+    /// any backup.
+    fn find_newer_peer<'a>(&self, round: &'a Round) -> Option<(u64, &'a Cluster)> {
+        let local_data = self.local_data.as_ref().filter(|data| data.is_restored())?;
+        let ids = local_data.wal.as_ref()?.ids;
+        if !round.witnesses.values().all(|peer| peer.conflicts_with(&local_data.history)) {
+            return None;
+        }
+        // Without data, the member would follow whichever history elects a leader first.
+        let histories = || round.witnesses.values().filter_map(|peer| peer.testimony.as_ref());
+        let have_several_histories = histories()
+            .any(|one| histories().any(|other| other.history.conflicts_with(&one.history)));
+        if have_several_histories {
+            return None;
+        }
+        let mut sources = round.witnesses.iter().filter(|(_, peer)| peer.has_hash(local_data.hash));
+        sources.find_map(|(url, _)| {
+            let list = self.member_list(round.answers.get(url)?)?;
+            let is_listed = list.member(ids.node_id).is_some_and(|member| self.is_local(member));
+            (is_listed && list.id() == ids.cluster_id).then_some((ids.node_id, list))
+        })
+    }
+
+    /// Quarantines the restored backup, and starts without data. The restore has already discarded
+    /// the member's WAL.
+    pub(super) fn discard_backup(&mut self, id: u64) -> io::Result<Step> {
+        self.files.quarantine_data()?;
+        let cluster = Cluster::from_members(self.journal.cluster_id, self.journal.members.clone());
+        self.take_data_from(&cluster, id, None)
+    }
+
+    /// Whether a quorum of the others lacks changes that this member holds.
+    pub(super) fn is_ahead(&self, round: &Round) -> bool {
+        let lacks = |_: &Member, url: &str| {
+            round.witnesses.get(url).and_then(|peer| self.relation(peer)) == Some(Relation::Differs)
+        };
+        self.current_peer(round).is_some_and(|peer| self.has_quorum(peer.cluster, round, lacks))
+    }
+
+    fn relation(&self, peer: &Witness) -> Option<Relation> {
+        let local_data = self.local_data.as_ref().or(self.unverified_copy.as_ref())?;
+        // A restored backup stays, because the operator may be about to restore the others.
+        let has_same_data = peer.has_hash(local_data.hash) && !local_data.has_unapplied;
+        if has_same_data && !local_data.is_restored() {
+            return Some(Relation::Contains);
+        }
+        let is_rewritten = local_data.history.rewrites() > 0;
+        let mut local_state = LocalState {
+            index: local_data.history.last_index(),
+            history: &local_data.history,
+            hash: local_data.hash,
+            has_known_origin: self.journal.meta.has_known_origin && !is_rewritten,
+            presumed: Relation::Contains,
+        };
+        let is_corrupted = matches!(self.journal.stage, Stage::Corrupted | Stage::Replacing { .. });
+        if !is_corrupted && local_state.is_contradicted_by(peer) {
+            local_state.presumed = Relation::Differs;
+        }
+        Some(local_state.relation(peer))
+    }
+}
