@@ -1,12 +1,12 @@
 //! The replicated state machine.
 
 mod commands;
+mod internal_proposals;
 mod learner;
-mod overrun;
-mod own_proposals;
 mod pacing;
 mod restore;
 mod space;
+mod startup_defrag;
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use raft::{EntryId, Snapshot, SnapshotMetadata};
 
 use crate::commit::Commits;
 use crate::compactor::Compactor;
-use crate::deletion::Deleting;
+use crate::deletion::PendingDeletion;
 use crate::entries::Observer;
 use crate::message::{Compacted, Input, Output, SnapshotView};
 use crate::quota::has_room;
@@ -146,7 +146,7 @@ pub struct Applier {
     pub(crate) side_effect: Option<Box<crate::SideEffect>>,
     /// The deferred ranges of that request.
     pub(crate) scans: Option<Box<Scans>>,
-    pub(crate) deleting: Option<Box<Deleting>>,
+    pub(crate) deletion: Option<Box<PendingDeletion>>,
     compactor: Compactor,
     space: Box<space::Space>,
     pub(crate) conf_state: raft::ConfState,
@@ -163,9 +163,9 @@ pub struct Applier {
     /// When to retry a compaction that hit a corrupted page.
     compaction_paused_until: Duration,
     growth_budget: Option<pacing::GrowthBudget>,
-    overrun: Option<overrun::Overrun>,
+    startup_defrag: Option<startup_defrag::StartupDefrag>,
     /// The term in which this member is the leader; `None` if it is not.
-    pub(crate) leads: Option<u64>,
+    pub(crate) leader_term: Option<u64>,
     has_leader: bool,
     /// Whether the member may be replaying old entries. That holds from startup or leader loss
     /// until it applies its own publish request.
@@ -311,10 +311,10 @@ impl Applier {
                 self.handle_disk_check(disk.is_blocked, out);
                 self.space.disk = self.options.settings.auto_free_retention.map(|_| disk);
             }
-            Input::OtherDisks(answers) => self.space.handle_disk_reports(&answers),
+            Input::OtherDisks(responses) => self.space.handle_disk_reports(&responses),
             Input::Stop => self.complete_deletion(out),
         }
-        self.settle(now, out);
+        self.flush_commits(now, out);
     }
 
     fn reconfigure(&mut self, settings: &Settings, now: Duration) {
@@ -339,7 +339,7 @@ impl Applier {
         if self.installing.is_some() {
             return;
         }
-        self.publish_name(now, out);
+        self.publish_attributes(now, out);
         self.tick_compactor(now, out);
         self.store.tick_quotas(now);
         self.tick_space(now, out);
@@ -363,7 +363,7 @@ impl Applier {
             self.stats.index_prunes += u64::from(self.store.index_steps() > index_steps);
             self.stats.compaction_steps += u64::from(has_worked);
         }
-        self.settle(now, out);
+        self.flush_commits(now, out);
     }
 
     /// When [`Applier::tick`] has something to do. `None` if only an input can change that.
@@ -378,15 +378,15 @@ impl Applier {
         let may_compact = self.is_busy() && !self.is_compaction_ahead_of_file();
         let times = [
             may_compact.then(|| self.next_compaction_step().max(self.compaction_paused_until)),
-            self.commits.is_unsettled().then_some(Duration::ZERO),
+            self.commits.needs_tick().then_some(Duration::ZERO),
             self.backend.next_commit(),
-            self.next_publication(),
-            self.compactor.next_due(self.leads.is_some()),
+            self.next_publish(),
+            self.compactor.next_due(self.leader_term.is_some()),
             self.store.quotas_due_at(),
             self.space.next_tick(),
             self.next_disarm(),
             self.growth_budget.as_ref().and_then(pacing::GrowthBudget::next_tick),
-            self.overrun.and_then(overrun::Overrun::next_tick),
+            self.startup_defrag.and_then(startup_defrag::StartupDefrag::next_tick),
         ];
         times.into_iter().flatten().min()
     }
@@ -483,9 +483,9 @@ impl Applier {
 
     /// Completes the operations whose data is now durable, and freezes the open batch if it is due
     /// or something waits for it.
-    pub(crate) fn settle(&mut self, now: Duration, out: &mut Output) {
-        if self.overrun.is_some() {
-            self.settle_overrun(now, out);
+    pub(crate) fn flush_commits(&mut self, now: Duration, out: &mut Output) {
+        if self.startup_defrag.is_some() {
+            self.advance_startup_defrag(now, out);
         }
         if self.installing.is_some() {
             // The open batch is about to be replaced, so there is no point in committing it.
@@ -513,7 +513,7 @@ impl Applier {
                 self.release(out);
             }
         }
-        self.commits.begin_defragment(out);
+        self.commits.start_defragment(out);
     }
 
     /// Whether even a small batch must be committed within the batch interval. Without a leader, an

@@ -25,9 +25,9 @@ pub(crate) struct Commits {
     was_blocked: bool,
     /// Whether this file has had its first commit, which rewrites the pages on which etcd would
     /// panic.
-    is_reshaped: bool,
+    has_first_commit: bool,
     snapshot: Option<Snapshot>,
-    views: Vec<Waiting>,
+    views: Vec<Waiter>,
     /// Messages to members that need a snapshot.
     sends: Vec<(Message, Stage)>,
     defragments: Defragments,
@@ -35,14 +35,14 @@ pub(crate) struct Commits {
     /// request ID and revision.
     compactions: VecDeque<(u64, i64)>,
     /// Requests to respond to once the compaction's deletions are durable.
-    compacted: Vec<Waiting>,
+    compacted: Vec<Waiter>,
     compactions_open: usize,
     compactions_in_a_row: u64,
 }
 
 /// A request that waits until everything applied before it is durable in the backend.
 #[derive(Debug)]
-struct Waiting {
+struct Waiter {
     token: u64,
     stage: Stage,
 }
@@ -58,7 +58,7 @@ enum Stage {
     Durable,
 }
 
-impl Waiting {
+impl Waiter {
     fn new(token: u64) -> Self {
         Self { token, stage: Stage::Open }
     }
@@ -70,7 +70,7 @@ impl Commits {
             durable_index,
             frozen_index: None,
             was_blocked: false,
-            is_reshaped: false,
+            has_first_commit: false,
             snapshot: None,
             views: Vec::new(),
             sends: Vec::new(),
@@ -83,7 +83,7 @@ impl Commits {
     }
 
     pub(crate) fn wait_for_view(&mut self, token: u64) {
-        self.views.push(Waiting::new(token));
+        self.views.push(Waiter::new(token));
     }
 
     pub(crate) fn wait_for_send(&mut self, message: Message) {
@@ -130,7 +130,7 @@ impl Commits {
         self.snapshot.is_some()
     }
 
-    pub(crate) fn begin_compaction(&mut self) {
+    pub(crate) fn start_compaction(&mut self) {
         self.compactions_open += 1;
     }
 
@@ -150,18 +150,18 @@ impl Commits {
                 self.compactions_open = 0;
                 self.compactions_in_a_row = 0;
                 // If a snapshot was installed, it may already have included these compactions.
-                let done = self.compactions.drain(..).map(|(id, _)| Waiting::new(id));
+                let done = self.compactions.drain(..).map(|(id, _)| Waiter::new(id));
                 self.compacted.extend(done);
                 self.defragments.handle_compaction(None);
             }
             CompactionProgress::Finished { revision, .. } => {
                 self.compactions_open = self.compactions_open.saturating_sub(1).max(1);
                 self.compactions_in_a_row += 1;
-                while let Some(&(id, asked)) = self.compactions.front()
-                    && asked <= revision
+                while let Some(&(id, requested)) = self.compactions.front()
+                    && requested <= revision
                 {
                     self.compactions.pop_front();
-                    self.compacted.push(Waiting::new(id));
+                    self.compacted.push(Waiter::new(id));
                 }
                 self.defragments.handle_compaction(Some(revision));
             }
@@ -170,7 +170,7 @@ impl Commits {
 
     /// Whether the open batch should be frozen because an operation waits for it.
     pub(crate) fn is_waiting(&self) -> bool {
-        let is_open = |waiting: &Waiting| waiting.stage == Stage::Open;
+        let is_open = |waiter: &Waiter| waiter.stage == Stage::Open;
         self.snapshot.as_ref().is_some_and(|snapshot| {
             let index = snapshot.metadata.index;
             index > self.durable_index && self.frozen_index.is_none_or(|frozen| index > frozen)
@@ -181,12 +181,12 @@ impl Commits {
 
     /// Whether a snapshot or another operation waits only for the applier's next tick, and not for
     /// the commit thread. That happens when emitting one snapshot makes the next one due.
-    pub(crate) fn is_unsettled(&self) -> bool {
+    pub(crate) fn needs_tick(&self) -> bool {
         self.is_snapshot_durable() || (!self.is_frozen() && self.is_waiting())
     }
 
     fn is_snapshot_durable(&self) -> bool {
-        self.snapshot.as_ref().is_some_and(|it| it.metadata.index <= self.durable_index)
+        self.snapshot.as_ref().is_some_and(|snapshot| snapshot.metadata.index <= self.durable_index)
     }
 
     /// Records that the open batch, which covers everything up to `index`, is being written.
@@ -206,7 +206,7 @@ impl Commits {
             self.durable_index = index;
         }
         self.was_blocked = false;
-        self.is_reshaped = true;
+        self.has_first_commit = true;
         self.promote(Stage::Frozen, Stage::Durable);
     }
 
@@ -225,19 +225,19 @@ impl Commits {
 
     /// Whether the database file has had its first commit, which also finds its free pages.
     pub(crate) fn has_had_first_commit(&self) -> bool {
-        self.is_reshaped
+        self.has_first_commit
     }
 
     /// Fails the requests that wait for a commit, which a full disk can block indefinitely. The
     /// current database file cannot serve as a view, because it lacks acknowledged writes.
     pub(crate) fn fail_requests(&mut self, out: &mut Output) {
-        for waiting in self.views.drain(..) {
-            out.answers.push((waiting.token, Answer::DiskFull));
+        for waiter in self.views.drain(..) {
+            out.answers.push((waiter.token, Answer::DiskFull));
         }
         for token in self.defragments.abandon() {
             out.answers.push((token, Answer::Defragmented(Err(DISK_FULL.to_owned()))));
         }
-        let compacted = self.compacted.drain(..).map(|waiting| waiting.token);
+        let compacted = self.compacted.drain(..).map(|waiter| waiter.token);
         for id in compacted.chain(self.compactions.drain(..).map(|(id, _)| id)) {
             out.replies.push(Reply::new(id, Err(api::Error::NoSpace)));
         }
@@ -247,7 +247,7 @@ impl Commits {
     /// the later entries from the Raft log, which is never compacted beyond that commit. The
     /// database file must contain the `current` members, because the snapshot's data lists them.
     pub(crate) fn send_without_commit(&mut self, file: &bolt::ReadTx, current: &ConfState) {
-        if self.sends.is_empty() || !self.is_reshaped {
+        if self.sends.is_empty() || !self.has_first_commit {
             return;
         }
         if cluster::conf_state_of(file).is_ok_and(|stored| stored.is_equivalent(current)) {
@@ -274,14 +274,14 @@ impl Commits {
         self.compactions_open = 1;
         // The new file is sent only after its first commit, which rewrites pages that etcd cannot
         // handle.
-        self.is_reshaped = false;
+        self.has_first_commit = false;
         self.promote(Stage::Frozen, Stage::Open);
         self.promote(Stage::Durable, Stage::Open);
     }
 
     fn promote(&mut self, from: Stage, to: Stage) {
-        let waiting = self.views.iter_mut().chain(&mut self.compacted);
-        let stages = waiting.map(|waiting| &mut waiting.stage);
+        let waiter = self.views.iter_mut().chain(&mut self.compacted);
+        let stages = waiter.map(|waiter| &mut waiter.stage);
         for stage in stages.chain(self.sends.iter_mut().map(|(_, stage)| stage)) {
             if *stage == from {
                 *stage = to;
@@ -297,8 +297,8 @@ impl Commits {
     }
 
     /// Requests a rewrite of the database file if a defragmentation is ready for it.
-    pub(crate) fn begin_defragment(&mut self, out: &mut Output) {
-        out.defragment |= self.defragments.begin();
+    pub(crate) fn start_defragment(&mut self, out: &mut Output) {
+        out.defragment |= self.defragments.start();
     }
 
     /// Responds to all requests that were ready when the rewrite began; they share its result.
@@ -322,9 +322,9 @@ impl Commits {
         if !self.has_views() && self.compacted.is_empty() {
             return;
         }
-        let is_durable = |waiting: &mut Waiting| waiting.stage == Stage::Durable;
-        for waiting in self.views.extract_if(.., is_durable) {
-            out.answers.push((waiting.token, Answer::View(view())));
+        let is_durable = |waiter: &mut Waiter| waiter.stage == Stage::Durable;
+        for waiter in self.views.extract_if(.., is_durable) {
+            out.answers.push((waiter.token, Answer::View(view())));
         }
         for (mut message, _) in self.sends.extract_if(.., |(_, stage)| *stage == Stage::Durable) {
             let view = view();
@@ -332,10 +332,10 @@ impl Commits {
             message.snapshot = Some(Box::new(Snapshot { data: data(), metadata }));
             out.snapshots.push((message, view));
         }
-        for waiting in self.compacted.extract_if(.., is_durable) {
+        for waiter in self.compacted.extract_if(.., is_durable) {
             let revision = view().revision;
             let result = Ok(Outcome::Compact { revision });
-            out.replies.push(Reply::new(waiting.token, result));
+            out.replies.push(Reply::new(waiter.token, result));
         }
     }
 }

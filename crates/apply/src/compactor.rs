@@ -61,7 +61,7 @@ impl Compactor {
         let mut compact_at = now + REVISION_CHECK;
         if let Some(mode @ AutoCompaction::Periodic(period)) = mode {
             times.configure(period, mode.step());
-            times.note(now, revision);
+            times.record(now, revision);
             compact_at = now + period;
         }
         Self { mode, times, compact_at, proposed: None }
@@ -81,7 +81,7 @@ impl Compactor {
 
     pub(crate) fn sample(&mut self, now: Duration, revision: i64) {
         if matches!(self.mode, Some(AutoCompaction::Periodic(_))) {
-            self.times.note(now, revision);
+            self.times.record(now, revision);
         }
     }
 
@@ -93,7 +93,9 @@ impl Compactor {
         compact_revision: i64,
     ) -> Option<i64> {
         let mode = self.mode?;
-        if let Some(applied) = self.proposed.take_if(|it| it.revision <= compact_revision) {
+        if let Some(applied) =
+            self.proposed.take_if(|compaction| compaction.revision <= compact_revision)
+        {
             self.compact_at = applied.at + mode.interval();
         }
         if now < self.compact_at {
@@ -102,7 +104,7 @@ impl Compactor {
         self.compact_at = now + mode.step();
         let target = match mode {
             AutoCompaction::Periodic(_) => self.times.expired(now)?,
-            AutoCompaction::Revision(kept) => revision - kept,
+            AutoCompaction::Revision(retained) => revision - retained,
         };
         if target > compact_revision.max(0) {
             self.proposed = Some(Proposed { revision: target, at: now });

@@ -32,7 +32,7 @@ const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(10);
 const SLOT_MAX: Duration = Duration::from_secs(15 * 60);
 /// The time that the leader gives followers to find their free space, which shows only at a commit
 /// after the compaction.
-const SETTLE_TIME: Duration = Duration::from_secs(2);
+const FOLLOWER_GRACE: Duration = Duration::from_secs(2);
 /// The leader waits for the compactions of followers for at most this long.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -98,15 +98,15 @@ pub enum SlotStep {
 /// One member's state in the slot protocol.
 #[derive(Debug)]
 pub struct DefragSlots {
-    own: SlotReport,
+    local: SlotReport,
     need: DefragNeed,
     /// When the member requested its slot.
     requested_at: Duration,
     /// When followers last had a reason not to want a slot yet.
-    unsettled_at: Duration,
+    grace_started_at: Duration,
     /// When the running defragmentation began, whether automatic or requested by a client.
     running_since: Option<Duration>,
-    silent_since: BTreeMap<u64, Duration>,
+    unresponsive_since: BTreeMap<u64, Duration>,
 }
 
 impl DefragSlots {
@@ -115,40 +115,43 @@ impl DefragSlots {
     #[must_use]
     pub fn new(id: u64, seed: u64) -> Self {
         Self {
-            own: SlotReport::idle(id, seed),
+            local: SlotReport::idle(id, seed),
             need: DefragNeed::Off,
             requested_at: Duration::ZERO,
-            unsettled_at: Duration::ZERO,
+            grace_started_at: Duration::ZERO,
             running_since: None,
-            silent_since: BTreeMap::new(),
+            unresponsive_since: BTreeMap::new(),
         }
     }
 
     /// Updates the state of this member.
     pub fn update(&mut self, now: Duration, state: DefragState, is_leader: bool) {
         self.need = state.need;
-        self.own.is_leader = is_leader;
-        self.own.compact_revision = state.compact_revision;
-        self.own.disk_limit = state.disk_limit;
-        if self.own.stage == Stage::Running {
+        self.local.is_leader = is_leader;
+        self.local.compact_revision = state.compact_revision;
+        self.local.disk_limit = state.disk_limit;
+        if self.local.stage == Stage::Running {
             return;
         }
-        let is_running = state.need == DefragNeed::Running;
-        self.running_since = is_running.then(|| self.running_since.unwrap_or(now));
+        if state.need == DefragNeed::Running {
+            self.running_since.get_or_insert(now);
+        } else {
+            self.running_since = None;
+        }
         match state.need {
             // A member keeps its place during the next compaction, or frequent compactions would
             // starve it.
             DefragNeed::Due | DefragNeed::Compacting if self.is_waiting() => {}
             DefragNeed::Due => {
-                self.own.stage = Stage::Waiting;
-                self.own.wish = self.own.wish.wrapping_add(1);
+                self.local.stage = Stage::Waiting;
+                self.local.request_seq = self.local.request_seq.wrapping_add(1);
                 self.requested_at = now;
-                self.unsettled_at = now;
-                self.silent_since.clear();
+                self.grace_started_at = now;
+                self.unresponsive_since.clear();
             }
-            DefragNeed::Compacting => self.own.stage = Stage::Compacting,
+            DefragNeed::Compacting => self.local.stage = Stage::Compacting,
             DefragNeed::Off | DefragNeed::Nothing | DefragNeed::Running => {
-                self.own.stage = Stage::Idle;
+                self.local.stage = Stage::Idle;
             }
         }
     }
@@ -156,21 +159,21 @@ impl DefragSlots {
     /// The report for peers; `None` if this member does not participate.
     #[must_use]
     pub fn report(&self, now: Duration) -> Option<SlotReport> {
-        if self.need == DefragNeed::Off && self.own.stage != Stage::Running {
+        if self.need == DefragNeed::Off && self.local.stage != Stage::Running {
             return None;
         }
         let stage = match self.running_since {
             Some(since) if now < since + SLOT_MAX => Stage::Running,
             Some(_) => Stage::Idle,
-            None => self.own.stage,
+            None => self.local.stage,
         };
-        Some(SlotReport { stage, ..self.own.clone() })
+        Some(SlotReport { stage, ..self.local.clone() })
     }
 
     /// Whether the member wants a slot, and must poll its peers for their reports.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
-        matches!(self.own.stage, Stage::Waiting | Stage::Claiming)
+        matches!(self.local.stage, Stage::Waiting | Stage::Claiming)
     }
 
     /// Whether the local member of `cluster` polls `other` for its report before it takes a slot.
@@ -184,39 +187,41 @@ impl DefragSlots {
     pub fn handle_answers(
         &mut self,
         now: Duration,
-        answers: &BTreeMap<u64, SlotAnswer>,
+        responses: &BTreeMap<u64, SlotAnswer>,
     ) -> SlotStep {
         if !self.is_waiting() {
             return SlotStep::Wait(None);
         }
-        let reports: Vec<&SlotReport> = answers.values().filter_map(SlotAnswer::report).collect();
-        let silent = self.record_unresponsive(now, answers);
-        self.own.passed.retain(|id, wish| {
-            let is_open = |other: &SlotReport| other.wish == *wish && other.stage.has_wish();
-            silent.contains(id) || answers.get(id).and_then(SlotAnswer::report).is_some_and(is_open)
+        let reports: Vec<&SlotReport> = responses.values().filter_map(SlotAnswer::report).collect();
+        let unresponsive = self.record_unresponsive(now, responses);
+        self.local.overtaken.retain(|id, request_seq| {
+            let is_open =
+                |other: &SlotReport| other.request_seq == *request_seq && other.stage.wants_slot();
+            unresponsive.contains(id)
+                || responses.get(id).and_then(SlotAnswer::report).is_some_and(is_open)
         });
-        let is_settling = self.waits_for_compactions(now, &reports);
+        let is_in_grace_period = self.waits_for_compactions(now, &reports);
         let ahead = reports.iter().find(|other| self.comes_after(other)).map(|other| other.id);
-        let passed = self.own.passed.keys().next();
-        let in_the_way = ahead.or(passed.or(silent.first()).copied());
-        if in_the_way.is_some() || is_settling {
-            self.own.stage = Stage::Waiting;
-            return SlotStep::Wait(in_the_way);
+        let overtaken = self.local.overtaken.keys().next();
+        let blocker = ahead.or(overtaken.or(unresponsive.first()).copied());
+        if blocker.is_some() || is_in_grace_period {
+            self.local.stage = Stage::Waiting;
+            return SlotStep::Wait(blocker);
         }
-        if self.own.stage == Stage::Waiting {
-            self.own.stage = Stage::Claiming;
+        if self.local.stage == Stage::Waiting {
+            self.local.stage = Stage::Claiming;
             return SlotStep::Confirm;
         }
-        let left_waiting = reports.iter().filter(|other| other.is_in_line());
-        self.own.passed = left_waiting.map(|other| (other.id, other.wish)).collect();
-        self.own.stage = Stage::Running;
+        let still_waiting = reports.iter().filter(|other| other.is_eligible());
+        self.local.overtaken = still_waiting.map(|other| (other.id, other.request_seq)).collect();
+        self.local.stage = Stage::Running;
         self.running_since = Some(now);
         SlotStep::Begin
     }
 
     /// Ends the slot, with or without success.
     pub fn handle_finished(&mut self) {
-        self.own.stage = Stage::Idle;
+        self.local.stage = Stage::Idle;
         self.running_since = None;
     }
 
@@ -224,40 +229,45 @@ impl DefragSlots {
     fn record_unresponsive(
         &mut self,
         now: Duration,
-        answers: &BTreeMap<u64, SlotAnswer>,
+        responses: &BTreeMap<u64, SlotAnswer>,
     ) -> Vec<u64> {
-        let silent = answers.iter().filter(|(_, answer)| **answer == SlotAnswer::Silent);
-        let since = |id: &u64| self.silent_since.get(id).copied().unwrap_or(now);
-        self.silent_since = silent.map(|(id, _)| (*id, since(id))).collect();
-        let recent =
-            self.silent_since.iter().filter(|(_, since)| now < **since + UNRESPONSIVE_TIMEOUT);
+        let unresponsive =
+            responses.iter().filter(|(_, response)| **response == SlotAnswer::Silent);
+        let since = |id: &u64| self.unresponsive_since.get(id).copied().unwrap_or(now);
+        self.unresponsive_since = unresponsive.map(|(id, _)| (*id, since(id))).collect();
+        let recent = self
+            .unresponsive_since
+            .iter()
+            .filter(|(_, since)| now < **since + UNRESPONSIVE_TIMEOUT);
         recent.map(|(id, _)| *id).collect()
     }
 
     /// Whether this member leads, and followers may be about to want a slot.
     fn waits_for_compactions(&mut self, now: Duration, reports: &[&SlotReport]) -> bool {
         let is_compacting = |other: &&SlotReport| {
-            other.stage == Stage::Compacting || other.compact_revision < self.own.compact_revision
+            other.stage == Stage::Compacting || other.compact_revision < self.local.compact_revision
         };
         if now < self.requested_at + COMPACTION_WAIT_MAX && reports.iter().any(is_compacting) {
-            self.unsettled_at = now;
+            self.grace_started_at = now;
         }
-        self.own.is_leader && !reports.is_empty() && now < self.unsettled_at + SETTLE_TIME
+        self.local.is_leader && !reports.is_empty() && now < self.grace_started_at + FOLLOWER_GRACE
     }
 
     /// Whether this member must wait for the other.
     fn comes_after(&self, other: &SlotReport) -> bool {
-        let own = &self.own;
+        let local = &self.local;
         match other.stage {
             Stage::Idle | Stage::Compacting => false,
             Stage::Claiming | Stage::Running => true,
-            Stage::Waiting if other.is_in_line() => {
-                (other.is_leader, other.id) < (own.is_leader, own.id)
+            Stage::Waiting if other.is_eligible() => {
+                (other.is_leader, other.id) < (local.is_leader, local.id)
             }
             // The other member yields to the members that it overtook. Followers do not wait for
             // it, since that could form a cycle.
             Stage::Waiting => {
-                own.is_leader && !other.is_leader && other.passed.get(&own.id) != Some(&own.wish)
+                local.is_leader
+                    && !other.is_leader
+                    && other.overtaken.get(&local.id) != Some(&local.request_seq)
             }
         }
     }

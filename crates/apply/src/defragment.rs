@@ -67,8 +67,8 @@ impl Defragments {
     /// all compactions.
     pub(crate) fn handle_compaction(&mut self, revision: Option<i64>) {
         for (_, stage) in &mut self.requests {
-            if let Stage::Compacting(asked) = *stage
-                && revision.is_none_or(|revision| asked <= revision)
+            if let Stage::Compacting(requested) = *stage
+                && revision.is_none_or(|revision| requested <= revision)
             {
                 *stage = Stage::Open;
             }
@@ -83,13 +83,13 @@ impl Defragments {
     /// Whether to rewrite the database file now. All ready requests share one rewrite. A request
     /// that becomes ready during a rewrite needs another one, because the current one may have read
     /// the database file before the last deletions.
-    pub(crate) fn begin(&mut self) -> bool {
-        let begins = self.is_any(Stage::Ready) && !self.is_rewriting;
-        if begins {
+    pub(crate) fn start(&mut self) -> bool {
+        let starts = self.is_any(Stage::Ready) && !self.is_rewriting;
+        if starts {
             self.is_rewriting = true;
             self.promote(Stage::Ready, Stage::Running);
         }
-        begins
+        starts
     }
 
     /// Handles the end of the rewrite. Returns the requests to respond to.
@@ -104,7 +104,7 @@ impl Defragments {
     }
 
     fn is_any(&self, stage: Stage) -> bool {
-        self.requests.iter().any(|(_, at)| *at == stage)
+        self.requests.iter().any(|(_, current)| *current == stage)
     }
 
     fn promote(&mut self, from: Stage, to: Stage) {

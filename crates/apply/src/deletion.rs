@@ -6,8 +6,8 @@
 //! entry's reply and all later events are buffered, no batch is frozen, and compactions pause. So
 //! neither the database file nor a watcher ever has part of the revision.
 //!
-//! A later entry overtakes the deletion if `Applier::may_pass` knows that it is independent. Any
-//! other entry first completes the deletion.
+//! A later entry overtakes the deletion if `Applier::may_overtake` knows that it is independent.
+//! Any other entry first completes the deletion.
 // DIFF(etcd): in etcd, all later writes wait for the deletion.
 
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const KEY_TIME: Duration = Duration::from_nanos(300);
 
 /// The deletion in progress.
 #[derive(Debug)]
-pub(crate) struct Deleting {
+pub(crate) struct PendingDeletion {
     tombstones: mvcc::Deletion,
     /// The ID of the request, if this member responds to it.
     reply_to: Option<u64>,
@@ -44,9 +44,9 @@ pub(crate) struct Deleting {
     /// The `prev_kv` pairs that the client requested, or the keys of the revoked lease.
     collected: Vec<Bytes>,
     /// The events of later revisions.
-    later: Vec<Arc<EventBatch>>,
+    later_events: Vec<Arc<EventBatch>>,
     /// The entries that have overtaken the deletion since its last step.
-    passed: usize,
+    overtaking_entries: usize,
 }
 
 /// The kind of request that has begun a deletion.
@@ -65,14 +65,16 @@ impl Applier {
     #[inline]
     #[must_use]
     pub fn is_deleting(&self) -> bool {
-        self.deleting.is_some()
+        self.deletion.is_some()
     }
 
     /// The revision of the deletion in progress, and the events of later revisions, which wait for
     /// its end.
     #[must_use]
     pub fn withheld_events(&self) -> Option<(i64, &[Arc<EventBatch>])> {
-        self.deleting.as_ref().map(|it| (it.tombstones.revision(), &it.later[..]))
+        self.deletion
+            .as_ref()
+            .map(|deletion| (deletion.tombstones.revision(), &deletion.later_events[..]))
     }
 
     pub(crate) fn is_large_delete(&self, delete: &DeleteRangeRequestRef<'_>) -> bool {
@@ -87,7 +89,7 @@ impl Applier {
     }
 
     /// Begins the deletion of a range for the request with this ID.
-    pub(crate) fn begin_delete(
+    pub(crate) fn start_range_deletion(
         &mut self,
         id: u64,
         delete: &DeleteRangeRequestRef<'_>,
@@ -100,36 +102,48 @@ impl Applier {
             (delete.key, delete.range_end),
             delete.prev_kv,
         );
-        self.begin_deleting(id, tombstones, request);
+        self.start_deletion(id, tombstones, request);
     }
 
-    pub(crate) fn begin_deleting(&mut self, id: u64, tombstones: mvcc::Deletion, request: Request) {
+    pub(crate) fn start_deletion(&mut self, id: u64, tombstones: mvcc::Deletion, request: Request) {
         let reply_to = self.is_local(id).then_some(id);
         // Preallocate, because a reallocation would copy everything within a single step.
         let collected = Vec::with_capacity(tombstones.keys());
-        let later = Vec::new();
-        let deleting = Deleting { tombstones, reply_to, request, collected, later, passed: 0 };
-        self.deleting = Some(Box::new(deleting));
+        let later_events = Vec::new();
+        let deletion = PendingDeletion {
+            tombstones,
+            reply_to,
+            request,
+            collected,
+            later_events,
+            overtaking_entries: 0,
+        };
+        self.deletion = Some(Box::new(deletion));
     }
 
     /// Called before each entry while a deletion is in progress. Completes it unless the entry may
     /// overtake it.
     #[cold]
-    pub(crate) fn make_way_for(&mut self, entry: &Entry, now: Duration, out: &mut Output) {
-        if self.may_pass(entry) == Some(true) {
-            self.deleting.iter_mut().for_each(|deleting| deleting.passed += 1);
+    pub(crate) fn finish_deletion_if_conflicting(
+        &mut self,
+        entry: &Entry,
+        now: Duration,
+        out: &mut Output,
+    ) {
+        if self.may_overtake(entry) == Some(true) {
+            self.deletion.iter_mut().for_each(|deletion| deletion.overtaking_entries += 1);
         } else {
             self.complete_deletion(out);
             // The entry may begin the next deletion, and a series of them must not keep the batch
             // open.
-            self.settle(now, out);
+            self.flush_commits(now, out);
         }
     }
 
     /// Whether an entry changes none of the keys being deleted, and begins no deletion of its own.
     /// It may read them, because the store and the lessor hide them. `None` if the entry cannot be
     /// decoded.
-    fn may_pass(&self, entry: &Entry) -> Option<bool> {
+    fn may_overtake(&self, entry: &Entry) -> Option<bool> {
         if entry.entry_type != EntryType::Normal || entry.data.is_empty() {
             return Some(entry.entry_type == EntryType::Normal);
         }
@@ -167,17 +181,17 @@ impl Applier {
             out.events.push(Arc::new(batch));
             return;
         }
-        match &mut self.deleting {
-            Some(deleting) => deleting.later.push(Arc::new(batch)),
+        match &mut self.deletion {
+            Some(deletion) => deletion.later_events.push(Arc::new(batch)),
             None => out.events.push(Arc::new(batch)),
         }
     }
 
     /// Does the next step of the deletion in progress, if there is one.
     pub(crate) fn step_deletion(&mut self, out: &mut Output) {
-        if let (Some(deleting), Some(keys)) = (&mut self.deleting, self.options.deletion_step_keys)
+        if let (Some(deletion), Some(keys)) = (&mut self.deletion, self.options.deletion_step_keys)
         {
-            let extra = std::mem::take(&mut deleting.passed).saturating_mul(keys.get());
+            let extra = std::mem::take(&mut deletion.overtaking_entries).saturating_mul(keys.get());
             self.delete_some(keys.get().saturating_add(extra / ENTRIES_PER_STEP), out);
         }
     }
@@ -188,35 +202,35 @@ impl Applier {
     }
 
     fn delete_some(&mut self, keys_max: usize, out: &mut Output) {
-        let Some(deleting) = &mut self.deleting else { return };
-        let deleted = match deleting.tombstones.step(&mut self.store, &mut self.backend, keys_max) {
+        let Some(deletion) = &mut self.deletion else { return };
+        let deleted = match deletion.tombstones.step(&mut self.store, &mut self.backend, keys_max) {
             Ok(deleted) => deleted,
             Err(err) => panic!("deleting keys: {err}"),
         };
-        let is_revocation = deleting.request == Request::LeaseRevoke;
+        let is_revocation = deletion.request == Request::LeaseRevoke;
         if !is_revocation {
             deleted.leased.iter().for_each(|(key, lease)| self.lessor.detach(*lease, key));
         }
-        match deleting.reply_to {
+        match deletion.reply_to {
             Some(_) if is_revocation => {
-                deleting.collected.extend(deleted.leased.into_iter().map(|(key, _)| key));
+                deletion.collected.extend(deleted.leased.into_iter().map(|(key, _)| key));
             }
-            Some(_) => deleting.collected.extend(deleted.prev_kvs),
+            Some(_) => deletion.collected.extend(deleted.prev_kvs),
             None => {}
         }
-        if let Some(done) = self.deleting.take_if(|it| it.tombstones.is_done()) {
+        if let Some(done) = self.deletion.take_if(|deletion| deletion.tombstones.is_done()) {
             self.finish_deletion(*done, out);
         }
     }
 
-    fn finish_deletion(&mut self, done: Deleting, out: &mut Output) {
-        let Deleting { tombstones, reply_to, request, collected, later, .. } = done;
+    fn finish_deletion(&mut self, done: PendingDeletion, out: &mut Output) {
+        let PendingDeletion { tombstones, reply_to, request, collected, later_events, .. } = done;
         self.lessor.end_hiding();
         let batch = tombstones.finish(&mut self.store);
         let revision = batch.revision;
         let deleted = batch.events.len() as i64;
         self.publish(batch, out);
-        out.events.extend(later);
+        out.events.extend(later_events);
         let Some(id) = reply_to else { return };
         let delete = |prev_kvs| DeleteOutcome { revision, deleted, prev_kvs };
         let (outcome, side_effect) = match request {

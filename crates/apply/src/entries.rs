@@ -42,11 +42,11 @@ impl Applier {
             "committed entries are applied in order, each once"
         );
         if self.is_deleting() {
-            self.make_way_for(entry, now, out);
+            self.finish_deletion_if_conflicting(entry, now, out);
         }
         if known_bug!("consistent-index-ahead-of-entry") {
             self.backend.set_consistent_index(entry.index, entry.term);
-            self.settle(now, out);
+            self.flush_commits(now, out);
         }
         match entry.entry_type {
             EntryType::Normal if entry.data.is_empty() => observer(entry, None),
@@ -112,13 +112,13 @@ impl Applier {
     ) -> Result<(u64, Option<Applied>), Undecodable> {
         let applied = self.execute(request, data, self.is_local(request.id), out)?;
         match request.op {
-            Some(OpRef::ClusterVersionSet(_)) => self.keep_from_replay(),
+            Some(OpRef::ClusterVersionSet(_)) => self.snapshot_to_avoid_replay(),
             Some(OpRef::ClusterMemberAttrSet(_)) => {
                 self.handle_published(request.id);
                 // A member publishes its attributes at each startup, after all entries that an
                 // earlier release has left in its Raft log.
                 if self.is_local(request.id) {
-                    self.keep_from_replay();
+                    self.snapshot_to_avoid_replay();
                 }
             }
             _ => {}
@@ -129,7 +129,7 @@ impl Applier {
     /// Takes a snapshot if an older release may start on this member's files. On replay, it would
     /// revalidate all membership changes since the last snapshot, by its own rules.
     // DIFF(etcd): etcd takes no snapshot for this.
-    fn keep_from_replay(&mut self) {
+    fn snapshot_to_avoid_replay(&mut self) {
         if self.cluster.must_snapshot_changes() {
             self.force_snapshot();
         }
@@ -137,11 +137,13 @@ impl Applier {
 
     /// Whether this member has proposed the request with this ID.
     pub(crate) fn is_local(&self, id: u64) -> bool {
-        id >> 48 == self.options.member_id & 0xffff
+        // As in etcd, the high 16 bits of a request ID are the low 16 bits of the member ID.
+        const MEMBER_PREFIX_SHIFT: u32 = 48;
+        id >> MEMBER_PREFIX_SHIFT == self.options.member_id & u64::from(u16::MAX)
     }
 
     fn apply_conf_change(&mut self, entry: &Entry, out: &mut Output) {
-        self.keep_from_replay();
+        self.snapshot_to_avoid_replay();
         let change = match entry.entry_type {
             EntryType::ConfChange => {
                 raft::ConfChange::decode(entry.data.clone()).map_err(|err| err.to_string())
@@ -171,7 +173,7 @@ impl Applier {
                     out.refused_learners.push(change.node_id);
                 }
                 // Raft must see every change, but this one must have no effect.
-                change.node_id = 0;
+                change.node_id = raft::NONE;
                 Err(err)
             }
         };

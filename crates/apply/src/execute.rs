@@ -17,7 +17,7 @@ use crate::message::{Alarm, Output};
 use crate::quota;
 use crate::scans::Scans;
 use crate::stats::Operations;
-use crate::txn::{self, Step, Writing};
+use crate::txn::{self, Step, WriteView};
 use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv, legacy, precautions};
 
 /// `AlarmType` as on the wire.
@@ -32,7 +32,7 @@ pub(crate) type Applied = Result<Outcome, api::Error>;
 
 /// The result of a request that may start an incremental deletion. `None` means that the response
 /// is deferred.
-type MaybeLater = Result<Option<Outcome>, api::Error>;
+type MaybeDeferred = Result<Option<Outcome>, api::Error>;
 
 /// Why a committed request cannot be decoded. Such a request is skipped.
 pub(crate) type Undecodable = Box<dyn std::error::Error>;
@@ -67,10 +67,10 @@ impl Applier {
         } else {
             Vec::new()
         };
-        self.stats.hidden_puts += u64::from(precautions::hides_puts(&txns));
+        self.stats.hidden_puts += u64::from(precautions::has_only_nested_puts(&txns));
         let permitted = match self.check_alarms(op, &txns, |alarm| self.is_alarm_enforced(alarm)) {
             Ok(()) => self.check_permissions(request, op, &txns)?,
-            refused => refused,
+            rejected => rejected,
         };
         let applied = match permitted {
             Ok(()) if matches!(op, OpRef::Txn(_)) => {
@@ -106,7 +106,8 @@ impl Applier {
             OpRef::LeaseRevoke(message) => {
                 let lease = pb::LeaseRevokeRequest::decode(message)?.id;
                 let applied = self.lease_revoke(id, lease, out);
-                self.stats.leases_expired += u64::from(applied.is_ok() && self.is_own(id));
+                self.stats.leases_expired +=
+                    u64::from(applied.is_ok() && self.is_internal_request(id));
                 return Ok(applied.transpose());
             }
             OpRef::LeaseCheckpoint(message) => {
@@ -198,8 +199,8 @@ impl Applier {
         // be copied before it is changed.
         let is_changed = out.auth.take().is_some();
         let tokens = &mut out.tokens;
-        let notes = &mut out.notes;
-        let answer = self.auth.apply(op, (id, index), &mut self.backend, tokens, notes);
+        let log_messages = &mut out.notes;
+        let response = self.auth.apply(op, (id, index), &mut self.backend, tokens, log_messages);
         if state(&self.auth) != before {
             self.record_tables_change();
         }
@@ -209,7 +210,7 @@ impl Applier {
         }
         let revision = self.store.revision();
         let auth_revision = reader.revision();
-        Ok(answer?.map(|answer| Outcome::Auth { revision, auth_revision, answer }))
+        Ok(response?.map(|response| Outcome::Auth { revision, auth_revision, answer: response }))
     }
 
     /// Rejects requests that could make a raised alarm worse: CORRUPT rejects all changes of keys
@@ -296,7 +297,7 @@ impl Applier {
     ) -> Option<Applied> {
         self.stats.count(&Operations::default().delete(request));
         if self.is_large_delete(request) {
-            self.begin_delete(id, request, Request::DeleteRange);
+            self.start_range_deletion(id, request, Request::DeleteRange);
             return None;
         }
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
@@ -313,11 +314,11 @@ impl Applier {
         txns: &[CommittedTxn<'_>],
         is_local: bool,
         out: &mut Output,
-    ) -> MaybeLater {
+    ) -> MaybeDeferred {
         let fits = self.fits(quota::committed_txn_cost(txns));
         let compact_revision = self.store.compact_revision();
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
-        let view = Writing { txn: &txn, compact_revision };
+        let view = WriteView { txn: &txn, compact_revision };
         let plan = txn::plan(&view, txns)?;
         self.stats.count(&plan.reads());
         let mut checked = txn::check(&view, &self.lessor, &plan.steps);
@@ -345,7 +346,7 @@ impl Applier {
         {
             drop(txn);
             if self.is_large_delete(delete) {
-                self.begin_delete(id, delete, Request::Txn { succeeded });
+                self.start_range_deletion(id, delete, Request::Txn { succeeded });
                 return Ok(None);
             }
             txn = self.store.begin(&mut self.backend, self.want_prev.get());
@@ -373,7 +374,7 @@ impl Applier {
 
     fn compact(&mut self, revision: i64) -> Result<(), api::Error> {
         self.store.compact(&mut self.backend, revision).map_err(kv::read_error)?;
-        self.commits.begin_compaction();
+        self.commits.start_compaction();
         Ok(())
     }
 
@@ -393,7 +394,7 @@ impl Applier {
     }
 
     /// Deletes the lease and its keys. The keys are deleted in sorted order, at one revision.
-    fn lease_revoke(&mut self, request_id: u64, id: i64, out: &mut Output) -> MaybeLater {
+    fn lease_revoke(&mut self, request_id: u64, id: i64, out: &mut Output) -> MaybeDeferred {
         let is_large = self.is_large_lease(id);
         let keys =
             self.lessor.revoke(&mut self.backend, id).map_err(|_| api::Error::LeaseNotFound)?;
@@ -403,7 +404,7 @@ impl Applier {
         if is_large {
             let want_prev = self.want_prev.get();
             let tombstones = self.store.begin_set_deletion(&mut self.backend, want_prev, keys);
-            self.begin_deleting(request_id, tombstones, Request::LeaseRevoke);
+            self.start_deletion(request_id, tombstones, Request::LeaseRevoke);
             return Ok(None);
         }
         let keys: Vec<_> = keys.into_iter().map(Bytes::from).collect();

@@ -15,7 +15,7 @@ use crate::{Applier, Input};
 #[derive(Debug, Default)]
 pub struct Intake {
     /// The remainder of a partly released batch of entries.
-    begun: VecDeque<Entry>,
+    current_batch: VecDeque<Entry>,
     /// The inputs that follow them.
     waiting: VecDeque<Input>,
     /// Whether [`Input::Stop`] was received. Backpressure is then disabled, so that all entries
@@ -41,29 +41,31 @@ impl Intake {
 
     /// Takes the next input for `applier`, unless it has to wait.
     pub fn pop(&mut self, applier: &mut Applier, now: Duration) -> Option<Input> {
-        if self.begun.is_empty() {
+        if self.current_batch.is_empty() {
             match self.waiting.pop_front()? {
-                Input::Entries(entries) if !entries.is_empty() => self.begun = entries.into(),
+                Input::Entries(entries) if !entries.is_empty() => {
+                    self.current_batch = entries.into()
+                }
                 other => return Some(other),
             }
         }
         let admitted = if self.is_stopping {
-            self.begun.len()
+            self.current_batch.len()
         } else {
-            applier.admit(self.begun.make_contiguous(), now)
+            applier.admit(self.current_batch.make_contiguous(), now)
         };
         match admitted {
             0 => None,
-            count if count < self.begun.len() => {
-                Some(Input::Entries(self.begun.drain(..count).collect()))
+            count if count < self.current_batch.len() => {
+                Some(Input::Entries(self.current_batch.drain(..count).collect()))
             }
-            _ => Some(Input::Entries(std::mem::take(&mut self.begun).into())),
+            _ => Some(Input::Entries(std::mem::take(&mut self.current_batch).into())),
         }
     }
 
     /// Whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.begun.is_empty() && self.waiting.is_empty()
+        self.current_batch.is_empty() && self.waiting.is_empty()
     }
 }

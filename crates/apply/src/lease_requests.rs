@@ -58,8 +58,8 @@ impl LeaseChange {
 
     /// Decodes a request as apply does, retrying without the unknown fields.
     fn read(data: &[u8]) -> Option<(Self, Vec<i64>)> {
-        let again = |_| Self::decode(&api::unknown_fields::blank(data)?).ok()?;
-        Self::decode(data).unwrap_or_else(again)
+        let retry = |_| Self::decode(&api::unknown_fields::blank(data)?).ok()?;
+        Self::decode(data).unwrap_or_else(retry)
     }
 
     fn decode(data: &[u8]) -> Result<Option<(Self, Vec<i64>)>, prost::DecodeError> {
@@ -72,7 +72,10 @@ impl LeaseChange {
             }
             Some(OpRef::LeaseCheckpoint(message)) => {
                 let checkpoints = pb::LeaseCheckpointRequest::decode(message)?.checkpoints;
-                Some((Self::Checkpoint, checkpoints.iter().map(|it| it.id).collect()))
+                Some((
+                    Self::Checkpoint,
+                    checkpoints.iter().map(|checkpoint| checkpoint.id).collect(),
+                ))
             }
             _ => None,
         })

@@ -52,14 +52,15 @@ pub fn translate(data: &[u8]) -> Option<Bytes> {
 /// Whether an entry is any request to the v2 store.
 #[must_use]
 pub fn is_v2_request(data: &[u8]) -> bool {
-    StoreRequest::read(data).is_some_and(|it| !it.method.is_empty())
+    StoreRequest::read(data).is_some_and(|request| !request.method.is_empty())
 }
 
 /// Whether an entry writes a client's key through the v2 API.
 #[must_use]
 pub fn writes_v2_key(data: &[u8]) -> bool {
-    let is_write =
-        |it: StoreRequest<'_>| matches!(it.method, b"PUT" | b"POST") && it.path.starts_with(b"/1/");
+    let is_write = |request: StoreRequest<'_>| {
+        matches!(request.method, b"PUT" | b"POST") && request.path.starts_with(b"/1/")
+    };
     StoreRequest::read(data).is_some_and(is_write)
 }
 

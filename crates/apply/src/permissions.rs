@@ -57,11 +57,12 @@ impl Applier {
         let checks = self.checks(request);
         Ok(match op {
             OpRef::Put(message) => self.check_put(&checks, &PutRequestRef::decode(message)?),
-            OpRef::DeleteRange(message) => {
-                check_delete(&self.for_ranges(checks), &DeleteRangeRequestRef::decode(message)?)
-            }
+            OpRef::DeleteRange(message) => check_delete(
+                &self.with_range_rules(checks),
+                &DeleteRangeRequestRef::decode(message)?,
+            ),
             OpRef::Txn(_) => {
-                let checks = self.for_ranges(checks);
+                let checks = self.with_range_rules(checks);
                 if known_bug!("nested-txn-unchecked") {
                     return Ok(txns.first().map_or(Ok(()), |txn| self.check_txn(&checks, txn)));
                 }
@@ -72,13 +73,14 @@ impl Applier {
                 self.check_lease_keys(&checks, id, Access::Write)
             }
             OpRef::AuthUserGet(message) => {
-                let is_own =
+                let is_about_caller =
                     pb::AuthUserGetRequest::decode(message)?.name.as_bytes() == request.username;
-                checks.admin().or_else(|err| if is_own { Ok(()) } else { Err(err) })
+                checks.admin().or_else(|err| if is_about_caller { Ok(()) } else { Err(err) })
             }
             OpRef::AuthRoleGet(message) => {
-                let is_own = checks.has_role(&pb::AuthRoleGetRequest::decode(message)?.role);
-                checks.admin().or_else(|err| if is_own { Ok(()) } else { Err(err) })
+                let is_about_caller =
+                    checks.has_role(&pb::AuthRoleGetRequest::decode(message)?.role);
+                checks.admin().or_else(|err| if is_about_caller { Ok(()) } else { Err(err) })
             }
             _ => Ok(()),
         })
@@ -102,7 +104,7 @@ impl Applier {
     ///
     /// DIFF(etcd): 3.7 uses its own rule in a cluster of an older version too, and then differs
     /// from the older members.
-    fn for_ranges<'a>(&self, checks: Checks<'a>) -> Checks<'a> {
+    fn with_range_rules<'a>(&self, checks: Checks<'a>) -> Checks<'a> {
         if REVERSED_RANGE.concerns(self.cluster.version()) { checks.before_3_7() } else { checks }
     }
 

@@ -119,8 +119,8 @@ impl Applier {
         // after a restart.
         self.check_alarms(op, &txns, |_| true)?;
         self.check_permissions(&request, op, &txns).expect(DECODED)?;
-        let Some(write) = write_to_show(&txns) else { return Ok(draft) };
-        let message = Enclosure { txn: &draft.message, write }.encode_to_vec().into();
+        let Some(write) = wrapper_write(&txns) else { return Ok(draft) };
+        let message = WrapperTxn { txn: &draft.message, write }.encode_to_vec().into();
         Ok(Draft { message, ..draft })
     }
 
@@ -135,7 +135,7 @@ impl Applier {
 /// The write to place in a transaction's wrapper. It is a put if the transaction has one, so that
 /// the wrapper also counts against the quota. It needs no additional permission. `None` if no
 /// wrapper is needed.
-fn write_to_show<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
+fn wrapper_write<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
     let ops = || txns.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
     let can_fail = |op: &CommittedOp<'_>| matches!(op, CommittedOp::Range(it) if it.revision != 0);
     if txns.len() < 2 && !ops().any(can_fail) {
@@ -153,7 +153,7 @@ fn write_to_show<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
 
 /// Whether an entry has puts only in nested transactions, where older releases do not look for
 /// them. That is never true of a wrapped transaction.
-pub(crate) fn hides_puts(txns: &[CommittedTxn<'_>]) -> bool {
+pub(crate) fn has_only_nested_puts(txns: &[CommittedTxn<'_>]) -> bool {
     let has_put = |txn: &CommittedTxn<'_>| {
         txn.success.iter().chain(&txn.failure).any(|op| matches!(op, CommittedOp::Put(_)))
     };
@@ -184,12 +184,12 @@ impl Encode for Write<'_> {
 }
 
 /// A `TxnRequest` around an encoded one.
-struct Enclosure<'a> {
+struct WrapperTxn<'a> {
     txn: &'a [u8],
     write: Write<'a>,
 }
 
-impl Encode for Enclosure<'_> {
+impl Encode for WrapperTxn<'_> {
     fn write(&self, sink: &mut impl Sink) {
         /// The `RequestOp` with the transaction.
         struct Nested<'a>(&'a [u8]);

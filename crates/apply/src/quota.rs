@@ -26,7 +26,7 @@ pub fn txn_cost(request: &pb::TxnRequest) -> u64 {
 pub(crate) fn committed_txn_cost(txns: &[CommittedTxn<'_>]) -> u64 {
     let mut costs = vec![0; txns.len()];
     // A nested transaction comes after the one that contains it.
-    for (at, txn) in txns.iter().enumerate().rev() {
+    for (position, txn) in txns.iter().enumerate().rev() {
         let cost = |ops: &[CommittedOp<'_>]| -> u64 {
             ops.iter()
                 .map(|op| match op {
@@ -36,7 +36,7 @@ pub(crate) fn committed_txn_cost(txns: &[CommittedTxn<'_>]) -> u64 {
                 })
                 .sum()
         };
-        costs[at] = cost(&txn.success).max(cost(&txn.failure));
+        costs[position] = cost(&txn.success).max(cost(&txn.failure));
     }
     costs.first().copied().unwrap_or(0)
 }

@@ -41,18 +41,20 @@ pub fn txn_response(outcome: &TxnOutcome, header: ResponseHeader) -> TxnResponse
 /// fills in the rest later.
 #[must_use]
 pub fn response_size(outcome: &Outcome, header: ResponseHeader) -> usize {
-    let at = |revision: i64| ResponseHeader { revision, ..ResponseHeader::default() };
-    let full = |revision: i64| Some(ResponseHeader { revision, ..header });
+    let header_at = |revision: i64| ResponseHeader { revision, ..ResponseHeader::default() };
+    let full_header = |revision: i64| Some(ResponseHeader { revision, ..header });
     match outcome {
-        Outcome::Put(put) => put_response(put, at(put.revision)).encoded_len(),
-        Outcome::DeleteRange(delete) => delete_response(delete, at(delete.revision)).encoded_len(),
-        Outcome::Txn(txn) => txn_response(txn, at(txn.revision)).encoded_len(),
+        Outcome::Put(put) => put_response(put, header_at(put.revision)).encoded_len(),
+        Outcome::DeleteRange(delete) => {
+            delete_response(delete, header_at(delete.revision)).encoded_len()
+        }
+        Outcome::Txn(txn) => txn_response(txn, header_at(txn.revision)).encoded_len(),
         Outcome::Compact { revision } => {
-            pb::CompactionResponse { header: Some(at(*revision)) }.encoded_len()
+            pb::CompactionResponse { header: Some(header_at(*revision)) }.encoded_len()
         }
         Outcome::LeaseGrant { revision, id, ttl } => {
             let error = String::new();
-            let header = full(*revision);
+            let header = full_header(*revision);
             pb::LeaseGrantResponse { header, id: *id, ttl: *ttl, error }.encoded_len()
         }
         Outcome::Alarm { alarms, .. } => {
@@ -63,9 +65,9 @@ pub fn response_size(outcome: &Outcome, header: ResponseHeader) -> usize {
             let alarms = alarms.iter().map(member).collect();
             pb::AlarmResponse { header: None, alarms }.encoded_len()
         }
-        Outcome::Auth { revision, auth_revision, answer } => {
-            let header = full(*revision);
-            match answer.clone() {
+        Outcome::Auth { revision, auth_revision, answer: response } => {
+            let header = full_header(*revision);
+            match response.clone() {
                 auth::Answer::Done => pb::AuthEnableResponse { header }.encoded_len(),
                 auth::Answer::Authenticated { token, .. } => {
                     let token = token.as_str().to_owned();
@@ -90,7 +92,7 @@ pub fn response_size(outcome: &Outcome, header: ResponseHeader) -> usize {
             }
         }
         Outcome::LeaseRevoke { revision } | Outcome::Done { revision } => {
-            pb::LeaseRevokeResponse { header: full(*revision) }.encoded_len()
+            pb::LeaseRevokeResponse { header: full_header(*revision) }.encoded_len()
         }
     }
 }
@@ -98,17 +100,17 @@ pub fn response_size(outcome: &Outcome, header: ResponseHeader) -> usize {
 /// The response of one operation. Its header contains only the revision, and that of a nested
 /// transaction is empty, as in etcd.
 fn op_response(outcome: &OpOutcome) -> ResponseOpRef<'_> {
-    let at = |revision: i64| ResponseHeader { revision, ..ResponseHeader::default() };
+    let header_at = |revision: i64| ResponseHeader { revision, ..ResponseHeader::default() };
     match outcome {
         OpOutcome::Range(range) => ResponseOpRef::Range(RangeResponseRef {
-            header: Some(at(range.revision)),
+            header: Some(header_at(range.revision)),
             kvs: &range.kvs,
             more: range.more,
             count: range.count,
         }),
-        OpOutcome::Put(put) => ResponseOpRef::Put(put_response(put, at(put.revision))),
+        OpOutcome::Put(put) => ResponseOpRef::Put(put_response(put, header_at(put.revision))),
         OpOutcome::DeleteRange(delete) => {
-            ResponseOpRef::DeleteRange(delete_response(delete, at(delete.revision)))
+            ResponseOpRef::DeleteRange(delete_response(delete, header_at(delete.revision)))
         }
         OpOutcome::Txn { succeeded, responses } => ResponseOpRef::Txn(TxnResponseRef {
             header: Some(ResponseHeader::default()),

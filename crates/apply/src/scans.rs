@@ -61,17 +61,17 @@ impl Scan {
 }
 
 impl UnfinishedReply {
-    /// Reads the ranges. Calls `pause` after every few keys.
+    /// Reads the ranges. Calls `yield_now` after every few keys.
     #[must_use]
-    pub fn finish(self, pause: &dyn Fn()) -> Reply {
+    pub fn finish(self, yield_now: &dyn Fn()) -> Reply {
         let Self { mut reply, scans } = self;
-        let view = PinnedView { store: &scans.store, pause };
+        let view = PinnedView { store: &scans.store, yield_now };
         for Scan { path, request } in &scans.ranges {
             let Ok(Outcome::Txn(outcome)) = &mut reply.result else { break };
             let response = response_at(&mut outcome.responses, path);
             let request = RangeRequestRef::decode(request).expect("apply has encoded it");
             match range_outcome(&view, &request) {
-                Ok(found) => *response = RangeOutcome { revision: response.revision, ..found },
+                Ok(result) => *response = RangeOutcome { revision: response.revision, ..result },
                 // The store is corrupted, or a snapshot is replacing it. The error leaves open
                 // whether the transaction took effect.
                 Err(_) => reply.result = Err(api::Error::Timeout),

@@ -12,7 +12,7 @@ mod alarm_wait;
 mod disks;
 mod ratio;
 mod revision_times;
-mod room;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub use self::disks::DiskLevel;
 use self::disks::{Disks, PeerQuorum};
 pub use self::ratio::DefragRatio;
 pub(crate) use self::revision_times::RevisionTimes;
-pub use self::room::{DiskSpace, Room};
+pub use self::usage::{DiskSpace, Room};
 use crate::SlotAnswer;
 
 /// The size in use, as a percentage of the quota, that triggers a compaction. The leader's
@@ -46,9 +46,9 @@ const SAMPLES: u32 = 8;
 /// timeout of an alarm proposal.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The usual cooldown between a defragmentation and the next automatic one.
-const PAUSE: Duration = Duration::from_secs(60);
+const DEFRAG_COOLDOWN: Duration = Duration::from_secs(60);
 /// The cooldown after a failure, which usually means that the disk is too full.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(600);
+const DEFRAG_FAILURE_COOLDOWN: Duration = Duration::from_secs(600);
 /// How often a member with free space logs the members whose alarms are still active.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(15);
 /// The minimum time between two prefix scans, unless the alarm is raised in between.
@@ -57,7 +57,7 @@ const PREFIX_SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// The inputs of a check.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PolicyInput {
-    pub(crate) room: Room,
+    pub(crate) usage: Room,
     pub(crate) applied_index: u64,
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
@@ -72,10 +72,10 @@ pub(crate) struct PolicyInput {
     pub(crate) is_defragmenting: bool,
     /// Whether a reader, such as a download of a snapshot, would keep the database file after a
     /// defragmentation has replaced it.
-    pub(crate) is_file_held: bool,
+    pub(crate) is_file_pinned: bool,
     /// Whether NOSPACE is raised for any member, for this one, and for a learner.
     pub(crate) has_any_alarm: bool,
-    pub(crate) has_own_alarm: bool,
+    pub(crate) has_local_alarm: bool,
     pub(crate) has_learner_alarm: bool,
 }
 
@@ -97,7 +97,7 @@ pub(crate) struct PolicyActions {
     /// Whether to log the other members whose alarms are still active.
     pub(crate) is_reminder_due: bool,
     /// A prefix scan to begin, because the database is nearly full.
-    pub(crate) census: Option<mvcc::Census>,
+    pub(crate) prefix_scan: Option<mvcc::Census>,
 }
 
 /// A change to the member's own NOSPACE alarm.
@@ -129,6 +129,14 @@ pub enum SpaceEvent {
     Census(Vec<mvcc::PrefixSize>),
 }
 
+/// The last compaction that this member has proposed.
+#[derive(Clone, Copy, Debug, Default)]
+struct ProposedCompaction {
+    revision: i64,
+    /// When the same revision may be proposed again.
+    retry_at: Duration,
+}
+
 /// The last defragmentation, which a client may have requested.
 #[derive(Clone, Copy, Debug)]
 struct Defragmented {
@@ -145,19 +153,18 @@ pub(crate) struct Policy {
     defragmented: Option<Defragmented>,
     /// When the cooldown ends, which can make a defragmentation due on an idle database. The first
     /// tick after that clears it.
-    pause_end: Option<Duration>,
+    cooldown_end: Option<Duration>,
     /// Whether `--auto-free-retention` is on. The periodic checks, which use the remaining fields,
     /// run only then.
-    is_freeing: bool,
+    is_auto_free_enabled: bool,
     pub(crate) times: RevisionTimes,
     disks: Disks,
     /// The applied index at the last check, and the revision at the last one with plenty of space.
     checked_index: Option<u64>,
     baseline_revision: i64,
-    /// The last proposed compaction, and when it may be proposed again.
-    proposed: (i64, Duration),
-    had_own_alarm: bool,
-    alarm_paused_until: Duration,
+    proposed: ProposedCompaction,
+    had_local_alarm: bool,
+    alarm_cooldown_until: Duration,
     /// [`PolicyInput::removed_rows`] at the last check without a defragmentation in progress.
     removed_before_defrag: u64,
     /// Whether low space requires a defragmentation, and whether the copy would not fit on the
@@ -167,7 +174,7 @@ pub(crate) struct Policy {
     /// The disk space that the WAL should leave free for a defragmentation.
     copy_bytes: u64,
     is_dispensable: bool,
-    prefix_scan_paused_until: Duration,
+    next_prefix_scan: Duration,
     reminder_at: Option<Duration>,
 }
 
@@ -176,39 +183,40 @@ impl Policy {
         match retention {
             Some(retention) => self.times.configure(retention, retention / SAMPLES),
             None => {
-                let Self { defragmented, pause_end, .. } = *self;
-                *self = Self { defragmented, pause_end, ..Self::default() };
+                let Self { defragmented, cooldown_end, .. } = *self;
+                *self = Self { defragmented, cooldown_end, ..Self::default() };
             }
         }
-        self.is_freeing = retention.is_some();
+        self.is_auto_free_enabled = retention.is_some();
         self.ratio = ratio;
     }
 
     /// Whether either setting is on.
-    pub(crate) fn is_on(&self) -> bool {
-        self.is_freeing || self.ratio != DefragRatio::default()
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_auto_free_enabled || self.ratio != DefragRatio::default()
     }
 
     /// The time between two checks; `None` if there are none.
     pub(crate) fn check_interval(&self) -> Option<Duration> {
-        self.is_freeing.then(|| self.times.step().min(CHECK_INTERVAL))
+        self.is_auto_free_enabled.then(|| self.times.step().min(CHECK_INTERVAL))
     }
 
     /// Evaluates the policy, and returns the actions to take.
     pub(crate) fn check(&mut self, now: Duration, input: &PolicyInput) -> PolicyActions {
-        self.times.note(now, input.revision);
-        if !input.room.is_used(BASELINE_PERCENT) {
+        self.times.record(now, input.revision);
+        if !input.usage.is_in_use_above(BASELINE_PERCENT) {
             self.baseline_revision = input.revision;
         }
-        if input.has_own_alarm != self.had_own_alarm {
+        if input.has_local_alarm != self.had_local_alarm {
             // Keep an alarm long enough for the waiting writes to see it. Once it is disarmed, the
             // next one may be needed immediately.
-            self.alarm_paused_until = if input.has_own_alarm { now + CHECK_INTERVAL } else { now };
+            self.alarm_cooldown_until =
+                if input.has_local_alarm { now + CHECK_INTERVAL } else { now };
         }
-        if input.has_own_alarm && !self.had_own_alarm {
-            self.prefix_scan_paused_until = now;
+        if input.has_local_alarm && !self.had_local_alarm {
+            self.next_prefix_scan = now;
         }
-        self.had_own_alarm = input.has_own_alarm;
+        self.had_local_alarm = input.has_local_alarm;
         let level = self.disks.check(now, input);
         let is_full = self.disks.level == DiskLevel::Full;
         self.is_dispensable =
@@ -219,47 +227,51 @@ impl Policy {
             alarm: self.alarm(now, input),
             level,
             successors: self.disks.successors(input),
-            is_snapshot_due: input.room.disk.is_some_and(|it| it.is_log_short() && it.segments > 1),
+            is_snapshot_due: input
+                .usage
+                .disk
+                .is_some_and(|disk| disk.is_log_short() && disk.segments > 1),
             is_commit_due: input.has_any_alarm && (is_full || self.is_copy_too_large),
             is_reminder_due: self.take_reminder(now, input),
-            census: self.census(now, input),
+            prefix_scan: self.prefix_scan(now, input),
         }
     }
 
     fn compaction(&mut self, now: Duration, input: &PolicyInput) -> Option<i64> {
-        let share = if input.is_leader { COMPACT_AS_LEADER } else { COMPACT_AS_FOLLOWER };
+        let threshold = if input.is_leader { COMPACT_AS_LEADER } else { COMPACT_AS_FOLLOWER };
         // A learner's settings must not determine the voters' retention, so the voters compact on
         // its behalf.
-        let is_needed =
-            input.room.is_used(share) || input.room.is_disk_tight() || input.has_learner_alarm;
+        let is_needed = input.usage.is_in_use_above(threshold)
+            || input.usage.is_disk_low()
+            || input.has_learner_alarm;
         if !is_needed || !input.is_voter || input.is_compacting {
             return None;
         }
         let mut target = self.times.expired(now);
-        if known_bug!("nospace-ignores-retention") && input.has_own_alarm {
+        if known_bug!("nospace-ignores-retention") && input.has_local_alarm {
             target = Some(input.revision);
         }
         let target = target?;
-        let (proposed, retry_at) = self.proposed;
+        let ProposedCompaction { revision: proposed, retry_at } = self.proposed;
         if target <= input.compact_revision.max(1) || (target == proposed && now < retry_at) {
             return None;
         }
-        self.proposed = (target, now + CHECK_INTERVAL);
+        self.proposed = ProposedCompaction { revision: target, retry_at: now + CHECK_INTERVAL };
         Some(target)
     }
 
     fn alarm(&mut self, now: Duration, input: &PolicyInput) -> Option<AlarmChange> {
         let checked_index = self.checked_index.replace(input.applied_index);
-        if input.is_exempt || now < self.alarm_paused_until {
+        if input.is_exempt || now < self.alarm_cooldown_until {
             return None;
         }
         // A member that applies nothing may be receiving a snapshot, which takes space for a while.
         let is_writing = checked_index.is_some_and(|before| input.applied_index > before)
-            || input.room.disk.is_some_and(|disk| disk.is_blocked);
+            || input.usage.disk.is_some_and(|disk| disk.is_blocked);
         // The disk of a learner must not stop the cluster.
         let is_full = input.is_voter && self.disks.level == DiskLevel::Full;
-        let is_near_quota = input.room.is_file_above(DISARM_PERCENT);
-        let change = if input.has_own_alarm {
+        let is_near_quota = input.usage.is_file_above(DISARM_PERCENT);
+        let change = if input.has_local_alarm {
             let mut is_still_needed = is_near_quota || (is_full && !self.is_dispensable);
             if known_bug!("nospace-disarmed-early") {
                 is_still_needed = false;
@@ -275,7 +287,7 @@ impl Policy {
         } else {
             return None;
         };
-        self.alarm_paused_until = now + CHECK_INTERVAL;
+        self.alarm_cooldown_until = now + CHECK_INTERVAL;
         Some(change)
     }
 
@@ -283,49 +295,51 @@ impl Policy {
         if input.is_defragmenting {
             return;
         }
-        let room = &input.room;
+        let usage = &input.usage;
         self.removed_before_defrag = input.removed_rows;
-        let last = self.defragmented.and_then(|it| Some((it.size?, it.removed_rows)));
+        let last = self.defragmented.and_then(|last| Some((last.size?, last.removed_rows)));
         let has_compacted = last.is_some_and(|(_, rows)| input.removed_rows > rows);
         // The free page count is not enough, because a compaction leaves pages half empty.
-        let may_have_gaps = last.is_none_or(|(size, _)| {
-            has_compacted && (room.size > size + size / 20 || input.has_any_alarm)
+        let may_be_fragmented = last.is_none_or(|(size, _)| {
+            has_compacted && (usage.size > size + size / 20 || input.has_any_alarm)
         });
         // The cooldown protects clients, so it ends when their writes have stopped and a compaction
         // has freed more.
-        let is_paused = now < self.paused_until(true) && !(input.has_own_alarm && has_compacted);
-        self.needs_defrag = (room.is_file_above(DEFRAG_PERCENT) || room.is_disk_tight())
-            && (may_have_gaps || room.unused() > room.size / 10)
-            && !is_paused;
+        let is_cooling_down =
+            now < self.cooldown_until(true) && !(input.has_local_alarm && has_compacted);
+        self.needs_defrag = (usage.is_file_above(DEFRAG_PERCENT) || usage.is_disk_low())
+            && (may_be_fragmented || usage.unused() > usage.size / 10)
+            && !is_cooling_down;
 
-        let Some(disk) = room.disk else { return };
+        let Some(disk) = usage.disk else { return };
         // The copy leaves space for two short WAL segments. On a full disk it may use that space
         // too, because only defragmentation can recover.
         let wal_headroom =
             if self.disks.level == DiskLevel::Full { 0 } else { disk.segment_bytes / 4 };
-        let needed = room.copy_bytes() + wal_headroom;
-        self.is_copy_too_large = needed > disk.free || (input.is_file_held && room.is_disk_tight());
+        let needed = usage.copy_bytes() + wal_headroom;
+        self.is_copy_too_large =
+            needed > disk.free || (input.is_file_pinned && usage.is_disk_low());
         let could_fit =
             needed <= disk.free.saturating_add(disk.log_bytes.saturating_sub(disk.segment_bytes));
-        let is_planned = could_fit && self.wants_defrag(now, room.size, room.in_use);
+        let is_planned = could_fit && self.wants_defrag(now, usage.size, usage.in_use);
         self.copy_bytes = if is_planned { needed } else { 0 };
     }
 
     /// When the cooldown after the last defragmentation ends. Low space shortens it, because that
     /// would soon stop all writes.
-    fn paused_until(&self, is_low_on_space: bool) -> Duration {
+    fn cooldown_until(&self, is_low_on_space: bool) -> Duration {
         let Some(last) = self.defragmented else { return Duration::ZERO };
-        let pause = match (last.size.is_some(), is_low_on_space) {
-            (true, true) => self.times.step().min(PAUSE),
-            (true, false) | (false, true) => PAUSE,
-            (false, false) => PAUSE_AFTER_FAILURE,
+        let cooldown = match (last.size.is_some(), is_low_on_space) {
+            (true, true) => self.times.step().min(DEFRAG_COOLDOWN),
+            (true, false) | (false, true) => DEFRAG_COOLDOWN,
+            (false, false) => DEFRAG_FAILURE_COOLDOWN,
         };
-        last.ended_at + pause
+        last.ended_at + cooldown
     }
 
     fn wants_defrag(&self, now: Duration, size: u64, in_use: u64) -> bool {
         self.needs_defrag
-            || (self.ratio.is_reached(size, in_use) && now >= self.paused_until(false))
+            || (self.ratio.is_reached(size, in_use) && now >= self.cooldown_until(false))
     }
 
     /// Whether a database of `size` bytes should be defragmented now. The member then waits for its
@@ -339,7 +353,7 @@ impl Policy {
         self.handle_new_file(now);
         let removed_rows = self.removed_before_defrag;
         self.defragmented = Some(Defragmented { ended_at: now, size, removed_rows });
-        self.pause_end = Some(self.paused_until(false));
+        self.cooldown_end = Some(self.cooldown_until(false));
     }
 
     /// Records that the database file was replaced, as a snapshot does.
@@ -352,16 +366,20 @@ impl Policy {
 
     /// When [`Policy::tick`] must be called.
     pub(crate) fn next_tick(&self) -> Option<Duration> {
-        self.pause_end
+        self.cooldown_end
     }
 
     pub(crate) fn tick(&mut self, now: Duration) {
-        self.pause_end.take_if(|end| now >= *end);
+        self.cooldown_end.take_if(|end| now >= *end);
     }
 
-    /// The level of the disks, and the bytes in use at which they would be full.
-    pub(crate) fn disk_state(&self) -> (DiskLevel, Option<u64>) {
-        (self.disks.level, self.disks.limit)
+    pub(crate) fn disk_level(&self) -> DiskLevel {
+        self.disks.level
+    }
+
+    /// The bytes in use at which the disks would be full.
+    pub(crate) fn disk_limit(&self) -> Option<u64> {
+        self.disks.limit
     }
 
     /// The disk space that the WAL should leave free for a defragmentation.
@@ -375,27 +393,31 @@ impl Policy {
     }
 
     /// Records the other voters' disk space reports.
-    pub(crate) fn handle_disk_reports(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
-        self.disks.handle_disk_reports(answers);
+    pub(crate) fn handle_disk_reports(&mut self, responses: &BTreeMap<u64, SlotAnswer>) {
+        self.disks.handle_disk_reports(responses);
     }
 
     pub(crate) fn handle_leader_change(&mut self) {
-        self.disks.forget_voters();
+        self.disks.clear_peer_reports();
     }
 
     fn take_reminder(&mut self, now: Duration, input: &PolicyInput) -> bool {
-        let is_waiting = input.has_any_alarm && !input.has_own_alarm;
+        let is_waiting = input.has_any_alarm && !input.has_local_alarm;
         let is_due = self.reminder_at.take_if(|at| now >= *at).is_some();
-        self.reminder_at = is_waiting.then(|| self.reminder_at.unwrap_or(now + REMINDER_INTERVAL));
+        if is_waiting {
+            self.reminder_at.get_or_insert(now + REMINDER_INTERVAL);
+        } else {
+            self.reminder_at = None;
+        }
         is_waiting && is_due
     }
 
-    fn census(&mut self, now: Duration, input: &PolicyInput) -> Option<mvcc::Census> {
-        if !input.room.is_used(DEFRAG_PERCENT) || now < self.prefix_scan_paused_until {
+    fn prefix_scan(&mut self, now: Duration, input: &PolicyInput) -> Option<mvcc::Census> {
+        if !input.usage.is_in_use_above(DEFRAG_PERCENT) || now < self.next_prefix_scan {
             return None;
         }
-        self.prefix_scan_paused_until = now + PREFIX_SCAN_INTERVAL;
-        Some(mvcc::Census::new(self.baseline_revision, input.room.in_use / 20))
+        self.next_prefix_scan = now + PREFIX_SCAN_INTERVAL;
+        Some(mvcc::Census::new(self.baseline_revision, input.usage.in_use / 20))
     }
 }
 

@@ -104,12 +104,12 @@ pub struct Stats {
 
 impl Stats {
     /// Counts a store transaction.
-    pub(crate) fn count(&mut self, done: &Operations) {
-        self.ranges += done.ranges;
-        self.puts += done.puts;
-        self.put_bytes += done.put_bytes;
-        self.deletes += done.deletes;
-        self.txns += u64::from(done.ranges + done.puts + done.deletes > 1);
+    pub(crate) fn count(&mut self, operations: &Operations) {
+        self.ranges += operations.ranges;
+        self.puts += operations.puts;
+        self.put_bytes += operations.put_bytes;
+        self.deletes += operations.deletes;
+        self.txns += u64::from(operations.ranges + operations.puts + operations.deletes > 1);
     }
 
     /// Counts an applied request with this name.

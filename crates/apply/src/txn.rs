@@ -33,12 +33,12 @@ pub(crate) trait View {
 }
 
 /// A write transaction, with the compact revision at its start.
-pub(crate) struct Writing<'a, 's> {
+pub(crate) struct WriteView<'a, 's> {
     pub(crate) txn: &'a WriteTxn<'s>,
     pub(crate) compact_revision: i64,
 }
 
-impl View for Writing<'_, '_> {
+impl View for WriteView<'_, '_> {
     fn revision(&self) -> i64 {
         self.txn.revision()
     }
@@ -64,7 +64,7 @@ impl View for Writing<'_, '_> {
 pub(crate) struct PinnedView<'a> {
     pub(crate) store: &'a Pinned,
     /// Called after every few keys.
-    pub(crate) pause: &'a dyn Fn(),
+    pub(crate) yield_now: &'a dyn Fn(),
 }
 
 impl View for PinnedView<'_> {
@@ -82,11 +82,11 @@ impl View for PinnedView<'_> {
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeResult, api::Error> {
         // No state depends on this read, so corruption is not fatal here.
-        let refuse = |err: mvcc::Error| match err.is_damage() {
+        let to_api_error = |err: mvcc::Error| match err.is_damage() {
             true => api::Error::Corrupt,
             false => kv::read_error(err),
         };
-        self.store.range(args, self.pause, sink).map_err(refuse)
+        self.store.range(args, self.yield_now, sink).map_err(to_api_error)
     }
 
     fn meta(&self, key: &[u8]) -> Result<Option<KeyMeta>, api::Error> {
@@ -104,7 +104,7 @@ impl View for PinnedView<'_> {
     }
 }
 
-/// Runs a read-only transaction at one revision, concurrently with writes. Calls `pause` after
+/// Runs a read-only transaction at one revision, concurrently with writes. Calls `yield_now` after
 /// every few keys.
 ///
 /// # Errors
@@ -113,9 +113,9 @@ impl View for PinnedView<'_> {
 pub fn evaluate_read_only(
     reader: &Reader,
     request: &pb::TxnRequest,
-    pause: &dyn Fn(),
+    yield_now: &dyn Fn(),
 ) -> Result<TxnOutcome, api::Error> {
-    let view = PinnedView { store: &reader.pin(), pause };
+    let view = PinnedView { store: &reader.pin(), yield_now };
     let succeeded = first_failed(&view, &request.compare)?.is_none();
     let ops = if succeeded { &request.success } else { &request.failure };
     let ranges = || {
@@ -191,14 +191,14 @@ impl Plan<'_> {
 
     /// The operations of the steps. Only the member that responds to the client runs the ranges.
     pub(crate) fn operations(&self, is_local: bool) -> Operations {
-        self.steps.iter().fold(Operations::default(), |mut done, step| match step {
-            Step::Op(CommittedOp::Put(put)) => done.put(put),
-            Step::Op(CommittedOp::DeleteRange(delete)) => done.delete(delete),
+        self.steps.iter().fold(Operations::default(), |mut counts, step| match step {
+            Step::Op(CommittedOp::Put(put)) => counts.put(put),
+            Step::Op(CommittedOp::DeleteRange(delete)) => counts.delete(delete),
             Step::Op(CommittedOp::Range(_)) => {
-                done.ranges += u64::from(is_local);
-                done
+                counts.ranges += u64::from(is_local);
+                counts
             }
-            _ => done,
+            _ => counts,
         })
     }
 }
@@ -216,7 +216,7 @@ pub(crate) fn plan<'a, V: View>(
     loop {
         if let Some(txn) = next.take() {
             let failed = first_failed(view, &txn.compare)?;
-            plan.compared += failed.map_or(txn.compare.len(), |at| at + 1) as u64;
+            plan.compared += failed.map_or(txn.compare.len(), |position| position + 1) as u64;
             plan.steps.push(Step::Begin(failed.is_none()));
             open.push(txn.branch(failed.is_none()).iter());
         }
@@ -380,7 +380,7 @@ pub(crate) fn execute(
     let before = txn.revision();
     let mut open: Vec<(bool, Vec<OpOutcome>)> = Vec::new();
     let mut outermost = (true, Vec::new());
-    for (at, step) in steps.iter().enumerate() {
+    for (position, step) in steps.iter().enumerate() {
         let outcome = match step {
             Step::Begin(succeeded) => {
                 open.push((*succeeded, Vec::new()));
@@ -404,7 +404,8 @@ pub(crate) fn execute(
                     && !txn.is_short(&kv::range_args(range))
                 {
                     let path = open.iter().map(|(_, responses)| responses.len()).collect();
-                    let scan = Scan::new(range, steps.split_at(at), (before, txn.revision()), path);
+                    let scan =
+                        Scan::new(range, steps.split_at(position), (before, txn.revision()), path);
                     reads = scan.is_none();
                     scans.extend(scan);
                 }
@@ -427,7 +428,7 @@ fn execute_op(
 ) -> OpOutcome {
     match op {
         CommittedOp::Range(range) if reads => {
-            let view = Writing { txn, compact_revision };
+            let view = WriteView { txn, compact_revision };
             OpOutcome::Range(range_outcome(&view, range).expect("the range was checked"))
         }
         // Only the member that responds to the client needs the records, and it may read them

@@ -15,7 +15,7 @@ impl Applier {
         now: Duration,
         out: &mut Output,
     ) {
-        let answer = match command {
+        let response = match command {
             Command::KeysOfLease(id) => {
                 let table = self.lessor.table();
                 let keys = || table.keys(id).map(Bytes::copy_from_slice).collect();
@@ -45,7 +45,7 @@ impl Applier {
                 Answer::Defragmented(Ok(()))
             }
         };
-        out.answers.push((token, answer));
+        out.answers.push((token, response));
     }
 
     /// Records whether a write is blocked on a full disk. If it is a backend commit, the operations

@@ -45,9 +45,9 @@ impl Applier {
         if known_bug!("standby-raises-nospace") {
             return false;
         }
-        let is_as_etcd = self.options.learner_space == LearnerSpace::RaisesAlarm
+        let behaves_like_etcd = self.options.learner_space == LearnerSpace::RaisesAlarm
             && self.options.settings.auto_free_retention.is_none();
-        !is_as_etcd && !self.has_vote()
+        !behaves_like_etcd && !self.has_vote()
     }
 
     /// Whether a write to a full disk must wait for space, even without `--auto-free-retention`.
@@ -85,13 +85,13 @@ impl Applier {
     pub(super) fn send_delayed_snapshots(&mut self, now: Duration) {
         let is_urgent = self.is_defrag_urgent();
         let delayed = &mut self.space.delayed_snapshots;
-        for snapshot in delayed.extract_if(.., |it| !is_urgent || now >= it.deadline) {
+        for snapshot in delayed.extract_if(.., |snapshot| !is_urgent || now >= snapshot.deadline) {
             self.commits.wait_for_send(snapshot.message);
         }
     }
 
     fn is_defrag_urgent(&self) -> bool {
-        self.space.policy.copy_bytes() > 0 && self.room().is_disk_tight()
+        self.space.policy.copy_bytes() > 0 && self.room().is_disk_low()
     }
 
     /// When an exempt member proposes to disarm its own NOSPACE, which an earlier release or an
@@ -109,9 +109,9 @@ impl Applier {
     pub(super) fn disarm_if_due(&mut self, now: Duration, out: &mut Output) {
         if self.next_disarm().is_some_and(|at| now >= at) {
             self.space.disarm_at = now + CHECK_INTERVAL;
-            let own = self.options.member_id;
-            self.propose_no_space(AlarmAction::Deactivate, own, out);
-            out.space_events.push(SpaceEvent::Clear(own));
+            let local_id = self.options.member_id;
+            self.propose_no_space(AlarmAction::Deactivate, local_id, out);
+            out.space_events.push(SpaceEvent::Clear(local_id));
         }
     }
 }

@@ -30,28 +30,28 @@ const URGENT_STEP_INTERVAL: Duration = Duration::from_micros(200);
 const ENTRIES_PER_STEP: usize = 64;
 
 /// The budget is the data in use divided by this.
-const USED_PARTS: u64 = 4;
+const USED_DIVISOR: u64 = 4;
 /// For a small database, it is [`Options::snapshot_bytes`](super::Options::snapshot_bytes) divided
 /// by this.
-const SNAPSHOT_PARTS: u64 = 16;
+const SNAPSHOT_DIVISOR: u64 = 16;
 /// The budget is at most the headroom below the quota divided by this. The rest is for the overhead
 /// of pages, and for copy-on-write.
 const HEADROOM_DIVISOR: u64 = 8;
 
 /// The longest single stall on a member that serves clients.
-const HOLD_MAX: Duration = Duration::from_millis(100);
+const STALL_MAX: Duration = Duration::from_millis(100);
 /// After a stall, the data may grow by the budget divided by this, and at least by the bytes
 /// between two checks.
-const EXTENSION_PARTS: u64 = 8;
+const EXTENSION_DIVISOR: u64 = 8;
 
 /// The budget is checked after entries of at most this many bytes, or of the quota divided by
-/// [`QUOTA_PARTS`].
+/// [`QUOTA_DIVISOR`].
 const CHECK_BYTES_MAX: u64 = 256 << 10;
-const QUOTA_PARTS: u64 = 256;
+const QUOTA_DIVISOR: u64 = 256;
 
 /// Until it serves clients, a member keeps records of at most `snapshot_bytes` divided by this in
 /// memory.
-const UNWRITTEN_PARTS: usize = 8;
+const UNWRITTEN_DIVISOR: usize = 8;
 
 /// How far the data in use may grow until the requested compactions are committed to the backend.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub(super) struct GrowthBudget {
     bytes: u64,
     /// How far the data may grow after each stall.
     extension: u64,
-    hold: Hold,
+    stall: Stall,
     /// Whether `base` was measured after the first backend commit. Before that, free pages count as
     /// in use.
     is_measured: bool,
@@ -73,20 +73,20 @@ pub(super) struct GrowthBudget {
 
 /// Whether apply is stalled on a member that serves clients.
 #[derive(Clone, Copy, Debug)]
-enum Hold {
+enum Stall {
     None,
     Until(Duration),
-    Over,
+    Ended,
 }
 
 impl GrowthBudget {
     pub(super) fn next_tick(&self) -> Option<Duration> {
-        if let Hold::Until(end) = self.hold { Some(end) } else { None }
+        if let Stall::Until(end) = self.stall { Some(end) } else { None }
     }
 
     pub(super) fn tick(&mut self, now: Duration) {
         if self.next_tick().is_some_and(|end| now >= end) {
-            self.hold = Hold::Over;
+            self.stall = Stall::Ended;
         }
     }
 }
@@ -119,7 +119,7 @@ impl Applier {
     }
 
     fn check_bytes(&self) -> u64 {
-        CHECK_BYTES_MAX.min(self.options.settings.quota.unwrap_or(u64::MAX) / QUOTA_PARTS)
+        CHECK_BYTES_MAX.min(self.options.settings.quota.unwrap_or(u64::MAX) / QUOTA_DIVISOR)
     }
 
     fn count_until_check(&self, entries: &[Entry]) -> usize {
@@ -137,7 +137,7 @@ impl Applier {
     fn is_replay_ahead_of_file(&self) -> bool {
         !self.has_published
             && self.is_committing()
-            && self.backend.unwritten_bytes() > self.options.snapshot_bytes / UNWRITTEN_PARTS
+            && self.backend.unwritten_bytes() > self.options.snapshot_bytes / UNWRITTEN_DIVISOR
     }
 
     fn used_bytes(&self) -> u64 {
@@ -155,12 +155,12 @@ impl Applier {
             return;
         }
         let is_measured = self.commits.has_had_first_commit();
-        if self.growth_budget.as_ref().is_some_and(|it| it.is_measured == is_measured) {
+        if self.growth_budget.as_ref().is_some_and(|budget| budget.is_measured == is_measured) {
             return;
         }
         let base = self.used_bytes();
         let mut bytes =
-            (base / USED_PARTS).max(self.options.snapshot_bytes as u64 / SNAPSHOT_PARTS);
+            (base / USED_DIVISOR).max(self.options.snapshot_bytes as u64 / SNAPSHOT_DIVISOR);
         if let Some(quota) = self.options.settings.quota
             && base < quota
         {
@@ -170,8 +170,8 @@ impl Applier {
             base,
             bytes,
             is_measured,
-            extension: (bytes / EXTENSION_PARTS).max(self.check_bytes()),
-            hold: Hold::None,
+            extension: (bytes / EXTENSION_DIVISOR).max(self.check_bytes()),
+            stall: Stall::None,
             is_urgent: false,
             entries_since_step: 0,
         });
@@ -187,18 +187,18 @@ impl Applier {
             let quota = self.options.settings.quota.filter(|quota| budget.base < *quota);
             let nears_quota =
                 quota.is_some_and(|quota| used + budget.extension > budget.base.midpoint(quota));
-            match budget.hold {
-                Hold::None if self.has_published => {
-                    budget.hold = Hold::Until(now + HOLD_MAX);
+            match budget.stall {
+                Stall::None if self.has_published => {
+                    budget.stall = Stall::Until(now + STALL_MAX);
                     return 0;
                 }
-                Hold::None | Hold::Until(_) => return 0,
-                Hold::Over if self.store.compaction_awaits_reads() => return count,
-                Hold::Over if nears_quota && self.leads.is_none() => return 0,
-                Hold::Over => budget.bytes = growth + budget.extension,
+                Stall::None | Stall::Until(_) => return 0,
+                Stall::Ended if self.store.compaction_awaits_reads() => return count,
+                Stall::Ended if nears_quota && self.leader_term.is_none() => return 0,
+                Stall::Ended => budget.bytes = growth + budget.extension,
             }
         }
-        budget.hold = Hold::None;
+        budget.stall = Stall::None;
         if !budget.is_urgent || !can_step {
             return count;
         }
@@ -217,14 +217,18 @@ impl Applier {
     /// Whether a compaction must wait for a commit. A commit needs a free page for each one that it
     /// changes, so in the last quarter of the quota it gets only one batch of removals.
     pub(super) fn is_compaction_ahead_of_file(&self) -> bool {
-        let is_tight = |quota: u64| self.backend.live_size() > quota - quota / 4;
+        let is_near_quota = |quota: u64| self.backend.live_size() > quota - quota / 4;
         self.backend.is_behind_compaction()
             || (self.backend.has_queued_removals()
-                && self.options.settings.quota.is_some_and(is_tight))
+                && self.options.settings.quota.is_some_and(is_near_quota))
     }
 
     pub(super) fn next_compaction_step(&self) -> Duration {
-        if self.growth_budget.as_ref().is_some_and(|it| it.entries_since_step == ENTRIES_PER_STEP) {
+        if self
+            .growth_budget
+            .as_ref()
+            .is_some_and(|budget| budget.entries_since_step == ENTRIES_PER_STEP)
+        {
             self.compaction_stepped_at
         } else if self.is_compaction_urgent() {
             self.compaction_stepped_at + URGENT_STEP_INTERVAL

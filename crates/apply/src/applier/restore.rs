@@ -59,7 +59,7 @@ impl Applier {
             stats: Stats::default(),
             side_effect: None,
             scans: None,
-            deleting: None,
+            deletion: None,
             compactor: Compactor::new(options.settings.auto_compaction, now, store.revision()),
             space: Box::default(),
             next_request_id: options.first_request_id,
@@ -79,8 +79,8 @@ impl Applier {
             compaction_batch_at: now,
             compaction_paused_until: now,
             growth_budget: None,
-            overrun: None,
-            leads: None,
+            startup_defrag: None,
+            leader_term: None,
             has_leader: false,
             is_catching_up: true,
             has_published: false,
@@ -135,18 +135,18 @@ impl Applier {
         self.snapshot_index = metadata.index;
         self.commits.handle_installed(metadata.index);
         self.configure_space(now);
-        self.begin_catching_up();
+        self.start_catching_up();
         // The snapshot may cover the publish request, which is then never applied here.
-        self.retry_awaited_publication();
+        self.retry_pending_publish();
         if let Some(record) = written {
             self.store.inherit_written(&record, now);
         }
         self.growth_budget = None;
-        self.space.census = None;
+        self.space.prefix_scan = None;
         self.space.policy.handle_new_file(now);
         out.is_removed |= self.cluster.is_removed(self.options.member_id);
         out.restored = Some(self.store.reader());
-        self.settle(now, out);
+        self.flush_commits(now, out);
         for input in waiting {
             self.handle(input, now, out);
         }

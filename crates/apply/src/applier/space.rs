@@ -26,7 +26,7 @@ const AWAITED_COMPACTIONS_MAX: u64 = 2;
 #[derive(Debug, Default)]
 pub(super) struct Space {
     pub(super) policy: Policy,
-    pub(super) census: Option<mvcc::Census>,
+    pub(super) prefix_scan: Option<mvcc::Census>,
     pub(super) disk: Option<DiskSpace>,
     pub(super) removed_rows: u64,
     /// When the next check is due; `None` unless the member [watches its
@@ -40,8 +40,8 @@ pub(super) struct Space {
 
 impl Space {
     pub(super) fn next_tick(&self) -> Option<Duration> {
-        let census = self.census.as_ref().map(|_| Duration::ZERO);
-        [census, self.check_at, self.policy.next_tick()].into_iter().flatten().min()
+        let prefix_scan = self.prefix_scan.as_ref().map(|_| Duration::ZERO);
+        [prefix_scan, self.check_at, self.policy.next_tick()].into_iter().flatten().min()
     }
 
     /// Counts entries, because fast writes can fill a disk between two checks.
@@ -50,19 +50,21 @@ impl Space {
         let Some(disk) = &self.disk else { return };
         self.unchecked_bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
         if self.unchecked_bytes >= disk.segment_bytes / CHECKS_PER_SEGMENT {
-            self.hurry();
+            self.check_now();
         }
     }
 
-    pub(super) fn handle_disk_reports(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
-        self.policy.handle_disk_reports(answers);
-        if self.policy.disk_state().0 == DiskLevel::Full {
-            self.hurry();
+    pub(super) fn handle_disk_reports(&mut self, responses: &BTreeMap<u64, SlotAnswer>) {
+        self.policy.handle_disk_reports(responses);
+        if self.policy.disk_level() == DiskLevel::Full {
+            self.check_now();
         }
     }
 
-    fn hurry(&mut self) {
-        self.check_at = self.check_at.map(|_| Duration::ZERO);
+    fn check_now(&mut self) {
+        if self.check_at.is_some() {
+            self.check_at = Some(Duration::ZERO);
+        }
     }
 }
 
@@ -78,7 +80,7 @@ impl Applier {
         space.policy.configure(settings.auto_defrag_ratio, settings.auto_free_retention);
         space.check_at = needs_check.then_some(now);
         if settings.auto_free_retention.is_none() {
-            space.census = None;
+            space.prefix_scan = None;
             space.disk = None;
         }
     }
@@ -127,7 +129,7 @@ impl Applier {
     /// Whether the last check has found this member's disks full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        self.space.policy.disk_state().0 == DiskLevel::Full
+        self.space.policy.disk_level() == DiskLevel::Full
     }
 
     /// The size of the database, with its quota and disk space.
@@ -146,7 +148,7 @@ impl Applier {
     /// begins a defragmentation that is due.
     #[must_use]
     pub fn defrag_state(&self, now: Duration) -> DefragState {
-        if !self.space.policy.is_on() {
+        if !self.space.policy.is_enabled() {
             return DefragState::default();
         }
         let need = if self.commits.has_defragment() {
@@ -158,12 +160,13 @@ impl Applier {
         } else {
             DefragNeed::Nothing
         };
-        let (level, disk_limit) = self.space.policy.disk_state();
-        let asks_for_room = level != DiskLevel::Roomy
+        let level = self.space.policy.disk_level();
+        let disk_limit = self.space.policy.disk_limit();
+        let polls_peer_disks = level != DiskLevel::Roomy
             && !self.cluster.is_local_learner()
             && self.cluster.voters().count() > 1;
         let compact_revision = self.store.compact_revision();
-        DefragState { need, compact_revision, disk_limit, asks_for_room }
+        DefragState { need, compact_revision, disk_limit, asks_for_room: polls_peer_disks }
     }
 
     /// Whether a defragmentation should wait until no compaction runs. Back-to-back compactions
@@ -181,9 +184,11 @@ impl Applier {
             self.check_space(now, out);
             self.send_delayed_snapshots(now);
         }
-        let census = self.space.census.as_mut();
-        if let Some(result) = census.and_then(|census| census.step(&self.store).transpose()) {
-            self.space.census = None;
+        let prefix_scan = self.space.prefix_scan.as_mut();
+        if let Some(result) =
+            prefix_scan.and_then(|prefix_scan| prefix_scan.step(&self.store).transpose())
+        {
+            self.space.prefix_scan = None;
             // Reads and the scrub report corruption.
             out.space_events.extend(result.map(SpaceEvent::Census));
         }
@@ -195,20 +200,20 @@ impl Applier {
             return;
         }
         let alarmed: Vec<u64> = self.alarms.get(NOSPACE).into_iter().map(|(id, _)| id).collect();
-        let facts = self.policy_input(&alarmed);
+        let input = self.policy_input(&alarmed);
         let space = &mut self.space;
         space.check_at = space.policy.check_interval().map(|interval| now + interval);
         space.unchecked_bytes = 0;
-        let remedies = space.policy.check(now, &facts);
-        space.census = space.census.take().or(remedies.census);
-        out.space_events.extend(remedies.level.map(SpaceEvent::Disk));
-        if remedies.is_reminder_due {
+        let actions = space.policy.check(now, &input);
+        space.prefix_scan = space.prefix_scan.take().or(actions.prefix_scan);
+        out.space_events.extend(actions.level.map(SpaceEvent::Disk));
+        if actions.is_reminder_due {
             out.space_events.push(SpaceEvent::Waiting(alarmed.clone()));
         }
-        out.successors = remedies.successors;
+        out.successors = actions.successors;
         // An etcd 3.4 database has no term until the next entry is applied, and a snapshot needs
         // one.
-        if remedies.is_snapshot_due
+        if actions.is_snapshot_due
             && self.applied.term > 0
             && self.applied.index > self.snapshot_index
             && !self.commits.has_snapshot()
@@ -216,7 +221,7 @@ impl Applier {
             self.force_snapshot();
             self.propose_snapshot();
         }
-        if remedies.is_commit_due && self.backend.pending() == 0 && !self.is_committing() {
+        if actions.is_commit_due && self.backend.pending() == 0 && !self.is_committing() {
             let index = self.backend.consistent_index().index.to_be_bytes();
             self.backend.put(Bucket::Meta, CONSISTENT_INDEX_KEY, Bytes::copy_from_slice(&index));
         }
@@ -225,19 +230,19 @@ impl Applier {
         if !self.has_leader || self.alarms.is_raised(CORRUPT) {
             return;
         }
-        if let Some(revision) = remedies.compaction {
+        if let Some(revision) = actions.compaction {
             let request = pb::CompactionRequest { revision, physical: false };
             self.propose(OpRef::Compaction(&request.encode_to_vec()), out);
             out.space_events.push(SpaceEvent::Compaction(revision));
         }
-        let own = self.options.member_id;
-        if let Some(change) = remedies.alarm {
+        let local_id = self.options.member_id;
+        if let Some(change) = actions.alarm {
             let (action, event) = match change {
                 AlarmChange::Join => (AlarmAction::Activate, SpaceEvent::Join),
                 AlarmChange::RaiseForDisk => (AlarmAction::Activate, SpaceEvent::RaiseForDisk),
-                AlarmChange::Clear => (AlarmAction::Deactivate, SpaceEvent::Clear(own)),
+                AlarmChange::Clear => (AlarmAction::Deactivate, SpaceEvent::Clear(local_id)),
             };
-            self.propose_no_space(action, own, out);
+            self.propose_no_space(action, local_id, out);
             out.space_events.push(event);
         }
         // Nothing else disarms the alarm of a member that was removed, or that came with the
@@ -247,7 +252,7 @@ impl Applier {
             if known_bug!("unknown-member-alarm-stays") {
                 is_unknown = false;
             }
-            if id != own
+            if id != local_id
                 && (is_unknown || self.cluster.is_removed(id) || self.clears_for_learner(id))
             {
                 self.propose_no_space(AlarmAction::Deactivate, id, out);
@@ -257,23 +262,28 @@ impl Applier {
     }
 
     fn policy_input(&self, alarmed: &[u64]) -> PolicyInput {
-        let own = self.options.member_id;
+        let local_id = self.options.member_id;
         let is_learner = |id: u64| self.cluster.member(id).map(|member| member.is_learner);
         PolicyInput {
-            room: self.room(),
+            usage: self.room(),
             applied_index: self.applied.index,
             revision: self.store.revision(),
             compact_revision: self.store.compact_revision(),
             removed_rows: self.space.removed_rows,
-            is_leader: self.leads.is_some(),
-            is_voter: is_learner(own) == Some(false),
+            is_leader: self.leader_term.is_some(),
+            is_voter: is_learner(local_id) == Some(false),
             is_exempt: self.is_exempt_from_alarm(),
-            other_voters: self.cluster.voters().map(|it| it.id).filter(|id| *id != own).collect(),
+            other_voters: self
+                .cluster
+                .voters()
+                .map(|voter| voter.id)
+                .filter(|id| *id != local_id)
+                .collect(),
             is_compacting: self.is_busy(),
             is_defragmenting: self.commits.has_defragment(),
-            is_file_held: self.backend.open_read_txs() > 1,
+            is_file_pinned: self.backend.open_read_txs() > 1,
             has_any_alarm: !alarmed.is_empty(),
-            has_own_alarm: alarmed.contains(&own),
+            has_local_alarm: alarmed.contains(&local_id),
             has_learner_alarm: alarmed.iter().any(|id| is_learner(*id) == Some(true)),
         }
     }

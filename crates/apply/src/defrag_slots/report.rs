@@ -20,7 +20,7 @@ impl Stage {
         [Self::Idle, Self::Compacting, Self::Waiting, Self::Claiming, Self::Running];
 
     /// Whether the member wants a slot or has it.
-    pub(super) fn has_wish(self) -> bool {
+    pub(super) fn wants_slot(self) -> bool {
         matches!(self, Self::Waiting | Self::Claiming | Self::Running)
     }
 
@@ -44,24 +44,24 @@ pub struct SlotReport {
     pub(super) is_leader: bool,
     pub(super) compact_revision: i64,
     /// The sequence number of the member's latest slot request.
-    pub(super) wish: u64,
+    pub(super) request_seq: u64,
     /// The members that were waiting when this one began its last slot, with the sequence numbers
     /// of their requests.
-    pub(super) passed: BTreeMap<u64, u64>,
+    pub(super) overtaken: BTreeMap<u64, u64>,
     /// See [`crate::DefragState::disk_limit`]. Earlier releases do not report it.
     pub(super) disk_limit: Option<u64>,
 }
 
 impl SlotReport {
-    pub(super) fn idle(id: u64, wish: u64) -> Self {
-        let passed = BTreeMap::new();
+    pub(super) fn idle(id: u64, request_seq: u64) -> Self {
+        let overtaken = BTreeMap::new();
         Self {
             id,
             stage: Stage::Idle,
             is_leader: false,
             compact_revision: 0,
-            wish,
-            passed,
+            request_seq,
+            overtaken,
             disk_limit: None,
         }
     }
@@ -77,8 +77,8 @@ impl SlotReport {
     }
 
     /// Whether the member waits, and all members that it overtook have had their slots.
-    pub(super) fn is_in_line(&self) -> bool {
-        self.stage == Stage::Waiting && self.passed.is_empty()
+    pub(super) fn is_eligible(&self) -> bool {
+        self.stage == Stage::Waiting && self.overtaken.is_empty()
     }
 
     /// Parses the report of the member `id`; `None` if `text` is something else, like the report of
@@ -88,17 +88,17 @@ impl SlotReport {
         let fields: BTreeMap<&str, &str> =
             text.lines().filter_map(|line| line.split_once('=')).collect();
         let field = |name: &str| fields.get(name).copied();
-        let passed = field("passed")?.split_whitespace().map(|pair| {
-            let (id, wish) = pair.split_once(':')?;
-            Some((u64::from_str_radix(id, 16).ok()?, wish.parse().ok()?))
+        let overtaken = field("passed")?.split_whitespace().map(|pair| {
+            let (id, request_seq) = pair.split_once(':')?;
+            Some((u64::from_str_radix(id, 16).ok()?, request_seq.parse().ok()?))
         });
         let report = Self {
             id: u64::from_str_radix(field("member")?, 16).ok()?,
             stage: Stage::ALL.into_iter().find(|stage| Some(stage.name()) == field("stage"))?,
             is_leader: field("leader")?.parse().ok()?,
             compact_revision: field("compact-revision")?.parse().ok()?,
-            wish: field("wish")?.parse().ok()?,
-            passed: passed.collect::<Option<_>>()?,
+            request_seq: field("wish")?.parse().ok()?,
+            overtaken: overtaken.collect::<Option<_>>()?,
             disk_limit: field("disk-limit").map(str::parse).transpose().ok()?,
         };
         (report.id == id).then_some(report)
@@ -107,16 +107,19 @@ impl SlotReport {
 
 impl fmt::Display for SlotReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let passed: Vec<String> =
-            self.passed.iter().map(|(id, wish)| format!("{id:x}:{wish}")).collect();
+        let overtaken: Vec<String> = self
+            .overtaken
+            .iter()
+            .map(|(id, request_seq)| format!("{id:x}:{request_seq}"))
+            .collect();
         writeln!(f, "member={:x}", self.id)?;
         writeln!(f, "stage={}", self.stage.name())?;
         writeln!(f, "leader={}", self.is_leader)?;
         writeln!(f, "compact-revision={}", self.compact_revision)?;
-        writeln!(f, "wish={}", self.wish)?;
+        writeln!(f, "wish={}", self.request_seq)?;
         if let Some(limit) = self.disk_limit {
             writeln!(f, "disk-limit={limit}")?;
         }
-        writeln!(f, "passed={}", passed.join(" "))
+        writeln!(f, "passed={}", overtaken.join(" "))
     }
 }

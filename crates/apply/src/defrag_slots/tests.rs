@@ -14,14 +14,14 @@ struct Member {
     slots: DefragSlots,
     need: DefragNeed,
     /// The responses of the current polling round.
-    answers: BTreeMap<u64, SlotAnswer>,
+    responses: BTreeMap<u64, SlotAnswer>,
     /// What the others get instead of a report. Such a member does nothing.
     fault: Option<SlotAnswer>,
     is_running: bool,
     /// The steps at which the current round, the current slot request and each slot began.
-    asked_at: usize,
+    polled_at: usize,
     requested_at: usize,
-    begun_at: Vec<usize>,
+    started_at: Vec<usize>,
 }
 
 impl Member {
@@ -29,12 +29,12 @@ impl Member {
         Self {
             slots: DefragSlots::new(id as u64, seed),
             need: DefragNeed::Nothing,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             fault: None,
             is_running: false,
-            asked_at: 0,
+            polled_at: 0,
             requested_at: 0,
-            begun_at: Vec::new(),
+            started_at: Vec::new(),
         }
     }
 }
@@ -90,11 +90,11 @@ impl World {
             return false;
         }
         let member = &self.members[id];
-        if member.answers.is_empty() && !member.slots.is_waiting() {
+        if member.responses.is_empty() && !member.slots.is_waiting() {
             return false;
         }
         let is_open =
-            |other: &usize| *other != id && !member.answers.contains_key(&(*other as u64));
+            |other: &usize| *other != id && !member.responses.contains_key(&(*other as u64));
         let open: Vec<usize> = (0..self.members.len()).filter(is_open).collect();
         match self.rng.choice(open) {
             Some(other) => self.read(id, other),
@@ -104,28 +104,29 @@ impl World {
     }
 
     fn read(&mut self, id: usize, other: usize) {
-        let asked = &self.members[other];
+        let requested = &self.members[other];
         let through_text = |report: SlotReport| {
             let parsed = SlotReport::parse(&report.to_string(), other as u64);
             assert_eq!(parsed.as_ref(), Some(&report));
             SlotAnswer::Report(report)
         };
-        let report = || asked.slots.report(self.now()).map_or(SlotAnswer::Absent, through_text);
-        let answer = asked.fault.clone().unwrap_or_else(report);
+        let report = || requested.slots.report(self.now()).map_or(SlotAnswer::Absent, through_text);
+        let response = requested.fault.clone().unwrap_or_else(report);
         let member = &mut self.members[id];
-        if member.answers.is_empty() {
-            member.asked_at = self.step;
+        if member.responses.is_empty() {
+            member.polled_at = self.step;
         }
-        member.answers.insert(other as u64, answer);
+        member.responses.insert(other as u64, response);
     }
 
     fn decide(&mut self, id: usize) -> bool {
         let now = self.now();
         let member = &mut self.members[id];
-        let answers = std::mem::take(&mut member.answers);
-        member.is_running = member.slots.handle_answers(now, &answers) == SlotStep::Begin;
-        member.begun_at.extend(member.is_running.then_some(self.step));
-        let running = self.members.iter().filter(|it| it.is_running && it.fault.is_none());
+        let responses = std::mem::take(&mut member.responses);
+        member.is_running = member.slots.handle_answers(now, &responses) == SlotStep::Begin;
+        member.started_at.extend(member.is_running.then_some(self.step));
+        let running =
+            self.members.iter().filter(|member| member.is_running && member.fault.is_none());
         assert!(running.count() <= 1, "two at once with the seed {}", self.seed);
         self.members[id].is_running
     }
@@ -147,7 +148,7 @@ impl World {
     /// as one has ended.
     fn run_greedily(&mut self) {
         let start = self.step;
-        let slots = |member: &Member| member.begun_at.iter().filter(|at| **at > start).count();
+        let slots = |member: &Member| member.started_at.iter().filter(|at| **at > start).count();
         while self.members.iter().any(|member| member.fault.is_none() && slots(member) == 0) {
             let id = self.any();
             if self.members[id].fault.is_none() {
@@ -170,16 +171,16 @@ fn member(id: u64, need: DefragNeed, compact_revision: i64, is_leader: bool) -> 
 }
 
 /// The second at which `slots` begins, if it polls member 1 once a second.
-fn begins_at(mut slots: DefragSlots, answer: impl Fn(Duration) -> SlotAnswer) -> Duration {
+fn starts_at(mut slots: DefragSlots, response: impl Fn(Duration) -> SlotAnswer) -> Duration {
     let begins = |now: &Duration| {
-        let answers = BTreeMap::from([(1, answer(*now))]);
-        slots.handle_answers(*now, &answers) == SlotStep::Confirm
-            && slots.handle_answers(*now, &answers) == SlotStep::Begin
+        let responses = BTreeMap::from([(1, response(*now))]);
+        slots.handle_answers(*now, &responses) == SlotStep::Confirm
+            && slots.handle_answers(*now, &responses) == SlotStep::Begin
     };
     (0..3600).map(Duration::from_secs).find(begins).expect("a slot within an hour")
 }
 
-fn answer_of(slots: &DefragSlots, now: Duration) -> SlotAnswer {
+fn response_of(slots: &DefragSlots, now: Duration) -> SlotAnswer {
     slots.report(now).map_or(SlotAnswer::Absent, SlotAnswer::Report)
 }
 
@@ -213,13 +214,14 @@ fn the_leader_passes_only_followers_that_have_had_a_slot_while_it_waited() {
                 continue;
             }
             let leader = &world.members[id];
-            for follower in world.members.iter().filter(|it| it.slots.is_waiting()) {
-                let is_late = follower.requested_at >= leader.asked_at;
-                let had_slot = follower.begun_at.last().is_some_and(|at| *at > leader.requested_at);
+            for follower in world.members.iter().filter(|member| member.slots.is_waiting()) {
+                let is_late = follower.requested_at >= leader.polled_at;
+                let had_slot =
+                    follower.started_at.last().is_some_and(|at| *at > leader.requested_at);
                 assert!(is_late || had_slot, "the leader is not last with the seed {seed}");
             }
         }
-        assert!(world.members.iter().any(|member| !member.begun_at.is_empty()));
+        assert!(world.members.iter().any(|member| !member.started_at.is_empty()));
     }
 }
 
@@ -228,10 +230,10 @@ fn members_that_want_one_slot_after_another_get_equal_shares() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
         (0..5).for_each(|_| world.run_greedily());
-        let counts = world.members.iter().map(|member| member.begun_at.len());
-        let least = counts.clone().min().expect("some");
-        let most = counts.max().expect("some");
-        assert!(most <= 2 * least + 1, "{least} and {most} slots with the seed {seed}");
+        let counts = world.members.iter().map(|member| member.started_at.len());
+        let min = counts.clone().min().expect("some");
+        let max = counts.max().expect("some");
+        assert!(max <= 2 * min + 1, "{min} and {max} slots with the seed {seed}");
     }
 }
 
@@ -255,43 +257,45 @@ fn members_that_crash_or_hang_at_any_stage_do_not_block_the_others() {
 #[test]
 fn each_wait_for_another_member_has_a_limit() {
     let follower = || member(2, DefragNeed::Due, 7, false);
-    assert_eq!(begins_at(follower(), |_| SlotAnswer::Absent), Duration::ZERO);
-    assert_eq!(begins_at(follower(), |_| SlotAnswer::Down), Duration::ZERO);
-    assert_eq!(begins_at(follower(), |_| SlotAnswer::Silent), UNRESPONSIVE_TIMEOUT);
+    assert_eq!(starts_at(follower(), |_| SlotAnswer::Absent), Duration::ZERO);
+    assert_eq!(starts_at(follower(), |_| SlotAnswer::Down), Duration::ZERO);
+    assert_eq!(starts_at(follower(), |_| SlotAnswer::Silent), UNRESPONSIVE_TIMEOUT);
 
     let for_client = member(1, DefragNeed::Running, 7, false);
-    assert_eq!(begins_at(follower(), |now| answer_of(&for_client, now)), SLOT_MAX);
+    assert_eq!(starts_at(follower(), |now| response_of(&for_client, now)), SLOT_MAX);
     let mut stuck = member(1, DefragNeed::Due, 7, false);
     for step in [SlotStep::Confirm, SlotStep::Begin] {
         assert_eq!(stuck.handle_answers(Duration::ZERO, &BTreeMap::new()), step);
     }
-    assert_eq!(begins_at(follower(), |now| answer_of(&stuck, now)), SLOT_MAX);
+    assert_eq!(starts_at(follower(), |now| response_of(&stuck, now)), SLOT_MAX);
     let flaky = |now: Duration| match now.as_secs() % UNRESPONSIVE_TIMEOUT.as_secs() {
-        0 => answer_of(&stuck, now),
+        0 => response_of(&stuck, now),
         _ => SlotAnswer::Silent,
     };
-    assert_eq!(begins_at(follower(), flaky), SLOT_MAX, "each answer ends the silence");
+    assert_eq!(starts_at(follower(), flaky), SLOT_MAX, "each answer ends the silence");
 }
 
 #[test]
 fn the_leader_waits_for_followers_that_are_about_to_want_a_slot() {
     let leader = || member(2, DefragNeed::Due, 7, true);
     let idle = member(1, DefragNeed::Nothing, 7, false);
-    assert_eq!(begins_at(leader(), |_| SlotAnswer::Absent), Duration::ZERO);
-    assert_eq!(begins_at(leader(), |now| answer_of(&idle, now)), SETTLE_TIME);
+    assert_eq!(starts_at(leader(), |_| SlotAnswer::Absent), Duration::ZERO);
+    assert_eq!(starts_at(leader(), |now| response_of(&idle, now)), FOLLOWER_GRACE);
     for (need, compact_revision) in [(DefragNeed::Compacting, 7), (DefragNeed::Nothing, 6)] {
         let late = member(1, need, compact_revision, false);
         let until = |end: u64| {
             let other = |now: Duration| if now.as_secs() <= end { &late } else { &idle };
-            begins_at(leader(), |now| answer_of(other(now), now))
+            starts_at(leader(), |now| response_of(other(now), now))
         };
-        assert_eq!(until(20), Duration::from_secs(20) + SETTLE_TIME);
-        assert!((COMPACTION_WAIT_MAX..=COMPACTION_WAIT_MAX + SETTLE_TIME).contains(&until(3600)));
+        assert_eq!(until(20), Duration::from_secs(20) + FOLLOWER_GRACE);
+        assert!(
+            (COMPACTION_WAIT_MAX..=COMPACTION_WAIT_MAX + FOLLOWER_GRACE).contains(&until(3600))
+        );
     }
 }
 
 #[test]
-fn only_the_complete_report_of_the_asked_member_counts() {
+fn only_the_complete_report_of_the_queried_member_counts() {
     assert_eq!(member(1, DefragNeed::Off, 7, false).report(Duration::ZERO), None);
     let report = member(1, DefragNeed::Due, 7, false).report(Duration::ZERO).expect("it is on");
     let text = report.to_string();

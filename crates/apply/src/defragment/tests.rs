@@ -9,16 +9,16 @@ fn a_request_waits_for_the_compactions_before_it_and_no_others() {
     requests.request(2, Some(20));
     requests.handle_compaction(Some(9));
     requests.handle_frozen();
-    assert!(!requests.begin());
+    assert!(!requests.start());
     requests.handle_compaction(Some(10));
     assert!(requests.await_batch() && requests.await_compaction());
-    assert!(!requests.begin(), "the deletions are in the open batch");
+    assert!(!requests.start(), "the deletions are in the open batch");
     requests.handle_frozen();
-    assert!(requests.begin());
+    assert!(requests.start());
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [1]);
     requests.handle_compaction(None);
     requests.handle_frozen();
-    assert!(requests.begin());
+    assert!(requests.start());
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [2]);
 }
 
@@ -28,14 +28,14 @@ fn a_request_made_during_a_rewriting_gets_the_next_one() {
     requests.request(1, None);
     requests.request(2, None);
     requests.handle_frozen();
-    assert!(requests.begin());
+    assert!(requests.start());
     requests.request(3, None);
     requests.handle_frozen();
-    assert!(!requests.begin(), "one at a time");
+    assert!(!requests.start(), "one at a time");
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [1, 2]);
-    assert!(requests.begin());
+    assert!(requests.start());
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [3]);
-    assert!(!requests.begin());
+    assert!(!requests.start());
 }
 
 #[test]
@@ -43,12 +43,12 @@ fn an_automatic_request_has_no_client_and_does_not_hide_one() {
     let mut requests = Defragments::default();
     requests.request_automatic(1, None);
     requests.handle_frozen();
-    assert!(requests.begin() && !requests.is_running_for_client());
+    assert!(requests.start() && !requests.is_running_for_client());
     requests.request(2, None);
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [1]);
     requests.handle_frozen();
-    assert!(requests.begin() && requests.is_running_for_client());
+    assert!(requests.start() && requests.is_running_for_client());
     assert_eq!(requests.take_finished().collect::<Vec<_>>(), [2]);
     requests.handle_frozen();
-    assert!(requests.is_empty() && !requests.begin());
+    assert!(requests.is_empty() && !requests.start());
 }

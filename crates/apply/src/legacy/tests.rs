@@ -68,7 +68,7 @@ fn a_name_that_is_not_utf8_is_published() {
 }
 
 #[test]
-fn only_writes_below_the_folder_of_clients_are_keys_of_the_old_api() {
+fn only_writes_below_the_directory_of_clients_are_keys_of_the_old_api() {
     assert!(writes_v2_key(&store_request("PUT", "/1/a", "b")));
     assert!(writes_v2_key(&store_request("POST", "/1/queue", "b")));
     assert!(!writes_v2_key(&store_request("QGET", "/1/a", "")));

@@ -16,10 +16,14 @@ use crate::SlotAnswer;
 const RELEASE_TIME: Duration = Duration::from_secs(10);
 /// How long other files may occupy the space that a sole voter's WAL will need before its disk
 /// counts as full.
-const CROWDED_TIME: Duration = Duration::from_secs(15);
+const ENCROACHMENT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of segments to which the WAL grows between two snapshots, including the preallocated
 /// one.
-const GROWN_SEGMENTS: u64 = 4;
+const WAL_SEGMENTS_MAX: u64 = 4;
+/// The [`Disks::limit`] assumed for a running voter that reports none.
+const UNLIMITED: u64 = u64::MAX;
+/// The [`Disks::limit`] of a member that is full or down.
+const NO_CAPACITY: u64 = 0;
 
 /// How much free space a member's disks have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,7 +80,7 @@ impl Watermarks {
 struct Voter {
     /// Its [`Disks::limit`], if that is known.
     limit: Option<u64>,
-    is_silent: bool,
+    is_unresponsive: bool,
 }
 
 #[derive(Debug, Default)]
@@ -96,50 +100,50 @@ pub(super) struct Disks {
     /// The high-water marks of the WAL's size plus its free space, and of the database size.
     wal_capacity_max: u64,
     size_max: u64,
-    crowded_since: Option<Duration>,
+    encroached_since: Option<Duration>,
     voters: BTreeMap<u64, Voter>,
 }
 
 impl Disks {
     /// Re-evaluates the level, and returns it if it has changed.
     pub(super) fn check(&mut self, now: Duration, input: &PolicyInput) -> Option<DiskLevel> {
-        let room = input.room;
-        let disk = room.disk?;
+        let usage = input.usage;
+        let disk = usage.disk?;
         let segment = disk.segment_bytes;
         let was_full = self.level == DiskLevel::Full;
         if input.is_defragmenting {
             self.handle_new_file(now);
         }
-        let copy = self.copy_bytes(now, room.size, &disk);
+        let copy = self.copy_bytes(now, usage.size, &disk);
         let copy = if was_full { 0 } else { copy };
         let free = disk.free.saturating_add(copy);
         let wal_free = disk.log_free.saturating_add(copy);
-        let least = free.min(wal_free);
-        self.track_other_files(now, &room, &disk);
+        let min_free = free.min(wal_free);
+        self.track_other_files(now, &usage, &disk);
 
         let watermarks = Watermarks::new(segment, self.level);
-        let is_crowded_out = input.other_voters.is_empty()
-            && self.crowded_since.is_some_and(|since| now >= since + CROWDED_TIME);
+        let is_wal_starved = input.other_voters.is_empty()
+            && self.encroached_since.is_some_and(|since| now >= since + ENCROACHMENT_TIMEOUT);
         // Free database pages can hold new keys, but are of no use to the WAL.
-        let is_full = free.saturating_add(room.unused()) < watermarks.full + room.unwritten
+        let is_full = free.saturating_add(usage.unused()) < watermarks.full + usage.unwritten
             || wal_free < watermarks.wal_full
             || disk.is_blocked
-            || is_crowded_out;
+            || is_wal_starved;
         let level = if is_full {
             DiskLevel::Full
-        } else if least < watermarks.short || self.crowded_since.is_some() {
+        } else if min_free < watermarks.short || self.encroached_since.is_some() {
             DiskLevel::Short
         } else {
-            self.forget_voters();
+            self.clear_peer_reports();
             DiskLevel::Roomy
         };
-        let own = room.size + disk.log_bytes.saturating_sub(segment);
+        let used_bytes = usage.size + disk.log_bytes.saturating_sub(segment);
         // A dedicated WAL disk with enough space does not limit the database.
-        let usable = if level == DiskLevel::Roomy { free } else { least };
+        let usable = if level == DiskLevel::Roomy { free } else { min_free };
         self.limit = Some(if is_full {
-            0
+            NO_CAPACITY
         } else {
-            usable.saturating_add(own).saturating_sub(watermarks.reserved)
+            usable.saturating_add(used_bytes).saturating_sub(watermarks.reserved)
         });
         if level == self.level {
             return None;
@@ -161,22 +165,26 @@ impl Disks {
         };
         let missing = without_files(size_before, &before).saturating_sub(without_files(size, disk));
         // A replaced file only shrinks, so what is taken later belongs to other files.
-        let most = self.copy.unwrap_or(size.max(self.size));
+        let max_copy = self.copy.unwrap_or(size.max(self.size));
         self.size = size;
-        *self.copy.insert(missing.min(most))
+        *self.copy.insert(missing.min(max_copy))
     }
 
     /// Records since when other files have occupied the space that the WAL will grow into. A volume
     /// that was always small does not count, and neither does the database or its copy.
-    fn track_other_files(&mut self, now: Duration, room: &Room, disk: &DiskSpace) {
+    fn track_other_files(&mut self, now: Duration, usage: &Room, disk: &DiskSpace) {
         let wal_capacity = disk.log_free.saturating_add(disk.log_bytes);
         self.wal_capacity_max = self.wal_capacity_max.max(wal_capacity);
-        self.size_max = self.size_max.max(room.size + room.unwritten);
-        let grown = GROWN_SEGMENTS * disk.segment_bytes;
-        let is_crowded = self.wal_capacity_max >= grown + disk.segment_bytes
-            && wal_capacity.saturating_add(2 * self.size_max) < grown
+        self.size_max = self.size_max.max(usage.size + usage.unwritten);
+        let max_wal_bytes = WAL_SEGMENTS_MAX * disk.segment_bytes;
+        let is_encroached = self.wal_capacity_max >= max_wal_bytes + disk.segment_bytes
+            && wal_capacity.saturating_add(2 * self.size_max) < max_wal_bytes
             && !disk.has_hidden_limit;
-        self.crowded_since = is_crowded.then(|| self.crowded_since.unwrap_or(now));
+        if is_encroached {
+            self.encroached_since.get_or_insert(now);
+        } else {
+            self.encroached_since = None;
+        }
     }
 
     /// Records that a defragmentation or a snapshot writes a new file, or has written it.
@@ -187,23 +195,26 @@ impl Disks {
 
     /// Records a round of responses. A member that runs etcd or lacks the setting is assumed to
     /// have space while it is up.
-    pub(super) fn handle_disk_reports(&mut self, answers: &BTreeMap<u64, SlotAnswer>) {
+    pub(super) fn handle_disk_reports(&mut self, responses: &BTreeMap<u64, SlotAnswer>) {
         let before = std::mem::take(&mut self.voters);
-        for (id, answer) in answers {
-            let limit = match (answer, before.get(id)) {
-                (SlotAnswer::Report(report), _) => Some(report.disk_limit().unwrap_or(u64::MAX)),
-                (SlotAnswer::Absent, _) => Some(u64::MAX),
+        for (id, response) in responses {
+            let limit = match (response, before.get(id)) {
+                (SlotAnswer::Report(report), _) => Some(report.disk_limit().unwrap_or(UNLIMITED)),
+                (SlotAnswer::Absent, _) => Some(UNLIMITED),
                 (SlotAnswer::Down, _)
-                | (SlotAnswer::Silent, Some(Voter { is_silent: true, .. })) => Some(0),
+                | (SlotAnswer::Silent, Some(Voter { is_unresponsive: true, .. })) => {
+                    Some(NO_CAPACITY)
+                }
                 // A single lost request must not stop writes.
                 (SlotAnswer::Silent, last) => last.and_then(|last| last.limit),
             };
-            self.voters.insert(*id, Voter { limit, is_silent: *answer == SlotAnswer::Silent });
+            self.voters
+                .insert(*id, Voter { limit, is_unresponsive: *response == SlotAnswer::Silent });
         }
     }
 
     /// Discards the responses, because they may date from a network partition.
-    pub(super) fn forget_voters(&mut self) {
+    pub(super) fn clear_peer_reports(&mut self) {
         self.voters.clear();
     }
 
@@ -218,7 +229,7 @@ impl Disks {
         }
         let voters = input.other_voters.len() + 1;
         let limits = || input.other_voters.iter().map(|id| self.limit_of(*id));
-        let with_space = limits().flatten().filter(|limit| *limit > input.room.in_use).count();
+        let with_space = limits().flatten().filter(|limit| *limit > input.usage.in_use).count();
         let unknown = limits().filter(Option::is_none).count();
         if cluster::is_majority(with_space, voters) {
             PeerQuorum::HasSpace
@@ -232,9 +243,11 @@ impl Disks {
     /// Candidates for a leadership transfer. They have over a segment more space, so none transfers
     /// leadership back.
     pub(super) fn successors(&self, input: &PolicyInput) -> Vec<u64> {
-        let Some((disk, own)) = input.room.disk.zip(self.limit) else { return Vec::new() };
-        let wanted = own.max(input.room.in_use).saturating_add(disk.segment_bytes);
+        let (Some(disk), Some(local_limit)) = (input.usage.disk, self.limit) else {
+            return Vec::new();
+        };
+        let required = local_limit.max(input.usage.in_use).saturating_add(disk.segment_bytes);
         let others = input.other_voters.iter().copied();
-        others.filter(|id| self.limit_of(*id).is_some_and(|limit| limit > wanted)).collect()
+        others.filter(|id| self.limit_of(*id).is_some_and(|limit| limit > required)).collect()
     }
 }

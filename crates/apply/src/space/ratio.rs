@@ -33,8 +33,8 @@ impl DefragRatio {
     /// Whether so much of a file of `size` bytes is free that it should be defragmented.
     pub(super) fn is_reached(self, size: u64, in_use: u64) -> bool {
         let free = size.saturating_sub(in_use);
-        let wanted = u128::from(size) * u128::from(self.millionths) / 1_000_000;
-        wanted > 0 && free >= FREE_BYTES_MIN && u128::from(free) >= wanted
+        let threshold = u128::from(size) * u128::from(self.millionths) / 1_000_000;
+        threshold > 0 && free >= FREE_BYTES_MIN && u128::from(free) >= threshold
     }
 }
 

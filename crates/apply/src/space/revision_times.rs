@@ -13,10 +13,17 @@ pub(crate) struct RevisionTimes {
     retention: Duration,
     step: Duration,
     /// Oldest first. Only the first can be older than the retention.
-    samples: VecDeque<(Duration, i64)>,
+    samples: VecDeque<Sample>,
     /// How far the times of the samples are ahead of the caller's clock, which may have begun after
     /// the oldest sample.
     offset: Duration,
+}
+
+/// The revision that the store had at some time.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: Duration,
+    revision: i64,
 }
 
 impl RevisionTimes {
@@ -30,25 +37,25 @@ impl RevisionTimes {
         self.step
     }
 
-    /// When [`RevisionTimes::note`] takes the next sample.
+    /// When [`RevisionTimes::record`] takes the next sample.
     pub(crate) fn next_sample(&self) -> Duration {
         self.samples
             .back()
-            .map_or(Duration::ZERO, |(at, _)| (*at + self.step).saturating_sub(self.offset))
+            .map_or(Duration::ZERO, |last| (last.at + self.step).saturating_sub(self.offset))
     }
 
-    pub(crate) fn note(&mut self, now: Duration, revision: i64) {
+    pub(crate) fn record(&mut self, now: Duration, revision: i64) {
         if now >= self.next_sample() {
-            self.samples.push_back((now + self.offset, revision));
+            self.samples.push_back(Sample { at: now + self.offset, revision });
         }
-        while self.samples.get(1).is_some_and(|(at, _)| self.age(*at, now) >= self.retention) {
+        while self.samples.get(1).is_some_and(|next| self.age(next.at, now) >= self.retention) {
             self.samples.pop_front();
         }
     }
 
     /// The newest known revision that existed a whole retention period ago.
     pub(crate) fn expired(&self, now: Duration) -> Option<i64> {
-        let (at, revision) = self.samples.front()?;
+        let Sample { at, revision } = self.samples.front()?;
         (self.age(*at, now) >= self.retention).then_some(*revision)
     }
 
@@ -60,7 +67,7 @@ impl RevisionTimes {
     /// checksum.
     pub(crate) fn save(&self, cluster_id: u64, now: Duration) -> Vec<u8> {
         let mut record = cluster_id.to_be_bytes().to_vec();
-        for &(at, revision) in &self.samples {
+        for &Sample { at, revision } in &self.samples {
             record.put_u64(self.age(at, now).as_millis() as u64);
             record.put_i64(revision);
         }
@@ -92,7 +99,7 @@ impl RevisionTimes {
         {
             // The first sample is the oldest.
             self.offset = self.offset.max(age);
-            self.samples.push_back((now + self.offset - age, revision));
+            self.samples.push_back(Sample { at: now + self.offset - age, revision });
         }
         true
     }
@@ -123,17 +130,17 @@ mod tests {
                 restarted = started();
                 assert!(restarted.resume(&record, CLUSTER, hour.into(), uptime));
             }
-            steady.note(hour * HOUR, hour.into());
-            restarted.note(uptime, hour.into());
+            steady.record(hour * HOUR, hour.into());
+            restarted.record(uptime, hour.into());
             assert_eq!(restarted.expired(uptime), steady.expired(hour * HOUR));
         }
         assert_eq!(steady.expired(199 * HOUR), Some(150));
     }
 
     #[test]
-    fn a_record_that_is_damaged_or_of_other_data_expires_nothing() {
+    fn a_record_that_is_corrupted_or_of_other_data_expires_nothing() {
         let mut times = started();
-        times.note(Duration::ZERO, 10);
+        times.record(Duration::ZERO, 10);
         let record = times.save(CLUSTER, 48 * HOUR);
         let expired = |record: &[u8], cluster_id, revision| {
             let mut times = started();

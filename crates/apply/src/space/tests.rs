@@ -28,7 +28,7 @@ fn member() -> (Policy, PolicyInput) {
     policy.configure(DefragRatio::default(), Some(at(80)));
     let disk = Some(disk(3 * GIB));
     let input = PolicyInput {
-        room: Room { size: GIB, in_use: GIB, unwritten: 0, quota: Some(8 * GIB), disk },
+        usage: Room { size: GIB, in_use: GIB, unwritten: 0, quota: Some(8 * GIB), disk },
         revision: 1000,
         compact_revision: -1,
         is_leader: true,
@@ -46,15 +46,15 @@ fn write(policy: &mut Policy, second: u64, input: &mut PolicyInput) -> PolicyAct
 }
 
 fn is_defrag_due(policy: &Policy, second: u64, input: &PolicyInput) -> bool {
-    policy.is_defrag_due(at(second), input.room.size, input.room.in_use)
+    policy.is_defrag_due(at(second), input.usage.size, input.usage.in_use)
 }
 
 /// The report of a member with `free` bytes, after encoding and parsing.
 fn report(free: u64) -> SlotAnswer {
     let (mut policy, mut input) = member();
-    input.room.disk = Some(disk(free));
+    input.usage.disk = Some(disk(free));
     policy.check(at(0), &input);
-    let disk_limit = policy.disk_state().1;
+    let disk_limit = policy.disk_limit();
     let state = DefragState { need: DefragNeed::Nothing, disk_limit, ..DefragState::default() };
     let mut slots = DefragSlots::new(2, 0);
     slots.update(at(0), state, false);
@@ -64,13 +64,13 @@ fn report(free: u64) -> SlotAnswer {
 
 /// A member with `free` bytes that has received the other voters' responses the given number of
 /// times.
-fn voter(free: u64, answers: &[SlotAnswer], rounds: usize) -> (Policy, PolicyInput) {
+fn voter(free: u64, responses: &[SlotAnswer], rounds: usize) -> (Policy, PolicyInput) {
     let (mut policy, mut input) = member();
-    let answers: BTreeMap<u64, SlotAnswer> = (2..).zip(answers.iter().cloned()).collect();
-    input.other_voters = answers.keys().copied().collect();
-    input.room.disk = Some(disk(free));
+    let responses: BTreeMap<u64, SlotAnswer> = (2..).zip(responses.iter().cloned()).collect();
+    input.other_voters = responses.keys().copied().collect();
+    input.usage.disk = Some(disk(free));
     policy.check(at(0), &input);
-    (0..rounds).for_each(|_| policy.handle_disk_reports(&answers));
+    (0..rounds).for_each(|_| policy.handle_disk_reports(&responses));
     (policy, input)
 }
 
@@ -83,34 +83,34 @@ fn first_compaction(change: impl Fn(&mut PolicyInput)) -> Option<(u64, i64)> {
 }
 
 #[test]
-fn history_is_compacted_only_for_lack_of_room_and_after_the_retention() {
+fn history_is_compacted_only_for_lack_of_space_and_after_the_retention() {
     assert_eq!(first_compaction(|_| ()), None);
-    assert_eq!(first_compaction(|it| it.room.size = 8 * GIB), None, "free pages suffice");
+    assert_eq!(first_compaction(|it| it.usage.size = 8 * GIB), None, "free pages suffice");
     let causes: [fn(&mut PolicyInput); 3] = [
-        |it| it.room.quota = Some(GIB * 3 / 2),
-        |it| it.room.disk = Some(disk(2 * GIB)),
-        |it| it.has_learner_alarm = true,
+        |input| input.usage.quota = Some(GIB * 3 / 2),
+        |input| input.usage.disk = Some(disk(2 * GIB)),
+        |input| input.has_learner_alarm = true,
     ];
     for cause in causes {
         assert_eq!(first_compaction(cause), Some((80, 1001)));
-        let on_learner = |it: &mut PolicyInput| {
-            cause(it);
-            it.is_voter = false;
+        let on_learner = |input: &mut PolicyInput| {
+            cause(input);
+            input.is_voter = false;
         };
         assert_eq!(first_compaction(on_learner), None);
     }
 }
 
 #[test]
-fn a_member_without_room_keeps_the_alarm_of_the_cluster_raised() {
+fn a_member_without_space_keeps_the_alarm_of_the_cluster_raised() {
     let (mut policy, mut input) = member();
-    input.room.size = 8 * GIB - 1;
+    input.usage.size = 8 * GIB - 1;
     assert_eq!(policy.check(at(0), &input).alarm, None);
     input.has_any_alarm = true;
     assert_eq!(policy.check(at(1), &input).alarm, Some(AlarmChange::Join));
-    input.has_own_alarm = true;
+    input.has_local_alarm = true;
     assert!((2..9).all(|second| policy.check(at(second), &input).alarm.is_none()));
-    input.room.size = GIB;
+    input.usage.size = GIB;
     assert_eq!(policy.check(at(9), &input).alarm, Some(AlarmChange::Clear));
 }
 
@@ -131,7 +131,7 @@ fn a_disk_is_full_only_where_a_member_without_the_setting_has_ended() {
     ];
     for (disk, unused, stops) in cases {
         let (mut policy, mut input) = member();
-        input.room = Room { in_use: GIB - unused, disk: Some(disk), ..input.room };
+        input.usage = Room { in_use: GIB - unused, disk: Some(disk), ..input.usage };
         let raises = (0..100).any(|second| write(&mut policy, second, &mut input).alarm.is_some());
         assert_eq!(raises, stops, "{disk:?} {unused}");
     }
@@ -144,7 +144,7 @@ fn only_a_voter_that_writes_raises_the_alarm_for_its_disk() {
     {
         let (mut policy, mut input) = member();
         input.is_voter = is_voter;
-        input.room.disk = Some(disk(0));
+        input.usage.disk = Some(disk(0));
         policy.check(at(0), &input);
         input.applied_index += writes;
         assert_eq!(policy.check(at(1), &input).alarm, expected);
@@ -152,7 +152,7 @@ fn only_a_voter_that_writes_raises_the_alarm_for_its_disk() {
 }
 
 #[test]
-fn a_full_disk_has_the_alarm_exactly_while_the_others_are_no_quorum_with_room() {
+fn a_full_disk_has_the_alarm_exactly_while_the_others_are_no_quorum_with_space() {
     let kinds = [
         (report(GIB), true),
         (SlotAnswer::Absent, true),
@@ -163,38 +163,38 @@ fn a_full_disk_has_the_alarm_exactly_while_the_others_are_no_quorum_with_room() 
     for others in 1..=4_u32 {
         for number in 0..kinds.len().pow(others) {
             let kind = |place| kinds[number / kinds.len().pow(place) % kinds.len()].clone();
-            let (answers, has_room): (Vec<_>, Vec<bool>) = (0..others).map(kind).unzip();
-            let with_room = has_room.into_iter().filter(|it| *it).count();
-            let is_safe = 2 * with_room > answers.len() + 1;
-            let (mut policy, mut input) = voter(0, &answers, 2);
-            assert_eq!(write(&mut policy, 1, &mut input).alarm.is_none(), is_safe, "{answers:?}");
-            assert_eq!(policy.is_dispensable(), is_safe, "{answers:?}");
-            input.has_own_alarm = true;
+            let (responses, has_room): (Vec<_>, Vec<bool>) = (0..others).map(kind).unzip();
+            let with_room = has_room.into_iter().filter(|has_space| *has_space).count();
+            let is_safe = 2 * with_room > responses.len() + 1;
+            let (mut policy, mut input) = voter(0, &responses, 2);
+            assert_eq!(write(&mut policy, 1, &mut input).alarm.is_none(), is_safe, "{responses:?}");
+            assert_eq!(policy.is_dispensable(), is_safe, "{responses:?}");
+            input.has_local_alarm = true;
             policy.check(at(2), &input);
-            assert_eq!(policy.check(at(3), &input).alarm.is_some(), is_safe, "{answers:?}");
+            assert_eq!(policy.check(at(3), &input).alarm.is_some(), is_safe, "{responses:?}");
         }
     }
 }
 
 #[test]
-fn the_alarm_neither_begins_nor_ends_while_answers_are_missing() {
+fn the_alarm_neither_starts_nor_ends_while_responses_are_missing() {
     for (rounds, has_new_leader) in [(0, false), (1, false), (2, true)] {
-        for has_own_alarm in [false, true] {
+        for has_local_alarm in [false, true] {
             let (mut policy, mut input) = voter(0, &[report(GIB), SlotAnswer::Silent], rounds);
             if has_new_leader {
                 policy.handle_leader_change();
             }
-            input.has_own_alarm = has_own_alarm;
+            input.has_local_alarm = has_local_alarm;
             assert!((1..9).all(|second| write(&mut policy, second, &mut input).alarm.is_none()));
         }
     }
 }
 
 #[test]
-fn only_a_voter_with_more_room_should_lead_instead() {
-    let answers = [report(0), report(SEGMENT), report(GIB), SlotAnswer::Down, SlotAnswer::Absent];
+fn only_a_voter_with_more_space_should_lead_instead() {
+    let responses = [report(0), report(SEGMENT), report(GIB), SlotAnswer::Down, SlotAnswer::Absent];
     for (free, expected) in [(0, &[3, 4, 6][..]), (SEGMENT, &[4, 6]), (4 * SEGMENT, &[])] {
-        let (mut policy, input) = voter(free, &answers, 1);
+        let (mut policy, input) = voter(free, &responses, 1);
         assert_eq!(policy.check(at(1), &input).successors, expected, "{free}");
     }
 }
@@ -204,13 +204,13 @@ fn other_files_stop_a_lone_young_log_early_but_a_small_volume_does_not() {
     for (free_before, others, stops) in [(GIB, 0, true), (GIB, 1, false), (120 * MIB, 0, false)] {
         let (mut policy, mut input) = member();
         input.other_voters = (2..2 + others).collect();
-        input.room = Room { size: 0, in_use: 0, disk: Some(disk(free_before)), ..input.room };
+        input.usage = Room { size: 0, in_use: 0, disk: Some(disk(free_before)), ..input.usage };
         policy.check(at(0), &input);
-        input.room.disk = Some(disk(120 * MIB));
+        input.usage.disk = Some(disk(120 * MIB));
         assert_eq!(write(&mut policy, 1, &mut input).alarm, None);
-        assert_eq!(policy.disk_state().0, DiskLevel::Short);
+        assert_eq!(policy.disk_level(), DiskLevel::Short);
         assert_eq!(write(&mut policy, 20, &mut input).alarm.is_some(), stops);
-        input.room.disk = Some(disk(GIB));
+        input.usage.disk = Some(disk(GIB));
         assert_eq!(policy.check(at(21), &input).level, Some(DiskLevel::Roomy));
     }
 }
@@ -218,12 +218,12 @@ fn other_files_stop_a_lone_young_log_early_but_a_small_volume_does_not() {
 #[test]
 fn a_copy_of_the_file_raises_no_alarm_but_growth_beside_it_does() {
     let (mut policy, mut input) = member();
-    input.room.disk = Some(disk(GIB));
+    input.usage.disk = Some(disk(GIB));
     policy.check(at(0), &input);
     input.is_defragmenting = true;
-    input.room.disk = Some(disk(MIB));
+    input.usage.disk = Some(disk(MIB));
     assert_eq!(write(&mut policy, 1, &mut input).alarm, None);
-    input.room = Room { size: 2 * GIB, in_use: 2 * GIB, ..input.room };
+    input.usage = Room { size: 2 * GIB, in_use: 2 * GIB, ..input.usage };
     assert_eq!(write(&mut policy, 2, &mut input).alarm, Some(AlarmChange::RaiseForDisk));
 }
 
@@ -240,10 +240,10 @@ fn a_copy_raises_no_alarm_however_the_files_have_changed_since_the_first_of_a_se
                 let disk = DiskSpace { log_bytes, ..disk(VOLUME - size - copy - log_bytes) };
                 Room { size, in_use: size, disk: Some(disk), ..Room::default() }
             };
-            input.room = room(first_size, 0, first_log);
+            input.usage = room(first_size, 0, first_log);
             policy.check(at(0), &input);
             input.is_defragmenting = true;
-            input.room = room(last_size, last_size, SEGMENT);
+            input.usage = room(last_size, last_size, SEGMENT);
             let alarm = write(&mut policy, 1, &mut input).alarm;
             assert_eq!(alarm, None, "{first_size} {last_size} {first_log}");
         }
@@ -256,7 +256,7 @@ fn other_files_do_not_pass_for_a_replaced_file_that_is_gone() {
     policy.check(at(0), &input);
     policy.handle_defragmented(at(1), Some(GIB));
     assert_eq!(write(&mut policy, 2, &mut input).alarm, None);
-    input.room.disk = Some(disk(MIB));
+    input.usage.disk = Some(disk(MIB));
     assert_eq!(write(&mut policy, 3, &mut input).alarm, Some(AlarmChange::RaiseForDisk));
 }
 
@@ -264,27 +264,27 @@ fn other_files_do_not_pass_for_a_replaced_file_that_is_gone() {
 fn a_roomy_disk_of_the_log_does_not_limit_the_database() {
     let limit = |log_free| {
         let (mut policy, mut input) = member();
-        input.room.disk = Some(DiskSpace { log_free, ..disk(9 * GIB) });
+        input.usage.disk = Some(DiskSpace { log_free, ..disk(9 * GIB) });
         policy.check(at(0), &input);
-        policy.disk_state().1
+        policy.disk_limit()
     };
     assert_eq!(limit(GIB), limit(9 * GIB));
     assert!(limit(SEGMENT) < limit(GIB));
 }
 
 #[test]
-fn no_copy_begins_on_a_tight_disk_while_a_reader_would_keep_the_old_file() {
-    for (free, is_file_held, begins) in [(2, false, true), (2, true, false), (9, true, true)] {
+fn no_copy_starts_on_a_tight_disk_while_a_reader_would_keep_the_old_file() {
+    for (free, is_file_pinned, begins) in [(2, false, true), (2, true, false), (9, true, true)] {
         let (mut policy, mut input) = member();
-        input.room = Room { quota: Some(GIB), disk: Some(disk(free * GIB)), ..input.room };
-        input.is_file_held = is_file_held;
+        input.usage = Room { quota: Some(GIB), disk: Some(disk(free * GIB)), ..input.usage };
+        input.is_file_pinned = is_file_pinned;
         policy.check(at(0), &input);
-        assert_eq!(is_defrag_due(&policy, 0, &input), begins, "{free} {is_file_held}");
+        assert_eq!(is_defrag_due(&policy, 0, &input), begins, "{free} {is_file_pinned}");
     }
 }
 
 #[test]
-fn neither_setting_begins_a_copy_that_leaves_the_log_no_room() {
+fn neither_setting_starts_a_copy_that_leaves_the_log_no_space() {
     let copy = backend::defrag_space(GIB / 4);
     // The free space, whether the copy begins, and whether the WAL frees space for it.
     for (free, begins, is_planned) in
@@ -292,7 +292,7 @@ fn neither_setting_begins_a_copy_that_leaves_the_log_no_room() {
     {
         let (mut policy, mut input) = member();
         policy.configure("0.5".parse().expect("a ratio"), Some(at(80)));
-        input.room = Room { in_use: GIB / 4, disk: Some(disk(free)), ..input.room };
+        input.usage = Room { in_use: GIB / 4, disk: Some(disk(free)), ..input.usage };
         policy.check(at(0), &input);
         assert_eq!(is_defrag_due(&policy, 0, &input), begins, "{free}");
         assert_eq!(policy.copy_bytes() > 0, is_planned, "{free}");
@@ -308,7 +308,7 @@ fn the_ratio_makes_a_defragmentation_due_unless_one_has_just_ended() {
     assert!(policy.is_defrag_due(now, 100 * MIB, 50 * MIB));
     assert!(!policy.is_defrag_due(now, 100 * MIB, 51 * MIB));
     assert!(!policy.is_defrag_due(now, 15 * MIB, 0));
-    for (size, pause) in [(Some(MIB), PAUSE), (None, PAUSE_AFTER_FAILURE)] {
+    for (size, pause) in [(Some(MIB), DEFRAG_COOLDOWN), (None, DEFRAG_FAILURE_COOLDOWN)] {
         policy.handle_defragmented(now, size);
         assert!(!policy.is_defrag_due(pause, 100 * MIB, 0));
         assert!(policy.is_defrag_due(now + pause, 100 * MIB, 0));
@@ -318,13 +318,13 @@ fn the_ratio_makes_a_defragmentation_due_unless_one_has_just_ended() {
 #[test]
 fn a_file_of_current_keys_is_defragmented_again_only_after_rows_are_removed() {
     let (mut policy, mut input) = member();
-    input.room.quota = Some(GIB);
+    input.usage.quota = Some(GIB);
     input.has_any_alarm = true;
     policy.check(at(0), &input);
     assert!(is_defrag_due(&policy, 0, &input));
     policy.handle_defragmented(at(1), Some(GIB));
     input.compact_revision = 1000;
-    input.room = Room { size: 2 * GIB, in_use: 2 * GIB, disk: Some(disk(9 * GIB)), ..input.room };
+    input.usage = Room { size: 2 * GIB, in_use: 2 * GIB, disk: Some(disk(9 * GIB)), ..input.usage };
     policy.check(at(9000), &input);
     assert!(!is_defrag_due(&policy, 9000, &input));
     input.removed_rows = 1;
@@ -333,10 +333,10 @@ fn a_file_of_current_keys_is_defragmented_again_only_after_rows_are_removed() {
 }
 
 #[test]
-fn a_member_with_room_keeps_naming_the_alarms_of_others() {
+fn a_member_with_space_keeps_naming_the_alarms_of_others() {
     let (mut policy, mut input) = member();
     let reminders = (0..100).filter(|second| {
-        input.has_own_alarm = *second < 20;
+        input.has_local_alarm = *second < 20;
         input.has_any_alarm = *second < 60;
         policy.check(at(*second), &input).is_reminder_due
     });
@@ -350,10 +350,10 @@ fn under_its_alarm_a_member_pauses_only_after_a_failed_defragmentation() {
     {
         let (mut policy, mut input) = member();
         policy.handle_defragmented(at(0), size);
-        input.room = Room { quota: Some(GIB), in_use: GIB / 2, ..input.room };
+        input.usage = Room { quota: Some(GIB), in_use: GIB / 2, ..input.usage };
         input.removed_rows = 1;
         input.has_any_alarm = has_alarm;
-        input.has_own_alarm = has_alarm;
+        input.has_local_alarm = has_alarm;
         policy.check(at(1), &input);
         assert_eq!(is_defrag_due(&policy, 1, &input), is_due);
     }

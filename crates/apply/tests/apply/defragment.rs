@@ -60,8 +60,8 @@ impl Driver {
         if out.defragment {
             self.work.push(Work::Defragment);
         }
-        for (token, answer) in out.answers {
-            assert!(matches!(answer, Answer::Defragmented(Ok(()))), "{answer:?}");
+        for (token, response) in out.answers {
+            assert!(matches!(response, Answer::Defragmented(Ok(()))), "{response:?}");
             self.answers.push(token);
         }
     }

@@ -82,7 +82,7 @@ impl Driver {
         for reply in out.replies {
             assert!(self.replies.insert(reply.id, (reply.result, reply.side_effect)).is_none());
         }
-        self.answers.extend(out.answers.into_iter().map(|(_, answer)| answer));
+        self.answers.extend(out.answers.into_iter().map(|(_, response)| response));
         // As in the server, a hub without streams gets no events.
         for batch in out.events.iter().filter(|_| self.hub.stats().streams > 0).collect::<Vec<_>>()
         {
@@ -244,10 +244,10 @@ fn some_request(rng: &mut Rng, revision: i64) -> (u32, Vec<u8>) {
 }
 
 fn compare_reads(rng: &mut Rng, stepping: &Driver, plain: &Driver) {
-    let ours = stepping.applier.reader();
-    let theirs = plain.applier.reader();
-    let current = theirs.current_revision();
-    assert_eq!((ours.current_revision(), ours.keys()), (current, theirs.keys()));
+    let local = stepping.applier.reader();
+    let remote = plain.applier.reader();
+    let current = remote.current_revision();
+    assert_eq!((local.current_revision(), local.keys()), (current, remote.keys()));
     let deletion = stepping.applier.withheld_events().map_or(current, |(revision, _)| revision);
     let revisions = [0, deletion - 1, deletion, rng.i64(deletion..=current), rng.i64(1..=current)];
     for revision in revisions {
@@ -270,8 +270,8 @@ fn compare_reads(rng: &mut Rng, stepping: &Driver, plain: &Driver) {
     let revision = revisions[rng.usize(..revisions.len())];
     // A member that has finished a compaction returns that compaction's hash, and only one of the
     // two members is ticked.
-    if ours.compaction_hashes().iter().all(|hash| hash.revision != revision) {
-        assert_eq!(ours.hash_kv(revision).ok(), theirs.hash_kv(revision).ok(), "at {revision}");
+    if local.compaction_hashes().iter().all(|hash| hash.revision != revision) {
+        assert_eq!(local.hash_kv(revision).ok(), remote.hash_kv(revision).ok(), "at {revision}");
     }
 }
 
@@ -286,7 +286,8 @@ fn run(seed: u64) -> usize {
     let mut passed = 0;
     for _ in 0..120 {
         let (number, message) = some_request(rng, plain.applier.reader().current_revision());
-        let under_way = |member: &Driver| member.applier.withheld_events().map(|it| it.0);
+        let under_way =
+            |member: &Driver| member.applier.withheld_events().map(|withheld| withheld.0);
         let before = under_way(&stepping);
         stepping.apply(number, &message);
         plain.apply(number, &message);
@@ -376,7 +377,7 @@ fn large_requests() -> [(u32, Vec<u8>); 3] {
 }
 
 #[test]
-fn a_turn_writes_no_more_rows_for_ten_times_the_keys_and_puts_are_answered_in_between() {
+fn a_step_writes_no_more_rows_for_ten_times_the_keys_and_puts_are_served_in_between() {
     const STEP_KEYS: usize = 300;
     for (number, message) in large_requests() {
         for keys in [1000, 10_000] {

@@ -156,7 +156,7 @@ fn every_kind_of_request_has_the_expected_outcome() {
 #[test]
 fn a_learner_beyond_the_members_own_limit_is_reported() {
     let mut member = Member::new();
-    for (id, refused) in [(2, vec![]), (2, vec![]), (3, vec![3])] {
+    for (id, rejected) in [(2, vec![]), (2, vec![]), (3, vec![3])] {
         let peer_urls = vec![format!("http://m{id}:2380")];
         let learner = cluster::Member { id, peer_urls, is_learner: true, ..Default::default() };
         let change = raft::ConfChange {
@@ -166,7 +166,7 @@ fn a_learner_beyond_the_members_own_limit_is_reported() {
             id: OTHER,
         };
         let out = member.entry(EntryType::ConfChange, change.encode_to_vec());
-        assert_eq!(out.refused_learners, refused);
+        assert_eq!(out.refused_learners, rejected);
     }
 }
 
@@ -300,7 +300,7 @@ fn users_and_roles_are_stored_as_in_etcd() {
     let ranges: Vec<_> = role
         .key_permission
         .iter()
-        .map(|it| (&it.key[..], &it.range_end[..], it.perm_type))
+        .map(|permission| (&permission.key[..], &permission.range_end[..], permission.perm_type))
         .collect();
     let expected: [(&[u8], &[u8], i32); 3] = [(b"a", b"c", 2), (b"a", b"b", 1), (b"b", b"", 0)];
     assert_eq!(ranges, expected);
@@ -361,7 +361,8 @@ fn misshapen_database() -> MemDisk {
     let Member { disk, .. } = member.restart();
     let file = RawFile::open(&disk, Path::new("db")).expect("a database");
     for id in 2..file.page_count() {
-        if let Some(page) = file.page(id).ok().filter(|it| it.header.kind() == PageKind::Branch) {
+        if let Some(page) = file.page(id).ok().filter(|page| page.header.kind() == PageKind::Branch)
+        {
             let cut = bolt::surgery::clear_rows(&file, id, 1..page.header.count.into());
             let writer = disk.open(Path::new("db"), Open::ReadWrite).expect("a file");
             let offset = id * u64::from(file.page_size());

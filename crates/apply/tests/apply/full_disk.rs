@@ -13,7 +13,7 @@ fn put(member: &mut Member) {
     member.commit(&mut out);
 }
 
-fn ask(member: &mut Member, command: Command) -> Output {
+fn request(member: &mut Member, command: Command) -> Output {
     member.handle(Input::Command { token: 1, command })
 }
 
@@ -29,7 +29,7 @@ fn with_unwritten_put() -> Member {
     let change =
         raft::ConfChange { node_id: 1, context: own.to_json().into(), ..Default::default() };
     member.entry(raft::EntryType::ConfChange, change.encode_to_vec());
-    let mut out = ask(&mut member, Command::View);
+    let mut out = request(&mut member, Command::View);
     member.applier.tick(member.now, &mut out);
     member.commit(&mut out);
     put(&mut member);
@@ -39,9 +39,9 @@ fn with_unwritten_put() -> Member {
 #[test]
 fn views_defragmentations_and_physical_compactions_fail_until_there_is_space() {
     let mut member = with_unwritten_put();
-    let mut blocked = ask(&mut member, Command::Defragment);
+    let mut blocked = request(&mut member, Command::Defragment);
     assert!(blocked.defragment);
-    ask(&mut member, Command::View);
+    request(&mut member, Command::View);
     let compaction = pb::CompactionRequest { revision: 2, physical: true };
     member.apply_as((b"", 0), OpRef::Compaction(&compaction.encode_to_vec()));
     check_full_disk(&mut member);
@@ -49,7 +49,7 @@ fn views_defragmentations_and_physical_compactions_fail_until_there_is_space() {
     assert!(matches!(out.answers[..], [(_, Answer::DiskFull), (_, Answer::Defragmented(Err(_)))]));
     assert!(matches!(out.replies[0].result, Err(api::Error::NoSpace)));
 
-    ask(&mut member, Command::View);
+    request(&mut member, Command::View);
     member.commit(&mut blocked);
     assert!(matches!(blocked.answers[..], [(_, Answer::View(_))]));
 }
@@ -58,7 +58,7 @@ fn views_defragmentations_and_physical_compactions_fail_until_there_is_space() {
 fn a_view_does_not_fail_while_commits_succeed_beside_a_blocked_wal() {
     let mut member = with_unwritten_put();
     for _ in 0..3 {
-        let mut out = ask(&mut member, Command::View);
+        let mut out = request(&mut member, Command::View);
         assert!(check_full_disk(&mut member).answers.is_empty());
         member.commit(&mut out);
         assert!(matches!(out.answers[..], [(_, Answer::View(_))]));

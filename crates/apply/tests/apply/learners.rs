@@ -122,7 +122,7 @@ fn only_a_member_without_a_vote_waits_for_its_disk() {
 }
 
 #[test]
-fn a_voter_defragments_without_asking_learners() {
+fn a_voter_defragments_without_querying_learners() {
     let learner = cluster::Member { id: 4, is_learner: true, ..Default::default() };
     assert!(!DefragSlots::asks(&cluster(2), &learner));
     assert!(DefragSlots::asks(&cluster(1), &learner));

@@ -90,7 +90,12 @@ impl Modelled {
     }
 
     /// Like [`Modelled::run`], for a user who has just logged in.
-    fn ask(&mut self, name: &str, number: u32, message: &impl Message) -> Result<Outcome, Error> {
+    fn request(
+        &mut self,
+        name: &str,
+        number: u32,
+        message: &impl Message,
+    ) -> Result<Outcome, Error> {
         let message = message.encode_to_vec();
         let op = OpRef::new(number, &message).expect("a request");
         let revision = if name.is_empty() { 0 } else { self.applier.auth().revision() };
@@ -98,7 +103,7 @@ impl Modelled {
     }
 
     fn root(&mut self, number: u32, message: &impl Message) -> Result<(), Error> {
-        self.ask("root", number, message).map(drop)
+        self.request("root", number, message).map(drop)
     }
 
     fn add_user(&mut self, name: &str) {
@@ -130,7 +135,7 @@ impl Modelled {
 
     fn put(&mut self, name: &str, key: &str) -> Result<(), Error> {
         let put = pb::PutRequest { key: key.to_owned().into(), ..Default::default() };
-        self.ask(name, 4, &put).map(drop)
+        self.request(name, 4, &put).map(drop)
     }
 
     fn command(&mut self, command: Command) -> Answer {
@@ -196,7 +201,7 @@ fn random_txn(rng: &mut fastrand::Rng, depth: usize) -> pb::TxnRequest {
 #[test]
 fn a_request_is_permitted_if_all_of_it_is() {
     let mut permitted = 0;
-    let mut refused = 0;
+    let mut rejected = 0;
     for seed in 0..60 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut member = Modelled::enabled();
@@ -225,10 +230,10 @@ fn a_request_is_permitted_if_all_of_it_is() {
             let expected = member.users.request(caller, OpRef::Txn(&message), &keys_of);
             let found = member.run(caller, OpRef::Txn(&message)).map(drop);
             assert_eq!(found, expected, "seed {seed}, {caller:?}: {txn:?}");
-            *(if found.is_ok() { &mut permitted } else { &mut refused }) += 1;
+            *(if found.is_ok() { &mut permitted } else { &mut rejected }) += 1;
         }
     }
-    assert!(permitted > 400 && refused > 400, "{permitted} permitted, {refused} refused");
+    assert!(permitted > 400 && rejected > 400, "{permitted} permitted, {rejected} refused");
 }
 
 /// The keys of a lease, found by reading all records.
@@ -259,11 +264,11 @@ fn alarms_leave_permissions_alone() {
             assert_eq!(member.put("ann", "b"), Err(expected));
             let revoke = pb::LeaseRevokeRequest { id: 7 };
             let delete = pb::DeleteRangeRequest { key: "b".into(), ..Default::default() };
-            let refused =
+            let rejected =
                 if expected == Error::Corrupt { expected } else { Error::PermissionDenied };
-            assert_eq!(member.ask("ann", 5, &delete), Err(refused));
+            assert_eq!(member.request("ann", 5, &delete), Err(rejected));
             let unknown = if expected == Error::Corrupt { expected } else { Error::LeaseNotFound };
-            assert_eq!(member.ask("ann", 9, &revoke), Err(unknown));
+            assert_eq!(member.request("ann", 9, &revoke), Err(unknown));
         }
         assert_eq!(member.put("ann", "a"), Ok(()));
     }
@@ -323,15 +328,15 @@ fn lease_access_requires_write_permission_on_its_keys() {
         let leases = member.applier.leases();
         apply::check_lease(member.applier.auth(), &ann(member), &leases.table(), 5, access)
     };
-    assert_eq!(member.ask("ann", 4, &put("a", 5)).map(drop), Ok(()));
+    assert_eq!(member.request("ann", 4, &put("a", 5)).map(drop), Ok(()));
     assert_eq!(check(&member, Access::Write), Ok(()));
     assert_eq!(check(&member, Access::Read), Err(Error::PermissionDenied));
     assert_eq!(member.root(4, &put("x", 5)), Ok(()));
     // Now the lease has a key that ann may not write.
     assert_eq!(check(&member, Access::Write), Err(Error::PermissionDenied));
-    assert_eq!(member.ask("ann", 4, &put("b", 5)), Err(Error::PermissionDenied));
+    assert_eq!(member.request("ann", 4, &put("b", 5)), Err(Error::PermissionDenied));
     let revoke = pb::LeaseRevokeRequest { id: 5 };
-    assert_eq!(member.ask("ann", 9, &revoke), Err(Error::PermissionDenied));
+    assert_eq!(member.request("ann", 9, &revoke), Err(Error::PermissionDenied));
     for (identity, expected) in [
         (ann(&member), Some(Error::PermissionDenied)),
         (Identity::default(), Some(Error::UserEmpty)),
@@ -339,7 +344,7 @@ fn lease_access_requires_write_permission_on_its_keys() {
     ] {
         match member.command(Command::LeaseLeases(identity)) {
             Answer::Leases(ids) => assert_eq!(ids, expected.map_or(Ok(vec![5]), Err)),
-            answer => panic!("{answer:?}"),
+            response => panic!("{response:?}"),
         }
     }
     assert_eq!(member.root(9, &revoke), Ok(()));
@@ -399,9 +404,9 @@ fn only_root_sees_and_changes_users() {
     // Users may read their own entry and their own roles.
     for (own, result) in [("ann", Ok(())), ("root", Err(Error::PermissionDenied))] {
         let user = pb::AuthUserGetRequest { name: name(own) };
-        assert_eq!(member.ask("ann", 1102, &user).map(drop), result);
+        assert_eq!(member.request("ann", 1102, &user).map(drop), result);
         let role = pb::AuthRoleGetRequest { role: name(own) };
-        assert_eq!(member.ask("ann", 1202, &role).map(drop), result);
+        assert_eq!(member.request("ann", 1202, &role).map(drop), result);
     }
 }
 
@@ -417,18 +422,18 @@ fn tokens_are_invalidated_with_their_credentials() {
     member.tokens.clear();
     let revision = member.users.revision;
     let index = member.index;
-    let answer = member.ask("", 1012, &login("ann"));
+    let response = member.request("", 1012, &login("ann"));
     let Ok(Outcome::Auth {
         auth_revision,
         answer: auth::Answer::Authenticated { user, token },
         ..
-    }) = answer
+    }) = response
     else {
-        panic!("{answer:?}")
+        panic!("{response:?}")
     };
     assert_eq!((&*user, auth_revision), ("ann", revision));
     assert_eq!(token.as_str(), format!("prefix.{index}"));
-    assert_eq!(member.ask("", 1012, &login("ghost")), Err(Error::AuthFailed));
+    assert_eq!(member.request("", 1012, &login("ghost")), Err(Error::AuthFailed));
     let name = "ann".to_owned();
     let hashed_password = "bmV3".to_owned();
     let change = pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
@@ -462,7 +467,7 @@ fn a_user_whose_name_is_not_utf8_writes_with_its_own_permissions() {
 }
 
 #[test]
-fn a_name_that_is_too_long_for_the_database_is_refused() {
+fn a_name_that_is_too_long_for_the_database_is_rejected() {
     let mut member = Modelled::enabled();
     let name = vec![b'n'; auth::NAME_BYTES_MAX + 1];
     let revision = member.applier.auth().revision();

@@ -108,19 +108,19 @@ fn revision_on_old_member(message: &[u8], has_auth: bool, is_full: bool) -> i64 
     for ops in [&mut txn.success, &mut txn.failure] {
         ops.retain(|op| !matches!(op.request, Some(Request::RequestRange(_))));
     }
-    let is_refused = txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
+    let is_rejected = txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
         Some(Request::RequestPut(put)) => is_full || (has_auth && put.key == "other"),
         _ => false,
     });
     let mut member = Member::of_old_cluster(false, None);
-    if !is_refused {
+    if !is_rejected {
         let _ = member.apply_as_app(OpRef::Txn(&txn.encode_to_vec()));
     }
     member.revision()
 }
 
 #[test]
-fn a_transaction_has_the_same_answer_and_the_same_effect_on_old_members() {
+fn a_transaction_has_the_same_response_and_the_same_effect_on_old_members() {
     let texts = OPS.iter().flat_map(|first| OPS.map(|second| (first, second)));
     let texts = texts.flat_map(|(first, second)| {
         [format!("then {first} ; {second}"), format!("then {first} else {second}")]
@@ -139,9 +139,9 @@ fn a_transaction_has_the_same_answer_and_the_same_effect_on_old_members() {
                 true => member.prepare(OpRef::Txn(&message)),
                 false => Ok(message.clone()),
             };
-            let answer = proposed.clone().and_then(|it| member.apply_as_app(OpRef::Txn(&it)));
+            let response = proposed.clone().and_then(|txn| member.apply_as_app(OpRef::Txn(&txn)));
             let case = format!("{text}, authentication {has_auth}, full {is_full}");
-            assert_eq!(answer, expected, "{case}");
+            assert_eq!(response, expected, "{case}");
             assert_eq!(member.revision(), plain.revision(), "{case}");
             let on_old = |message: &[u8]| revision_on_old_member(message, has_auth, is_full);
             if let Ok(proposed) = proposed {
@@ -190,7 +190,7 @@ fn only_puts_that_older_releases_overlook_are_counted() {
 }
 
 #[test]
-fn under_an_alarm_nothing_is_proposed_that_this_member_would_refuse() {
+fn under_an_alarm_nothing_is_proposed_that_this_member_would_reject() {
     let delete = |key| txn_text::delete(&[key]).encode_to_vec();
     let own = delete("own/old");
     let other = delete("other");
@@ -212,7 +212,7 @@ fn under_an_alarm_nothing_is_proposed_that_this_member_would_refuse() {
 
 /// All sequences of four changes of three alarms, against the rule of 3.5.
 #[test]
-fn entries_are_refused_for_the_alarm_that_3_5_heeds_also_after_a_restart() {
+fn entries_are_rejected_for_the_alarm_that_3_5_heeds_also_after_a_restart() {
     const ALARMS: [(u64, AlarmType); 3] =
         [(1, AlarmType::Nospace), (2, AlarmType::Nospace), (1, AlarmType::Corrupt)];
     let put = txn_text::put(&["a", "1"]).encode_to_vec();

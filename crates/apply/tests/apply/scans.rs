@@ -54,7 +54,8 @@ impl Member {
 }
 
 fn txn(requests: Vec<Request>) -> pb::TxnRequest {
-    let success = requests.into_iter().map(|it| pb::RequestOp { request: Some(it) }).collect();
+    let success =
+        requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect();
     pb::TxnRequest { success, ..Default::default() }
 }
 
@@ -116,7 +117,7 @@ fn a_range_that_is_put_off_sees_what_it_would_have_seen_in_its_place() {
                     is_put_off,
                     "the compaction waits for the range"
                 );
-                out.replies.extend(out.unfinished.drain(..).map(|it| it.finish(&|| {})));
+                out.replies.extend(out.unfinished.drain(..).map(|reply| reply.finish(&|| {})));
                 assert!(expected.is_ok() && out.replies.len() == 1);
                 assert_eq!(out.replies[0].result, expected, "{requests:?}");
                 member.work();

@@ -37,7 +37,7 @@ impl State {
 
     fn run(&mut self, line: &str) -> String {
         let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
-        let words: Vec<&str> = rest.split_whitespace().collect();
+        let tokens: Vec<&str> = rest.split_whitespace().collect();
         let mut out = Output::default();
         match command {
             "lead" => self.input(Input::LeaderChanged { term: 2, leader: 1 }, &mut out),
@@ -52,12 +52,12 @@ impl State {
                 self.quota = rest.parse().ok();
                 self.reopen();
             }
-            "keys" => self.command(Command::KeysOfLease(number(words[0])), &mut out),
+            "keys" => self.command(Command::KeysOfLease(number(tokens[0])), &mut out),
             "leases" => self.command(Command::LeaseLeases(auth::Identity::default()), &mut out),
             "view" => self.command(Command::View, &mut out),
-            "get" => return self.get(&words),
+            "get" => return self.get(&tokens),
             _ => {
-                let request = request(command, rest, &words);
+                let request = request(command, rest, &tokens);
                 self.propose(&request, &mut out);
             }
         }
@@ -105,8 +105,8 @@ impl State {
         self.member = Member::open(self.member.disk.crashed(), self.quota, self.member.now);
     }
 
-    fn get(&self, words: &[&str]) -> String {
-        let request = Some(pb::request_op::Request::RequestRange(txn_text::range(words)));
+    fn get(&self, tokens: &[&str]) -> String {
+        let request = Some(pb::request_op::Request::RequestRange(txn_text::range(tokens)));
         let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
         let reader: Reader = self.member.applier.reader();
         match apply::evaluate_read_only(&reader, &txn, &|| {}) {
@@ -123,10 +123,10 @@ impl State {
                 Err(err) => writeln!(text, "error: {err}"),
             };
         }
-        for (_, answer) in out.answers {
-            let _ = match answer {
+        for (_, response) in out.answers {
+            let _ = match response {
                 apply::Answer::View(view) => writeln!(text, "view revision={}", view.revision),
-                answer => writeln!(text, "{answer:?}"),
+                response => writeln!(text, "{response:?}"),
             };
         }
         for batch in out.events {
@@ -156,34 +156,34 @@ fn number(text: &str) -> i64 {
 /// Makes the request of a given kind from its encoded message.
 type Operation = fn(&[u8]) -> OpRef<'_>;
 
-fn request(command: &str, rest: &str, words: &[&str]) -> Bytes {
+fn request(command: &str, rest: &str, tokens: &[&str]) -> Bytes {
     let id = 1 << 48 | 1;
     let (message, op): (Vec<u8>, Operation) = match command {
-        "put" => (txn_text::put(words).encode_to_vec(), |m| OpRef::Put(m)),
-        "del" => (txn_text::delete(words).encode_to_vec(), |m| OpRef::DeleteRange(m)),
+        "put" => (txn_text::put(tokens).encode_to_vec(), |m| OpRef::Put(m)),
+        "del" => (txn_text::delete(tokens).encode_to_vec(), |m| OpRef::DeleteRange(m)),
         "txn" => (txn_text::txn(rest).encode_to_vec(), |m| OpRef::Txn(m)),
         "compact" => {
-            let physical = words.contains(&"physical");
-            let request = pb::CompactionRequest { revision: number(words[0]), physical };
+            let physical = tokens.contains(&"physical");
+            let request = pb::CompactionRequest { revision: number(tokens[0]), physical };
             (request.encode_to_vec(), |m| OpRef::Compaction(m))
         }
         "grant" => {
-            let request = pb::LeaseGrantRequest { id: number(words[0]), ttl: number(words[1]) };
+            let request = pb::LeaseGrantRequest { id: number(tokens[0]), ttl: number(tokens[1]) };
             (request.encode_to_vec(), |m| OpRef::LeaseGrant(m))
         }
         "revoke" => {
-            let request = pb::LeaseRevokeRequest { id: number(words[0]) };
+            let request = pb::LeaseRevokeRequest { id: number(tokens[0]) };
             (request.encode_to_vec(), |m| OpRef::LeaseRevoke(m))
         }
         "alarm" => {
-            let action = match words[0] {
+            let action = match tokens[0] {
                 "get" => 0,
                 "activate" => 1,
                 "deactivate" => 2,
                 other => number(other) as i32,
             };
-            let member_id = number(words[1]) as u64;
-            let alarm = number(words[2]) as i32;
+            let member_id = number(tokens[1]) as u64;
+            let alarm = number(tokens[2]) as i32;
             let request = pb::AlarmRequest { action, member_id, alarm };
             (request.encode_to_vec(), |m| OpRef::Alarm(m))
         }

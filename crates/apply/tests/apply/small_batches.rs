@@ -178,32 +178,32 @@ fn leases_and_deletions_wait_like_puts() {
 #[test]
 fn what_is_rare_or_large_ends_the_wait_at_once() {
     let steps: [(&str, Step); 10] = [
-        ("the loss of the leader", |it| {
-            give(it, Input::LeaderChanged { term: 1, leader: 0 });
+        ("the loss of the leader", |member| {
+            give(member, Input::LeaderChanged { term: 1, leader: 0 });
         }),
-        ("a reader of the file", |it| {
-            let out = give(it, Input::Command { token: 1, command: Command::View });
+        ("a reader of the file", |member| {
+            let out = give(member, Input::Command { token: 1, command: Command::View });
             assert!(matches!(out.answers[..], [(1, Answer::View(_))]));
         }),
         ("an alarm", raise_alarm),
-        ("a compaction", |it| {
+        ("a compaction", |member| {
             let compaction = pb::CompactionRequest { revision: 2, physical: false };
-            request(it, OpRef::Compaction(&compaction.encode_to_vec()));
+            request(member, OpRef::Compaction(&compaction.encode_to_vec()));
         }),
-        ("a role", |it| {
+        ("a role", |member| {
             let role = pb::AuthRoleAddRequest { name: "role".into() };
-            request(it, OpRef::AuthRoleAdd(&role.encode_to_vec()));
+            request(member, OpRef::AuthRoleAdd(&role.encode_to_vec()));
         }),
-        ("a version", |it| {
+        ("a version", |member| {
             let version = membershippb::ClusterVersionSetRequest { ver: "3.7.0".to_owned() };
-            request(it, OpRef::ClusterVersionSet(&version.encode_to_vec()));
+            request(member, OpRef::ClusterVersionSet(&version.encode_to_vec()));
         }),
-        ("a member", |it| change_member(it, ConfChangeType::AddNode, 2)),
-        ("a large value", |it| put(it, SMALL_BATCH_BYTES)),
-        ("many rows", |it| (0..SMALL_BATCH_ROWS).for_each(|_| put(it, 1))),
-        ("many entries without a row", |it| {
+        ("a member", |member| change_member(member, ConfChangeType::AddNode, 2)),
+        ("a large value", |member| put(member, SMALL_BATCH_BYTES)),
+        ("many rows", |member| (0..SMALL_BATCH_ROWS).for_each(|_| put(member, 1))),
+        ("many entries without a row", |member| {
             for _ in 0..SMALL_BATCH_ROWS {
-                it.entry(EntryType::Normal, Vec::<u8>::new());
+                member.entry(EntryType::Normal, Vec::<u8>::new());
             }
         }),
     ];
@@ -216,8 +216,8 @@ fn what_is_rare_or_large_ends_the_wait_at_once() {
 
 #[test]
 fn no_batch_waits_without_a_leader_or_under_an_alarm() {
-    let steps: [Step; 2] = [raise_alarm, |it| {
-        give(it, Input::LeaderChanged { term: 1, leader: 0 });
+    let steps: [Step; 2] = [raise_alarm, |member| {
+        give(member, Input::LeaderChanged { term: 1, leader: 0 });
     }];
     for step in steps {
         let mut member = waiting();

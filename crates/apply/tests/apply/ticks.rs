@@ -64,7 +64,8 @@ impl Driver {
     }
 
     fn perform(&mut self, out: Output) {
-        self.snapshot_index = out.snapshot.map_or(self.snapshot_index, |it| it.metadata.index);
+        self.snapshot_index =
+            out.snapshot.map_or(self.snapshot_index, |snapshot| snapshot.metadata.index);
         if let Some(batch) = out.commit {
             self.commits.push(self.now);
             let done = self.committer.commit(batch).expect("a commit");
@@ -153,7 +154,7 @@ fn snapshots_are_saved_although_the_next_is_due_before_each_commit_ends() {
         let done = member.committer.commit(out.commit.take().expect("a batch")).expect("a commit");
         member.applier.handle(Input::Committed(done), member.now, &mut out);
         member.snapshot_index =
-            out.snapshot.take().map_or(member.snapshot_index, |it| it.metadata.index);
+            out.snapshot.take().map_or(member.snapshot_index, |snapshot| snapshot.metadata.index);
         assert!(member.applier.applied_index() - member.snapshot_index <= 15);
     }
 }
@@ -272,7 +273,8 @@ fn the_writes_with_which_a_member_catches_up_count_only_if_they_must_be_recent()
     let settings = Settings { prefix_quotas, ..Settings::default() };
     let options = Options { settings, first_request_id: 1 << 48, ..Options::default() };
     let mut member = Driver::with(options);
-    let written = |it: &Driver| it.applier.reader().quotas().expect("quotas").usages[0].written;
+    let written =
+        |member: &Driver| member.applier.reader().quotas().expect("quotas").usages[0].written;
     member.put();
     assert_eq!(written(&member), 1);
     for (term, without_leader, expected) in [(2, HOUR, 2), (3, 26 * HOUR, 0)] {

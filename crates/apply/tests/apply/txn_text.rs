@@ -5,36 +5,36 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
 /// `KEY VALUE [lease=ID] [prev] [ignore_value] [ignore_lease]`; the value `-` is empty.
-pub(crate) fn put(words: &[&str]) -> pb::PutRequest {
-    let value = words.get(1).copied().filter(|value| *value != "-").unwrap_or("");
-    let lease = words.iter().find_map(|word| word.strip_prefix("lease="));
+pub(crate) fn put(tokens: &[&str]) -> pb::PutRequest {
+    let value = tokens.get(1).copied().filter(|value| *value != "-").unwrap_or("");
+    let lease = tokens.iter().find_map(|word| word.strip_prefix("lease="));
     pb::PutRequest {
-        key: words[0].to_owned().into(),
+        key: tokens[0].to_owned().into(),
         value: value.to_owned().into(),
         lease: lease.map_or(0, |id| id.parse().expect("a lease id")),
-        prev_kv: words.contains(&"prev"),
-        ignore_value: words.contains(&"ignore_value"),
-        ignore_lease: words.contains(&"ignore_lease"),
+        prev_kv: tokens.contains(&"prev"),
+        ignore_value: tokens.contains(&"ignore_value"),
+        ignore_lease: tokens.contains(&"ignore_lease"),
     }
 }
 
 /// `KEY [END] [prev]`; the end `-` means none.
-pub(crate) fn delete(words: &[&str]) -> pb::DeleteRangeRequest {
-    let end = words.get(1).copied().filter(|end| *end != "-" && *end != "prev").unwrap_or("");
+pub(crate) fn delete(tokens: &[&str]) -> pb::DeleteRangeRequest {
+    let end = tokens.get(1).copied().filter(|end| *end != "-" && *end != "prev").unwrap_or("");
     pb::DeleteRangeRequest {
-        key: words[0].to_owned().into(),
+        key: tokens[0].to_owned().into(),
         range_end: end.to_owned().into(),
-        prev_kv: words.contains(&"prev"),
+        prev_kv: tokens.contains(&"prev"),
     }
 }
 
 /// `KEY [END [REVISION]]`; the end `-` means none.
-pub(crate) fn range(words: &[&str]) -> pb::RangeRequest {
-    let end = words.get(1).copied().filter(|end| *end != "-").unwrap_or("");
+pub(crate) fn range(tokens: &[&str]) -> pb::RangeRequest {
+    let end = tokens.get(1).copied().filter(|end| *end != "-").unwrap_or("");
     pb::RangeRequest {
-        key: words[0].to_owned().into(),
+        key: tokens[0].to_owned().into(),
         range_end: end.to_owned().into(),
-        revision: words.get(2).map_or(0, |revision| revision.parse().expect("a revision")),
+        revision: tokens.get(2).map_or(0, |revision| revision.parse().expect("a revision")),
         ..Default::default()
     }
 }
@@ -122,11 +122,11 @@ fn request(text: &str) -> Request {
     if let Some(nested) = text.strip_prefix('[') {
         return Request::RequestTxn(txn(nested.trim_end_matches(']')));
     }
-    let words: Vec<&str> = text.split_whitespace().collect();
-    match words[0] {
-        "put" => Request::RequestPut(put(&words[1..])),
-        "del" => Request::RequestDeleteRange(delete(&words[1..])),
-        "get" => Request::RequestRange(range(&words[1..])),
+    let tokens: Vec<&str> = text.split_whitespace().collect();
+    match tokens[0] {
+        "put" => Request::RequestPut(put(&tokens[1..])),
+        "del" => Request::RequestDeleteRange(delete(&tokens[1..])),
+        "get" => Request::RequestRange(range(&tokens[1..])),
         other => panic!("unknown operation {other}"),
     }
 }

@@ -24,16 +24,16 @@ impl Applier {
     ) {
         self.has_leader = leader != 0;
         if !self.has_leader {
-            self.begin_catching_up();
+            self.start_catching_up();
         }
         // The former leader may have lost the proposal.
-        self.retry_awaited_publication();
-        let leads = (leader == self.options.member_id).then_some(term);
-        if leads == self.leads {
+        self.retry_pending_publish();
+        let leader_term = (leader == self.options.member_id).then_some(term);
+        if leader_term == self.leader_term {
             return;
         }
-        self.leads = leads;
-        if leads.is_none() {
+        self.leader_term = leader_term;
+        if leader_term.is_none() {
             return;
         }
         if known_bug!("leader-change-restarts-retention") {
@@ -41,7 +41,7 @@ impl Applier {
             self.compactor = Compactor::new(mode, now, self.store.revision());
         }
         self.published_at = None;
-        self.publish_name(now, out);
+        self.publish_attributes(now, out);
         if self.cluster.version().is_none() {
             let ver = self.options.cluster_version.to_string();
             let request = api::membershippb::ClusterVersionSetRequest { ver };
@@ -51,7 +51,7 @@ impl Applier {
 
     /// Notifies the prefix quotas that entries may be old. Otherwise all missed writes would count
     /// towards a single rate limit period.
-    pub(super) fn begin_catching_up(&mut self) {
+    pub(super) fn start_catching_up(&mut self) {
         if self.store.limits_writes() {
             self.is_catching_up = true;
             self.store.count_writes(false);
@@ -61,7 +61,7 @@ impl Applier {
     /// Handles an applied publish request. If this process proposed it, the member has applied all
     /// entries that it had missed.
     pub(crate) fn handle_published(&mut self, id: u64) {
-        if self.is_own(id) {
+        if self.is_internal_request(id) {
             self.has_published = true;
             self.is_catching_up = false;
             self.store.count_writes(true);
@@ -77,39 +77,41 @@ impl Applier {
     }
 
     /// Schedules an immediate retry of a pending publish request.
-    pub(super) fn retry_awaited_publication(&mut self) {
-        if self.awaits_publication() {
+    pub(super) fn retry_pending_publish(&mut self) {
+        if self.awaits_publish() {
             self.published_at = None;
         }
     }
 
-    fn awaits_publication(&self) -> bool {
+    fn awaits_publish(&self) -> bool {
         !self.has_published
-            || !self.is_name_known()
+            || !self.are_attributes_published()
             || (self.is_catching_up && self.store.limits_writes())
     }
 
     /// Whether the cluster shows this member's name and client URLs, or does not have this member.
-    fn is_name_known(&self) -> bool {
-        let own = &self.options.attributes;
+    fn are_attributes_published(&self) -> bool {
+        let attributes = &self.options.attributes;
         let member = self.cluster.member(self.options.member_id);
-        member.is_none_or(|member| member.name == own.name && member.client_urls == own.client_urls)
+        member.is_none_or(|member| {
+            member.name == attributes.name && member.client_urls == attributes.client_urls
+        })
     }
 
     /// When to publish this member's name and client URLs. It retries until its request is applied
     /// and the member list shows them.
-    pub(super) fn next_publication(&self) -> Option<Duration> {
+    pub(super) fn next_publish(&self) -> Option<Duration> {
         match self.published_at {
             _ if !self.has_leader => None,
             None => Some(Duration::ZERO),
-            Some(_) if !self.awaits_publication() => None,
+            Some(_) if !self.awaits_publish() => None,
             Some(at) => Some(at + self.options.publish_timeout),
         }
     }
 
     /// Publishes this member's name and client URLs if that is due.
-    pub(super) fn publish_name(&mut self, now: Duration, out: &mut Output) {
-        if self.next_publication().is_none_or(|at| now < at) {
+    pub(super) fn publish_attributes(&mut self, now: Duration, out: &mut Output) {
+        if self.next_publish().is_none_or(|at| now < at) {
             return;
         }
         self.published_at = Some(now);
@@ -143,7 +145,7 @@ impl Applier {
     }
 
     /// Whether this ID belongs to an internal request of this process, as opposed to a client's.
-    pub(crate) fn is_own(&self, id: u64) -> bool {
+    pub(crate) fn is_internal_request(&self, id: u64) -> bool {
         (self.options.first_request_id..self.next_request_id).contains(&id)
     }
 
@@ -151,7 +153,7 @@ impl Applier {
     pub(super) fn tick_compactor(&mut self, now: Duration, out: &mut Output) {
         let current = self.store.revision();
         self.compactor.sample(now, current);
-        if self.leads.is_some()
+        if self.leader_term.is_some()
             && let Some(revision) = self.compactor.due(now, current, self.store.compact_revision())
         {
             let request = pb::CompactionRequest { revision, physical: false };
@@ -167,7 +169,7 @@ impl Applier {
 
     /// Proposes a request that only a leader may make.
     fn propose_as_leader(&mut self, op: OpRef<'_>, out: &mut Output) {
-        if let Some(term) = self.leads
+        if let Some(term) = self.leader_term
             && !self.is_unsafe_under_alarm(op)
         {
             let request = self.request(op);

@@ -14,14 +14,14 @@ use crate::message::Output;
 use crate::quota::has_room;
 
 /// The token of the defragmentation. No command has it.
-const TOKEN: u64 = u64::MAX;
+const DEFRAG_TOKEN: u64 = u64::MAX;
 /// The maximum time by which the defragmentation delays startup. A supervisor may kill a member
 /// that does not become ready.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// The state of a member whose database reached the quota during startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Overrun {
+pub(super) enum StartupDefrag {
     CatchingUp,
     Defragmenting {
         serves_at: Duration,
@@ -30,7 +30,7 @@ pub(super) enum Overrun {
     Overdue,
 }
 
-impl Overrun {
+impl StartupDefrag {
     pub(super) fn next_tick(self) -> Option<Duration> {
         if let Self::Defragmenting { serves_at } = self { Some(serves_at) } else { None }
     }
@@ -41,33 +41,33 @@ impl Applier {
     pub(crate) fn defer_alarm(&mut self) -> bool {
         let has_peers = self.conf_state.voters.iter().any(|id| *id != self.options.member_id);
         if !self.has_published && has_peers {
-            self.overrun = Some(Overrun::CatchingUp);
+            self.startup_defrag = Some(StartupDefrag::CatchingUp);
         }
         // A defragmentation may wait forever behind a compaction that hit a corrupted page.
         let is_stuck =
             self.has_published && self.compaction_paused_until > self.compaction_stepped_at;
-        self.overrun.is_some() && !is_stuck
+        self.startup_defrag.is_some() && !is_stuck
     }
 
     /// Starts the defragmentation once the member has caught up, and collects its result.
     #[cold]
-    pub(super) fn settle_overrun(&mut self, now: Duration, out: &mut Output) {
-        out.answers.retain(|(token, _)| *token != TOKEN);
+    pub(super) fn advance_startup_defrag(&mut self, now: Duration, out: &mut Output) {
+        out.answers.retain(|(token, _)| *token != DEFRAG_TOKEN);
         if !self.has_published {
             return;
         }
-        let before = self.overrun;
-        if before == Some(Overrun::CatchingUp) && self.can_free_space() {
-            self.overrun = Some(Overrun::Defragmenting { serves_at: now + DELAY_MAX });
+        let before = self.startup_defrag;
+        if before == Some(StartupDefrag::CatchingUp) && self.can_free_space() {
+            self.startup_defrag = Some(StartupDefrag::Defragmenting { serves_at: now + DELAY_MAX });
             if !self.commits.has_defragment() {
-                self.commits.defragment_automatically(TOKEN, self.store.compact_revision());
+                self.commits.defragment_automatically(DEFRAG_TOKEN, self.store.compact_revision());
             }
-        } else if before == Some(Overrun::CatchingUp) || !self.commits.has_defragment() {
-            self.overrun = None;
-        } else if before.and_then(Overrun::next_tick).is_some_and(|at| now >= at) {
-            self.overrun = Some(Overrun::Overdue);
+        } else if before == Some(StartupDefrag::CatchingUp) || !self.commits.has_defragment() {
+            self.startup_defrag = None;
+        } else if before.and_then(StartupDefrag::next_tick).is_some_and(|at| now >= at) {
+            self.startup_defrag = Some(StartupDefrag::Overdue);
         }
-        if self.overrun != before {
+        if self.startup_defrag != before {
             // The caller rechecks the member's readiness when this counter changes.
             self.stats.cluster_changes += 1;
         }
@@ -84,6 +84,6 @@ impl Applier {
     /// NOSPACE.
     #[must_use]
     pub fn is_making_room(&self) -> bool {
-        self.overrun.is_some_and(|overrun| overrun != Overrun::Overdue)
+        self.startup_defrag.is_some_and(|startup_defrag| startup_defrag != StartupDefrag::Overdue)
     }
 }

@@ -69,8 +69,8 @@ impl Room {
             (disk.free, self.copy_bytes() + disk.log_needed()),
             (disk.log_free, disk.log_needed()),
         ];
-        let known = pairs.into_iter().filter(|(free, _)| *free < u64::MAX);
-        known.min_by_key(|(free, needed)| i128::from(*free) - i128::from(*needed))
+        let measured = pairs.into_iter().filter(|(free, _)| *free < u64::MAX);
+        measured.min_by_key(|(free, needed)| i128::from(*free) - i128::from(*needed))
     }
 
     /// The free space that a defragmentation takes.
@@ -84,11 +84,15 @@ impl Room {
     }
 
     /// Whether the database's disk will soon have too little space for a defragmentation.
-    pub(crate) fn is_disk_tight(&self) -> bool {
-        self.disk.is_some_and(|it| !reaches(it.free, 150, self.copy_bytes() + it.log_needed()))
+    pub(crate) fn is_disk_low(&self) -> bool {
+        /// The free space, as a percentage of what is needed, below which the disk counts as low.
+        const MARGIN_PERCENT: u64 = 150;
+        self.disk.is_some_and(|disk| {
+            !reaches(disk.free, MARGIN_PERCENT, self.copy_bytes() + disk.log_needed())
+        })
     }
 
-    pub(super) fn is_used(&self, percent: u64) -> bool {
+    pub(super) fn is_in_use_above(&self, percent: u64) -> bool {
         self.quota.is_some_and(|quota| reaches(self.in_use, percent, quota))
     }
 
@@ -97,6 +101,6 @@ impl Room {
     }
 }
 
-fn reaches(part: u64, percent: u64, whole: u64) -> bool {
-    u128::from(part) * 100 >= u128::from(whole) * u128::from(percent)
+fn reaches(part: u64, percent: u64, total: u64) -> bool {
+    u128::from(part) * 100 >= u128::from(total) * u128::from(percent)
 }
