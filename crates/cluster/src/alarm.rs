@@ -31,7 +31,7 @@ impl Alarms {
     /// If the database is corrupted.
     pub fn restore(backend: &Backend) -> Result<Self, RestoreError> {
         let mut alarms = Self::default();
-        let mut damaged = None;
+        let mut corrupted_key = None;
         backend.reader().scan(Bucket::Alarm, &[], &[], 0, |key, value| match decode(key) {
             Some((member_id, alarm)) => {
                 alarms.raised.insert((alarm, member_id));
@@ -41,11 +41,11 @@ impl Alarms {
                 ControlFlow::Continue(())
             }
             None => {
-                damaged = Some(format!("{key:x?}"));
+                corrupted_key = Some(format!("{key:x?}"));
                 ControlFlow::Break(())
             }
         })?;
-        match damaged {
+        match corrupted_key {
             Some(key) => Err(RestoreError::Damaged {
                 bucket: "alarm",
                 key,
@@ -98,13 +98,13 @@ impl Alarms {
     /// means all types.
     pub fn get(&self, alarm: i32) -> Vec<(u64, i32)> {
         let raised = self.raised.iter();
-        let wanted = raised.filter(|(found, _)| alarm == 0 || *found == alarm);
-        wanted.map(|&(found, member_id)| (member_id, found)).collect()
+        let matching = raised.filter(|(alarm_type, _)| alarm == 0 || *alarm_type == alarm);
+        matching.map(|&(alarm_type, member_id)| (member_id, alarm_type)).collect()
     }
 
     /// Whether any member has an alarm of this type.
     pub fn is_raised(&self, alarm: i32) -> bool {
-        self.raised.range((alarm, 0)..).next().is_some_and(|(found, _)| *found == alarm)
+        self.raised.range((alarm, 0)..).next().is_some_and(|(alarm_type, _)| *alarm_type == alarm)
     }
 
     /// Whether there is no alarm.

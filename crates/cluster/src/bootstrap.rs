@@ -35,15 +35,15 @@ impl Cluster {
     /// URLs.
     #[must_use]
     pub fn names_to_resolve(&self, existing: &Self) -> BTreeSet<String> {
-        let lone = |some: &Self, others: &Self| {
-            let is_lone = |member: &&Member| {
+        let unmatched = |cluster: &Self, others: &Self| {
+            let is_unmatched = |member: &&Member| {
                 let mut others = others.members.values();
                 !others.any(|other| names::is_same(&member.peer_urls, &other.peer_urls))
             };
-            let lone = some.members.values().filter(is_lone);
-            names::named(lone.flat_map(|member| &member.peer_urls))
+            let unmatched = cluster.members.values().filter(is_unmatched);
+            names::named(unmatched.flat_map(|member| &member.peer_urls))
         };
-        lone(self, existing).into_iter().chain(lone(existing, self)).collect()
+        unmatched(self, existing).into_iter().chain(unmatched(existing, self)).collect()
     }
 
     /// Adopts the IDs of a running cluster's members, which are recognized by their peer URLs.
@@ -57,11 +57,11 @@ impl Cluster {
         let mut locals: Vec<Member> = std::mem::take(&mut self.members).into_values().collect();
         for member in existing.members.values() {
             let mut reason = String::from("<nil>");
-            let found = locals.iter_mut().find(|local| {
+            let matching = locals.iter_mut().find(|local| {
                 let same = names.compare(&sorted(&member.peer_urls), &sorted(&local.peer_urls));
                 same.map_err(|err| reason = err).is_ok()
             });
-            let Some(local) = found else {
+            let Some(local) = matching else {
                 let urls = member.peer_urls.join(" ");
                 return Err(InitialError::NoMatch { id: member.id, urls, reason });
             };

@@ -7,7 +7,7 @@ use backend::{Backend, Bucket};
 use bytes::Bytes;
 use raft::ConfState;
 
-use crate::bars::BARRED_KEY;
+use crate::denylist::DENYLIST_KEY;
 use crate::persist::{self, RestoreError};
 use crate::proposal::{is_decided, learner_limit};
 use crate::releases::{LAST_ALARM_DECIDES, OLD_ENTRIES_REPLAYED};
@@ -37,7 +37,7 @@ pub struct Cluster {
     pub(crate) members: BTreeMap<u64, Member>,
     pub(crate) removed: BTreeSet<u64>,
     /// See [`Cluster::is_barred`].
-    pub(crate) barred: BTreeSet<String>,
+    pub(crate) denylist: BTreeSet<String>,
     downgrade: Downgrade,
 }
 
@@ -63,7 +63,7 @@ impl Cluster {
             removed,
             ..Self::default()
         };
-        cluster.load_bars(&reader)?;
+        cluster.load_denylist(&reader)?;
         Ok(cluster)
     }
 
@@ -195,7 +195,7 @@ impl Cluster {
         let is_barred = self.is_barred(&member.peer_urls);
         self.members.insert(member.id, member);
         if is_barred {
-            self.save_bars(backend);
+            self.save_denylist(backend);
         }
     }
 
@@ -248,7 +248,7 @@ impl Cluster {
     /// If the database is corrupted.
     pub fn replace_members(&self, backend: &mut Backend) -> Result<(), RestoreError> {
         persist::trim_members(backend)?;
-        backend.delete(Bucket::Cluster, BARRED_KEY);
+        backend.delete(Bucket::Cluster, DENYLIST_KEY);
         for member in self.members.values() {
             persist::save_member(member, backend);
         }

@@ -4,7 +4,7 @@ use backend::Backend;
 use known_bugs::known_bug;
 use raft::{ConfChange, ConfChangeType};
 
-use crate::bars::PERMANENT;
+use crate::denylist::PERMANENT;
 use crate::member::Context;
 use crate::{Cluster, JsonError, Member, persist};
 
@@ -164,8 +164,8 @@ impl Cluster {
                     if change.context == PERMANENT { self.member(*id).cloned() } else { None };
                 self.drop_member(*id, backend);
                 if let Some(member) = leaving {
-                    self.barred.extend(member.peer_urls);
-                    self.save_bars(backend);
+                    self.denylist.extend(member.peer_urls);
+                    self.save_denylist(backend);
                 }
             }
         }

@@ -19,11 +19,11 @@ pub fn revision_to_ask(revision: i64, compact_revision: i64) -> i64 {
     if revision == compact_revision { NEWEST } else { revision }
 }
 
-/// The revision that a member at `current` has hashed for a request with the revision `asked`. etcd
-/// 3.5 leaves that out of its response.
+/// The revision that a member at `current` has hashed for a request with the revision `requested`.
+/// etcd 3.5 leaves that out of its response.
 #[must_use]
-pub fn hashed_revision(asked: i64, current: i64) -> i64 {
-    if asked == NEWEST { current } else { asked }
+pub fn hashed_revision(requested: i64, current: i64) -> i64 {
+    if requested == NEWEST { current } else { requested }
 }
 
 /// A member's hash of its keys.
@@ -71,10 +71,13 @@ pub fn tally<T: PartialEq>(votes: impl IntoIterator<Item = (u64, T)>) -> Vec<(T,
     groups
 }
 
-/// The vote of more than half of `all` members, which include those that have not voted.
-pub fn majority<T: PartialEq>(votes: impl IntoIterator<Item = (u64, T)>, all: usize) -> Option<T> {
+/// The vote of more than half of `total` members, which include those that have not voted.
+pub fn majority<T: PartialEq>(
+    votes: impl IntoIterator<Item = (u64, T)>,
+    total: usize,
+) -> Option<T> {
     let (vote, ids) = tally(votes).into_iter().next()?;
-    crate::is_majority(ids.len(), all).then_some(vote)
+    crate::is_majority(ids.len(), total).then_some(vote)
 }
 
 #[cfg(test)]
@@ -82,9 +85,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_revision_of_a_compaction_is_not_asked_for() {
+    fn the_revision_of_a_compaction_is_not_requested() {
         assert_eq!([-1, 8, 9].map(|compacted| revision_to_ask(9, compacted)), [9, 9, NEWEST]);
-        assert_eq!([9, NEWEST].map(|asked| hashed_revision(asked, 12)), [9, 12]);
+        assert_eq!([9, NEWEST].map(|requested| hashed_revision(requested, 12)), [9, 12]);
     }
 
     #[test]
@@ -102,7 +105,7 @@ mod tests {
     fn a_majority_is_more_than_half_of_all_members() {
         let votes = [(1, 9), (2, 8), (3, 7), (4, 8), (5, 8)];
         assert_eq!(tally(votes), [(8, vec![2, 4, 5]), (9, vec![1]), (7, vec![3])]);
-        assert_eq!([5, 6].map(|all| majority(votes, all)), [Some(8), None]);
+        assert_eq!([5, 6].map(|total| majority(votes, total)), [Some(8), None]);
         assert_eq!(majority::<u32>([], 0), None);
     }
 }

@@ -21,18 +21,19 @@ impl InitialCluster {
     /// # Errors
     /// If a URL is not acceptable.
     pub fn parse(text: &str) -> Result<Self, InitialError> {
-        let wrong =
-            |why: String| InitialError::Url(format!("error setting up initial cluster: {why}"));
+        let invalid = |reason: String| {
+            InitialError::Url(format!("error setting up initial cluster: {reason}"))
+        };
         let mut lists: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for pair in text.split(',').filter(|pair| !pair.trim().is_empty()) {
             let (name, url) = pair
                 .split_once('=')
-                .ok_or_else(|| wrong(format!("{pair:?} does not have the form \"name=URL\"")))?;
+                .ok_or_else(|| invalid(format!("{pair:?} does not have the form \"name=URL\"")))?;
             lists.entry(name.trim()).or_default().push(url);
         }
         let mut members = BTreeMap::new();
         for (name, urls) in lists {
-            let urls = parse_urls(&urls).map_err(|err| wrong(err.to_string()))?;
+            let urls = parse_urls(&urls).map_err(|err| invalid(err.to_string()))?;
             members.insert(name.to_owned(), urls);
         }
         Ok(Self { members })
@@ -110,26 +111,39 @@ impl InitialCluster {
         names: &Names,
     ) -> Result<(), InitialError> {
         let initial: BTreeSet<_> = self.members.get(name).into_iter().flatten().collect();
-        let wanted: BTreeSet<_> = advertised.iter().collect();
-        let mut a: Vec<_> = advertised.to_vec();
-        let mut b: Vec<_> = self.members.get(name).cloned().unwrap_or_default();
-        a.sort_unstable();
-        b.sort_unstable();
-        let Err(reason) = names.compare(&a, &b) else { return Ok(()) };
+        let advertised_set: BTreeSet<_> = advertised.iter().collect();
+        let mut advertised_urls: Vec<_> = advertised.to_vec();
+        let mut initial_urls: Vec<_> = self.members.get(name).cloned().unwrap_or_default();
+        advertised_urls.sort_unstable();
+        initial_urls.sort_unstable();
+        let Err(reason) = names.compare(&advertised_urls, &initial_urls) else { return Ok(()) };
         let with_name = |urls: &[String]| {
             urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
         };
-        let missing: Vec<String> = initial.difference(&wanted).map(|&url| url.clone()).collect();
+        let missing: Vec<String> =
+            initial.difference(&advertised_set).map(|&url| url.clone()).collect();
         if !missing.is_empty() {
             let missing = with_name(&missing);
-            return Err(InitialError::NotAdvertised { missing, advertised: a.join(","), reason });
+            return Err(InitialError::NotAdvertised {
+                missing,
+                advertised: advertised_urls.join(","),
+                reason,
+            });
         }
-        let missing: Vec<String> = wanted.difference(&initial).map(|&url| url.clone()).collect();
+        let missing: Vec<String> =
+            advertised_set.difference(&initial).map(|&url| url.clone()).collect();
         if !missing.is_empty() {
             let missing = missing.join(",");
-            return Err(InitialError::NotInCluster { missing, initial: with_name(&a) });
+            return Err(InitialError::NotInCluster {
+                missing,
+                initial: with_name(&advertised_urls),
+            });
         }
-        Err(InitialError::Unresolved { advertised: a.join(","), initial: with_name(&a), reason })
+        Err(InitialError::Unresolved {
+            advertised: advertised_urls.join(","),
+            initial: with_name(&advertised_urls),
+            reason,
+        })
     }
 }
 

@@ -11,11 +11,11 @@
 //! `.snap` files.
 
 mod alarm;
-mod bars;
 mod bootstrap;
 mod cluster;
 mod conf_change;
 mod contact;
+mod denylist;
 pub mod hashes;
 mod hex_id;
 mod initial;
@@ -34,10 +34,10 @@ mod v2store;
 mod version;
 
 pub use alarm::Alarms;
-pub use bars::removal;
 pub use cluster::{Cluster, Downgrade, MEMBERS_REMOVED_VALUE};
 pub use conf_change::{ConfChangeError, MembershipChange};
 pub use contact::Contact;
+pub use denylist::removal;
 pub use initial::{InitialCluster, parse_urls};
 pub use member::{
     Attributes, JsonError, Member, SHADOW_NAME, cluster_id, hex, member_id, members_from_json,
@@ -57,7 +57,7 @@ pub use urls::{InitialError, Url};
 pub use v2store::is_loadable_v2_store;
 pub use version::Version;
 
-/// Whether `some` members are more than half of `all`.
-pub fn is_majority(some: usize, all: usize) -> bool {
-    some > all / 2
+/// Whether `count` members are more than half of `total`.
+pub fn is_majority(count: usize, total: usize) -> bool {
+    count > total / 2
 }

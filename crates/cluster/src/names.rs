@@ -11,12 +11,14 @@ use urls::Url;
 pub struct Names {
     /// For each `host:port` as it is written in a URL: its address, or why it could not be
     /// resolved.
-    known: BTreeMap<String, Result<SocketAddr, String>>,
+    addresses: BTreeMap<String, Result<SocketAddr, String>>,
 }
 
 impl FromIterator<(String, Result<SocketAddr, String>)> for Names {
-    fn from_iter<I: IntoIterator<Item = (String, Result<SocketAddr, String>)>>(known: I) -> Self {
-        Self { known: known.into_iter().collect() }
+    fn from_iter<I: IntoIterator<Item = (String, Result<SocketAddr, String>)>>(
+        addresses: I,
+    ) -> Self {
+        Self { addresses: addresses.into_iter().collect() }
     }
 }
 
@@ -24,7 +26,7 @@ impl Names {
     /// Returns the URL with its name replaced by the address, if that is known.
     fn resolve(&self, text: &str) -> Result<String, String> {
         let url = Url::parse(text)?;
-        match url.host_port().and_then(|_| self.known.get(url.address())) {
+        match url.host_port().and_then(|_| self.addresses.get(url.address())) {
             Some(Ok(address)) => Ok(url.with_address(&address.to_string()).to_string()),
             Some(Err(reason)) => Err(format!("failed to resolve {text:?} ({reason})")),
             None => Ok(text.to_owned()),

@@ -259,13 +259,13 @@ pub fn conf_state_of(file: &bolt::ReadTx) -> Result<ConfState, RestoreError> {
 }
 
 pub(crate) fn conf_state_of_members(members: &BTreeMap<u64, Member>) -> ConfState {
-    let of = |is_learner| {
+    let ids_with_role = |is_learner| {
         let members = members.iter().filter(move |(_, member)| member.is_learner == is_learner);
         members.map(|(id, _)| *id).collect()
     };
     ConfState {
-        voters: of(false),
-        learners: of(true),
+        voters: ids_with_role(false),
+        learners: ids_with_role(true),
         auto_leave: Some(false),
         ..ConfState::default()
     }

@@ -87,12 +87,12 @@ pub(crate) fn is_decided(version: Option<Version>) -> bool {
 
 /// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and
 /// `others` are the other members, with their releases as far as those are known. etcd does not
-/// report its limit, so it counts as the default of one. Only the members for which `counts` holds
-/// can be in doubt.
+/// report its limit, so it counts as the default of one. Only the members for which `is_checked`
+/// holds can be in doubt.
 fn check_learner_limit<'a>(
     limit: usize,
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
-    counts: impl Fn(&(&Member, Option<PeerRelease>)) -> bool,
+    is_checked: impl Fn(&(&Member, Option<PeerRelease>)) -> bool,
 ) -> Result<(), ProposalError> {
     let learners = others.clone().filter(|(member, _)| member.is_learner).count();
     if learners >= limit {
@@ -104,8 +104,8 @@ fn check_learner_limit<'a>(
     if learners == 0 {
         return Ok(());
     }
-    let in_doubt = first_in_doubt(others.filter(|other| counts(other)), learners + 1);
-    in_doubt.map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
+    let unverified = first_unverified(others.filter(|other| is_checked(other)), learners + 1);
+    unverified.map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
 }
 
 /// Checks that the `others` accept the learner with which a member heals or joins. `max_learners`
@@ -129,16 +129,16 @@ pub fn check_room_for_learner<'a>(
 
 /// The first member that runs or has started, and is not known to run quorate with a limit that
 /// allows this many learners.
-fn first_in_doubt<'a>(
+fn first_unverified<'a>(
     mut members: impl Iterator<Item = (&'a Member, Option<PeerRelease>)>,
     learners: usize,
 ) -> Option<u64> {
-    let found = members.find(|(member, release)| match release {
+    let unverified = members.find(|(member, release)| match release {
         Some(PeerRelease::Quorate { max_learners }) => *max_learners < learners,
         Some(PeerRelease::Other(_) | PeerRelease::Unnamed) => true,
         None => member.is_started(),
     });
-    found.map(|(member, _)| member.id)
+    unverified.map(|(member, _)| member.id)
 }
 
 impl Cluster {
@@ -170,10 +170,10 @@ impl Cluster {
 
     /// Whether the result of [`Cluster::check_proposal`] depends on the releases.
     pub fn needs_releases(&self, change: &ConfChange) -> bool {
-        let all = |release| self.members.keys().map(|id| (*id, release)).collect();
-        let best = all(PeerRelease::Quorate { max_learners: usize::MAX });
+        let all_running = |release| self.members.keys().map(|id| (*id, release)).collect();
+        let best = all_running(PeerRelease::Quorate { max_learners: usize::MAX });
         self.check_proposal(change, &best)
-            != self.check_proposal(change, &all(PeerRelease::Unnamed))
+            != self.check_proposal(change, &all_running(PeerRelease::Unnamed))
     }
 
     /// Checks that all members will apply a change identically. `releases` holds the other members'
@@ -191,15 +191,15 @@ impl Cluster {
         }
         if change.change_type == ConfChangeType::AddLearnerNode {
             // This member counts, too, because it may be a standby.
-            let own = Some(PeerRelease::Quorate { max_learners: self.max_learners() });
-            let local = self.member(self.local_id).map(|member| (member, own));
+            let local_release = Some(PeerRelease::Quorate { max_learners: self.max_learners() });
+            let local = self.member(self.local_id).map(|member| (member, local_release));
             let members = self.others(releases).chain(local);
             return check_learner_limit(self.learner_limit(), members, |_| true);
         }
         self.member(change.node_id).ok_or(ProposalError::NotFound)?;
         // A learner with a wrong URL keeps a new cluster from getting its version, so the members'
         // releases count then.
-        if is_decided(self.version()) || first_in_doubt(self.others(releases), 0).is_some() {
+        if is_decided(self.version()) || first_unverified(self.others(releases), 0).is_some() {
             return Err(ProposalError::LearnerUpdate);
         }
         Ok(())

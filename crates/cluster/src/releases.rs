@@ -201,17 +201,22 @@ impl Difference {
     pub fn concerns(&self, cluster_version: Option<Version>) -> bool {
         let lowest = cluster_version.unwrap_or_default();
         let old = NEWEST_KNOWN.map(Version::cluster);
-        old.into_iter().any(|it| lowest <= it && it < Version::STORAGE_MAX && self.is_in(it))
+        old.into_iter().any(|version| {
+            lowest <= version && version < Version::STORAGE_MAX && self.is_in(version)
+        })
     }
 
     fn end_in(&self, release: Version) -> Option<u64> {
-        let at = NEWEST_KNOWN.iter().position(|known| known.cluster() == release.cluster())?;
-        Some(self.ends[at])
+        let index = NEWEST_KNOWN.iter().position(|known| known.cluster() == release.cluster())?;
+        Some(self.ends[index])
     }
 
     /// The first condition that keeps the old rule from taking effect.
     fn first_unmet(&self, met: &[Condition]) -> Option<Condition> {
-        self.conditions.iter().copied().find(|it| *it != Condition::Alarm && !met.contains(it))
+        self.conditions
+            .iter()
+            .copied()
+            .find(|condition| *condition != Condition::Alarm && !met.contains(condition))
     }
 }
 
@@ -259,17 +264,21 @@ impl Verdict {
         if NEWEST_KNOWN.iter().all(|known| known.cluster() < release.cluster()) {
             return Self::NewerMinor;
         }
-        let is_passed = |known: &Version| known.cluster() == release.cluster() && *known < release;
-        if let Some(known) = NEWEST_KNOWN.into_iter().find(is_passed) {
+        let is_superseded =
+            |known: &Version| known.cluster() == release.cluster() && *known < release;
+        if let Some(known) = NEWEST_KNOWN.into_iter().find(is_superseded) {
             return Self::NewerPatch(known);
         }
         let Some(old) = UnsafeRelease::of(release) else { return Self::Safe };
-        let rules: Vec<_> = old.differences().filter(|it| it.first_unmet(met).is_none()).collect();
+        let rules: Vec<_> =
+            old.differences().filter(|rule| rule.first_unmet(met).is_none()).collect();
         if rules.is_empty() {
-            return Self::SafeWithout(distinct(old.differences().map(|it| it.first_unmet(met))));
+            return Self::SafeWithout(distinct(
+                old.differences().map(|rule| rule.first_unmet(met)),
+            ));
         }
-        let causes = match rules.iter().all(|it| it.first_unmet(&[]).is_some()) {
-            true => distinct(rules.iter().map(|it| it.first_unmet(&[]))),
+        let causes = match rules.iter().all(|rule| rule.first_unmet(&[]).is_some()) {
+            true => distinct(rules.iter().map(|rule| rule.first_unmet(&[]))),
             false => Vec::new(),
         };
         Self::Unsafe { rules, causes }
@@ -346,7 +355,7 @@ mod tests {
         ];
         for (release, expected) in cases {
             let found = UnsafeRelease::of(release);
-            let found = found.map(|it| (it.upgrade_to(), it.differences().count()));
+            let found = found.map(|release| (release.upgrade_to(), release.differences().count()));
             assert_eq!(found, expected, "{release}");
         }
     }
@@ -375,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_names_what_it_assumes_or_what_has_caused_it() {
+    fn a_result_names_what_it_assumes_or_what_has_caused_it() {
         let assumed = |conditions: &[Condition]| Verdict::SafeWithout(conditions.to_vec());
         assert_eq!(
             Verdict::of(v(6, 8), &[]),
@@ -383,8 +392,8 @@ mod tests {
         );
         assert_eq!(Verdict::of(v(5, 35), &[]), assumed(&[Users]));
         assert_eq!(Verdict::of(v(7, 0), &[Users]), assumed(&[NestedTransactions]));
-        let refusal = Verdict::Unsafe { rules: vec![&PUT_UNCHECKED], causes: vec![Users] };
-        assert_eq!(Verdict::of(v(6, 8), &[Users]), refusal);
+        let rejection = Verdict::Unsafe { rules: vec![&PUT_UNCHECKED], causes: vec![Users] };
+        assert_eq!(Verdict::of(v(6, 8), &[Users]), rejection);
         for release in [v(4, 23), v(5, 16)] {
             let verdict = Verdict::of(release, &[Users]);
             assert!(matches!(verdict, Verdict::Unsafe { causes, .. } if causes.is_empty()));
@@ -408,7 +417,8 @@ mod tests {
     #[test]
     fn only_clusters_of_an_old_or_unknown_version_are_concerned() {
         let versions = [None, Some(v(0, 0)), Some(v(5, 0)), Some(v(6, 0)), Some(v(7, 0))];
-        let concerned = |difference: Difference| versions.map(|it| difference.concerns(it));
+        let concerned =
+            |difference: Difference| versions.map(|version| difference.concerns(version));
         assert_eq!(concerned(LAST_ALARM_DECIDES), [true, true, true, false, false]);
         assert_eq!(concerned(UPDATE_REPLAYED), [true, true, true, true, false]);
         assert_eq!(concerned(NESTED_PUT_IS_FREE), [true, true, true, true, false]);

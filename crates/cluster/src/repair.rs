@@ -19,7 +19,7 @@ use crate::member::Context;
 use crate::{Attributes, Cluster, Member, RestoreError, Version, persist, v2store};
 
 /// The first release that uses the members in the database.
-const STORE_COUNTS_SINCE: Version = Version::new(3, 7, 0);
+const BACKEND_MEMBERS_SINCE: Version = Version::new(3, 7, 0);
 
 /// The members according to the WAL: those of a snapshot, with the changes since then.
 #[derive(Clone, Debug, Default)]
@@ -27,10 +27,10 @@ pub struct LoggedMembers {
     voters: BTreeSet<u64>,
     learners: BTreeSet<u64>,
     /// Names and URLs, as far as they are known.
-    described: BTreeMap<u64, Member>,
+    details: BTreeMap<u64, Member>,
     /// The members whose addition or new peer URLs may have been rejected. They are described with
     /// all URLs that they may have.
-    doubtful: BTreeSet<u64>,
+    uncertain: BTreeSet<u64>,
     has_v2_keys: bool,
 }
 
@@ -54,7 +54,7 @@ impl LoggedMembers {
     /// If the database is corrupted.
     pub fn count_in(reader: &Reader) -> Result<bool, RestoreError> {
         let version = persist::load_storage_version(reader)?;
-        Ok(version.is_none_or(|version| version < STORE_COUNTS_SINCE))
+        Ok(version.is_none_or(|version| version < BACKEND_MEMBERS_SINCE))
     }
 
     /// The members of a snapshot. `data` is that of the `.snap` file; it may be empty.
@@ -64,8 +64,8 @@ impl LoggedMembers {
         Self {
             voters: conf_state.voters.iter().copied().collect(),
             learners: conf_state.learners.iter().copied().collect(),
-            described: members.into_iter().map(|member| (member.id, member)).collect(),
-            doubtful: BTreeSet::new(),
+            details: members.into_iter().map(|member| (member.id, member)).collect(),
+            uncertain: BTreeSet::new(),
             has_v2_keys,
         }
     }
@@ -90,13 +90,13 @@ impl LoggedMembers {
                 } else if !is_member {
                     let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
                     // The limit is one learner at version 3.5, and later by default.
-                    if self.may_clash(id, &context.member)
+                    if self.may_conflict(id, &context.member)
                         || is_learner && !self.learners.is_empty()
                     {
-                        self.doubtful.insert(id);
+                        self.uncertain.insert(id);
                     }
                     if is_learner { &mut self.learners } else { &mut self.voters }.insert(id);
-                    self.described.insert(id, context.member);
+                    self.details.insert(id, context.member);
                 }
             }
             ConfChangeType::RemoveNode => {
@@ -105,10 +105,10 @@ impl LoggedMembers {
             }
             ConfChangeType::UpdateNode => {
                 let Ok(update) = Member::from_json(&change.context) else { return };
-                let may_clash = self.may_clash(id, &update);
-                let Some(member) = self.described.get_mut(&id) else { return };
-                if may_clash {
-                    self.doubtful.insert(id);
+                let may_conflict = self.may_conflict(id, &update);
+                let Some(member) = self.details.get_mut(&id) else { return };
+                if may_conflict {
+                    self.uncertain.insert(id);
                 } else {
                     member.peer_urls.clear();
                 }
@@ -119,30 +119,30 @@ impl LoggedMembers {
 
     /// Applies the attributes that a member has published after the snapshot.
     pub fn publish(&mut self, id: u64, attributes: Attributes) {
-        if let Some(member) = self.described.get_mut(&id) {
+        if let Some(member) = self.details.get_mut(&id) {
             member.name = attributes.name;
             member.client_urls = attributes.client_urls;
         }
     }
 
-    /// Whether a member other than `id` may have one of the peer URLs of `wanted`.
-    fn may_clash(&self, id: u64, wanted: &Member) -> bool {
+    /// Whether a member other than `id` may have one of the peer URLs of `member`.
+    fn may_conflict(&self, id: u64, member: &Member) -> bool {
         let has_url =
-            |other: &Member| other.peer_urls.iter().any(|it| wanted.peer_urls.contains(it));
+            |other: &Member| other.peer_urls.iter().any(|url| member.peer_urls.contains(url));
         let mut others = self.voters.union(&self.learners).filter(|other| **other != id);
-        others.any(|other| self.described.get(other).is_none_or(has_url))
+        others.any(|other| self.details.get(other).is_none_or(has_url))
     }
 
     /// A stored member with the name and the URLs that it has in the WAL, as far as those are
     /// certain.
     fn update(&self, stored: &Member) -> Member {
         let mut member = stored.clone();
-        let Some(logged) = self.described.get(&stored.id) else { return member };
+        let Some(logged) = self.details.get(&stored.id) else { return member };
         if logged.is_published() {
             member.name.clone_from(&logged.name);
             member.client_urls.clone_from(&logged.client_urls);
         }
-        if !logged.peer_urls.is_empty() && !self.doubtful.contains(&stored.id) {
+        if !logged.peer_urls.is_empty() && !self.uncertain.contains(&stored.id) {
             member.peer_urls.clone_from(&logged.peer_urls);
         }
         member
@@ -169,8 +169,8 @@ impl Cluster {
         }
         let mut corrections = Vec::new();
         for id in logged.voters.iter().chain(&logged.learners) {
-            let Some(member) = logged.described.get(id) else { continue };
-            if self.member(*id).is_none() && !self.is_removed(*id) && !logged.doubtful.contains(id)
+            let Some(member) = logged.details.get(id) else { continue };
+            if self.member(*id).is_none() && !self.is_removed(*id) && !logged.uncertain.contains(id)
             {
                 let is_learner = logged.learners.contains(id);
                 let member = Member { is_learner, ..member.clone() };
@@ -191,7 +191,7 @@ impl Cluster {
             } else if !logged.learners.contains(&member.id) {
                 self.drop_member(member.id, backend);
                 corrections.push(Correction::Removed(member));
-            } else if !member.is_learner && !logged.doubtful.contains(&member.id) {
+            } else if !member.is_learner && !logged.uncertain.contains(&member.id) {
                 corrections.push(Correction::Demoted(member.id));
                 self.put_member(Member { is_learner: true, ..member }, backend);
             }

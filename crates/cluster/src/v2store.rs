@@ -95,12 +95,12 @@ struct Stored {
 pub fn is_loadable_v2_store(data: &[u8]) -> bool {
     let Ok(Stored { root }) = serde_json::from_slice(data) else { return false };
     let children =
-        |name| root.at(&["0", name]).and_then(|it| it.children.as_ref()).into_iter().flatten();
+        |name| root.at(&["0", name]).and_then(|node| node.children.as_ref()).into_iter().flatten();
     let is_member = |(id, node): (&String, &StoredNode)| {
         let member = u64::from_str_radix(id, 16).ok().and_then(|id| node.member(id));
         member.is_some_and(|member| Url::parse_all(&member.peer_urls).is_ok())
     };
-    let version = root.at(&["0", "version"]).map(|it| it.value.as_deref().unwrap_or_default());
+    let version = root.at(&["0", "version"]).map(|node| node.value.as_deref().unwrap_or_default());
     children("members").all(is_member)
         && children("removed_members").all(|(id, _)| u64::from_str_radix(id, 16).is_ok())
         && version.is_none_or(|text| Version::parse(text).is_some())
@@ -125,7 +125,7 @@ pub(crate) fn read(data: &[u8]) -> Contents {
     };
     Contents {
         members: members.into_iter().flatten().filter_map(member).collect(),
-        has_v2_keys: keys.is_some_and(|it| !it.is_empty()),
+        has_v2_keys: keys.is_some_and(|keys| !keys.is_empty()),
     }
 }
 

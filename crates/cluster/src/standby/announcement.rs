@@ -24,26 +24,26 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    pub(super) fn is_unfinished(&self, own: &Cluster) -> bool {
-        self.leaving.iter().any(|seat| own.member(seat.id).is_some())
+    pub(super) fn is_unfinished(&self, local_cluster: &Cluster) -> bool {
+        self.leaving.iter().any(|member| local_cluster.member(member.id).is_some())
     }
 
     pub(super) fn is_leaving(&self, id: u64) -> bool {
-        self.leaving.iter().any(|seat| seat.id == id)
+        self.leaving.iter().any(|member| member.id == id)
     }
 
     /// Whether a member is to stay, or has replaced one that is.
-    pub(super) fn is_staying(&self, seat: &Seat) -> bool {
-        self.staying.iter().any(|it| it.overlaps(seat))
+    pub(super) fn is_staying(&self, member: &Seat) -> bool {
+        self.staying.iter().any(|other| other.overlaps(member))
     }
 
     pub(super) fn staying_urls(&self) -> impl Iterator<Item = &String> {
-        self.staying.iter().flat_map(|seat| &seat.peer_urls)
+        self.staying.iter().flat_map(|member| &member.peer_urls)
     }
 
     /// Whether this announcement makes `other` redundant.
     pub(super) fn covers(&self, other: &Self) -> bool {
-        other.staying.iter().all(|seat| self.is_staying(seat))
-            && other.leaving.iter().all(|seat| self.is_leaving(seat.id))
+        other.staying.iter().all(|member| self.is_staying(member))
+            && other.leaving.iter().all(|member| self.is_leaving(member.id))
     }
 }

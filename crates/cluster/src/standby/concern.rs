@@ -39,7 +39,7 @@ pub enum Concern {
 }
 
 impl Concern {
-    /// Whether a membership change can cause this transiently, so that a second survey must confirm
+    /// Whether a membership change can cause this transiently, so that a second poll must confirm
     /// it.
     #[must_use]
     pub fn may_pass(&self) -> bool {
@@ -53,7 +53,7 @@ impl Survey {
     pub fn concerns(&self) -> Vec<Concern> {
         let mut concerns = Vec::new();
         for report in &self.reports {
-            let concern = self.about_failover(report).or_else(|| self.about_cluster(report));
+            let concern = self.failover_problem(report).or_else(|| self.cluster_problem(report));
             concerns.extend(concern.filter(|concern| !concerns.contains(concern)));
         }
         concerns
@@ -64,65 +64,70 @@ impl Survey {
     /// # Errors
     /// If one of them has a [`Shortage`].
     pub fn check_space(&self) -> Result<(), Concern> {
-        self.reports.iter().find_map(|report| self.about_space(report)).map_or(Ok(()), Err)
+        self.reports.iter().find_map(|report| self.space_problem(report)).map_or(Ok(()), Err)
     }
 
-    fn about_space(&self, own: &Report) -> Option<Concern> {
-        self.shortages.get(&own.id).map(|shortage| Concern::NoSpace(own.name(), *shortage))
+    fn space_problem(&self, local: &Report) -> Option<Concern> {
+        self.shortages.get(&local.id).map(|shortage| Concern::NoSpace(local.name(), *shortage))
     }
 
-    fn about_failover(&self, own: &Report) -> Option<Concern> {
+    fn failover_problem(&self, local: &Report) -> Option<Concern> {
         let mut plans = self.reports.iter().filter_map(Report::founding);
-        if let Some(plan) = plans.find(|plan| plan.old_cluster_id == own.cluster_id) {
-            return Some(match plan.has(own.id) {
+        if let Some(plan) = plans.find(|plan| plan.old_cluster_id == local.cluster_id) {
+            return Some(match plan.has(local.id) {
                 true => Concern::UnfinishedTakeover(plan.source_name()),
-                false => Concern::LeftBehind(own.name()),
+                false => Concern::LeftBehind(local.name()),
             });
         }
-        let plan = own.founding()?;
-        let has_rest = own
-            .members
-            .iter()
-            .any(|seat| plan.has(seat.id) && seat.contact == Contact::Standby(plan.old_cluster_id));
-        has_rest.then(|| Concern::UnfinishedTakeover(plan.source_name()))
+        let plan = local.founding()?;
+        let has_stragglers = local.members.iter().any(|member| {
+            plan.has(member.id) && member.contact == Contact::Standby(plan.old_cluster_id)
+        });
+        has_stragglers.then(|| Concern::UnfinishedTakeover(plan.source_name()))
     }
 
-    fn about_cluster(&self, own: &Report) -> Option<Concern> {
+    fn cluster_problem(&self, local: &Report) -> Option<Concern> {
         // A given member of the former cluster has a concern of its own.
-        let former = own.founding().map(|plan| plan.old_cluster_id);
-        let is_foreign =
-            |it: &&Report| it.cluster_id != own.cluster_id && Some(it.cluster_id) != former;
-        let given = self.reports.iter().find(is_foreign);
+        let former = local.founding().map(|plan| plan.old_cluster_id);
+        let is_other_cluster = |report: &&Report| {
+            report.cluster_id != local.cluster_id && Some(report.cluster_id) != former
+        };
+        let reporting = self.reports.iter().find(is_other_cluster);
         let is_elsewhere =
-            |seat: &&Seat| own.cluster_of(seat).is_some_and(|id| id != own.cluster_id);
-        let listed = own.members.iter().find(is_elsewhere);
-        if let Some(other) = given.map(Report::name).or(listed.map(ToString::to_string)) {
-            return Some(Concern::Apart(own.name(), other));
+            |member: &&Seat| local.cluster_of(member).is_some_and(|id| id != local.cluster_id);
+        let listed = local.members.iter().find(is_elsewhere);
+        if let Some(other) = reporting.map(Report::name).or(listed.map(ToString::to_string)) {
+            return Some(Concern::Apart(local.name(), other));
         }
-        if let Some(successor) = &own.successor {
-            return Some(Concern::Obstacle(Refusal::Superseded(own.name(), successor.cluster_id)));
+        if let Some(successor) = &local.successor {
+            return Some(Concern::Obstacle(Refusal::Superseded(
+                local.name(),
+                successor.cluster_id,
+            )));
         }
         // A full disk explains why the member is not current, but an exhausted quota does not.
-        if !own.has_quorum && self.shortages.get(&own.id) != Some(&Shortage::Disk) {
-            return Some(Concern::NotCurrent(own.name()));
+        if !local.has_quorum && self.shortages.get(&local.id) != Some(&Shortage::Disk) {
+            return Some(Concern::NotCurrent(local.name()));
         }
-        self.about_space(own)
-            .or_else(|| self.about_lists(own))
-            .or_else(|| self.about_switchover(own))
+        self.space_problem(local)
+            .or_else(|| self.member_list_problem(local))
+            .or_else(|| self.switchover_problem(local))
     }
 
     /// Compares the list of a member with those of the voters, and of the given members that are
     /// current.
-    fn about_lists(&self, own: &Report) -> Option<Concern> {
-        let is_current = |it: &&Report| it.has_quorum && it.cluster_id == own.cluster_id;
-        let given = self.reports.iter().filter(is_current).map(Report::to_listing);
+    fn member_list_problem(&self, local: &Report) -> Option<Concern> {
+        let is_current =
+            |report: &&Report| report.has_quorum && report.cluster_id == local.cluster_id;
+        let reporting = self.reports.iter().filter(is_current).map(Report::to_listing);
         // A member that waits for its data has no list yet.
-        let counts = |it: &&Listing| {
-            !it.members.is_empty() && own.seat(it.id).is_some_and(|seat| self.is_other_voter(seat))
+        let is_relevant = |listing: &&Listing| {
+            !listing.members.is_empty()
+                && local.seat(listing.id).is_some_and(|member| self.is_other_voter(member))
         };
-        let mut others = own.listings.iter().filter(counts).cloned().chain(given);
-        let listing = own.to_listing();
-        let mut names = [own.name(), others.find(|it| it.differs_from(&listing))?.name()];
+        let mut others = local.listings.iter().filter(is_relevant).cloned().chain(reporting);
+        let listing = local.to_listing();
+        let mut names = [local.name(), others.find(|other| other.differs_from(&listing))?.name()];
         names.sort();
         let [first, second] = names;
         Some(Concern::Obstacle(Refusal::ListsDiffer(first, second)))
@@ -131,20 +136,23 @@ impl Survey {
     /// From the first promotion of a switchover to its last step, the given members share the votes
     /// with others. A switchover of an earlier release is not announced, so any voter that is not
     /// given counts, unless it may be at an endpoint that has not responded.
-    fn about_switchover(&self, own: &Report) -> Option<Concern> {
-        let mut others = own.members.iter().filter(|seat| self.is_other_voter(seat));
-        let is_leaving =
-            |seat: &&Seat| own.unfinished_switchover().is_some_and(|it| it.is_leaving(seat.id));
+    fn switchover_problem(&self, local: &Report) -> Option<Concern> {
+        let mut others = local.members.iter().filter(|member| self.is_other_voter(member));
+        let is_leaving = |member: &&Seat| {
+            local
+                .unfinished_switchover()
+                .is_some_and(|announcement| announcement.is_leaving(member.id))
+        };
         let other = match others.clone().find(is_leaving) {
             Some(leaving) => leaving,
             None if self.gaps == 0 => others.next()?,
             None => return None,
         };
-        let votes = own.seat(own.id).is_some_and(|seat| !seat.is_learner);
+        let votes = local.seat(local.id).is_some_and(|member| !member.is_learner);
         votes.then(|| Concern::UnfinishedMove(other.to_string()))
     }
 
-    fn is_other_voter(&self, seat: &Seat) -> bool {
-        !seat.is_learner && self.report(seat.id).is_none()
+    fn is_other_voter(&self, member: &Seat) -> bool {
+        !member.is_learner && self.report(member.id).is_none()
     }
 }

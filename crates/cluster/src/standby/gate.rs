@@ -142,13 +142,13 @@ impl Gate {
         if !self.has_started {
             return Passage::Denied(Denial::Starting);
         }
-        let can_vouch = match need {
+        let is_fresh_enough = match need {
             Need::Nothing | Need::Service => true,
             _ if !self.is_learner => lag.has_been_current(),
-            Need::Quorum => lag.is_in_touch(self.now),
+            Need::Quorum => lag.is_recently_confirmed(self.now),
             Need::LocalData => lag.is_within_bound(self.now),
         };
-        if can_vouch {
+        if is_fresh_enough {
             Passage::Now
         } else if need == Need::Quorum || (self.has_leader && !lag.has_been_current()) {
             Passage::AfterRead

@@ -12,7 +12,7 @@ use raft::{Message, MessageType};
 /// The longest pause between two reads.
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// Information from the leader stays valid for this many intervals.
-const INTERVALS_KEPT: u32 = 4;
+const VALID_INTERVALS: u32 = 4;
 /// RBAC state that may be older than this never authorises a change, whatever the staleness bound
 /// is.
 const PERMISSIONS_AGE_MAX: Duration = Duration::from_secs(5);
@@ -22,34 +22,34 @@ const PERMISSIONS_AGE_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub struct Lag {
     bound: Duration,
-    /// How long a leader may be silent.
-    silence_max: Duration,
+    /// How long a leader may send nothing.
+    leader_timeout: Duration,
     /// The age of the data at startup, by the wall clock.
-    first_age: Option<Duration>,
+    initial_age: Option<Duration>,
     /// The start time of the last successful read.
     confirmed_at: Option<Duration>,
     /// The highest commit index that the leader has reported.
     committed: u64,
     /// When the leader last reported its commit index.
-    heard_at: Duration,
+    commit_reported_at: Duration,
     /// When the leader last sent any message.
-    seen_at: Duration,
+    last_message_at: Duration,
 }
 
 impl Lag {
-    /// `bound` is the maximum data age at which stale reads are served. `first_age` is the current
-    /// age, if an earlier run has recorded it. A leader is forgotten after a silence of
-    /// `silence_max`.
+    /// `bound` is the maximum data age at which stale reads are served. `initial_age` is the
+    /// current age, if an earlier run has recorded it. A leader is forgotten after no message for
+    /// `leader_timeout`.
     #[must_use]
-    pub fn new(bound: Duration, silence_max: Duration, first_age: Option<Duration>) -> Self {
+    pub fn new(bound: Duration, leader_timeout: Duration, initial_age: Option<Duration>) -> Self {
         Self {
             bound,
-            silence_max,
-            first_age,
+            leader_timeout,
+            initial_age,
             confirmed_at: None,
             committed: 0,
-            heard_at: Duration::ZERO,
-            seen_at: Duration::ZERO,
+            commit_reported_at: Duration::ZERO,
+            last_message_at: Duration::ZERO,
         }
     }
 
@@ -62,18 +62,18 @@ impl Lag {
     /// The pause between two reads.
     #[must_use]
     pub fn interval(&self) -> Duration {
-        (self.bound / INTERVALS_KEPT).min(INTERVAL_MAX)
+        (self.bound / VALID_INTERVALS).min(INTERVAL_MAX)
     }
 
     /// Records the success of a linearizable read that began at this time.
-    pub fn on_read(&mut self, begun: Duration) {
-        self.confirmed_at = self.confirmed_at.max(Some(begun));
+    pub fn on_read(&mut self, started_at: Duration) {
+        self.confirmed_at = self.confirmed_at.max(Some(started_at));
     }
 
     /// Records the age that the wall clock now gives to the data of the earlier run. A machine may
     /// start with a clock that is behind, and correct it later.
     pub fn on_wall_clock(&mut self, age: Duration, now: Duration) {
-        self.first_age = self.first_age.map(|first| first.max(age.saturating_sub(now)));
+        self.initial_age = self.initial_age.map(|first| first.max(age.saturating_sub(now)));
     }
 
     /// Records a message of another member that goes to Raft. A heartbeat says nothing about the
@@ -84,7 +84,7 @@ impl Lag {
             self.on_read(now);
         }
         if matches!(message.msg_type, MessageType::App | MessageType::Heartbeat) {
-            self.seen_at = now;
+            self.last_message_at = now;
         }
         let committed = match message.msg_type {
             MessageType::App => message.commit,
@@ -92,7 +92,7 @@ impl Lag {
             _ => return,
         };
         self.committed = self.committed.max(committed);
-        self.heard_at = now;
+        self.commit_reported_at = now;
     }
 
     /// The standby has all writes that are older than this; `None` if it has never been known to be
@@ -101,7 +101,7 @@ impl Lag {
     pub fn age(&self, now: Duration) -> Option<Duration> {
         match self.confirmed_at {
             Some(at) => Some(now.saturating_sub(at)),
-            None => self.first_age.map(|age| age.saturating_add(now)),
+            None => self.initial_age.map(|age| age.saturating_add(now)),
         }
     }
 
@@ -119,8 +119,9 @@ impl Lag {
     }
 
     /// Whether the standby may forward an RPC to the leader without a linearizable read before it.
-    pub(super) fn is_in_touch(&self, now: Duration) -> bool {
-        self.is_confirmed_within(self.bound.min(PERMISSIONS_AGE_MAX), now) && !self.is_cut_off(now)
+    pub(super) fn is_recently_confirmed(&self, now: Duration) -> bool {
+        self.is_confirmed_within(self.bound.min(PERMISSIONS_AGE_MAX), now)
+            && !self.is_partitioned(now)
     }
 
     /// The message that makes the standby `id` forget its leader, if it is cut off. Raft makes only
@@ -128,21 +129,21 @@ impl Lag {
     #[must_use]
     pub fn forget_leader(&self, id: u64, now: Duration) -> Option<Message> {
         let msg_type = MessageType::ForgetLeader;
-        self.is_cut_off(now).then(|| Message { msg_type, to: id, ..Message::default() })
+        self.is_partitioned(now).then(|| Message { msg_type, to: id, ..Message::default() })
     }
 
     /// The committed entries after `applied`, each of which makes at most one revision; `None` if
     /// that is not known.
     #[must_use]
     pub fn revisions(&self, applied: u64, now: Duration) -> Option<u64> {
-        let window = self.interval() * INTERVALS_KEPT;
+        let window = self.interval() * VALID_INTERVALS;
         let missing = self.committed.saturating_sub(applied);
-        let is_catching_up = missing > 0 && now.saturating_sub(self.heard_at) <= window;
+        let is_catching_up = missing > 0 && now.saturating_sub(self.commit_reported_at) <= window;
         (is_catching_up || self.is_confirmed_within(window, now)).then_some(missing)
     }
 
-    fn is_cut_off(&self, now: Duration) -> bool {
-        now.saturating_sub(self.seen_at) > self.silence_max
+    fn is_partitioned(&self, now: Duration) -> bool {
+        now.saturating_sub(self.last_message_at) > self.leader_timeout
     }
 
     fn is_confirmed_within(&self, span: Duration, now: Duration) -> bool {

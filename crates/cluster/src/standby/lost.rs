@@ -54,23 +54,25 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Checks the old members. `kept` and `source` are those of the failover's plan. Returns `None`
-    /// if none has responded.
+    /// Checks the old members. `kept_revision` and `source` are those of the failover's plan.
+    /// Returns `None` if none has responded.
     #[must_use]
-    pub fn new(witnesses: &[Witness], kept: i64, source: Option<u64>) -> Option<Self> {
-        let doubt = |witness: &Witness| witness.doubt(kept, source);
-        let rank = |witness: &Witness| {
-            (witness.revision, doubt(witness).is_none(), witness.members.is_some())
+    pub fn new(members: &[Witness], kept_revision: i64, source: Option<u64>) -> Option<Self> {
+        let problem = |member: &Witness| member.check(kept_revision, source);
+        let rank = |member: &Witness| {
+            (member.revision, problem(member).is_none(), member.members.is_some())
         };
-        let (index, best) = witnesses.iter().enumerate().max_by_key(|(_, it)| rank(it))?;
+        let (index, best) =
+            members.iter().enumerate().max_by_key(|(_, candidate)| rank(candidate))?;
         // A member restarted with `--force-new-cluster` has its own history, about which the others
         // prove nothing.
-        let is_forced = |witness: &Witness| matches!(doubt(witness), Some(Doubt::Forced(_)));
-        let is_proved = doubt(best).is_none() && !witnesses.iter().any(is_forced);
-        let others = witnesses.iter().filter(|witness| *witness != best).filter_map(doubt);
-        let others = others.filter(|it| matches!(it, Doubt::Forced(_) | Doubt::Earlier(..)));
-        let doubts = doubt(best).into_iter().chain(others).collect();
-        Some(Self { witness: index, is_proved, doubts })
+        let is_forced = |member: &Witness| matches!(problem(member), Some(Doubt::Forced(_)));
+        let is_proved = problem(best).is_none() && !members.iter().any(is_forced);
+        let others = members.iter().filter(|member| *member != best).filter_map(problem);
+        let others =
+            others.filter(|problem| matches!(problem, Doubt::Forced(_) | Doubt::Earlier(..)));
+        let problems = problem(best).into_iter().chain(others).collect();
+        Some(Self { witness: index, is_proved, doubts: problems })
     }
 
     /// Whether the members themselves give reason to think that the list is incomplete.
@@ -81,10 +83,10 @@ impl Verdict {
 }
 
 impl Witness {
-    fn doubt(&self, kept: i64, source: Option<u64>) -> Option<Doubt> {
+    fn check(&self, kept_revision: i64, source: Option<u64>) -> Option<Doubt> {
         let name = self.name.clone();
         match (&self.members, source) {
-            _ if self.revision < kept => Some(Doubt::Earlier(name, self.revision)),
+            _ if self.revision < kept_revision => Some(Doubt::Earlier(name, self.revision)),
             (Some(ids), Some(source)) if !ids.contains(&source) => Some(Doubt::Forced(name)),
             (Some(ids), None) if ids.len() == 1 => Some(Doubt::Forced(name)),
             (None, _) => Some(Doubt::NoQuorum(name)),

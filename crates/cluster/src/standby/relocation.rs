@@ -6,11 +6,11 @@
 
 use known_bugs::known_bug;
 
-use super::survey::check_without;
+use super::cluster_status::check_without;
 use super::{Announcement, Listing, Refusal, Report, Seat, Survey, is_majority};
 
 /// The minimum number of voters that tolerates one failure.
-const REDUNDANT: usize = 3;
+const FAULT_TOLERANT_MIN: usize = 3;
 
 /// What the operator confirms.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,75 +57,78 @@ pub enum Step {
 }
 
 impl Move {
-    /// Plans the switchover to the members of `survey`. The learners in `without` stay learners.
+    /// Plans the switchover to the members of `status`. The learners in `without` stay learners.
     ///
     /// # Errors
     /// If the operator may have named the wrong members, or the cluster needs a repair first.
-    pub fn new(survey: &Survey, without: &[String], allows_fewer: bool) -> Result<Self, Refusal> {
-        let cluster_id = survey.check()?.cluster_id;
-        check_cluster(survey, cluster_id)?;
-        let absent = survey.absent(&[]);
-        check_without(without, &absent, |seat| seat.is_learner)?;
-        let mut staying = survey.members(&[]);
-        let voters = staying.iter().filter(|seat| !seat.is_learner).count();
-        staying.retain(|seat| !has(&absent, seat.id));
-        if staying.len() < REDUNDANT && voters >= REDUNDANT && !allows_fewer {
+    pub fn new(status: &Survey, without: &[String], allows_fewer: bool) -> Result<Self, Refusal> {
+        let cluster_id = status.check()?.cluster_id;
+        check_cluster(status, cluster_id)?;
+        let absent = status.absent(&[]);
+        check_without(without, &absent, |member| member.is_learner)?;
+        let mut staying = status.members(&[]);
+        let voters = staying.iter().filter(|member| !member.is_learner).count();
+        staying.retain(|member| !contains_id(&absent, member.id));
+        if staying.len() < FAULT_TOLERANT_MIN && voters >= FAULT_TOLERANT_MIN && !allows_fewer {
             return Err(Refusal::TooFew(staying.len()));
         }
-        let (left_out, leaving) = absent.into_iter().partition(|seat| seat.is_learner);
+        let (left_out, leaving) = absent.into_iter().partition(|member| member.is_learner);
         Ok(Self { staying, leaving, left_out, cluster_id, difference: None })
     }
 
     /// The members that the command queries for a [`View`]: those that stay, and the voters.
     #[must_use]
-    pub fn participants(&self, survey: &Survey) -> Vec<Seat> {
-        let mut seats = survey.members(&self.staying);
-        seats.retain(|seat| !seat.is_learner || has(&self.staying, seat.id));
-        seats
+    pub fn participants(&self, status: &Survey) -> Vec<Seat> {
+        let mut members = status.members(&self.staying);
+        members.retain(|member| !member.is_learner || contains_id(&self.staying, member.id));
+        members
     }
 
     /// The next step; `None` when the switchover is complete, and clients may use the members that
-    /// stay. The current voters are a majority before and after each step. `survey` and `view` must
+    /// stay. The current voters are a majority before and after each step. `status` and `view` must
     /// be new.
     ///
     /// # Errors
     /// If no step is safe now. See [`Refusal::holds_move_up`].
-    pub fn next_step(&mut self, survey: &Survey, view: &View) -> Result<Option<Step>, Refusal> {
-        check_cluster(survey, self.cluster_id)?;
+    pub fn next_step(&mut self, status: &Survey, view: &View) -> Result<Option<Step>, Refusal> {
+        check_cluster(status, self.cluster_id)?;
         self.compare_lists(view)?;
         let members = &view.listing(view.leader).ok_or(Refusal::NoQuorum)?.members;
-        let is_current = |seat: &Seat| view.listing(seat.id).is_some();
-        let voters = || members.iter().filter(|seat| !seat.is_learner);
-        if !is_majority(voters().filter(|seat| is_current(seat)).count(), voters().count()) {
+        let is_current = |member: &Seat| view.listing(member.id).is_some();
+        let voters = || members.iter().filter(|member| !member.is_learner);
+        if !is_majority(voters().filter(|member| is_current(member)).count(), voters().count()) {
             return Err(Refusal::NoQuorum);
         }
-        self.check_members(members, |seat| is_current(seat) && survey.report(seat.id).is_some())?;
-        if let Some(step) = self.announce(survey) {
+        self.check_members(members, |member| {
+            is_current(member) && status.report(member.id).is_some()
+        })?;
+        if let Some(step) = self.announce(status) {
             return Ok(Some(step));
         }
-        let staying = || members.iter().filter(|seat| has(&self.staying, seat.id));
-        if let Some(learner) = staying().find(|seat| seat.is_learner) {
+        let staying = || members.iter().filter(|member| contains_id(&self.staying, member.id));
+        if let Some(learner) = staying().find(|member| member.is_learner) {
             return Ok(Some(Step::Promote(learner.clone())));
         }
-        if !has(&self.staying, view.leader) {
+        if !contains_id(&self.staying, view.leader) {
             return Ok(staying().next().cloned().map(Step::Lead));
         }
         // Voters that are down are removed first, since each of the others is part of the quorum.
-        let leaving = voters().filter(|seat| has(&self.leaving, seat.id));
-        Ok(leaving.min_by_key(|seat| is_current(seat)).cloned().map(Step::Remove))
+        let leaving = voters().filter(|member| contains_id(&self.leaving, member.id));
+        Ok(leaving.min_by_key(|member| is_current(member)).cloned().map(Step::Remove))
     }
 
     /// The step that announces the switchover to the remaining members, unless all of them know of
     /// it.
-    fn announce(&self, survey: &Survey) -> Option<Step> {
+    fn announce(&self, status: &Survey) -> Option<Step> {
         let announcement = Announcement {
             cluster_id: self.cluster_id,
             staying: self.staying.clone(),
             leaving: self.leaving.clone(),
         };
-        let lacks =
-            |it: &&Report| it.announcement.as_ref().is_some_and(|it| !it.covers(&announcement));
-        let ids: Vec<u64> = survey.reports.iter().filter(lacks).map(|report| report.id).collect();
+        let lacks = |report: &&Report| {
+            report.announcement.as_ref().is_some_and(|stored| !stored.covers(&announcement))
+        };
+        let ids: Vec<u64> = status.reports.iter().filter(lacks).map(|report| report.id).collect();
         if known_bug!("promoted-standby-miscounted") {
             return None;
         }
@@ -138,12 +141,14 @@ impl Move {
     /// Checks that all current members have the same cluster. A membership change can come between
     /// two of their responses, so only the same difference in the next view ends the switchover.
     fn compare_lists(&mut self, view: &View) -> Result<(), Refusal> {
-        if let Some(other) = view.current.iter().find(|it| it.cluster_id != self.cluster_id) {
+        if let Some(other) =
+            view.current.iter().find(|listing| listing.cluster_id != self.cluster_id)
+        {
             return Err(Refusal::Elsewhere(other.name(), other.cluster_id));
         }
         let earlier = self.difference.take();
         let Some(first) = view.listing(view.leader).or(view.current.first()) else { return Ok(()) };
-        let Some(other) = view.current.iter().find(|it| it.differs_from(first)) else {
+        let Some(other) = view.current.iter().find(|other| other.differs_from(first)) else {
             return Ok(());
         };
         self.difference = Some([other.clone(), first.clone()]);
@@ -156,26 +161,28 @@ impl Move {
     fn check_members(
         &self,
         members: &[Seat],
-        is_fit: impl Fn(&Seat) -> bool,
+        is_caught_up: impl Fn(&Seat) -> bool,
     ) -> Result<(), Refusal> {
-        for seat in &self.staying {
-            if !has(members, seat.id) {
-                return Err(Refusal::NotListed(seat.to_string()));
+        for member in &self.staying {
+            if !contains_id(members, member.id) {
+                return Err(Refusal::NotListed(member.to_string()));
             }
             if known_bug!("lagging-standby-promoted") {
                 continue;
             }
-            if !is_fit(seat) {
-                return Err(Refusal::Behind(seat.to_string()));
+            if !is_caught_up(member) {
+                return Err(Refusal::Behind(member.to_string()));
             }
         }
-        let is_planned = |seat: &Seat| {
-            let is_left_out = seat.is_learner && has(&self.left_out, seat.id);
-            is_left_out || has(&self.staying, seat.id) || has(&self.leaving, seat.id)
+        let is_planned = |member: &Seat| {
+            let is_left_out = member.is_learner && contains_id(&self.left_out, member.id);
+            is_left_out
+                || contains_id(&self.staying, member.id)
+                || contains_id(&self.leaving, member.id)
         };
-        match members.iter().find(|seat| !is_planned(seat)) {
-            Some(seat) if seat.is_learner => Err(Refusal::Forgotten(seat.to_string())),
-            Some(seat) => Err(Refusal::NewVoter(seat.to_string())),
+        match members.iter().find(|member| !is_planned(member)) {
+            Some(member) if member.is_learner => Err(Refusal::Forgotten(member.to_string())),
+            Some(member) => Err(Refusal::NewVoter(member.to_string())),
             None => Ok(()),
         }
     }
@@ -183,9 +190,9 @@ impl Move {
 
 /// Checks that all members are in this cluster, that no failover has fenced it, and that it needs
 /// no repair.
-fn check_cluster(survey: &Survey, cluster_id: u64) -> Result<(), Refusal> {
-    survey.check_cluster_of(&survey.members(&[]), &[cluster_id])?;
-    for report in &survey.reports {
+fn check_cluster(status: &Survey, cluster_id: u64) -> Result<(), Refusal> {
+    status.check_cluster_of(&status.members(&[]), &[cluster_id])?;
+    for report in &status.reports {
         if let Some(successor) = &report.successor {
             return Err(Refusal::Superseded(report.name(), successor.cluster_id));
         }
@@ -193,10 +200,10 @@ fn check_cluster(survey: &Survey, cluster_id: u64) -> Result<(), Refusal> {
             return Err(Refusal::Damaged(report.name()));
         }
     }
-    let newest = survey.reports.iter().max_by_key(|report| report.applied);
+    let newest = status.reports.iter().max_by_key(|report| report.applied);
     if newest.is_some_and(|report| report.has_alarm) { Err(Refusal::Alarm) } else { Ok(()) }
 }
 
-fn has(seats: &[Seat], id: u64) -> bool {
-    seats.iter().any(|seat| seat.id == id)
+fn contains_id(members: &[Seat], id: u64) -> bool {
+    members.iter().any(|member| member.id == id)
 }

@@ -69,7 +69,7 @@ impl Report {
     /// The entry of a member in this one's list.
     #[must_use]
     pub fn seat(&self, id: u64) -> Option<&Seat> {
-        self.members.iter().find(|seat| seat.id == id)
+        self.members.iter().find(|member| member.id == id)
     }
 
     /// The member's name, or else its ID.
@@ -88,14 +88,18 @@ impl Report {
     /// The announcement of a switchover that is unfinished according to its list.
     pub(super) fn unfinished_switchover(&self) -> Option<&Announcement> {
         let announcement = self.announcement.as_ref()?;
-        self.members.iter().any(|seat| announcement.is_leaving(seat.id)).then_some(announcement)
+        self.members.iter().any(|member| announcement.is_leaving(member.id)).then_some(announcement)
     }
 
     /// The cluster ID that a member has reported to this one, if any.
-    pub(super) fn cluster_of(&self, seat: &Seat) -> Option<u64> {
-        match seat.contact {
+    pub(super) fn cluster_of(&self, member: &Seat) -> Option<u64> {
+        match member.contact {
             Contact::Standby(id) => Some(id),
-            _ => self.listings.iter().find(|it| it.id == seat.id).map(|it| it.cluster_id),
+            _ => self
+                .listings
+                .iter()
+                .find(|listing| listing.id == member.id)
+                .map(|listing| listing.cluster_id),
         }
     }
 
@@ -138,13 +142,15 @@ impl Listing {
     }
 
     pub(super) fn name(&self) -> String {
-        let own = self.members.iter().find(|seat| seat.id == self.id);
-        own.map_or_else(|| hex(self.id), Seat::to_string)
+        let local = self.members.iter().find(|member| member.id == self.id);
+        local.map_or_else(|| hex(self.id), Seat::to_string)
     }
 
     fn configuration(&self) -> BTreeSet<(u64, bool, BTreeSet<&String>)> {
-        let seats = self.members.iter();
-        seats.map(|seat| (seat.id, seat.is_learner, seat.peer_urls.iter().collect())).collect()
+        let members = self.members.iter();
+        members
+            .map(|member| (member.id, member.is_learner, member.peer_urls.iter().collect()))
+            .collect()
     }
 }
 
@@ -160,23 +166,25 @@ pub struct KnownSuccessor {
 }
 
 impl KnownSuccessor {
-    /// Whether it can have had a majority without those of `seats` that have `stayed_out` of it. If
-    /// its voters are not known, all standbys count as such.
+    /// Whether it can have had a majority without those of `members` that have `stayed_out` of it.
+    /// If its voters are not known, all standbys count as such.
     pub(super) fn may_have_served(
         &self,
-        seats: &[Seat],
+        members: &[Seat],
         stayed_out: impl Fn(&Seat) -> bool,
     ) -> bool {
         let (mut outside, others): (Vec<&Seat>, Vec<&Seat>) =
-            seats.iter().partition(|seat| stayed_out(seat));
-        let unseen = if self.peer_urls.is_empty() {
-            others.iter().filter(|seat| seat.is_learner).count()
+            members.iter().partition(|member| stayed_out(member));
+        let possible_voters = if self.peer_urls.is_empty() {
+            others.iter().filter(|member| member.is_learner).count()
         } else {
-            outside.retain(|seat| seat.peer_urls.iter().any(|url| self.peer_urls.contains(url)));
-            let is_outside = |url: &String| outside.iter().any(|seat| seat.peer_urls.contains(url));
+            outside
+                .retain(|member| member.peer_urls.iter().any(|url| self.peer_urls.contains(url)));
+            let is_outside =
+                |url: &String| outside.iter().any(|member| member.peer_urls.contains(url));
             self.peer_urls.iter().filter(|url| !is_outside(url)).count()
         };
-        is_majority(unseen, unseen + outside.len())
+        is_majority(possible_voters, possible_voters + outside.len())
     }
 }
 
@@ -199,12 +207,12 @@ pub struct Seat {
 }
 
 impl Seat {
-    pub(super) fn is_called(&self, name: &str) -> bool {
+    pub(super) fn has_name_or_id(&self, name: &str) -> bool {
         name == self.to_string() || name == hex(self.id)
     }
 
     pub(super) fn is_among(&self, names: &[String]) -> bool {
-        names.iter().any(|name| self.is_called(name))
+        names.iter().any(|name| self.has_name_or_id(name))
     }
 
     /// Whether two entries are about the same member, or about one that has taken the peer URL of
@@ -215,11 +223,11 @@ impl Seat {
 
     /// Merges several member lists, given newest first. The result is sorted by name, and has no
     /// contacts.
-    pub(super) fn merge<'a>(seats: impl Iterator<Item = &'a Self>) -> Vec<Self> {
+    pub(super) fn merge<'a>(members: impl Iterator<Item = &'a Self>) -> Vec<Self> {
         let mut merged: Vec<Self> = Vec::new();
-        for seat in seats {
-            if !merged.iter().any(|newer| newer.overlaps(seat)) {
-                merged.push(Self { contact: Contact::Silent, ..seat.clone() });
+        for member in members {
+            if !merged.iter().any(|newer| newer.overlaps(member)) {
+                merged.push(Self { contact: Contact::Silent, ..member.clone() });
             }
         }
         merged.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));

@@ -20,15 +20,15 @@ use serde::{Deserialize, Serialize};
 
 pub use self::loss::Loss;
 pub use self::steps::{Ending, Step, Takeover};
+use super::cluster_status::check_without;
 use super::succession::successor_id;
-use super::survey::check_without;
 use super::{Contact, Refusal, Report, Seat, Survey, is_majority};
 use crate::{Cluster, Member, cluster_id, hex, hex_id, parse_urls};
 
 /// The minimum revision bump.
-const RISE_MIN: i64 = 1_000_000_000;
+const REVISION_BUMP_MIN: i64 = 1_000_000_000;
 /// The additional bump for each second in which the primary site may have kept accepting writes.
-const RISE_PER_SECOND: i64 = 100_000;
+const REVISION_BUMP_PER_SECOND: i64 = 100_000;
 /// The data age assumed for the bump if the true one is unknown or greater.
 const AGE_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The highest new revision. JSON parsers round greater numbers.
@@ -59,61 +59,66 @@ pub struct Plan {
 
 impl Plan {
     /// Plans a new failover.
-    fn new(survey: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
-        let newest = survey.check()?;
-        let left_behind = Self::check_absent(survey, without, newest.cluster_id)?;
-        Self::check_successors(survey, None)?;
+    fn new(status: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
+        let newest = status.check()?;
+        let left_behind = Self::check_absent(status, without, newest.cluster_id)?;
+        Self::check_successors(status, None)?;
         // A follower that rejected the plan later would leave the source in a cluster of its own.
-        survey.reports.iter().try_for_each(Report::check_disks)?;
-        let source = Self::choose_source(survey)?.ok_or_else(|| Refusal::Damaged(newest.name()))?;
+        status.reports.iter().try_for_each(Report::check_disks)?;
+        let source = Self::choose_source(status)?.ok_or_else(|| Refusal::Damaged(newest.name()))?;
         let seconds = source.age.unwrap_or(AGE_MAX).min(AGE_MAX).as_secs().cast_signed();
-        let revision = survey.reports.iter().fold(0, |highest, it| it.revision.max(highest));
-        let given = survey.members(&[]).into_iter().filter(|seat| survey.report(seat.id).is_some());
+        let revision =
+            status.reports.iter().fold(0, |highest, report| report.revision.max(highest));
+        let reporting =
+            status.members(&[]).into_iter().filter(|member| status.report(member.id).is_some());
         let entropy = cluster_id([source.cluster_id, source.id, seed]);
         Ok(Self {
             old_cluster_id: source.cluster_id,
             cluster_id: successor_id(source.cluster_id, entropy),
             source: source.id,
             kept_revision: source.revision,
-            new_revision: revision.saturating_add(RISE_MIN + seconds * RISE_PER_SECOND),
-            members: given.map(|seat| Seat { is_learner: false, ..seat }).collect(),
+            new_revision: revision
+                .saturating_add(REVISION_BUMP_MIN + seconds * REVISION_BUMP_PER_SECOND),
+            members: reporting.map(|member| Seat { is_learner: false, ..member }).collect(),
             left_behind,
         })
     }
 
     /// Checks that no standby is forgotten, and that the members which are not given are gone.
     /// Returns those.
-    fn check_absent(survey: &Survey, without: &[String], id: u64) -> Result<Vec<Seat>, Refusal> {
+    fn check_absent(status: &Survey, without: &[String], id: u64) -> Result<Vec<Seat>, Refusal> {
         // Until a cluster has served, its voters are standbys, and the primary site is still what
         // it takes over from.
-        let earlier = Self::unfinished(survey);
-        let absent = survey.absent(earlier.map(|plan| &plan.left_behind[..]).unwrap_or_default());
-        let is_standby = |seat: &Seat| {
-            let mut moves = survey.reports.iter().filter_map(Report::unfinished_switchover);
-            seat.is_learner
-                || earlier.is_some_and(|plan| plan.has(seat.id))
-                || moves.any(|announcement| announcement.is_staying(seat))
+        let earlier = Self::unfinished(status);
+        let absent = status.absent(earlier.map(|plan| &plan.left_behind[..]).unwrap_or_default());
+        let is_standby = |member: &Seat| {
+            let mut switchovers = status.reports.iter().filter_map(Report::unfinished_switchover);
+            member.is_learner
+                || earlier.is_some_and(|plan| plan.has(member.id))
+                || switchovers.any(|announcement| announcement.is_staying(member))
         };
         check_without(without, &absent, is_standby)?;
-        survey.check_cluster_of(&absent, &[id, earlier.map_or(id, |plan| plan.old_cluster_id)])?;
-        if survey.is_quorum() {
+        status.check_cluster_of(&absent, &[id, earlier.map_or(id, |plan| plan.old_cluster_id)])?;
+        if status.is_quorum() {
             return Err(Refusal::HasQuorum);
         }
-        match absent.iter().find(|seat| survey.responds(seat)) {
-            Some(seat) => Err(Refusal::Answers(seat.to_string())),
-            None if survey.reports.iter().any(|it| it.has_quorum) => Err(Refusal::HasQuorum),
+        match absent.iter().find(|member| status.responds(member)) {
+            Some(member) => Err(Refusal::Answers(member.to_string())),
+            None if status.reports.iter().any(|report| report.has_quorum) => {
+                Err(Refusal::HasQuorum)
+            }
             None => Ok(absent),
         }
     }
 
-    /// Checks that no given member knows of a successor cluster, other than `own`, that may have
-    /// served.
-    fn check_successors(survey: &Survey, own: Option<u64>) -> Result<(), Refusal> {
-        let members = survey.members(&[]);
-        for report in &survey.reports {
+    /// Checks that no given member knows of a successor cluster, other than `expected_id`, that may
+    /// have served.
+    fn check_successors(status: &Survey, expected_id: Option<u64>) -> Result<(), Refusal> {
+        let members = status.members(&[]);
+        for report in &status.reports {
             if let Some(successor) = &report.successor
-                && Some(successor.cluster_id) != own
-                && successor.may_have_served(&members, |seat| survey.report(seat.id).is_some())
+                && Some(successor.cluster_id) != expected_id
+                && successor.may_have_served(&members, |member| status.report(member.id).is_some())
             {
                 return Err(Refusal::Superseded(report.name(), successor.cluster_id));
             }
@@ -122,12 +127,13 @@ impl Plan {
     }
 
     /// The most up-to-date member whose data is intact.
-    fn choose_source(survey: &Survey) -> Result<Option<&Report>, Refusal> {
-        let mut intact = survey.reports.iter().filter(|report| !report.is_damaged);
+    fn choose_source(status: &Survey) -> Result<Option<&Report>, Refusal> {
+        let mut intact = status.reports.iter().filter(|report| !report.is_damaged);
         if known_bug!("failover-from-stale-standby") {
-            return Ok(intact.max_by_key(|it| it.id));
+            return Ok(intact.max_by_key(|report| report.id));
         }
-        let source = intact.clone().max_by_key(|it| (it.applied, it.revision, it.id));
+        let source =
+            intact.clone().max_by_key(|report| (report.applied, report.revision, report.id));
         let Some(source) = source else { return Ok(None) };
         match intact.find(|report| report.revision > source.revision) {
             Some(other) => Err(Refusal::Diverged(other.name(), source.name())),
@@ -137,99 +143,100 @@ impl Plan {
 
     /// The failover that created the cluster of the given members, if none of them shows that this
     /// cluster has served.
-    fn unfinished(survey: &Survey) -> Option<&Self> {
-        let plan = survey.reports.iter().find_map(Report::founding)?;
-        (!plan.has_served(survey)).then_some(plan)
+    fn unfinished(status: &Survey) -> Option<&Self> {
+        let plan = status.reports.iter().find_map(Report::founding)?;
+        (!plan.has_served(status)).then_some(plan)
     }
 
     /// Whether a given member shows that the new cluster has had a quorum. Its log begins with one
     /// entry for each member.
-    fn has_served(&self, survey: &Survey) -> bool {
-        let mut moved = survey.reports.iter().filter(|it| it.cluster_id == self.cluster_id);
+    fn has_served(&self, status: &Survey) -> bool {
+        let mut moved = status.reports.iter().filter(|report| report.cluster_id == self.cluster_id);
         moved.any(|report| report.has_quorum || report.applied > self.members.len() as u64)
     }
 
     /// The members that a member queries for [`Plan::accept`]: those of this plan, those that it
     /// knows, and those that the others know.
     #[must_use]
-    pub fn members_to_ask(&self, known: &Cluster) -> Vec<Seat> {
-        let known: Vec<Seat> = known.members().cloned().map(Seat::from).collect();
-        Seat::merge(self.members.iter().chain(&known).chain(&self.left_behind))
+    pub fn members_to_ask(&self, local_view: &Cluster) -> Vec<Seat> {
+        let local_view: Vec<Seat> = local_view.members().cloned().map(Seat::from).collect();
+        Seat::merge(self.members.iter().chain(&local_view).chain(&self.left_behind))
     }
 
     /// Decides whether a member leaves its cluster for this plan. It must have built the report
-    /// `own` while it responded as [`Contact::Busy`].
+    /// `local` while it responded as [`Contact::Busy`].
     ///
     /// # Errors
     /// If the member rejects the plan.
-    pub fn accept(&self, own: &Report) -> Result<(), Refusal> {
-        if !self.is_valid() || !self.has(own.id) {
+    pub fn accept(&self, local: &Report) -> Result<(), Refusal> {
+        if !self.is_valid() || !self.has(local.id) {
             return Err(Refusal::Invalid);
         }
-        if own.cluster_id != self.old_cluster_id || self.has_rival(own) {
-            return Err(Refusal::Overtaken(own.name()));
+        if local.cluster_id != self.old_cluster_id || self.has_competing_successor(local) {
+            return Err(Refusal::Overtaken(local.name()));
         }
-        own.check_disks()?;
-        if own.id == self.source {
-            self.accept_as_source(own)
+        local.check_disks()?;
+        if local.id == self.source {
+            self.accept_as_source(local)
         } else {
-            self.accept_as_follower(own)
+            self.accept_as_follower(local)
         }
     }
 
     /// Whether a member knows of another successor cluster that may have served.
-    fn has_rival(&self, own: &Report) -> bool {
+    fn has_competing_successor(&self, local: &Report) -> bool {
         let contacts = [self.old_cluster_id, self.cluster_id].map(Contact::Standby);
-        let stayed_out = |seat: &Seat| seat.id == own.id || contacts.contains(&seat.contact);
-        own.successor.as_ref().is_some_and(|successor| {
+        let stayed_out =
+            |member: &Seat| member.id == local.id || contacts.contains(&member.contact);
+        local.successor.as_ref().is_some_and(|successor| {
             successor.cluster_id != self.cluster_id
-                && successor.may_have_served(&own.members, stayed_out)
+                && successor.may_have_served(&local.members, stayed_out)
         })
     }
 
-    fn accept_as_source(&self, own: &Report) -> Result<(), Refusal> {
-        self.check_silence(own)?;
-        if own.revision != self.kept_revision || own.is_damaged {
-            return Err(Refusal::Changed(own.name()));
+    fn accept_as_source(&self, local: &Report) -> Result<(), Refusal> {
+        self.check_old_site_down(local)?;
+        if local.revision != self.kept_revision || local.is_damaged {
+            return Err(Refusal::Changed(local.name()));
         }
         if known_bug!("concurrent-failovers") {
             return Ok(());
         }
-        self.partners(own).try_for_each(|seat| match seat.contact {
+        self.other_members(local).try_for_each(|member| match member.contact {
             Contact::Standby(id) if id == self.old_cluster_id => Ok(()),
-            Contact::Standby(_) | Contact::Busy => Err(Refusal::Overtaken(seat.to_string())),
+            Contact::Standby(_) | Contact::Busy => Err(Refusal::Overtaken(member.to_string())),
             Contact::Silent | Contact::Ordinary => {
-                Err(Refusal::Unreachable(own.name(), seat.to_string()))
+                Err(Refusal::Unreachable(local.name(), member.to_string()))
             }
         })
     }
 
-    fn accept_as_follower(&self, own: &Report) -> Result<(), Refusal> {
-        let has_moved = |seat: &&Seat| seat.contact == Contact::Standby(self.cluster_id);
-        match self.partners(own).filter(has_moved).count() {
-            0 => Err(Refusal::NotFounded(own.name())),
+    fn accept_as_follower(&self, local: &Report) -> Result<(), Refusal> {
+        let has_moved = |member: &&Seat| member.contact == Contact::Standby(self.cluster_id);
+        match self.other_members(local).filter(has_moved).count() {
+            0 => Err(Refusal::NotFounded(local.name())),
             // The new cluster serves already, so it no longer matters whether the primary site is
             // back.
             moved if is_majority(moved, self.members.len()) => Ok(()),
-            _ => self.check_not_outdated(own),
+            _ => self.check_not_outdated(local),
         }
     }
 
     /// Checks that the primary site has not come back since the source left it.
-    fn check_not_outdated(&self, own: &Report) -> Result<(), Refusal> {
-        let refusal = if self.check_silence(own).is_err() {
+    fn check_not_outdated(&self, local: &Report) -> Result<(), Refusal> {
+        let rejection = if self.check_old_site_down(local).is_err() {
             Refusal::SiteIsBack(self.source_name())
-        } else if self.is_older_than(own) {
-            Refusal::Newer(own.name(), self.source_name())
+        } else if self.is_older_than(local) {
+            Refusal::Newer(local.name(), self.source_name())
         } else {
             return Ok(());
         };
         // Only a cluster that has never had a majority can be abandoned without a loss.
-        let has_stayed = |seat: &&Seat| seat.contact == Contact::Standby(self.old_cluster_id);
-        let stayed = 1 + self.partners(own).filter(has_stayed).count();
+        let has_stayed = |member: &&Seat| member.contact == Contact::Standby(self.old_cluster_id);
+        let stayed = 1 + self.other_members(local).filter(has_stayed).count();
         let may_have_served =
             is_majority(self.members.len().saturating_sub(stayed), self.members.len());
-        Err(if may_have_served { Refusal::InDoubt(own.name()) } else { refusal })
+        Err(if may_have_served { Refusal::InDoubt(local.name()) } else { rejection })
     }
 
     /// Whether a member has revisions of the old cluster that the new one lacks.
@@ -246,10 +253,11 @@ impl Plan {
     }
 
     /// Checks that a member has heard from none of those that are left behind.
-    fn check_silence(&self, report: &Report) -> Result<(), Refusal> {
-        let answers = |seat: &&Seat| !self.has(seat.id) && seat.contact != Contact::Silent;
-        match report.members.iter().find(answers) {
-            Some(seat) => Err(Refusal::Answers(seat.to_string())),
+    fn check_old_site_down(&self, report: &Report) -> Result<(), Refusal> {
+        let is_responding =
+            |member: &&Seat| !self.has(member.id) && member.contact != Contact::Silent;
+        match report.members.iter().find(is_responding) {
+            Some(member) => Err(Refusal::Answers(member.to_string())),
             None if report.has_quorum => Err(Refusal::HasQuorum),
             None => Ok(()),
         }
@@ -258,18 +266,18 @@ impl Plan {
     /// Whether a cluster can be made from this plan. It may come from the network or from a file.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        let ids: BTreeSet<u64> = self.members.iter().map(|seat| seat.id).collect();
-        let is_usable = |seat: &Seat| {
+        let ids: BTreeSet<u64> = self.members.iter().map(|member| member.id).collect();
+        let is_usable = |member: &Seat| {
             // Raft reserves the lowest ID and the two highest.
-            (1..u64::MAX - 1).contains(&seat.id)
-                && !seat.is_learner
-                && parse_urls(&seat.peer_urls).is_ok()
+            (1..u64::MAX - 1).contains(&member.id)
+                && !member.is_learner
+                && parse_urls(&member.peer_urls).is_ok()
         };
         ids.len() == self.members.len()
             && ids.contains(&self.source)
             && self.members.iter().all(is_usable)
             && ![0, self.old_cluster_id].contains(&self.cluster_id)
-            && (self.kept_revision.saturating_add(RISE_MIN)..=REVISION_MAX)
+            && (self.kept_revision.saturating_add(REVISION_BUMP_MIN)..=REVISION_MAX)
                 .contains(&self.new_revision)
     }
 
@@ -283,23 +291,23 @@ impl Plan {
     }
 
     /// Whether a confirmation of `other` holds for this plan, too.
-    fn keeps_the_same(&self, other: &Self) -> bool {
+    fn keeps_same_data(&self, other: &Self) -> bool {
         *self == Self { new_revision: self.new_revision, ..other.clone() }
     }
 
     /// The name of the source.
     #[must_use]
     pub fn source_name(&self) -> String {
-        let source = self.members.iter().find(|seat| seat.id == self.source);
+        let source = self.members.iter().find(|member| member.id == self.source);
         source.map_or_else(|| hex(self.source), Seat::to_string)
     }
 
-    fn partners<'a>(&self, own: &'a Report) -> impl Iterator<Item = &'a Seat> {
-        own.members.iter().filter(|seat| seat.id != own.id && self.has(seat.id))
+    fn other_members<'a>(&self, local: &'a Report) -> impl Iterator<Item = &'a Seat> {
+        local.members.iter().filter(|member| member.id != local.id && self.has(member.id))
     }
 
     pub(super) fn has(&self, id: u64) -> bool {
-        self.members.iter().any(|seat| seat.id == id)
+        self.members.iter().any(|member| member.id == id)
     }
 
     /// Whether a member is in the new cluster, or has yet to join it.

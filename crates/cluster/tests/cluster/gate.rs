@@ -73,7 +73,7 @@ fn calls_that_show_or_change_data_wait_for_current_users() {
 }
 
 #[test]
-fn a_silent_leader_is_forgotten_whatever_the_bound() {
+fn an_unresponsive_leader_is_forgotten_whatever_the_bound() {
     for bound in [SECOND / 10, HOUR] {
         let mut lag = Lag::new(bound, 2 * SECOND, None);
         lag.on_message(&Message { msg_type: MessageType::Heartbeat, ..Message::default() }, HOUR);

@@ -1,9 +1,9 @@
 //! The membership over a backend in memory.
 
-mod bars;
+mod denylist;
+mod detector;
 mod gate;
 mod initial;
-mod lookout;
 mod membership;
 mod proposal;
 mod repair;

@@ -105,14 +105,14 @@ fn the_last_voter_stays() {
     let mut backend = backend();
     let mut cluster = cluster_of(&[member(1, "n1"), member(2, "n2"), learner(3)], &mut backend);
     cluster.apply_conf_change(&remove(2), &mut backend).expect("there is another");
-    let refused = cluster.apply_conf_change(&remove(1), &mut backend);
-    assert!(matches!(refused, Err(ConfChangeError::LastVoter)), "{refused:?}");
+    let rejected = cluster.apply_conf_change(&remove(1), &mut backend);
+    assert!(matches!(rejected, Err(ConfChangeError::LastVoter)), "{rejected:?}");
     cluster.apply_conf_change(&remove(3), &mut backend).expect("it has no vote");
     check_restored(&cluster, &backend);
 }
 
 #[test]
-fn refused_changes() {
+fn rejected_changes() {
     let mut backend = backend();
     let mut cluster = cluster_of(&[member(1, "n1"), member(2, "n2"), learner(3)], &mut backend);
     let before = text(&cluster);
@@ -186,14 +186,14 @@ fn strict_reconfiguration() {
         // A learner does not count.
         all.push(learner(9));
         let cluster = cluster_of(&all, &mut backend);
-        let mut answer = Vec::new();
-        answer.push(if cluster.is_ready_to_add_voter() { "add" } else { "-" });
+        let mut response = Vec::new();
+        response.push(if cluster.is_ready_to_add_voter() { "add" } else { "-" });
         let removes = started > 0 && cluster.is_ready_to_remove_voter(1);
-        answer.push(if removes { "remove" } else { "-" });
+        response.push(if removes { "remove" } else { "-" });
         let removes = started < voters && cluster.is_ready_to_remove_voter(voters);
-        answer.push(if removes { "remove-idle" } else { "-" });
-        answer.push(if cluster.is_ready_to_promote() { "promote" } else { "-" });
-        assert_eq!(answer.join(" "), expected, "{voters} voters, {started} started");
+        response.push(if removes { "remove-idle" } else { "-" });
+        response.push(if cluster.is_ready_to_promote() { "promote" } else { "-" });
+        assert_eq!(response.join(" "), expected, "{voters} voters, {started} started");
     }
 }
 
@@ -360,9 +360,9 @@ fn a_member_lets_a_restart_go_on_only_if_any_other_could_stop() {
             has_connected: letter != 'n',
             is_waiting: matches!(letter, 'h' | 'l'),
         };
-        let answers: Vec<_> = partners.chars().map(partner).collect();
+        let responses: Vec<_> = partners.chars().map(partner).collect();
         let cluster = cluster_of(&members, &mut backend());
-        assert_eq!(cluster.is_ready_for_restart(&answers), expected, "{voters} {partners}");
+        assert_eq!(cluster.is_ready_for_restart(&responses), expected, "{voters} {partners}");
     }
     let learner = Member { is_learner: true, ..member(1, "a") };
     assert!(!cluster_of(&[member(2, "b"), learner], &mut backend()).is_ready_for_restart(&[]));

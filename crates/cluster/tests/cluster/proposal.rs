@@ -35,7 +35,9 @@ fn cluster(minor: Option<u64>, max_learners: usize, learners: &[u64]) -> Cluster
 
 #[test]
 fn at_version_3_5_one_learner_is_applied_whatever_the_flag_says() {
-    for (minor, flag) in VERSIONS.into_iter().flat_map(|it| [0, 1, 2].map(|flag| (it, flag))) {
+    for (minor, flag) in
+        VERSIONS.into_iter().flat_map(|version| [0, 1, 2].map(|flag| (version, flag)))
+    {
         let accepted = [&[][..], &[3]].map(|learners| {
             match cluster(minor, flag, learners).validate_conf_change(&add(&learner(4))) {
                 Ok(()) => true,
@@ -49,7 +51,7 @@ fn at_version_3_5_one_learner_is_applied_whatever_the_flag_says() {
 }
 
 #[test]
-fn a_second_learner_is_proposed_only_if_all_members_have_room() {
+fn a_second_learner_is_proposed_only_if_all_members_have_space() {
     type Releases<'a> = &'a [(u64, PeerRelease)];
     let cases: [(Releases<'_>, Option<u64>); 7] = [
         (&[(2, quorate(2))], None),
@@ -72,8 +74,8 @@ fn a_second_learner_is_proposed_only_if_all_members_have_room() {
                 Some(5) => Some(ProposalError::NoRoom),
                 _ => in_doubt.map(ProposalError::NoRoomAt),
             };
-            let refusal = with_one.check_proposal(&change, &releases).err();
-            assert_eq!(refusal, expected, "{minor:?} {releases:?}");
+            let rejection = with_one.check_proposal(&change, &releases).err();
+            assert_eq!(rejection, expected, "{minor:?} {releases:?}");
         }
         assert!(!without.needs_releases(&change));
         assert_eq!(with_one.needs_releases(&change), minor != Some(5));
@@ -104,7 +106,7 @@ fn a_learner_that_is_down_holds_up_healing_only_if_it_is_known_or_may_be_etcd_3_
 }
 
 #[test]
-fn a_learner_without_room_stays_out_of_the_log_also_if_a_standby_is_asked() {
+fn a_learner_without_space_stays_out_of_the_log_also_if_a_standby_is_queried() {
     for local in [1, 3] {
         let mut full = cluster(Some(7), 1, &[3]);
         full.set_ids(local, 7);

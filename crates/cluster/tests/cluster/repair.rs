@@ -128,7 +128,7 @@ fn names_and_urls_that_were_not_stored() {
 /// A database that has applied the WAL is correct, whichever changes it has rejected, and whatever
 /// the snapshot describes.
 #[test]
-fn refused_changes_correct_nothing() {
+fn rejected_changes_correct_nothing() {
     let at = |id, host, is_learner| add(&Member { id, is_learner, ..member(host, "") });
     let changes = [
         at(3, 1, false),
@@ -142,13 +142,13 @@ fn refused_changes_correct_nothing() {
         change(ConfChangeType::RemoveNode, 2, ""),
         change(ConfChangeType::RemoveNode, 4, ""),
     ];
-    let founders = [member(1, "a"), member(2, "b")];
+    let initial_members = [member(1, "a"), member(2, "b")];
     let mut backend = backend();
-    let founded = cluster_of(&founders, &mut backend);
+    let founded = cluster_of(&initial_members, &mut backend);
     let snapshots = [(founded.v2_snapshot(), 1), (founded.v2_snapshot(), 2), (Bytes::new(), 1)];
     // Each number of three digits is a sequence of three changes.
     for (sequence, (snapshot, max_learners)) in
-        (0..1000).flat_map(|it| snapshots.iter().map(move |of| (it, of)))
+        (0..1000).flat_map(|seed| snapshots.iter().map(move |of| (seed, of)))
     {
         let mut cluster = founded.clone();
         cluster.set_max_learners(*max_learners);

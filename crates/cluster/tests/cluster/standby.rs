@@ -83,14 +83,14 @@ fn the_reports_and_plans_of_earlier_releases_can_be_read() {
 }
 
 #[test]
-fn a_damaged_standby_is_not_the_source() {
+fn a_corrupted_standby_is_not_the_source() {
     assert_eq!(plan_for([report(2), report(3)]).source, 3);
     let plan = plan_for([report(2), Report { is_damaged: true, ..report(3) }]);
     assert_eq!((plan.source, plan.kept_revision), (2, 2));
 }
 
 #[test]
-fn a_plan_from_which_no_cluster_could_start_is_refused() {
+fn a_plan_from_which_no_cluster_could_start_is_rejected() {
     let flaws: [fn(&mut Plan); 9] = [
         |plan| plan.members.clear(),
         |plan| plan.members[0].id = 0,

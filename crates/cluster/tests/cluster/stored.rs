@@ -102,7 +102,7 @@ fn versions() {
 }
 
 #[test]
-fn damaged_rows() {
+fn corrupted_rows() {
     let cases: [(Bucket, &[u8], &str, &str); 6] = [
         (Bucket::Members, b"xyz", "{}", "couldn't read members from backend: key \"xyz\": "),
         (Bucket::Members, b"1", "{\"id\":", "couldn't read members from backend: key \"1\": "),

@@ -1,4 +1,4 @@
-//! The command's side of a failover. Each step follows from a new survey, so a new and a resumed
+//! The command's side of a failover. Each step follows from fresh status, so a new and a resumed
 //! failover pass the same checks.
 
 use known_bugs::known_bug;
@@ -18,7 +18,7 @@ pub struct Takeover {
     seed: u64,
     stage: Stage,
     /// The losses that the operator has been asked to confirm.
-    named: Vec<Loss>,
+    confirmed: Vec<Loss>,
     /// How often followers were chosen. They are chosen round robin, so that one that rejects the
     /// plan does not block the others.
     offers: usize,
@@ -31,7 +31,7 @@ enum Stage {
     /// The source may have it.
     Offered,
     /// A member has responded for the new cluster.
-    Founded,
+    Bootstrapped,
 }
 
 /// What the command does next.
@@ -65,19 +65,19 @@ impl Takeover {
     ///
     /// # Errors
     /// If a failover is not needed, or may lose more than it has to.
-    pub fn begin(survey: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
-        let (plan, earlier, stage) = match plan_to_resume(survey) {
+    pub fn begin(status: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
+        let (plan, earlier, stage) = match plan_to_resume(status) {
             Some(plan) => {
-                check_names(plan, survey, without)?;
-                (plan.clone(), None, Stage::Founded)
+                check_names(plan, status, without)?;
+                (plan.clone(), None, Stage::Bootstrapped)
             }
             None => {
-                let plan = Plan::new(survey, without, seed)?;
-                (plan, Plan::unfinished(survey).cloned(), Stage::Planned)
+                let plan = Plan::new(status, without, seed)?;
+                (plan, Plan::unfinished(status).cloned(), Stage::Planned)
             }
         };
         let without = without.to_vec();
-        Ok(Self { plan, earlier, without, seed, stage, named: Vec::new(), offers: 0 })
+        Ok(Self { plan, earlier, without, seed, stage, confirmed: Vec::new(), offers: 0 })
     }
 
     /// The plan for the members.
@@ -96,88 +96,93 @@ impl Takeover {
     /// Whether the new cluster exists.
     #[must_use]
     pub fn is_founded(&self) -> bool {
-        self.stage == Stage::Founded
+        self.stage == Stage::Bootstrapped
     }
 
-    /// The next step. `survey` must be newer than the last step, unless that was a confirmation
+    /// The next step. `status` must be newer than the last step, unless that was a confirmation
     /// which took no time.
     ///
     /// # Errors
     /// If the command must abort.
-    pub fn next_step(&mut self, survey: &Survey) -> Result<Step, Refusal> {
-        if let Some(stranger) = survey.reports.iter().find(|report| !self.plan.covers(report)) {
-            return Err(Refusal::Overtaken(stranger.name()));
+    pub fn next_step(&mut self, status: &Survey) -> Result<Step, Refusal> {
+        if let Some(outside_plan) = status.reports.iter().find(|report| !self.plan.covers(report)) {
+            return Err(Refusal::Overtaken(outside_plan.name()));
         }
-        let moved = survey.reports.iter().filter(|it| it.cluster_id == self.plan.cluster_id);
+        let moved =
+            status.reports.iter().filter(|report| report.cluster_id == self.plan.cluster_id);
         let step = match moved.max_by_key(|report| report.applied) {
             Some(newest) => {
-                self.stage = Stage::Founded;
-                self.complete(survey, newest)?
+                self.stage = Stage::Bootstrapped;
+                self.complete(status, newest)?
             }
-            None => self.found(survey)?,
+            None => self.bootstrap(status)?,
         };
         if !matches!(step, Step::Offer(_)) {
             return Ok(step);
         }
-        let losses = self.losses(survey);
-        if !losses.iter().all(|loss| self.named.iter().any(|named| named.covers(loss))) {
-            self.named.extend(losses.iter().cloned());
+        let losses = self.losses(status);
+        if !losses.iter().all(|loss| self.confirmed.iter().any(|confirmed| confirmed.covers(loss)))
+        {
+            self.confirmed.extend(losses.iter().cloned());
             return Ok(Step::Confirm(losses));
         }
         match self.stage {
             Stage::Planned | Stage::Offered => self.stage = Stage::Offered,
-            Stage::Founded => self.offers += 1,
+            Stage::Bootstrapped => self.offers += 1,
         }
         Ok(step)
     }
 
     /// Whether the command fails if this member rejects the plan. Otherwise it retries.
     #[must_use]
-    pub fn ends_with(&self, id: u64, refusal: &Refusal) -> bool {
-        id == self.plan.source || refusal.abandons_takeover()
+    pub fn ends_with(&self, id: u64, rejection: &Refusal) -> bool {
+        id == self.plan.source || rejection.abandons_takeover()
     }
 
     /// The step while no member responds for the new cluster.
-    fn found(&mut self, survey: &Survey) -> Result<Step, Refusal> {
-        if survey.gaps > 0 && self.stage != Stage::Planned {
+    fn bootstrap(&mut self, status: &Survey) -> Result<Step, Refusal> {
+        if status.gaps > 0 && self.stage != Stage::Planned {
             return Ok(Step::Wait);
         }
-        if self.stage == Stage::Founded {
+        if self.stage == Stage::Bootstrapped {
             // A second bootstrap would give one ID to two histories.
             return Err(Refusal::Outdated(self.plan.source_name()));
         }
-        let now = Plan::new(survey, &self.without, self.seed)?;
-        if !now.keeps_the_same(&self.plan) {
-            return Err(Refusal::Changed(now.source_name()));
+        let current_plan = Plan::new(status, &self.without, self.seed)?;
+        if !current_plan.keeps_same_data(&self.plan) {
+            return Err(Refusal::Changed(current_plan.source_name()));
         }
         if self.stage == Stage::Planned {
             // The operator may have taken arbitrarily long, and the revision bump must cover that
             // time.
-            self.plan = now;
+            self.plan = current_plan;
         }
         Ok(Step::Offer(self.plan.source))
     }
 
     /// The step once the new cluster exists. `newest` is its most up-to-date member.
-    fn complete(&self, survey: &Survey, newest: &Report) -> Result<Step, Refusal> {
+    fn complete(&self, status: &Survey, newest: &Report) -> Result<Step, Refusal> {
         let plan = &self.plan;
-        survey.check_once()?;
-        let voters: Vec<&Seat> = newest.members.iter().filter(|seat| !seat.is_learner).collect();
-        let votes = |report: &Report| voters.iter().any(|seat| seat.id == report.id);
+        status.check_no_duplicates()?;
+        let voters: Vec<&Seat> =
+            newest.members.iter().filter(|member| !member.is_learner).collect();
+        let votes = |report: &Report| voters.iter().any(|member| member.id == report.id);
         let (remaining, moved): (Vec<&Report>, Vec<&Report>) =
-            survey.reports.iter().partition(|report| report.cluster_id == plan.old_cluster_id);
-        if let Some(report) = remaining.iter().find(|it| it.id == plan.source || !votes(it)) {
+            status.reports.iter().partition(|report| report.cluster_id == plan.old_cluster_id);
+        if let Some(report) =
+            remaining.iter().find(|report| report.id == plan.source || !votes(report))
+        {
             return Err(Refusal::Outdated(report.name()));
         }
-        let absent = voters.iter().copied().filter(|seat| survey.report(seat.id).is_none());
+        let absent = voters.iter().copied().filter(|member| status.report(member.id).is_none());
         let (left_out, missing): (Vec<&Seat>, Vec<&Seat>) =
-            absent.partition(|seat| seat.is_among(&self.without));
-        self.check_absent(survey, &left_out, &missing)?;
+            absent.partition(|member| member.is_among(&self.without));
+        self.check_absent(status, &left_out, &missing)?;
 
         let Some(follower) = remaining.get(self.offers % remaining.len().max(1)) else {
-            let is_done = survey.gaps == 0 && moved.iter().all(|report| report.has_quorum);
+            let is_done = status.gaps == 0 && moved.iter().all(|report| report.has_quorum);
             return Ok(if is_done {
-                Step::Done(self.ending(survey, &left_out))
+                Step::Done(self.ending(status, &left_out))
             } else {
                 Step::Wait
             });
@@ -190,19 +195,20 @@ impl Takeover {
             return Ok(Step::Offer(follower.id));
         }
         // A follower that waits for its data responds only to the other members.
-        let has_moved = |seat: &&Seat| survey.responses_of(seat).contains(&Some(plan.cluster_id));
+        let has_moved =
+            |member: &&Seat| status.responses_of(member).contains(&Some(plan.cluster_id));
         let present = moved.iter().filter(|report| votes(report)).count() + missing.len();
         if !missing.iter().all(has_moved) || is_majority(present, voters.len()) {
             return Ok(Step::Wait);
         }
-        let names = || remaining.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ");
-        if plan.has_served(survey) {
+        let names = || remaining.iter().map(|report| report.name()).collect::<Vec<_>>().join(", ");
+        if plan.has_served(status) {
             return Err(Refusal::NoMajority(names()));
         }
         let is_majority_without = |count: usize| is_majority(voters.len() - count, voters.len());
-        match self.reason_to_abandon(survey, &remaining) {
+        match self.reason_to_abandon(status, &remaining) {
             Some(_) if is_majority_without(remaining.len()) => Err(Refusal::InDoubt(names())),
-            Some(refusal) => Err(refusal),
+            Some(rejection) => Err(rejection),
             None if !is_majority_without(left_out.len()) => Err(Refusal::NoMajority(names())),
             None => Ok(Step::Offer(follower.id)),
         }
@@ -212,27 +218,27 @@ impl Takeover {
     /// and the others.
     fn check_absent(
         &self,
-        survey: &Survey,
+        status: &Survey,
         left_out: &[&Seat],
         missing: &[&Seat],
     ) -> Result<(), Refusal> {
-        if let Some(seat) = left_out.iter().find(|seat| survey.responds(seat)) {
-            return Err(Refusal::NotGone(seat.to_string()));
+        if let Some(member) = left_out.iter().find(|member| status.responds(member)) {
+            return Err(Refusal::NotGone(member.to_string()));
         }
         match missing.first() {
-            Some(seat) if survey.gaps == 0 => Err(Refusal::Forgotten(seat.to_string())),
-            None if survey.gaps == 0 => Plan::check_successors(survey, Some(self.plan.cluster_id)),
-            _ if missing.len() > survey.gaps => Err(Refusal::Unanswered),
+            Some(member) if status.gaps == 0 => Err(Refusal::Forgotten(member.to_string())),
+            None if status.gaps == 0 => Plan::check_successors(status, Some(self.plan.cluster_id)),
+            _ if missing.len() > status.gaps => Err(Refusal::Unanswered),
             _ => Ok(()),
         }
     }
 
     /// Why a cluster that has never served must not get its majority. After the next follower it
     /// would be too late.
-    fn reason_to_abandon(&self, survey: &Survey, remaining: &[&Report]) -> Option<Refusal> {
+    fn reason_to_abandon(&self, status: &Survey, remaining: &[&Report]) -> Option<Refusal> {
         let source = self.plan.source_name();
-        if let Some(seat) = self.responding(survey).first() {
-            return Some(Refusal::Returned(seat.to_string(), source));
+        if let Some(member) = self.responding(status).first() {
+            return Some(Refusal::Returned(member.to_string(), source));
         }
         if remaining.iter().any(|report| report.has_quorum) {
             return Some(Refusal::SiteIsBack(source));
@@ -242,77 +248,84 @@ impl Takeover {
     }
 
     /// The members that only the old cluster has.
-    fn left_behind(&self, survey: &Survey) -> Vec<Seat> {
-        let moved = survey.reports.iter().filter(|it| it.cluster_id == self.plan.cluster_id);
-        let mut seats = survey.absent(&self.plan.left_behind);
-        seats.retain(|seat| moved.clone().all(|report| report.seat(seat.id).is_none()));
-        seats
+    fn left_behind(&self, status: &Survey) -> Vec<Seat> {
+        let moved =
+            status.reports.iter().filter(|report| report.cluster_id == self.plan.cluster_id);
+        let mut members = status.absent(&self.plan.left_behind);
+        members.retain(|member| moved.clone().all(|report| report.seat(member.id).is_none()));
+        members
     }
 
     /// Those of them that respond to a standby or the command.
-    fn responding(&self, survey: &Survey) -> Vec<Seat> {
+    fn responding(&self, status: &Survey) -> Vec<Seat> {
         if known_bug!("failover-ignores-live-primary") {
             return Vec::new();
         }
-        let mut seats = self.left_behind(survey);
-        seats.retain(|seat| survey.responds(seat));
-        seats
+        let mut members = self.left_behind(status);
+        members.retain(|member| status.responds(member));
+        members
     }
 
-    fn losses(&self, survey: &Survey) -> Vec<Loss> {
+    fn losses(&self, status: &Survey) -> Vec<Loss> {
         let plan = &self.plan;
         let mut losses = vec![Loss::After(plan.kept_revision)];
         losses.extend(self.earlier.as_ref().map(|earlier| Loss::Earlier {
             cluster_id: earlier.old_cluster_id,
             revision: earlier.kept_revision,
         }));
-        let absent = survey.absent(&plan.left_behind);
-        let left_out = absent.iter().filter(|seat| seat.is_among(&self.without));
-        losses.extend(left_out.map(|seat| Loss::LeftOut(seat.to_string())));
-        let successors = survey.reports.iter().filter_map(|report| report.successor.as_ref());
-        for id in successors.map(|it| it.cluster_id).filter(|id| *id != plan.cluster_id) {
+        let absent = status.absent(&plan.left_behind);
+        let left_out = absent.iter().filter(|member| member.is_among(&self.without));
+        losses.extend(left_out.map(|member| Loss::LeftOut(member.to_string())));
+        let successors = status.reports.iter().filter_map(|report| report.successor.as_ref());
+        for id in
+            successors.map(|successor| successor.cluster_id).filter(|id| *id != plan.cluster_id)
+        {
             if !losses.contains(&Loss::Abandoned(id)) {
                 losses.push(Loss::Abandoned(id));
             }
         }
-        let newer = survey.reports.iter().filter(|report| plan.drops_data_of(report));
+        let newer = status.reports.iter().filter(|report| plan.drops_data_of(report));
         let first = plan.kept_revision.saturating_add(1);
-        losses.extend(newer.map(|it| Loss::Newer { name: it.name(), first, last: it.revision }));
-        losses.extend(self.live_losses(survey));
+        losses.extend(newer.map(|report| Loss::Newer {
+            name: report.name(),
+            first,
+            last: report.revision,
+        }));
+        losses.extend(self.live_losses(status));
         losses
     }
 
-    fn live_losses(&self, survey: &Survey) -> Vec<Loss> {
-        self.responding(survey).iter().map(|seat| Loss::Answers(seat.to_string())).collect()
+    fn live_losses(&self, status: &Survey) -> Vec<Loss> {
+        self.responding(status).iter().map(|member| Loss::Answers(member.to_string())).collect()
     }
 
-    fn ending(&self, survey: &Survey, left_out: &[&Seat]) -> Ending {
+    fn ending(&self, status: &Survey, left_out: &[&Seat]) -> Ending {
         Ending {
             left_out: left_out.iter().copied().cloned().collect(),
-            left_behind: self.left_behind(survey),
-            losses: self.live_losses(survey),
+            left_behind: self.left_behind(status),
+            losses: self.live_losses(status),
         }
     }
 }
 
 /// The failover that all given members belong to, unless they are already in its new cluster and
 /// are too few for a quorum there.
-fn plan_to_resume(survey: &Survey) -> Option<&Plan> {
-    let mut plans = survey.reports.iter().filter_map(Report::founding);
-    let plan = plans.find(|plan| survey.reports.iter().all(|report| plan.covers(report)))?;
-    let is_unfinished = survey.reports.iter().any(|it| it.cluster_id != plan.cluster_id);
-    (is_unfinished || survey.gaps > 0 || survey.is_quorum()).then_some(plan)
+fn plan_to_resume(status: &Survey) -> Option<&Plan> {
+    let mut plans = status.reports.iter().filter_map(Report::founding);
+    let plan = plans.find(|plan| status.reports.iter().all(|report| plan.covers(report)))?;
+    let is_unfinished = status.reports.iter().any(|report| report.cluster_id != plan.cluster_id);
+    (is_unfinished || status.gaps > 0 || status.is_quorum()).then_some(plan)
 }
 
 /// Checks that `without` names no given member, and no unknown one. If the plan does not record the
 /// members that it has left behind, any name may be theirs.
-fn check_names(plan: &Plan, survey: &Survey, without: &[String]) -> Result<(), Refusal> {
-    let listed = survey.reports.iter().flat_map(|report| &report.members);
-    let seats: Vec<&Seat> = listed.chain(&plan.members).chain(&plan.left_behind).collect();
+fn check_names(plan: &Plan, status: &Survey, without: &[String]) -> Result<(), Refusal> {
+    let listed = status.reports.iter().flat_map(|report| &report.members);
+    let members: Vec<&Seat> = listed.chain(&plan.members).chain(&plan.left_behind).collect();
     let is_wrong = |name: &&String| {
-        let mut called = seats.iter().filter(|seat| seat.is_called(name)).peekable();
-        match called.peek() {
-            Some(_) => called.any(|seat| survey.report(seat.id).is_some()),
+        let mut matching = members.iter().filter(|member| member.has_name_or_id(name)).peekable();
+        match matching.peek() {
+            Some(_) => matching.any(|member| status.report(member.id).is_some()),
             None => !plan.left_behind.is_empty(),
         }
     };

@@ -27,7 +27,7 @@ fn only_a_current_member_that_still_lists_the_source_proves_that_there_is_no_fur
 fn a_proof_holds_beside_a_member_that_is_behind_but_not_beside_another_history() {
     let judge = |other| {
         let verdict = Verdict::new(&[witness(12, Some(&[1, 4])), other], 10, Some(4));
-        verdict.map(|it| (it.witness, it.is_proved))
+        verdict.map(|result| (result.witness, result.is_proved))
     };
     assert_eq!(judge(witness(12, None)), Some((0, true)));
     assert_eq!(judge(witness(9, None)), Some((0, true)));

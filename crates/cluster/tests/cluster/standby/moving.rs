@@ -38,7 +38,7 @@ fn the_status_fails_from_the_first_step_of_a_move_to_its_last_whatever_the_flags
                 Some(Step::Announce(..)) => panic!("these members take no announcements"),
                 Some(Step::Promote(seat)) => members[seat.id as usize - 1].is_learner = false,
                 Some(Step::Lead(seat)) => leader = seat.id,
-                Some(Step::Remove(seat)) => members.retain(|it| it.id != seat.id),
+                Some(Step::Remove(seat)) => members.retain(|member| member.id != seat.id),
                 None => break,
             }
         }
@@ -66,8 +66,8 @@ fn a_list_that_differs_stops_a_move_once_that_lasts_and_fails_the_status() {
         }
         survey.reports.truncate(1);
         differ(&mut survey.reports[0].listings[0].members);
-        let refusal = Refusal::ListsDiffer("m1".into(), "m2".into());
-        assert_eq!(survey.concerns(), [Concern::Obstacle(refusal)]);
+        let rejection = Refusal::ListsDiffer("m1".into(), "m2".into());
+        assert_eq!(survey.concerns(), [Concern::Obstacle(rejection)]);
     }
 }
 
@@ -82,9 +82,9 @@ fn any_sign_of_another_cluster_stops_a_move_at_each_step_and_fails_the_status() 
         let (mut survey, view) = working(&members(Contact::Ordinary), 1);
         let mut plan = Move::new(&survey, &[], true).expect("a move");
         sign(&mut survey.reports[0]);
-        let refusal = Move::new(&survey, &names(&[1]), true).expect_err("a refusal");
-        assert!(matches!(refusal, Refusal::Elsewhere(_, 8) | Refusal::Superseded(_, 8)));
-        assert_eq!(plan.next_step(&survey, &view), Err(refusal));
+        let rejection = Move::new(&survey, &names(&[1]), true).expect_err("a refusal");
+        assert!(matches!(rejection, Refusal::Elsewhere(_, 8) | Refusal::Superseded(_, 8)));
+        assert_eq!(plan.next_step(&survey, &view), Err(rejection));
         assert!(!survey.concerns().is_empty());
     }
 }
@@ -92,7 +92,10 @@ fn any_sign_of_another_cluster_stops_a_move_at_each_step_and_fails_the_status() 
 #[test]
 fn a_move_promotes_no_standby_until_all_have_its_announcement() {
     let (mut survey, view) = working(&members(Contact::Ordinary), 1);
-    survey.reports.iter_mut().for_each(|it| it.announcement = Some(Announcement::default()));
+    survey
+        .reports
+        .iter_mut()
+        .for_each(|report| report.announcement = Some(Announcement::default()));
     let mut plan = Move::new(&survey, &[], true).expect("a move");
     for (index, expected) in [vec![2, 3], vec![3]].into_iter().enumerate() {
         let Ok(Some(Step::Announce(announcement, ids))) = plan.next_step(&survey, &view) else {

@@ -50,7 +50,7 @@ fn losses(takeover: &mut Takeover, survey: &Survey) -> Vec<Loss> {
 }
 
 #[test]
-fn a_takeover_asks_once_and_goes_on_one_member_at_a_time() {
+fn a_takeover_confirms_once_and_goes_on_one_member_at_a_time() {
     let mut takeover = begin(&standbys(), &[]).expect("a takeover");
     assert!(succeeds(takeover.plan().cluster_id, CLUSTER));
     assert_eq!(losses(&mut takeover, &standbys()), [Loss::After(4)]);
@@ -68,30 +68,30 @@ fn a_takeover_asks_once_and_goes_on_one_member_at_a_time() {
 }
 
 #[test]
-fn a_first_site_that_answers_the_command_or_any_standby_stops_each_step_before_a_majority() {
+fn a_first_site_that_responds_to_the_command_or_any_standby_stops_each_step_before_a_majority() {
     let ways: [fn(&mut Survey); 4] = [
         |survey| survey.heard.push(heard(1, 1, CLUSTER)),
         |survey| survey.heard.push(heard(1, 11, CLUSTER)),
         |survey| survey.heard.push(Heard { member_id: None, cluster_id: None, ..heard(1, 1, 0) }),
         |survey| survey.reports[1].members[0].contact = Contact::Ordinary,
     ];
-    for answer in ways {
+    for response in ways {
         let mut running = begin(&standbys(), &[]).expect("a takeover");
         losses(&mut running, &standbys());
         let mut before = standbys();
-        answer(&mut before);
+        response(&mut before);
         assert_eq!(running.next_step(&before), Err(Refusal::Answers("m1".into())));
 
         let (_, mut founded) = interrupted(&[4], &[]);
-        answer(&mut founded);
-        let refusal = Err(Refusal::Returned("m1".into(), "m4".into()));
-        assert_eq!(running.next_step(&founded), refusal);
-        assert_eq!(first_step(&founded, &[]), refusal);
+        response(&mut founded);
+        let rejection = Err(Refusal::Returned("m1".into(), "m4".into()));
+        assert_eq!(running.next_step(&founded), rejection);
+        assert_eq!(first_step(&founded, &[]), rejection);
     }
 }
 
 #[test]
-fn an_answer_of_a_given_standby_or_of_an_unrelated_cluster_does_not_count() {
+fn a_response_of_a_given_standby_or_of_an_unrelated_cluster_does_not_count() {
     for heard in [heard(1, 2, CLUSTER), heard(1, 11, 99)] {
         assert_eq!(
             first_step(&Survey { heard: vec![heard], ..standbys() }, &[]),
@@ -129,7 +129,7 @@ fn a_resumed_takeover_accounts_for_each_of_its_members() {
 }
 
 #[test]
-fn a_lone_founder_takes_over_again_only_without_its_partners_and_the_first_site() {
+fn a_lone_initial_member_takes_over_again_only_without_its_partners_and_the_first_site() {
     let (plan, mut survey) = interrupted(&[4], &[2, 3]);
     assert_eq!(first_step(&survey, &[2]), Err(Refusal::Forgotten("m3".into())));
     let mut takeover = begin(&survey, &[2, 3]).expect("a takeover");
@@ -180,7 +180,7 @@ fn a_known_successor_is_given_up_only_if_it_cannot_have_had_a_majority() {
 }
 
 #[test]
-fn a_member_refuses_a_plan_of_any_command_if_another_cluster_may_have_served() {
+fn a_member_rejects_a_plan_of_any_command_if_another_cluster_may_have_served() {
     let (_, mut survey) = interrupted(&[], &[3, 4]);
     let plan = begin(&survey, &[3, 4]).expect("a takeover").plan().clone();
     assert_eq!(plan.accept(&survey.reports[0]), Ok(()));
@@ -220,8 +220,8 @@ fn a_fault_of_any_disk_is_found_before_the_source_gets_the_plan() {
         let mut survey = standbys();
         let report = &mut survey.reports[index];
         report.disk_fault = Some("no room".to_owned());
-        let refusal = Refusal::Disk(report.name(), "no room".to_owned());
-        assert_eq!(plan.accept(report), Err(refusal.clone()));
-        assert_eq!(first_step(&survey, &[]), Err(refusal));
+        let rejection = Refusal::Disk(report.name(), "no room".to_owned());
+        assert_eq!(plan.accept(report), Err(rejection.clone()));
+        assert_eq!(first_step(&survey, &[]), Err(rejection));
     }
 }

@@ -2,7 +2,7 @@
 //! and from the other members.
 //!
 //! The standbys may list different members, because one is behind or has skipped a learner. So a
-//! survey checks all lists together.
+//! check covers all lists together.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,10 +49,10 @@ impl Survey {
     pub fn urls_to_ask(&self) -> Vec<String> {
         let listed = self.reports.iter().flat_map(|report| &report.members);
         let plans = self.reports.iter().filter_map(Report::founding);
-        let seats = listed.chain(plans.flat_map(|plan| &plan.left_behind));
-        let mut urls: BTreeSet<&String> = seats.flat_map(|seat| &seat.client_urls).collect();
-        let given = self.reports.iter().filter_map(|report| report.seat(report.id));
-        for url in given.flat_map(|seat| &seat.client_urls) {
+        let members = listed.chain(plans.flat_map(|plan| &plan.left_behind));
+        let mut urls: BTreeSet<&String> = members.flat_map(|member| &member.client_urls).collect();
+        let reporting = self.reports.iter().filter_map(|report| report.seat(report.id));
+        for url in reporting.flat_map(|member| &member.client_urls) {
             urls.remove(url);
         }
         urls.into_iter().cloned().collect()
@@ -75,42 +75,45 @@ impl Survey {
 
     /// Those of [`Self::members`] that are not given.
     pub(super) fn absent(&self, earlier: &[Seat]) -> Vec<Seat> {
-        let mut seats = self.members(earlier);
-        seats.retain(|seat| self.report(seat.id).is_none());
-        seats
+        let mut members = self.members(earlier);
+        members.retain(|member| self.report(member.id).is_none());
+        members
     }
 
     /// The responses that the standbys and the command have got from the URLs of a member, each
     /// with the cluster's ID if it shows that.
-    pub(super) fn responses_of(&self, seat: &Seat) -> Vec<Option<u64>> {
-        let mut answers = Vec::new();
-        let mut urls: Vec<&String> = seat.client_urls.iter().collect();
+    pub(super) fn responses_of(&self, member: &Seat) -> Vec<Option<u64>> {
+        let mut responses = Vec::new();
+        let mut urls: Vec<&String> = member.client_urls.iter().collect();
         for report in &self.reports {
-            for same in report.members.iter().filter(|it| it.overlaps(seat)) {
+            for same in report.members.iter().filter(|other| other.overlaps(member)) {
                 urls.extend(&same.client_urls);
                 if same.contact != Contact::Silent {
-                    answers.push(report.cluster_of(same));
+                    responses.push(report.cluster_of(same));
                 }
             }
         }
-        let counts = |heard: &&Heard| urls.contains(&&heard.url) && self.is_from(heard, seat);
-        answers.extend(self.heard.iter().filter(counts).map(|heard| heard.cluster_id));
-        answers
+        let is_relevant =
+            |response: &&Heard| urls.contains(&&response.url) && self.is_from(response, member);
+        responses.extend(self.heard.iter().filter(is_relevant).map(|response| response.cluster_id));
+        responses
     }
 
-    pub(super) fn responds(&self, seat: &Seat) -> bool {
-        !self.responses_of(seat).is_empty()
+    pub(super) fn responds(&self, member: &Seat) -> bool {
+        !self.responses_of(member).is_empty()
     }
 
     /// Whether a response may come from this member, or from one that has replaced it. Its client
     /// URL may also lead to a given standby, or to an unrelated cluster on the operator's machine.
-    fn is_from(&self, heard: &Heard, seat: &Seat) -> bool {
-        let Some((member_id, id)) = heard.member_id.zip(heard.cluster_id) else { return true };
-        let is_related = |report: &Report| {
-            let own = report.cluster_id;
-            id == own || succeeds(id, own) || succeeds(own, id)
+    fn is_from(&self, response: &Heard, member: &Seat) -> bool {
+        let Some((member_id, id)) = response.member_id.zip(response.cluster_id) else {
+            return true;
         };
-        member_id == seat.id
+        let is_related = |report: &Report| {
+            let cluster_id = report.cluster_id;
+            id == cluster_id || succeeds(id, cluster_id) || succeeds(cluster_id, id)
+        };
+        member_id == member.id
             || (self.report(member_id).is_none() && self.reports.iter().any(is_related))
     }
 
@@ -118,9 +121,9 @@ impl Survey {
     /// holds in only some lists, they may never elect a leader.
     pub(super) fn is_quorum(&self) -> bool {
         self.reports.iter().all(|report| {
-            let voters = report.members.iter().filter(|seat| !seat.is_learner);
-            let given = voters.clone().filter(|seat| self.report(seat.id).is_some());
-            is_majority(given.count(), voters.count())
+            let voters = report.members.iter().filter(|member| !member.is_learner);
+            let reporting = voters.clone().filter(|member| self.report(member.id).is_some());
+            is_majority(reporting.count(), voters.count())
         })
     }
 
@@ -132,19 +135,22 @@ impl Survey {
         }
         let newest = self.reports.iter().max_by_key(|report| report.applied);
         let newest = newest.ok_or(Refusal::Unanswered)?;
-        if let Some(other) = self.reports.iter().find(|it| it.cluster_id != newest.cluster_id) {
+        if let Some(other) =
+            self.reports.iter().find(|report| report.cluster_id != newest.cluster_id)
+        {
             return Err(Refusal::OtherCluster(other.name(), newest.name()));
         }
-        self.check_once()?;
+        self.check_no_duplicates()?;
         let members = self.members(&[]);
-        match self.reports.iter().find(|report| members.iter().all(|seat| seat.id != report.id)) {
+        match self.reports.iter().find(|report| members.iter().all(|member| member.id != report.id))
+        {
             Some(report) => Err(Refusal::NotListed(report.name())),
             None => Ok(newest),
         }
     }
 
     /// Checks that no two endpoints lead to the same member.
-    pub(super) fn check_once(&self) -> Result<(), Refusal> {
+    pub(super) fn check_no_duplicates(&self) -> Result<(), Refusal> {
         let mut ids = BTreeSet::new();
         match self.reports.iter().find(|report| !ids.insert(report.id)) {
             Some(report) => Err(Refusal::Twice(report.name())),
@@ -153,11 +159,15 @@ impl Survey {
     }
 
     /// Checks that none of these members reports a cluster ID outside `expected`.
-    pub(super) fn check_cluster_of(&self, seats: &[Seat], expected: &[u64]) -> Result<(), Refusal> {
-        seats.iter().try_for_each(|seat| {
-            let mut ids = self.responses_of(seat).into_iter().flatten();
+    pub(super) fn check_cluster_of(
+        &self,
+        members: &[Seat],
+        expected: &[u64],
+    ) -> Result<(), Refusal> {
+        members.iter().try_for_each(|member| {
+            let mut ids = self.responses_of(member).into_iter().flatten();
             match ids.find(|id| !expected.contains(id)) {
-                Some(id) => Err(Refusal::Elsewhere(seat.to_string(), id)),
+                Some(id) => Err(Refusal::Elsewhere(member.to_string(), id)),
                 None => Ok(()),
             }
         })
@@ -170,11 +180,13 @@ pub(super) fn check_without(
     absent: &[Seat],
     must_be_named: impl Fn(&Seat) -> bool,
 ) -> Result<(), Refusal> {
-    if let Some(name) = without.iter().find(|name| !absent.iter().any(|it| it.is_called(name))) {
+    if let Some(name) =
+        without.iter().find(|name| !absent.iter().any(|member| member.has_name_or_id(name)))
+    {
         return Err(Refusal::Unknown(name.clone()));
     }
-    match absent.iter().find(|seat| must_be_named(seat) && !seat.is_among(without)) {
-        Some(seat) => Err(Refusal::Forgotten(seat.to_string())),
+    match absent.iter().find(|member| must_be_named(member) && !member.is_among(without)) {
+        Some(member) => Err(Refusal::Forgotten(member.to_string())),
         None => Ok(()),
     }
 }

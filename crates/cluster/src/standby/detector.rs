@@ -29,17 +29,17 @@ const INTERVAL: Duration = Duration::from_secs(4);
 const QUERIES_MAX: usize = 256;
 /// A round that took this many request timeouts was interrupted by a suspend, so its missing
 /// responses prove nothing.
-const ROUND_LIMITS_MAX: u32 = 4;
+const ROUND_TIMEOUTS_MAX: u32 = 4;
 
 /// The timeouts of failover detection.
 #[derive(Clone, Copy, Debug)]
 pub struct LookoutLimits {
-    /// A leader that has been silent for longer counts as lost.
+    /// A leader that has sent nothing for longer counts as lost.
     pub silence: Duration,
     /// The request timeout.
     pub question: Duration,
     /// The timeout for a request to a voter while clients wait. A voter that a switchover has
-    /// promoted is in the same site, and one of the primary site is often silent after an election.
+    /// promoted is in the same site, and one of the primary site is often down after an election.
     pub hurried_question: Duration,
 }
 
@@ -64,38 +64,38 @@ pub struct Sighting {
 
 /// Whether a standby passes a leader's messages to Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Hold {
+enum LeaderGate {
     /// It has not heard from a leader yet.
-    Unheard,
-    /// It has heard from a leader, and needs a round. After a silence its connections may be dead,
+    NoLeaderYet,
+    /// It has heard from a leader, and needs a round. After a timeout its connections may be dead,
     /// so all members are queried.
-    RoundDue { asks_all: bool },
+    RoundDue { queries_all: bool },
     /// That round is in progress.
     InRound,
     /// It passes them to Raft while they keep arriving in the term of the first. `at` is the time
     /// of the last message, or the end of the round.
-    Lifted { term: Option<u64>, at: Duration },
+    Open { term: Option<u64>, at: Duration },
 }
 
 #[derive(Debug, Default)]
 struct Round {
-    begun: Duration,
+    started_at: Duration,
     /// Whether the member was in its own list then. Otherwise that list may lack any of the others.
     is_listed: bool,
     /// Whether clients wait for its end.
-    is_hurried: bool,
-    asked: BTreeSet<String>,
-    unanswered: usize,
+    is_urgent: bool,
+    queried: BTreeSet<String>,
+    outstanding: usize,
     /// The URLs at which a member of this cluster has responded.
-    own_cluster: BTreeSet<String>,
+    same_cluster_urls: BTreeSet<String>,
     successor: Option<Successor>,
-    witness: Option<Witness>,
+    voter_report: Option<SuccessorReport>,
 }
 
 /// A voter of this cluster that knows of a successor cluster. A standby trusts it, since the
 /// members of the successor may all be down.
 #[derive(Debug)]
-struct Witness {
+struct SuccessorReport {
     url: String,
     successor_id: u64,
 }
@@ -107,18 +107,18 @@ pub struct Lookout {
     is_standby: bool,
     limits: LookoutLimits,
     successor: Option<Successor>,
-    witness: Option<Witness>,
+    voter_report: Option<SuccessorReport>,
     announcement: Announcement,
     /// Whether the announced switchover was unfinished at the last poll.
-    is_moving: bool,
+    is_switching_over: bool,
     /// The leader that was last heard from.
     leader: u64,
-    hold: Hold,
+    leader_gate: LeaderGate,
     round: Option<Round>,
     /// The number of rounds that have begun.
     rounds: u64,
     due_at: Duration,
-    has_looked: bool,
+    has_polled: bool,
 }
 
 impl Lookout {
@@ -135,22 +135,22 @@ impl Lookout {
             is_standby,
             limits,
             successor,
-            witness: None,
+            voter_report: None,
             announcement: Announcement::default(),
-            is_moving: false,
+            is_switching_over: false,
             leader: raft::NONE,
-            hold: Hold::Unheard,
+            leader_gate: LeaderGate::NoLeaderYet,
             round: None,
             rounds: 0,
             due_at: if is_standby { now } else { now + INTERVAL / 2 },
-            has_looked: false,
+            has_polled: false,
         }
     }
 
     /// Takes the announcement of a switchover, once the owner has stored it, and again at each
     /// start.
     pub fn on_announcement(&mut self, announcement: Announcement) {
-        self.is_moving = !announcement.leaving.is_empty();
+        self.is_switching_over = !announcement.leaving.is_empty();
         self.announcement = announcement;
     }
 
@@ -169,8 +169,8 @@ impl Lookout {
     /// The ID of the successor cluster, as observed by this member or reported by a voter.
     #[must_use]
     pub fn successor_id(&self) -> Option<u64> {
-        let told = self.witness.as_ref().map(|witness| witness.successor_id);
-        self.successor.as_ref().map(|successor| successor.cluster_id).or(told)
+        let reported = self.voter_report.as_ref().map(|voter_report| voter_report.successor_id);
+        self.successor.as_ref().map(|successor| successor.cluster_id).or(reported)
     }
 
     /// What a report says about that cluster.
@@ -178,7 +178,7 @@ impl Lookout {
     pub fn known_successor(&self) -> Option<KnownSuccessor> {
         let peer_urls = match &self.successor {
             Some(successor) => successor.urls().cloned().collect(),
-            None if self.is_moving => self.announcement.staying_urls().cloned().collect(),
+            None if self.is_switching_over => self.announcement.staying_urls().cloned().collect(),
             None => Vec::new(),
         };
         Some(KnownSuccessor { cluster_id: self.successor_id()?, peer_urls })
@@ -187,27 +187,31 @@ impl Lookout {
     /// Whether the member is fenced: it must serve no client, because clients of a successor may
     /// have its address. Other voters only warn, since the failover may have been a drill.
     #[must_use]
-    pub fn is_superseded(&self, own: &Cluster) -> bool {
-        let is_of_own_site = |successor: &Successor| {
-            let is_partner = |url| self.announcement.staying_urls().any(|it| it == url);
-            self.stands_by(own)
-                || successor.has_place_of(own)
-                || (self.is_in_switchover(own) && successor.urls().any(is_partner))
+    pub fn is_superseded(&self, local_cluster: &Cluster) -> bool {
+        let is_of_local_site = |successor: &Successor| {
+            let is_staying =
+                |url| self.announcement.staying_urls().any(|staying_url| staying_url == url);
+            self.is_standby_learner(local_cluster)
+                || successor.has_peer_url_of(local_cluster)
+                || (self.is_in_switchover(local_cluster) && successor.urls().any(is_staying))
         };
-        self.successor.as_ref().is_some_and(is_of_own_site)
-            || self.witness.as_ref().is_some_and(|witness| self.trusts(own, &witness.url))
+        self.successor.as_ref().is_some_and(is_of_local_site)
+            || self
+                .voter_report
+                .as_ref()
+                .is_some_and(|voter_report| self.trusts(local_cluster, &voter_report.url))
     }
 
     /// Whether a round has ended that began when the member was in its own list.
     #[must_use]
     pub fn has_looked(&self) -> bool {
-        self.has_looked
+        self.has_polled
     }
 
     /// Whether the messages of a leader wait for a round.
     #[must_use]
     pub fn is_holding(&self) -> bool {
-        matches!(self.hold, Hold::RoundDue { .. } | Hold::InRound)
+        matches!(self.leader_gate, LeaderGate::RoundDue { .. } | LeaderGate::InRound)
     }
 
     /// Whether a member with `--standby` passes a peer's message to Raft. If not, it drops the
@@ -222,23 +226,23 @@ impl Lookout {
         if message.msg_type == Snap || (is_learner && !is_from_leader) {
             return true;
         }
-        if !is_learner && !self.is_moving {
-            self.hold = Hold::Lifted { term: None, at: now };
+        if !is_learner && !self.is_switching_over {
+            self.leader_gate = LeaderGate::Open { term: None, at: now };
             return true;
         }
         self.leader = if is_from_leader { message.from } else { raft::NONE };
-        self.hold = match self.hold {
-            Hold::Unheard => Hold::RoundDue { asks_all: true },
-            Hold::Lifted { at, .. } if now.saturating_sub(at) > self.limits.silence => {
-                Hold::RoundDue { asks_all: true }
+        self.leader_gate = match self.leader_gate {
+            LeaderGate::NoLeaderYet => LeaderGate::RoundDue { queries_all: true },
+            LeaderGate::Open { at, .. } if now.saturating_sub(at) > self.limits.silence => {
+                LeaderGate::RoundDue { queries_all: true }
             }
-            Hold::Lifted { term: Some(term), .. } if is_learner && message.term > term => {
-                Hold::RoundDue { asks_all: false }
+            LeaderGate::Open { term: Some(term), .. } if is_learner && message.term > term => {
+                LeaderGate::RoundDue { queries_all: false }
             }
-            Hold::Lifted { term, .. } => {
-                Hold::Lifted { term: term.or(Some(message.term)), at: now }
+            LeaderGate::Open { term, .. } => {
+                LeaderGate::Open { term: term.or(Some(message.term)), at: now }
             }
-            waiting @ (Hold::RoundDue { .. } | Hold::InRound) => waiting,
+            waiting @ (LeaderGate::RoundDue { .. } | LeaderGate::InRound) => waiting,
         };
         !self.is_holding()
     }
@@ -247,41 +251,45 @@ impl Lookout {
     /// [`Lookout::due_at`], and when the members or the connections to them have changed.
     pub fn poll(
         &mut self,
-        own: &Cluster,
+        local_cluster: &Cluster,
         is_connected: impl Fn(u64) -> bool,
         now: Duration,
     ) -> Vec<Question> {
-        self.is_moving = self.is_in_switchover(own);
-        let is_listed = own.member(own.local_id()).is_some();
-        let is_first = self.is_standby && is_listed && !self.has_looked;
-        let asks_all = self.hold == Hold::RoundDue { asks_all: true };
-        if matches!(self.hold, Hold::RoundDue { .. }) {
-            self.hold = Hold::InRound;
+        self.is_switching_over = self.is_in_switchover(local_cluster);
+        let is_listed = local_cluster.member(local_cluster.local_id()).is_some();
+        let is_first = self.is_standby && is_listed && !self.has_polled;
+        let queries_all = self.leader_gate == LeaderGate::RoundDue { queries_all: true };
+        if matches!(self.leader_gate, LeaderGate::RoundDue { .. }) {
+            self.leader_gate = LeaderGate::InRound;
         } else if self.round.is_some() || (now < self.due_at && !is_first) {
             return Vec::new();
         }
-        let is_hurried = is_first || self.is_holding();
+        let is_urgent = is_first || self.is_holding();
         self.rounds += 1;
-        self.round = Some(Round { begun: now, is_listed, is_hurried, ..Round::default() });
+        self.round = Some(Round { started_at: now, is_listed, is_urgent, ..Round::default() });
 
-        let known = self.successor.iter().flat_map(Successor::urls);
-        let known: Vec<String> =
-            known.chain(self.witness.iter().map(|it| &it.url)).cloned().collect();
-        let mut questions = self.query(own, &known, self.limits.question);
-        for member in own.members().filter(|member| asks_all || !is_connected(member.id)) {
-            questions.extend(self.query_member(own, member));
+        let successor_urls = self.successor.iter().flat_map(Successor::urls);
+        let successor_urls: Vec<String> = successor_urls
+            .chain(self.voter_report.iter().map(|report| &report.url))
+            .cloned()
+            .collect();
+        let mut requests = self.query(local_cluster, &successor_urls, self.limits.question);
+        for member in
+            local_cluster.members().filter(|member| queries_all || !is_connected(member.id))
+        {
+            requests.extend(self.query_member(local_cluster, member));
         }
         // The leader may reach those that this member does not.
-        if !is_hurried
-            && !questions.is_empty()
-            && let Some(leader) = own.member(self.leader)
+        if !is_urgent
+            && !requests.is_empty()
+            && let Some(leader) = local_cluster.member(self.leader)
         {
-            questions.extend(self.query_member(own, leader));
+            requests.extend(self.query_member(local_cluster, leader));
         }
-        if questions.is_empty() {
-            self.end_round(own, now);
+        if requests.is_empty() {
+            self.end_round(local_cluster, now);
         }
-        questions
+        requests
     }
 
     /// When [`Lookout::poll`] must be called again, if it has just been called with this time.
@@ -294,124 +302,142 @@ impl Lookout {
     /// requests, if another member of this cluster lists members that this one does not know yet.
     pub fn on_answer(
         &mut self,
-        own: &Cluster,
-        question: Question,
-        answer: Option<Sighting>,
+        local_cluster: &Cluster,
+        request: Question,
+        response: Option<Sighting>,
         now: Duration,
     ) -> Vec<Question> {
-        let is_believed = self.trusts(own, &question.url);
-        if question.round != self.rounds {
+        let is_trusted = self.trusts(local_cluster, &request.url);
+        if request.round != self.rounds {
             return Vec::new();
         }
         let Some(round) = &mut self.round else { return Vec::new() };
-        round.unanswered -= 1;
-        let url = question.url;
-        let mut questions = Vec::new();
-        let mut answer = answer;
+        round.outstanding -= 1;
+        let url = request.url;
+        let mut requests = Vec::new();
+        let mut response = response;
         if known_bug!("left-out-standby-not-fenced") {
-            answer = None;
+            response = None;
         }
-        match answer {
-            Some(Sighting { cluster, successor }) if cluster.id() == own.id() => {
+        match response {
+            Some(Sighting { cluster, successor }) if cluster.id() == local_cluster.id() => {
                 let is_voter = cluster.voters().any(|voter| voter.peer_urls.contains(&url));
                 if is_voter
-                    && is_believed
+                    && is_trusted
                     && let Some(successor_id) = successor
                 {
-                    round.witness = Some(Witness { url: url.clone(), successor_id });
+                    round.voter_report = Some(SuccessorReport { url: url.clone(), successor_id });
                 }
-                round.own_cluster.insert(url);
+                round.same_cluster_urls.insert(url);
                 for member in cluster.members() {
-                    if own.member(member.id).is_none_or(|it| it.peer_urls != member.peer_urls) {
-                        questions.extend(self.query_member(own, member));
+                    if local_cluster
+                        .member(member.id)
+                        .is_none_or(|listed| listed.peer_urls != member.peer_urls)
+                    {
+                        requests.extend(self.query_member(local_cluster, member));
                     }
                 }
             }
             Some(Sighting { cluster, .. }) => {
-                let found = Successor::recognize(own, &cluster, &url, self.successor.as_ref());
-                if let Some(found) = found {
+                let detected =
+                    Successor::recognize(local_cluster, &cluster, &url, self.successor.as_ref());
+                if let Some(detected) = detected {
                     // Clients do not wait for the end of the round.
-                    self.successor.get_or_insert_with(|| found.clone());
-                    if round.successor.as_ref().is_none_or(|best| found.takes_precedence_over(best))
+                    self.successor.get_or_insert_with(|| detected.clone());
+                    if round
+                        .successor
+                        .as_ref()
+                        .is_none_or(|best| detected.takes_precedence_over(best))
                     {
-                        round.successor = Some(found);
+                        round.successor = Some(detected);
                     }
                 }
             }
             None => {}
         }
-        if self.round.as_ref().is_some_and(|round| round.unanswered == 0) {
+        if self.round.as_ref().is_some_and(|round| round.outstanding == 0) {
             self.due_at = now + if self.is_standby { STANDBY_INTERVAL } else { INTERVAL };
-            self.end_round(own, now);
+            self.end_round(local_cluster, now);
         }
-        questions
+        requests
     }
 
-    fn query_member(&mut self, own: &Cluster, member: &Member) -> Vec<Question> {
-        let is_hurried = self.round.as_ref().is_some_and(|round| round.is_hurried);
-        let limit = match is_hurried && !member.is_learner && member.id != self.leader {
+    fn query_member(&mut self, local_cluster: &Cluster, member: &Member) -> Vec<Question> {
+        let is_urgent = self.round.as_ref().is_some_and(|round| round.is_urgent);
+        let timeout = match is_urgent && !member.is_learner && member.id != self.leader {
             true => self.limits.hurried_question,
             false => self.limits.question,
         };
-        self.query(own, &member.peer_urls, limit)
+        self.query(local_cluster, &member.peer_urls, timeout)
     }
 
     /// Adds these URLs to the round, except for those already in it and this member's own.
-    fn query(&mut self, own: &Cluster, urls: &[String], limit: Duration) -> Vec<Question> {
+    fn query(
+        &mut self,
+        local_cluster: &Cluster,
+        urls: &[String],
+        timeout: Duration,
+    ) -> Vec<Question> {
         let Some(round) = &mut self.round else { return Vec::new() };
-        let local = own.member(own.local_id());
-        let mut questions = Vec::new();
-        for url in urls.iter().filter(|url| local.is_none_or(|it| !it.peer_urls.contains(url))) {
-            if round.asked.len() < QUERIES_MAX && round.asked.insert(url.clone()) {
-                round.unanswered += 1;
-                questions.push(Question { url: url.clone(), limit, round: self.rounds });
+        let local = local_cluster.member(local_cluster.local_id());
+        let mut requests = Vec::new();
+        for url in
+            urls.iter().filter(|url| local.is_none_or(|local| !local.peer_urls.contains(url)))
+        {
+            if round.queried.len() < QUERIES_MAX && round.queried.insert(url.clone()) {
+                round.outstanding += 1;
+                requests.push(Question { url: url.clone(), limit: timeout, round: self.rounds });
             }
         }
-        questions
+        requests
     }
 
-    fn end_round(&mut self, own: &Cluster, now: Duration) {
+    fn end_round(&mut self, local_cluster: &Cluster, now: Duration) {
         let Some(round) = self.round.take() else { return };
-        if now.saturating_sub(round.begun) > self.limits.question * ROUND_LIMITS_MAX {
-            if self.hold == Hold::InRound {
-                self.hold = Hold::RoundDue { asks_all: true };
+        if now.saturating_sub(round.started_at) > self.limits.question * ROUND_TIMEOUTS_MAX {
+            if self.leader_gate == LeaderGate::InRound {
+                self.leader_gate = LeaderGate::RoundDue { queries_all: true };
             }
             return;
         }
-        self.has_looked |= round.is_listed;
-        if self.hold == Hold::InRound {
-            self.hold = Hold::Lifted { term: None, at: now };
+        self.has_polled |= round.is_listed;
+        if self.leader_gate == LeaderGate::InRound {
+            self.leader_gate = LeaderGate::Open { term: None, at: now };
         }
-        let is_only_silent = |witness: &Witness| {
-            !round.own_cluster.contains(&witness.url)
-                && own.voters().any(|voter| voter.peer_urls.contains(&witness.url))
+        let is_only_unreachable = |voter_report: &SuccessorReport| {
+            !round.same_cluster_urls.contains(&voter_report.url)
+                && local_cluster.voters().any(|voter| voter.peer_urls.contains(&voter_report.url))
         };
-        let earlier = self.witness.take().filter(is_only_silent);
-        self.witness = round.witness.or(earlier).filter(|it| self.trusts(own, &it.url));
+        let earlier = self.voter_report.take().filter(is_only_unreachable);
+        self.voter_report =
+            round.voter_report.or(earlier).filter(|report| self.trusts(local_cluster, &report.url));
 
         // For a member that only warns, it is enough that an operator has removed those that have
         // left.
-        let only_warns = !self.is_superseded(own);
-        let is_over = |known: &Successor| {
-            known.is_undone(own, &round.own_cluster) || (only_warns && !known.has_member_of(own))
+        let only_warns = !self.is_superseded(local_cluster);
+        let is_over = |stored: &Successor| {
+            stored.is_undone(local_cluster, &round.same_cluster_urls)
+                || (only_warns && !stored.has_member_of(local_cluster))
         };
-        let earlier = self.successor.take().filter(|known| !is_over(known));
+        let earlier = self.successor.take().filter(|stored| !is_over(stored));
         self.successor = round.successor.or(earlier);
     }
 
     /// Whether this member stops serving if the voter at this URL knows of a successor.
-    fn trusts(&self, own: &Cluster, url: &str) -> bool {
-        let mut urls = self.announcement.leaving.iter().flat_map(|seat| &seat.peer_urls);
-        self.stands_by(own) || (self.is_in_switchover(own) && urls.any(|it| it == url))
+    fn trusts(&self, local_cluster: &Cluster, url: &str) -> bool {
+        let mut urls = self.announcement.leaving.iter().flat_map(|member| &member.peer_urls);
+        self.is_standby_learner(local_cluster)
+            || (self.is_in_switchover(local_cluster) && urls.any(|leaving_url| leaving_url == url))
     }
 
     /// Whether this member has `--standby`, and stays in a switchover that is unfinished.
-    fn is_in_switchover(&self, own: &Cluster) -> bool {
-        self.is_standby && self.announcement.is_unfinished(own)
+    fn is_in_switchover(&self, local_cluster: &Cluster) -> bool {
+        self.is_standby && self.announcement.is_unfinished(local_cluster)
     }
 
     /// Whether this member is a learner with `--standby`.
-    fn stands_by(&self, own: &Cluster) -> bool {
-        self.is_standby && own.member(own.local_id()).is_none_or(|member| member.is_learner)
+    fn is_standby_learner(&self, local_cluster: &Cluster) -> bool {
+        self.is_standby
+            && local_cluster.member(local_cluster.local_id()).is_none_or(|member| member.is_learner)
     }
 }

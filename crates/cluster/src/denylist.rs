@@ -16,20 +16,20 @@ use crate::json::put_strings;
 use crate::{Cluster, JsonError, RestoreError, members_from_json, members_to_json};
 
 /// The key in bucket `cluster`.
-pub(crate) const BARRED_KEY: &[u8] = b"barredPeerURLs";
+pub(crate) const DENYLIST_KEY: &[u8] = b"barredPeerURLs";
 /// The context of a removal that bars the member's peer URLs.
 pub(crate) const PERMANENT: &[u8] = b"for good";
 
-/// The change that removes a member. If `is_for_good` is set, it also bars the member's peer URLs.
+/// The change that removes a member. If `is_permanent` is set, it also bars the member's peer URLs.
 #[must_use]
-pub fn removal(id: u64, is_for_good: bool) -> ConfChange {
-    let context = if is_for_good { Bytes::from_static(PERMANENT) } else { Bytes::new() };
+pub fn removal(id: u64, is_permanent: bool) -> ConfChange {
+    let context = if is_permanent { Bytes::from_static(PERMANENT) } else { Bytes::new() };
     ConfChange { change_type: ConfChangeType::RemoveNode, node_id: id, context, id: 0 }
 }
 
 /// What [`Cluster::to_page`] adds to an entry of its list.
 #[derive(Deserialize)]
-struct Addition {
+struct DenylistField {
     #[serde(default, rename = "barredPeerURLs")]
     urls: Vec<String>,
 }
@@ -37,15 +37,15 @@ struct Addition {
 impl Cluster {
     /// Whether a member with these peer URLs must not add itself.
     pub fn is_barred(&self, peer_urls: &[String]) -> bool {
-        peer_urls.iter().any(|url| self.barred.contains(url))
+        peer_urls.iter().any(|url| self.denylist.contains(url))
     }
 
     /// Bars the voters of `old`, the cluster before a failover, that this cluster does not have.
     /// The denylist of `old` is kept.
     pub fn bar_voters_of(&mut self, old: &Self, backend: &mut Backend) {
         let urls = old.voters().flat_map(|voter| &voter.peer_urls);
-        self.barred.extend(urls.chain(&old.barred).cloned());
-        self.save_bars(backend);
+        self.denylist.extend(urls.chain(&old.denylist).cloned());
+        self.save_denylist(backend);
     }
 
     /// The body of the peer endpoint `/members`. Its last entry also has the barred URLs, in a
@@ -53,11 +53,11 @@ impl Cluster {
     // DIFF(etcd): etcd bars no URLs.
     pub fn to_page(&self) -> String {
         let list = members_to_json(self.members());
-        if self.barred.is_empty() {
+        if self.denylist.is_empty() {
             return list;
         }
         let Some(head) = list.strip_suffix("}]") else { return list };
-        format!("{head},\"barredPeerURLs\":{}}}]", self.bars_to_json())
+        format!("{head},\"barredPeerURLs\":{}}}]", self.denylist_to_json())
     }
 
     /// Reads the endpoint `/members` of any release.
@@ -66,38 +66,38 @@ impl Cluster {
     /// If the bytes are not the JSON of a list of members.
     pub fn from_page(cluster_id: u64, bytes: &[u8]) -> Result<Self, JsonError> {
         let mut cluster = Self::from_members(cluster_id, members_from_json(bytes)?);
-        let additions: Option<Vec<Addition>> = serde_json::from_slice(bytes)?;
-        cluster.barred = additions.into_iter().flatten().flat_map(|it| it.urls).collect();
+        let fields: Option<Vec<DenylistField>> = serde_json::from_slice(bytes)?;
+        cluster.denylist = fields.into_iter().flatten().flat_map(|field| field.urls).collect();
         Ok(cluster)
     }
 
     /// Reads the record. It can name members, if a release that ignores it has applied their
     /// addition.
-    pub(crate) fn load_bars(&mut self, reader: &Reader) -> Result<(), RestoreError> {
-        let Some(row) = reader.get(Bucket::Cluster, BARRED_KEY)? else { return Ok(()) };
-        self.barred = serde_json::from_slice::<BTreeSet<String>>(&row).unwrap_or_default();
-        self.lift_bars_of_members();
+    pub(crate) fn load_denylist(&mut self, reader: &Reader) -> Result<(), RestoreError> {
+        let Some(row) = reader.get(Bucket::Cluster, DENYLIST_KEY)? else { return Ok(()) };
+        self.denylist = serde_json::from_slice::<BTreeSet<String>>(&row).unwrap_or_default();
+        self.remove_members_from_denylist();
         Ok(())
     }
 
     /// Writes the record, without the URLs that members have.
-    pub(crate) fn save_bars(&mut self, backend: &mut Backend) {
-        self.lift_bars_of_members();
-        if self.barred.is_empty() {
-            backend.delete(Bucket::Cluster, BARRED_KEY);
+    pub(crate) fn save_denylist(&mut self, backend: &mut Backend) {
+        self.remove_members_from_denylist();
+        if self.denylist.is_empty() {
+            backend.delete(Bucket::Cluster, DENYLIST_KEY);
         } else {
-            backend.put(Bucket::Cluster, BARRED_KEY, self.bars_to_json().into());
+            backend.put(Bucket::Cluster, DENYLIST_KEY, self.denylist_to_json().into());
         }
     }
 
-    fn lift_bars_of_members(&mut self) {
+    fn remove_members_from_denylist(&mut self) {
         for url in self.peer_urls() {
-            self.barred.remove(&url);
+            self.denylist.remove(&url);
         }
     }
 
-    fn bars_to_json(&self) -> String {
-        let urls: Vec<String> = self.barred.iter().cloned().collect();
+    fn denylist_to_json(&self) -> String {
+        let urls: Vec<String> = self.denylist.iter().cloned().collect();
         let mut json = String::new();
         put_strings(&mut json, &urls);
         json
