@@ -48,19 +48,22 @@ impl AuthState {
         self.users.insert(user.name.clone(), Arc::new(Account { user, is_root }));
     }
 
-    /// Adds or replaces a role, which has the permissions `gained` instead of `lost`. If any are
+    /// Adds or replaces a role, which has the permissions `added` instead of `revoked`. If any are
     /// lost, all permissions in both lists are for the same range.
-    pub(crate) fn put_role(&mut self, role: Role, lost: &[Permission], gained: &[Permission]) {
+    pub(crate) fn put_role(&mut self, role: Role, revoked: &[Permission], added: &[Permission]) {
         for access in ACCESSES {
             let intervals = &mut self.intervals[access as usize];
             let is_relevant = |permission: &Permission| allows(permission, access);
-            if gained.iter().any(is_relevant) {
-                intervals.add(&role.name, gained.iter().filter(|it| is_relevant(it)).cloned());
-            } else if let Some(lost) = lost.iter().find(|it| is_relevant(it))
-                && let Some((begin, end)) = intervals.take(&role.name, &lost.key)
+            if added.iter().any(is_relevant) {
+                intervals.add(
+                    &role.name,
+                    added.iter().filter(|permission| is_relevant(permission)).cloned(),
+                );
+            } else if let Some(revoked) = revoked.iter().find(|permission| is_relevant(permission))
+                && let Some((start, end)) = intervals.take(&role.name, &revoked.key)
             {
                 // Other permissions may have been merged into the same interval.
-                let later = role.permissions(role.places_of(&begin).start..role.len());
+                let later = role.permissions(role.positions_of(&start).start..role.len());
                 let inside = later.take_while(|permission| end.is_after(&permission.key));
                 intervals.add(&role.name, inside.filter(is_relevant));
             }
@@ -81,17 +84,19 @@ impl AuthState {
         access: Access,
     ) -> impl Iterator<Item = Permission> {
         let roles = roles.iter().filter_map(|role| self.roles.get(role));
-        roles.flat_map(|role| role.all_permissions()).filter(move |it| allows(it, access))
+        roles
+            .flat_map(|role| role.all_permissions())
+            .filter(move |permission| allows(permission, access))
     }
 }
 
 /// Whether a permission is for this kind of access. One of an unknown type allows nothing.
 pub(crate) fn allows(permission: &Permission, access: Access) -> bool {
-    let wanted = match access {
+    let required = match access {
         Access::Read => Type::Read as i32,
         Access::Write => Type::Write as i32,
     };
-    permission.perm_type == wanted || permission.perm_type == Type::Readwrite as i32
+    permission.perm_type == required || permission.perm_type == Type::Readwrite as i32
 }
 
 /// Leaves out passwords and their hashes.

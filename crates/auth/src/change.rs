@@ -34,7 +34,7 @@ pub(crate) struct Change<'a> {
     pub(crate) index: u64,
     pub(crate) backend: &'a mut Backend,
     pub(crate) tokens: &'a mut Vec<TokenChange>,
-    pub(crate) notes: &'a mut Vec<LogMessage>,
+    pub(crate) log_messages: &'a mut Vec<LogMessage>,
 }
 
 impl Change<'_> {
@@ -98,7 +98,7 @@ impl Change<'_> {
 
     fn enable(&mut self) -> Result<()> {
         if self.state.is_enabled {
-            self.notes.push(LogMessage::AlreadyEnabled);
+            self.log_messages.push(LogMessage::AlreadyEnabled);
             return Ok(());
         }
         let root = self.state.account(ROOT.as_bytes()).ok_or(api::Error::RootUserNotExist)?;
@@ -108,7 +108,7 @@ impl Change<'_> {
         save_enabled(self.backend, true);
         Arc::make_mut(self.state).is_enabled = true;
         self.tokens.push(TokenChange::Enabled);
-        self.notes.push(LogMessage::Enabled);
+        self.log_messages.push(LogMessage::Enabled);
         Ok(())
     }
 
@@ -119,7 +119,7 @@ impl Change<'_> {
         save_enabled(self.backend, false);
         self.changed().is_enabled = false;
         self.tokens.push(TokenChange::AllDropped);
-        self.notes.push(LogMessage::Disabled);
+        self.log_messages.push(LogMessage::Disabled);
     }
 
     /// Authenticates a user. The proposer has already checked the password, and the revision tells
@@ -161,7 +161,7 @@ impl Change<'_> {
         } else {
             self.stored_password(&request.password, &request.hashed_password)?
         };
-        self.notes.push(LogMessage::UserAdded(text(&request.name)));
+        self.log_messages.push(LogMessage::UserAdded(text(&request.name)));
         self.put_user(User {
             name: request.name,
             password,
@@ -173,14 +173,14 @@ impl Change<'_> {
 
     fn delete_user(&mut self, name: &[u8]) -> Result<()> {
         if self.state.is_enabled && name == ROOT.as_bytes() {
-            self.notes.push(LogMessage::RootUserKept);
+            self.log_messages.push(LogMessage::RootUserKept);
             return Err(api::Error::InvalidAuthMgmt);
         }
         let user = self.user(name)?;
         self.backend.delete(Bucket::AuthUsers, name);
         self.changed().users.remove(user.name);
         self.drop_tokens(name);
-        self.notes.push(LogMessage::UserDeleted(text(name), texts(&user.roles)));
+        self.log_messages.push(LogMessage::UserDeleted(text(name), texts(&user.roles)));
         Ok(())
     }
 
@@ -191,7 +191,8 @@ impl Change<'_> {
         } else {
             self.stored_password(&request.password, &request.hashed_password)?
         };
-        self.notes.push(LogMessage::PasswordChanged(text(&request.name), texts(&user.roles)));
+        self.log_messages
+            .push(LogMessage::PasswordChanged(text(&request.name), texts(&user.roles)));
         self.put_user(user);
         self.drop_tokens(&request.name);
         Ok(())
@@ -210,12 +211,14 @@ impl Change<'_> {
         let name = text(&request.user);
         let role = text(&request.role);
         match user.roles.binary_search(&request.role) {
-            Ok(_) => self.notes.push(LogMessage::RoleGrantIgnored(name, role, texts(&user.roles))),
-            Err(place) => {
-                user.roles.insert(place, request.role);
+            Ok(_) => {
+                self.log_messages.push(LogMessage::RoleGrantIgnored(name, role, texts(&user.roles)))
+            }
+            Err(position) => {
+                user.roles.insert(position, request.role);
                 let roles = texts(&user.roles);
                 self.put_user(user);
-                self.notes.push(LogMessage::RoleGranted(name, role, roles));
+                self.log_messages.push(LogMessage::RoleGranted(name, role, roles));
             }
         }
         Ok(())
@@ -223,7 +226,7 @@ impl Change<'_> {
 
     fn revoke_role(&mut self, request: &UserRole) -> Result<()> {
         if self.state.is_enabled && request.user == ROOT && request.role == ROOT {
-            self.notes.push(LogMessage::RootKeepsRole);
+            self.log_messages.push(LogMessage::RootKeepsRole);
             return Err(api::Error::InvalidAuthMgmt);
         }
         let mut user = self.user(&request.user)?;
@@ -233,7 +236,11 @@ impl Change<'_> {
         }
         let roles = [before, texts(&user.roles)];
         self.put_user(user);
-        self.notes.push(LogMessage::RoleRevoked(text(&request.user), text(&request.role), roles));
+        self.log_messages.push(LogMessage::RoleRevoked(
+            text(&request.user),
+            text(&request.role),
+            roles,
+        ));
         Ok(())
     }
 
@@ -245,14 +252,14 @@ impl Change<'_> {
         if self.role(&request.name).is_ok() {
             return Err(api::Error::RoleAlreadyExist);
         }
-        self.notes.push(LogMessage::RoleAdded(text(&request.name)));
+        self.log_messages.push(LogMessage::RoleAdded(text(&request.name)));
         self.put_role(Role::new(request.name), &[], &[]);
         Ok(())
     }
 
     fn delete_role(&mut self, name: &[u8]) -> Result<()> {
         if self.state.is_enabled && name == ROOT.as_bytes() {
-            self.notes.push(LogMessage::RootRoleKept);
+            self.log_messages.push(LogMessage::RootRoleKept);
             return Err(api::Error::InvalidAuthMgmt);
         }
         let role = self.role(name)?;
@@ -260,13 +267,14 @@ impl Change<'_> {
         let state = self.changed();
         state.remove_role(&role.name);
         let users = state.users.iter().map(|(_, account)| &account.user);
-        let users: Vec<User> = users.filter(|it| it.roles.contains(&role.name)).cloned().collect();
+        let users: Vec<User> =
+            users.filter(|user| user.roles.contains(&role.name)).cloned().collect();
         for mut user in users {
             take_role(&mut user, name);
             self.store_user(&user);
             Arc::make_mut(self.state).put_user(user);
         }
-        self.notes.push(LogMessage::RoleDeleted(text(name)));
+        self.log_messages.push(LogMessage::RoleDeleted(text(name)));
         Ok(())
     }
 
@@ -276,13 +284,13 @@ impl Change<'_> {
             return Err(api::Error::InvalidAuthMgmt);
         }
         let role = self.role(&request.role)?;
-        self.notes.push(LogMessage::PermissionGranted(text(&request.role), granted.clone()));
-        let places = role.places_of(&granted.key);
-        let place = places.start;
-        match role.permissions(places).next().filter(|first| is_replaced_by(first, &granted)) {
+        self.log_messages.push(LogMessage::PermissionGranted(text(&request.role), granted.clone()));
+        let positions = role.positions_of(&granted.key);
+        let position = positions.start;
+        match role.permissions(positions).next().filter(|first| is_replaced_by(first, &granted)) {
             Some(old) => {
                 let new = [Permission { perm_type: granted.perm_type, ..old.clone() }];
-                self.put_role(role.splice(place..place + 1, &new), &[old], &new);
+                self.put_role(role.splice(position..position + 1, &new), &[old], &new);
             }
             None => {
                 self.put_role(permission_order::insert(&role, granted.clone()), &[], &[granted]);
@@ -293,17 +301,17 @@ impl Change<'_> {
 
     fn revoke_permission(&mut self, request: &RevokePermission) -> Result<()> {
         let role = self.role(&request.role)?;
-        let places = role.places_of(&request.key);
-        let (lost, kept): (Vec<_>, Vec<_>) = role
-            .permissions(places.clone())
+        let positions = role.positions_of(&request.key);
+        let (revoked, remaining): (Vec<_>, Vec<_>) = role
+            .permissions(positions.clone())
             .partition(|permission| is_same_range(permission, &request.key, &request.range_end));
-        if lost.is_empty() {
+        if revoked.is_empty() {
             return Err(api::Error::PermissionNotGranted);
         }
-        self.put_role(role.splice(places, &kept), &lost, &[]);
+        self.put_role(role.splice(positions, &remaining), &revoked, &[]);
         let key = request.key.clone();
         let range_end = request.range_end.clone();
-        self.notes.push(LogMessage::PermissionRevoked(text(&request.role), key, range_end));
+        self.log_messages.push(LogMessage::PermissionRevoked(text(&request.role), key, range_end));
         Ok(())
     }
 
@@ -325,9 +333,9 @@ impl Change<'_> {
         self.backend.put(Bucket::AuthUsers, &user.name, user.encode_to_vec().into());
     }
 
-    fn put_role(&mut self, role: Role, lost: &[Permission], gained: &[Permission]) {
+    fn put_role(&mut self, role: Role, revoked: &[Permission], added: &[Permission]) {
         self.backend.put(Bucket::AuthRoles, &role.name, role.row.clone());
-        self.changed().put_role(role, lost, gained);
+        self.changed().put_role(role, revoked, added);
     }
 
     /// Bumps the auth revision, which distinguishes tokens issued before the change from later

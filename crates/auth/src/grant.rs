@@ -30,16 +30,21 @@ impl Reader {
     #[must_use]
     pub fn plan_grant(&self, role: &str, granted: &Permission) -> GrantPlan {
         let stored = self.stored_permissions(role, &granted.key);
-        let is_for_range = |it: &&Permission| is_same_range(it, &granted.key, &granted.range_end);
+        let is_for_range =
+            |permission: &&Permission| is_same_range(permission, &granted.key, &granted.range_end);
         let is_replaced = stored.first().is_some_and(|first| is_replaced_by(first, granted));
-        let mut kept = stored.iter().skip(usize::from(is_replaced)).filter(is_for_range);
-        let is_wider = |it: &Permission| {
-            ACCESSES.into_iter().any(|access| allows(it, access) && !allows(granted, access))
+        let mut remaining = stored.iter().skip(usize::from(is_replaced)).filter(is_for_range);
+        let is_wider = |permission: &Permission| {
+            ACCESSES
+                .into_iter()
+                .any(|access| allows(permission, access) && !allows(granted, access))
         };
-        if !is_valid_range(granted) || !kept.any(is_wider) {
+        if !is_valid_range(granted) || !remaining.any(is_wider) {
             return GrantPlan::Alone;
         }
-        let had = |access| stored.iter().filter(is_for_range).any(|it| allows(it, access));
+        let had = |access| {
+            stored.iter().filter(is_for_range).any(|permission| allows(permission, access))
+        };
         if ACCESSES.into_iter().all(|access| had(access) || !allows(granted, access)) {
             GrantPlan::WithRevocation
         } else {
@@ -56,7 +61,7 @@ impl Reader {
     /// The permissions of `role` that begin with `key`.
     fn stored_permissions(&self, role: &str, key: &[u8]) -> Vec<Permission> {
         let role = self.state.roles.get(role.as_bytes());
-        role.map_or_else(Vec::new, |role| role.permissions(role.places_of(key)).collect())
+        role.map_or_else(Vec::new, |role| role.permissions(role.positions_of(key)).collect())
     }
 }
 
@@ -96,9 +101,9 @@ mod tests {
         }
 
         fn apply(&mut self, op: OpRef<'_>) {
-            let answer =
+            let response =
                 self.store.apply(op, (1, 1), &mut self.backend, &mut Vec::new(), &mut Vec::new());
-            answer.expect("a valid entry").expect("no refusal");
+            response.expect("a valid entry").expect("no refusal");
         }
 
         fn grant(&mut self, permission: &Permission) {
@@ -117,8 +122,12 @@ mod tests {
         /// The kinds of access that the role has for exactly the range of `like`.
         fn rights(&self, like: &Permission) -> [bool; 2] {
             let stored = self.store.reader().stored_permissions(ROLE, &like.key);
-            let same = || stored.iter().filter(|it| is_same_range(it, &like.key, &like.range_end));
-            ACCESSES.map(|access| same().any(|it| allows(it, access)))
+            let same = || {
+                stored
+                    .iter()
+                    .filter(|permission| is_same_range(permission, &like.key, &like.range_end))
+            };
+            ACCESSES.map(|access| same().any(|permission| allows(permission, access)))
         }
     }
 
@@ -138,24 +147,24 @@ mod tests {
         for number in 0..count.pow(4) {
             let [history @ .., granted] =
                 [0, 1, 2, 3].map(|digit| &permissions[number / count.pow(digit) % count]);
-            let wanted = ACCESSES.map(|access| allows(granted, access));
+            let required = ACCESSES.map(|access| allows(granted, access));
             let mut role = OneRole::with(&history);
             let before = role.rights(granted);
             let plan = role.store.reader().plan_grant(ROLE, granted);
-            let story = format!("{history:?}, then {granted:?}");
+            let scenario = format!("{history:?}, then {granted:?}");
 
             role.grant(granted);
-            assert_eq!(role.rights(granted) == wanted, plan == GrantPlan::Alone, "{story}");
+            assert_eq!(role.rights(granted) == required, plan == GrantPlan::Alone, "{scenario}");
             if plan == GrantPlan::WithRevocation {
-                assert_eq!(role.rights(granted), before, "without the revocation: {story}");
+                assert_eq!(role.rights(granted), before, "without the revocation: {scenario}");
             }
             if plan != GrantPlan::Alone {
                 let mut role = OneRole::with(&history);
                 role.revoke(granted);
-                assert!(!role.store.reader().has_permission(ROLE, granted), "{story}");
+                assert!(!role.store.reader().has_permission(ROLE, granted), "{scenario}");
                 role.grant(granted);
-                assert_eq!(role.rights(granted), wanted, "{story}");
-                assert!(role.store.reader().has_permission(ROLE, granted), "{story}");
+                assert_eq!(role.rights(granted), required, "{scenario}");
+                assert!(role.store.reader().has_permission(ROLE, granted), "{scenario}");
             }
         }
     }

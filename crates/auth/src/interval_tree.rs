@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use crate::intervals::Interval;
 
-/// A red-black tree of intervals, ordered by their beginning. Node 0 means "none" and is black.
+/// A red-black tree of intervals, ordered by their beginning. The [`NIL`] node is black.
 #[derive(Debug)]
 pub(crate) struct Tree {
     nodes: Vec<Node>,
@@ -26,13 +26,15 @@ struct Node {
 
 /// The order of intervals that begin at the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ties {
+pub(crate) enum TieBreak {
     /// As in etcd 3.5 and 3.6.
-    ByArrival,
+    ByInsertion,
     /// As in etcd 3.7.
     ByEnd,
 }
 
+/// The index of the sentinel node, which stands for a missing child or parent.
+const NIL: usize = 0;
 const LEFT: usize = 0;
 const RIGHT: usize = 1;
 
@@ -43,49 +45,49 @@ fn compare(one: &[u8], other: &[u8]) -> Ordering {
 
 impl Tree {
     /// Builds the tree from intervals in the order in which etcd inserts them.
-    pub(crate) fn new(intervals: impl Iterator<Item = Interval>, ties: Ties) -> Self {
-        let mut tree = Self { nodes: vec![Node::default()], root: 0 };
-        intervals.for_each(|interval| tree.insert(interval, ties));
+    pub(crate) fn new(intervals: impl Iterator<Item = Interval>, tie_break: TieBreak) -> Self {
+        let mut tree = Self { nodes: vec![Node::default()], root: NIL };
+        intervals.for_each(|interval| tree.insert(interval, tie_break));
         tree
     }
 
     /// Whether etcd's search for a range that ends before it begins meets an interval that contains
     /// `key`.
-    pub(crate) fn meets(&self, key: &[u8], range_end: &[u8]) -> bool {
-        let mut open = vec![self.root];
-        while let Some(at) = open.pop() {
-            let Node { interval: (begin, end), children, .. } = &self.nodes[at];
-            if at == 0 {
+    pub(crate) fn intersects(&self, key: &[u8], range_end: &[u8]) -> bool {
+        let mut stack = vec![self.root];
+        while let Some(node) = stack.pop() {
+            let Node { interval: (start, end), children, .. } = &self.nodes[node];
+            if node == NIL {
                 continue;
             }
-            if compare(key, begin).is_lt() {
-                open.push(children[LEFT]);
+            if compare(key, start).is_lt() {
+                stack.push(children[LEFT]);
             } else if compare(key, end).is_lt() {
                 return true;
-            } else if compare(begin, range_end).is_lt() {
-                open.extend(children);
+            } else if compare(start, range_end).is_lt() {
+                stack.extend(children);
             }
         }
         false
     }
 
-    fn insert(&mut self, interval: Interval, ties: Ties) {
+    fn insert(&mut self, interval: Interval, tie_break: TieBreak) {
         let new = self.nodes.len();
-        let mut parent = 0;
+        let mut parent = NIL;
         let mut side = LEFT;
-        let mut at = self.root;
-        while at != 0 {
-            let (begin, end) = &self.nodes[at].interval;
-            let order = compare(&interval.0, begin).then_with(|| match ties {
-                Ties::ByArrival => Ordering::Greater,
-                Ties::ByEnd => compare(&interval.1, end),
+        let mut node = self.root;
+        while node != NIL {
+            let (start, end) = &self.nodes[node].interval;
+            let order = compare(&interval.0, start).then_with(|| match tie_break {
+                TieBreak::ByInsertion => Ordering::Greater,
+                TieBreak::ByEnd => compare(&interval.1, end),
             });
             side = if order.is_lt() { LEFT } else { RIGHT };
-            parent = at;
-            at = self.nodes[at].children[side];
+            parent = node;
+            node = self.nodes[node].children[side];
         }
-        self.nodes.push(Node { interval, children: [0; 2], parent, is_red: true });
-        if parent == 0 {
+        self.nodes.push(Node { interval, children: [NIL; 2], parent, is_red: true });
+        if parent == NIL {
             self.root = new;
         } else {
             self.nodes[parent].children[side] = new;
@@ -94,50 +96,50 @@ impl Tree {
     }
 
     /// Restores the rule that no red node has a red parent.
-    fn balance(&mut self, mut at: usize) {
-        while self.nodes[self.nodes[at].parent].is_red {
-            let mut parent = self.nodes[at].parent;
-            let above = self.nodes[parent].parent;
+    fn balance(&mut self, mut node: usize) {
+        while self.nodes[self.nodes[node].parent].is_red {
+            let mut parent = self.nodes[node].parent;
+            let grandparent = self.nodes[parent].parent;
             let side = self.side(parent);
-            let uncle = self.nodes[above].children[1 - side];
+            let uncle = self.nodes[grandparent].children[1 - side];
             if self.nodes[uncle].is_red {
                 self.nodes[uncle].is_red = false;
                 self.nodes[parent].is_red = false;
-                self.nodes[above].is_red = true;
-                at = above;
+                self.nodes[grandparent].is_red = true;
+                node = grandparent;
                 continue;
             }
-            if self.side(at) != side {
+            if self.side(node) != side {
                 self.rotate(parent, side);
-                (at, parent) = (parent, at);
+                (node, parent) = (parent, node);
             }
             self.nodes[parent].is_red = false;
-            self.nodes[above].is_red = true;
-            self.rotate(above, 1 - side);
+            self.nodes[grandparent].is_red = true;
+            self.rotate(grandparent, 1 - side);
         }
         self.nodes[self.root].is_red = false;
     }
 
-    fn side(&self, at: usize) -> usize {
-        usize::from(self.nodes[self.nodes[at].parent].children[RIGHT] == at)
+    fn side(&self, node: usize) -> usize {
+        usize::from(self.nodes[self.nodes[node].parent].children[RIGHT] == node)
     }
 
     /// Moves a node down to this side; its other child takes its place.
-    fn rotate(&mut self, at: usize, side: usize) {
-        let up = self.nodes[at].children[1 - side];
-        let moved = self.nodes[up].children[side];
-        let parent = self.nodes[at].parent;
-        if parent == 0 {
-            self.root = up;
+    fn rotate(&mut self, node: usize, side: usize) {
+        let pivot = self.nodes[node].children[1 - side];
+        let moved = self.nodes[pivot].children[side];
+        let parent = self.nodes[node].parent;
+        if parent == NIL {
+            self.root = pivot;
         } else {
-            let place = self.side(at);
-            self.nodes[parent].children[place] = up;
+            let position = self.side(node);
+            self.nodes[parent].children[position] = pivot;
         }
-        self.nodes[at].children[1 - side] = moved;
-        if moved != 0 {
-            self.nodes[moved].parent = at;
+        self.nodes[node].children[1 - side] = moved;
+        if moved != NIL {
+            self.nodes[moved].parent = node;
         }
-        self.nodes[up].children[side] = at;
-        (self.nodes[up].parent, self.nodes[at].parent) = (parent, up);
+        self.nodes[pivot].children[side] = node;
+        (self.nodes[pivot].parent, self.nodes[node].parent) = (parent, pivot);
     }
 }

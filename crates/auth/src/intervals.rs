@@ -35,7 +35,7 @@ impl End {
 }
 
 impl Value for End {
-    fn outranks(&self, other: &Self) -> bool {
+    fn ranks_above(&self, other: &Self) -> bool {
         self > other
     }
 }
@@ -53,9 +53,9 @@ impl Intervals {
     /// Adds the keys of some permissions to a role.
     pub(crate) fn add(&mut self, role: &Bytes, permissions: impl Iterator<Item = Permission>) {
         let mut intervals = permissions.filter_map(|permission| keys_of(&permission)).peekable();
-        while let Some((begin, mut end)) = intervals.next() {
+        while let Some((start, mut end)) = intervals.next() {
             while let Some((_, next_end)) =
-                intervals.next_if(|(next, _)| begin <= *next && end.reaches(next))
+                intervals.next_if(|(next, _)| start <= *next && end.reaches(next))
             {
                 end = end.max(next_end);
             }
@@ -63,55 +63,59 @@ impl Intervals {
             if let End::Before(end) = &mut end {
                 *end = Bytes::copy_from_slice(end);
             }
-            self.join(role, Bytes::copy_from_slice(&begin), end);
+            self.join(role, Bytes::copy_from_slice(&start), end);
         }
     }
 
     /// Adds an interval, which absorbs those of the role that it overlaps or touches.
-    fn join(&mut self, role: &Bytes, mut begin: Bytes, mut end: End) {
-        while let Some((other_begin, other_end)) = self.last(role, |other| end.reaches(other))
-            && other_end.reaches(&begin)
+    fn join(&mut self, role: &Bytes, mut start: Bytes, mut end: End) {
+        while let Some((other_start, other_end)) = self.last(role, |other| end.reaches(other))
+            && other_end.reaches(&start)
         {
-            let other_begin = other_begin.clone();
+            let other_start = other_start.clone();
             end = end.max(other_end.clone());
-            self.remove(role, &other_begin);
-            begin = begin.min(other_begin);
+            self.remove(role, &other_start);
+            start = start.min(other_start);
         }
-        self.by_role.insert((role.clone(), begin.clone()), end.clone());
-        self.by_key.insert((begin, role.clone()), end);
+        self.by_role.insert((role.clone(), start.clone()), end.clone());
+        self.by_key.insert((start, role.clone()), end);
     }
 
     /// Removes and returns the role's interval that contains `key`.
     pub(crate) fn take(&mut self, role: &Bytes, key: &[u8]) -> Option<(Bytes, End)> {
-        let (begin, end) = self.containing(role, key)?;
-        let begin = begin.clone();
+        let (start, end) = self.containing(role, key)?;
+        let start = start.clone();
         let end = end.clone();
-        self.remove(role, &begin);
-        Some((begin, end))
+        self.remove(role, &start);
+        Some((start, end))
     }
 
     pub(crate) fn remove_role(&mut self, role: &Bytes) {
-        while let Some((begin, _)) = self.last(role, |_| true) {
-            self.remove(role, &begin.clone());
+        while let Some((start, _)) = self.last(role, |_| true) {
+            self.remove(role, &start.clone());
         }
     }
 
-    fn remove(&mut self, role: &Bytes, begin: &Bytes) {
-        self.by_role.remove((role.clone(), begin.clone()));
-        self.by_key.remove((begin.clone(), role.clone()));
+    fn remove(&mut self, role: &Bytes, start: &Bytes) {
+        self.by_role.remove((role.clone(), start.clone()));
+        self.by_key.remove((start.clone(), role.clone()));
     }
 
-    /// The role's last interval whose first key `is_early`.
-    fn last(&self, role: &Bytes, is_early: impl Fn(&[u8]) -> bool) -> Option<(&Bytes, &End)> {
-        let ((owner, begin), end) = self.by_role.last(|(owner, begin)| {
+    /// The role's last interval whose first key `is_before_bound`.
+    fn last(
+        &self,
+        role: &Bytes,
+        is_before_bound: impl Fn(&[u8]) -> bool,
+    ) -> Option<(&Bytes, &End)> {
+        let ((owner, start), end) = self.by_role.last(|(owner, start)| {
             let order = owner.cmp(role);
-            order.is_lt() || order.is_eq() && is_early(begin)
+            order.is_lt() || order.is_eq() && is_before_bound(start)
         })?;
-        (owner == role).then_some((begin, end))
+        (owner == role).then_some((start, end))
     }
 
     fn containing(&self, role: &Bytes, key: &[u8]) -> Option<(&Bytes, &End)> {
-        self.last(role, |begin| begin <= key).filter(|(_, end)| end.is_after(key))
+        self.last(role, |start| start <= key).filter(|(_, end)| end.is_after(key))
     }
 
     /// The end of an interval that contains `key` and belongs to one of `roles`, which are sorted.
@@ -120,7 +124,7 @@ impl Intervals {
     pub(crate) fn end(&self, roles: &[Bytes], key: &[u8]) -> Option<&End> {
         if roles.len() > FEW_ROLES {
             let mut containing =
-                self.by_key.select(|(begin, _)| begin.as_ref() <= key, |end| end.is_after(key));
+                self.by_key.select(|(start, _)| start.as_ref() <= key, |end| end.is_after(key));
             for _ in roles {
                 let ((_, role), end) = containing.next()?;
                 if roles.binary_search(role).is_ok() {
@@ -149,9 +153,9 @@ impl Intervals {
 /// The interval of a permission, unless it has no keys. Old releases accept permissions for empty
 /// ranges.
 fn keys_of(permission: &Permission) -> Option<(Bytes, End)> {
-    let (begin, end) = interval(permission);
+    let (start, end) = interval(permission);
     let end = if end.is_empty() { End::Open } else { End::Before(end) };
-    (!begin.is_empty() && end.is_after(&begin)).then_some((begin, end))
+    (!start.is_empty() && end.is_after(&start)).then_some((start, end))
 }
 
 /// The interval of keys that a permission is for.
@@ -174,8 +178,8 @@ mod tests {
         format!("{number:05}").into()
     }
 
-    fn grant(intervals: &mut Intervals, role: usize, [begin, end]: [usize; 2]) {
-        let permission = Permission { perm_type: 0, key: key(begin), range_end: key(end) };
+    fn grant(intervals: &mut Intervals, role: usize, [start, end]: [usize; 2]) {
+        let permission = Permission { perm_type: 0, key: key(start), range_end: key(end) };
         intervals.add(&key(role), [permission].into_iter());
     }
 

@@ -16,10 +16,10 @@ const SHIFTING_MIN: usize = 50;
 
 /// The role with one more permission, in the order of etcd.
 pub(crate) fn insert(role: &Role, new: Permission) -> Role {
-    let place = role.places_of(&new.key).end;
+    let position = role.positions_of(&new.key).end;
     let len = role.len() + 1;
-    if place + 1 == len || len <= INSERTION_MAX || len >= SHIFTING_MIN {
-        return role.splice(place..place, &[new]);
+    if position + 1 == len || len <= INSERTION_MAX || len >= SHIFTING_MIN {
+        return role.splice(position..position, &[new]);
     }
     let mut permissions: Vec<Permission> = role.all_permissions().chain([new]).collect();
     Quicksort(&mut permissions).sort(0, len);
@@ -38,9 +38,9 @@ impl Quicksort<'_> {
         let mut was_in_order = true;
         while to - from > INSERTION_MAX {
             if !was_balanced {
-                self.scatter(from, to - from);
+                self.break_patterns(from, to - from);
             }
-            let (pivot, looks_sorted) = self.median(from, to - from);
+            let (pivot, looks_sorted) = self.choose_pivot(from, to - from);
             if was_balanced
                 && was_in_order
                 && looks_sorted
@@ -50,10 +50,11 @@ impl Quicksort<'_> {
             }
             if from > 0 && !self.is_less(from - 1, pivot) {
                 // No element here is less than the pivot.
-                from = self.split(from, to, pivot, |sort, at| !sort.is_less(from, at)).0;
+                from = self.partition(from, to, pivot, |sort, index| !sort.is_less(from, index)).0;
                 continue;
             }
-            let (end, in_order) = self.split(from, to, pivot, |sort, at| sort.is_less(at, from));
+            let (end, in_order) =
+                self.partition(from, to, pivot, |sort, index| sort.is_less(index, from));
             let middle = end - 1;
             self.0.swap(middle, from);
             was_in_order = in_order;
@@ -73,7 +74,7 @@ impl Quicksort<'_> {
 
     /// Moves the pivot to the front, and all elements for which `is_before` holds before the
     /// others. Returns where the others begin, and whether no element had to be moved.
-    fn split(
+    fn partition(
         &mut self,
         from: usize,
         to: usize,
@@ -102,29 +103,29 @@ impl Quicksort<'_> {
     }
 
     /// The position of the median of three elements, and whether the three were in order.
-    fn median(&self, from: usize, len: usize) -> (usize, bool) {
-        let mut three = [1, 2, 3].map(|quarter| from + len / 4 * quarter);
+    fn choose_pivot(&self, from: usize, len: usize) -> (usize, bool) {
+        let mut samples = [1, 2, 3].map(|quarter| from + len / 4 * quarter);
         let mut looks_sorted = true;
-        for at in [0, 1, 0] {
-            if self.is_less(three[at + 1], three[at]) {
-                three.swap(at, at + 1);
+        for index in [0, 1, 0] {
+            if self.is_less(samples[index + 1], samples[index]) {
+                samples.swap(index, index + 1);
                 looks_sorted = false;
             }
         }
-        (three[1], looks_sorted)
+        (samples[1], looks_sorted)
     }
 
     /// Swaps some elements after a badly balanced split, to break the pattern that caused it.
-    fn scatter(&mut self, from: usize, len: usize) {
+    fn break_patterns(&mut self, from: usize, len: usize) {
         let mut random = len as u64;
         let modulus = 1 << (usize::BITS - len.leading_zeros());
         let middle = from + len / 4 * 2;
-        for at in middle - 1..=middle + 1 {
+        for index in middle - 1..=middle + 1 {
             random ^= random << 13;
             random ^= random >> 7;
             random ^= random << 17;
             let other = random as usize & (modulus - 1);
-            self.0.swap(at, from + if other >= len { other - len } else { other });
+            self.0.swap(index, from + if other >= len { other - len } else { other });
         }
     }
 }

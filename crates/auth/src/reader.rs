@@ -11,7 +11,7 @@ use bytes::Bytes;
 use known_bugs::known_bug;
 
 use crate::auth_state::{Account, AuthState};
-use crate::interval_tree::{Ties, Tree};
+use crate::interval_tree::{TieBreak, Tree};
 use crate::intervals::{self, End};
 use crate::{Access, Identity};
 
@@ -36,7 +36,7 @@ pub struct Checks<'a> {
     account: Option<&'a Account>,
     /// The trees for reading and for writing, built when they are needed.
     trees: [OnceCell<Tree>; 2],
-    ties: Ties,
+    tie_break: TieBreak,
 }
 
 impl Reader {
@@ -71,7 +71,14 @@ impl Reader {
     pub fn checks_of_entry<'a>(&'a self, name: &'a [u8], revision: u64) -> Checks<'a> {
         let state = self.state.as_ref();
         let account = if state.is_enabled { state.account(name) } else { None };
-        Checks { state, name, revision, account, trees: Default::default(), ties: Ties::ByEnd }
+        Checks {
+            state,
+            name,
+            revision,
+            account,
+            trees: Default::default(),
+            tie_break: TieBreak::ByEnd,
+        }
     }
 
     fn checks_of<'a>(&'a self, identity: &'a Identity) -> Checks<'a> {
@@ -108,7 +115,7 @@ impl Reader {
         let account = self.checks_of(identity).account.filter(|account| !account.is_root);
         let Some(account) = account else { return Vec::new() };
         let permissions = self.state.permissions(&account.user.roles, Access::Write);
-        permissions.map(|it| intervals::interval(&it)).collect()
+        permissions.map(|permission| intervals::interval(&permission)).collect()
     }
 
     /// Whether the user may read everything that a read-only transaction compares and reads, in
@@ -163,7 +170,7 @@ impl Checks<'_> {
     /// The same checks with the results of etcd 3.5 and 3.6 for ranges that end before they begin.
     #[must_use]
     pub fn before_3_7(self) -> Self {
-        Self { trees: Default::default(), ties: Ties::ByArrival, ..self }
+        Self { trees: Default::default(), tie_break: TieBreak::ByInsertion, ..self }
     }
 
     /// Whether the user may read or write these keys.
@@ -188,7 +195,7 @@ impl Checks<'_> {
         let is_permitted = account.is_root
             || self.state.intervals(access).cover(&account.user.roles, key, range_end)
                 && (!is_reversed(key, range_end)
-                    || self.tree(account, access).meets(key, range_end));
+                    || self.tree(account, access).intersects(key, range_end));
         if is_permitted { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
@@ -197,7 +204,10 @@ impl Checks<'_> {
         let tree = if access == Access::Read { read } else { write };
         tree.get_or_init(|| {
             let permissions = self.state.permissions(&account.user.roles, access);
-            Tree::new(permissions.map(|it| intervals::interval(&it)), self.ties)
+            Tree::new(
+                permissions.map(|permission| intervals::interval(&permission)),
+                self.tie_break,
+            )
         })
     }
 

@@ -35,8 +35,8 @@ impl Role {
 
     /// The permissions at these positions. Their keys are slices of the record, so whatever
     /// outlasts the role must copy them.
-    pub(crate) fn permissions(&self, places: Range<usize>) -> impl Iterator<Item = Permission> {
-        places.map(|place| self.decode(self.offsets[place]))
+    pub(crate) fn permissions(&self, positions: Range<usize>) -> impl Iterator<Item = Permission> {
+        positions.map(|position| self.decode(self.offsets[position]))
     }
 
     pub(crate) fn all_permissions(&self) -> impl Iterator<Item = Permission> {
@@ -51,21 +51,21 @@ impl Role {
 
     /// The positions of the permissions whose first key is `key`. If no permission matches, the
     /// range is empty, and starts at the position at which such a permission would be inserted.
-    pub(crate) fn places_of(&self, key: &[u8]) -> Range<usize> {
+    pub(crate) fn positions_of(&self, key: &[u8]) -> Range<usize> {
         let offsets = &self.offsets[..self.len()];
         let first = offsets.partition_point(|offset| self.decode(*offset).key < *key);
         first..first + offsets[first..].partition_point(|offset| self.decode(*offset).key == key)
     }
 
     /// This role with `new` instead of the permissions at these positions.
-    pub(crate) fn splice(&self, places: Range<usize>, new: &[Permission]) -> Self {
-        let head = self.offsets[places.start];
-        let tail = self.offsets[places.end];
+    pub(crate) fn splice(&self, positions: Range<usize>, new: &[Permission]) -> Self {
+        let head = self.offsets[positions.start];
+        let tail = self.offsets[positions.end];
         let moved_tail = head + message::encoded_len_repeated(PERMISSION_FIELD, new);
         let mut row = Vec::with_capacity(moved_tail + self.row.len() - tail);
-        let mut offsets = Vec::with_capacity(self.offsets.len() - places.len() + new.len());
+        let mut offsets = Vec::with_capacity(self.offsets.len() - positions.len() + new.len());
         row.extend_from_slice(&self.row[..head]);
-        offsets.extend_from_slice(&self.offsets[..places.start]);
+        offsets.extend_from_slice(&self.offsets[..positions.start]);
         for permission in new {
             offsets.push(row.len());
             message::encode(PERMISSION_FIELD, permission, &mut row);
@@ -73,7 +73,8 @@ impl Role {
         row.extend_from_slice(&self.row[tail..]);
         // Checks for overflow would keep this loop from being vectorised.
         let shift = moved_tail.wrapping_sub(tail);
-        offsets.extend(self.offsets[places.end..].iter().map(|offset| offset.wrapping_add(shift)));
+        offsets
+            .extend(self.offsets[positions.end..].iter().map(|offset| offset.wrapping_add(shift)));
         Self { name: self.name.clone(), row: row.into(), offsets }
     }
 }

@@ -13,7 +13,7 @@ const ENTRIES_MAX: usize = 16;
 pub(crate) trait Value: Clone {
     /// The order by which [`SharedMap::select`] skips nodes. By default, all values have the same
     /// rank.
-    fn outranks(&self, _other: &Self) -> bool {
+    fn ranks_above(&self, _other: &Self) -> bool {
         false
     }
 }
@@ -41,14 +41,15 @@ impl<K, V> Default for SharedMap<K, V> {
 }
 
 impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
-    /// The last entry whose key `is_early`. That must hold for all keys up to some key, and for no
-    /// later one.
-    pub(crate) fn last(&self, is_early: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
+    /// The last entry whose key `is_before_bound`. That must hold for all keys up to some key, and
+    /// for no later one.
+    pub(crate) fn last(&self, is_before_bound: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
         let mut entries = &self.entries;
         loop {
             #[cfg(test)]
             tests::count_step();
-            let entry = entries[..entries.partition_point(|entry| is_early(&entry.key))].last()?;
+            let entry =
+                entries[..entries.partition_point(|entry| is_before_bound(&entry.key))].last()?;
             match &entry.node {
                 Some(node) => entries = &node.entries,
                 None => return Some((&entry.key, &entry.value)),
@@ -60,16 +61,16 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
     where
         K: AsRef<[u8]>,
     {
-        let (found, value) = self.last(|other| other.as_ref() <= key)?;
-        (found.as_ref() == key).then_some(value)
+        let (found_key, value) = self.last(|other| other.as_ref() <= key)?;
+        (found_key.as_ref() == key).then_some(value)
     }
 
-    /// The entries whose key `is_early` and whose value `is_high`, in the order of the keys. If a
-    /// value is high, all values that it does not outrank must be high, too.
+    /// The entries whose key `is_before_bound` and whose value `is_selected`, in the order of the
+    /// keys. If a value is high, all values that it does not outrank must be high, too.
     pub(crate) fn select(
         &self,
-        is_early: impl Fn(&K) -> bool,
-        is_high: impl Fn(&V) -> bool,
+        is_before_bound: impl Fn(&K) -> bool,
+        is_selected: impl Fn(&V) -> bool,
     ) -> impl Iterator<Item = (&K, &V)> {
         let mut path = vec![self.entries.iter()];
         std::iter::from_fn(move || {
@@ -78,8 +79,8 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
                 tests::count_step();
                 match path.last_mut()?.next() {
                     None => drop(path.pop()),
-                    Some(entry) if !is_early(&entry.key) => return None,
-                    Some(entry) if !is_high(&entry.value) => {}
+                    Some(entry) if !is_before_bound(&entry.key) => return None,
+                    Some(entry) if !is_selected(&entry.value) => {}
                     Some(Entry { node: Some(node), .. }) => path.push(node.entries.iter()),
                     Some(Entry { key, value, node: None }) => return Some((key, value)),
                 }
@@ -119,13 +120,13 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
         tests::count_step();
         let entries = Arc::make_mut(&mut self.entries);
         let after = entries.partition_point(|entry| entry.key <= key);
-        let at = after.saturating_sub(1);
-        if let Some(mut node) = entries.get_mut(at).and_then(|entry| entry.node.take()) {
+        let index = after.saturating_sub(1);
+        if let Some(mut node) = entries.get_mut(index).and_then(|entry| entry.node.take()) {
             node.set_below(key, value);
-            entries.splice(at..=at, node.into_entries());
+            entries.splice(index..=index, node.into_entries());
         } else {
-            let is_there = entries.get(at).is_some_and(|entry| entry.key == key);
-            let replaced = if is_there { at..after } else { after..after };
+            let exists = entries.get(index).is_some_and(|entry| entry.key == key);
+            let replaced = if exists { index..after } else { after..after };
             entries.splice(replaced, value.map(|value| Entry { key, value, node: None }));
         }
         entries.shrink_to_fit();
@@ -143,7 +144,7 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
             let key = node.entries.first()?.key.clone();
             let values = node.entries.iter().map(|entry| &entry.value);
             let value =
-                values.reduce(|one, other| if other.outranks(one) { other } else { one })?;
+                values.reduce(|one, other| if other.ranks_above(one) { other } else { one })?;
             Some(Entry { key, value: value.clone(), node: Some(node) })
         })
     }
@@ -172,13 +173,13 @@ pub(crate) mod tests {
     }
 
     impl Value for u32 {
-        fn outranks(&self, other: &Self) -> bool {
+        fn ranks_above(&self, other: &Self) -> bool {
             self > other
         }
     }
 
     #[test]
-    fn a_map_and_its_earlier_clones_answer_as_the_standard_map() {
+    fn a_map_and_its_earlier_clones_behave_as_the_standard_map() {
         const KEYS: u32 = 2000;
         let mut random = fastrand::Rng::with_seed(1);
         let mut map = SharedMap::default();
@@ -207,10 +208,10 @@ pub(crate) mod tests {
             assert!(map.iter().eq(model));
             for _ in 0..20 {
                 let last = random.u32(..KEYS);
-                let least = random.u32(..KEYS);
+                let min_value = random.u32(..KEYS);
                 assert_eq!(map.last(|key| *key <= last), model.range(..=last).next_back());
-                let expected = model.range(..=last).filter(|(_, value)| **value >= least);
-                assert!(map.select(|key| *key <= last, |value| *value >= least).eq(expected));
+                let expected = model.range(..=last).filter(|(_, value)| **value >= min_value);
+                assert!(map.select(|key| *key <= last, |value| *value >= min_value).eq(expected));
             }
         }
     }

@@ -142,17 +142,17 @@ impl Store {
         (id, index): (u64, u64),
         backend: &mut Backend,
         tokens: &mut Vec<TokenChange>,
-        notes: &mut Vec<LogMessage>,
+        log_messages: &mut Vec<LogMessage>,
     ) -> Result<Result<Answer, api::Error>, DecodeError> {
         let state = &mut self.reader.state;
         let was_enabled = state.is_enabled;
         let revision = state.revision;
-        let answer = Change { state, id, index, backend, tokens, notes }.apply(op)?;
+        let response = Change { state, id, index, backend, tokens, log_messages }.apply(op)?;
         let state = &self.reader.state;
         if (state.is_enabled, state.revision) != (was_enabled, revision) {
             self.count_change();
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 

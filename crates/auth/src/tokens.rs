@@ -42,20 +42,20 @@ pub enum TokenChange {
 pub struct Tokens {
     ttl: Duration,
     is_enabled: bool,
-    held: FxHashMap<Token, Held>,
+    entries: FxHashMap<Token, TokenEntry>,
     /// The tokens in the order in which they were renewed, which is also the order in which they
     /// expire.
     by_use: BTreeMap<u64, Token>,
     by_user: FxHashMap<Arc<str>, BTreeSet<Token>>,
-    renewals: u64,
+    last_sequence: u64,
 }
 
 #[derive(Debug)]
-struct Held {
+struct TokenEntry {
     user: Arc<str>,
-    renewed_at: Duration,
+    refreshed_at: Duration,
     /// The key in [`Tokens::by_use`].
-    renewal: u64,
+    sequence: u64,
 }
 
 impl Tokens {
@@ -65,10 +65,10 @@ impl Tokens {
         Self {
             ttl,
             is_enabled: false,
-            held: FxHashMap::default(),
+            entries: FxHashMap::default(),
             by_use: BTreeMap::new(),
             by_user: FxHashMap::default(),
-            renewals: 0,
+            last_sequence: 0,
         }
     }
 
@@ -89,32 +89,33 @@ impl Tokens {
         }
         self.expire(now);
         self.remove(token.as_str());
-        while self.held.len() >= TOKENS_MAX
+        while self.entries.len() >= TOKENS_MAX
             && let Some((_, oldest)) = self.by_use.pop_first()
         {
             self.remove(oldest.as_str());
         }
         self.by_user.entry(Arc::clone(&user)).or_default().insert(token.clone());
-        self.renewals += 1;
-        self.by_use.insert(self.renewals, token.clone());
-        self.held.insert(token, Held { user, renewed_at: now, renewal: self.renewals });
+        self.last_sequence += 1;
+        self.by_use.insert(self.last_sequence, token.clone());
+        self.entries
+            .insert(token, TokenEntry { user, refreshed_at: now, sequence: self.last_sequence });
     }
 
     /// Finds the user of a token, and refreshes the token's TTL.
     pub fn look_up(&mut self, token: &str, now: Duration) -> Option<Arc<str>> {
-        let held = self.held.get_mut(token)?;
-        if is_expired(held.renewed_at, self.ttl, now) {
+        let entry = self.entries.get_mut(token)?;
+        if is_expired(entry.refreshed_at, self.ttl, now) {
             self.remove(token);
             return None;
         }
-        if now >= held.renewed_at + RESOLUTION {
-            let token = self.by_use.remove(&held.renewal);
-            self.renewals += 1;
-            held.renewed_at = now;
-            held.renewal = self.renewals;
-            self.by_use.extend(token.map(|token| (self.renewals, token)));
+        if now >= entry.refreshed_at + RESOLUTION {
+            let token = self.by_use.remove(&entry.sequence);
+            self.last_sequence += 1;
+            entry.refreshed_at = now;
+            entry.sequence = self.last_sequence;
+            self.by_use.extend(token.map(|token| (self.last_sequence, token)));
         }
-        Some(Arc::clone(&held.user))
+        Some(Arc::clone(&entry.user))
     }
 
     /// Removes all tokens of a user.
@@ -133,7 +134,10 @@ impl Tokens {
     pub fn expire(&mut self, now: Duration) {
         while let Some((_, token)) = self.by_use.first_key_value()
             && let token = token.clone()
-            && self.held.get(&token).is_none_or(|held| is_expired(held.renewed_at, self.ttl, now))
+            && self
+                .entries
+                .get(&token)
+                .is_none_or(|entry| is_expired(entry.refreshed_at, self.ttl, now))
         {
             self.by_use.pop_first();
             self.remove(token.as_str());
@@ -143,29 +147,29 @@ impl Tokens {
     /// The number of tokens.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.held.len()
+        self.entries.len()
     }
 
     /// Whether there are no tokens.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.held.is_empty()
+        self.entries.is_empty()
     }
 
     fn remove(&mut self, token: &str) {
-        let Some(held) = self.held.remove(token) else { return };
-        self.by_use.remove(&held.renewal);
-        if let Some(tokens) = self.by_user.get_mut(&held.user) {
+        let Some(entry) = self.entries.remove(token) else { return };
+        self.by_use.remove(&entry.sequence);
+        if let Some(tokens) = self.by_user.get_mut(&entry.user) {
             tokens.remove(token);
             if tokens.is_empty() {
-                self.by_user.remove(&held.user);
+                self.by_user.remove(&entry.user);
             }
         }
     }
 }
 
-fn is_expired(renewed_at: Duration, ttl: Duration, now: Duration) -> bool {
-    now > renewed_at.saturating_add(ttl).saturating_add(RESOLUTION)
+fn is_expired(refreshed_at: Duration, ttl: Duration, now: Duration) -> bool {
+    now > refreshed_at.saturating_add(ttl).saturating_add(RESOLUTION)
 }
 
 #[cfg(test)]
@@ -225,7 +229,7 @@ mod tests {
         tokens.look_up("0", at(2));
         assign(&mut tokens, "new", "user", at(2));
         assert_eq!(tokens.len(), TOKENS_MAX);
-        let kept = ["0", "1", "2", "new"].map(|token| tokens.look_up(token, at(2)).is_some());
-        assert_eq!(kept, [true, false, true, true]);
+        let remaining = ["0", "1", "2", "new"].map(|token| tokens.look_up(token, at(2)).is_some());
+        assert_eq!(remaining, [true, false, true, true]);
     }
 }

@@ -35,37 +35,38 @@ impl Teller {
     }
 
     fn step(&mut self, step: &str) -> String {
-        let words: Vec<&str> = step.split(' ').map(|word| word.trim_matches('"')).collect();
-        let result = match words[..] {
+        let tokens: Vec<&str> = step.split(' ').map(|word| word.trim_matches('"')).collect();
+        let result = match tokens[..] {
             ["rows"] => return self.rows(),
-            ["admin" | "put" | "delete" | "range", ..] => self.check(&words),
-            _ => self.change(&words),
+            ["admin" | "put" | "delete" | "range", ..] => self.check(&tokens),
+            _ => self.change(&tokens),
         };
         result.map_or_else(|err| err.internal_message().to_owned(), |()| "ok".to_owned())
     }
 
-    fn check(&self, words: &[&str]) -> Result<(), api::Error> {
-        let name = self.respell(words[1].as_bytes(), [0, 1]);
+    fn check(&self, tokens: &[&str]) -> Result<(), api::Error> {
+        let name = self.respell(tokens[1].as_bytes(), [0, 1]);
         let checks =
-            self.store.reader().checks_of_entry(&name, words[2].parse().expect("a revision"));
-        match *words {
+            self.store.reader().checks_of_entry(&name, tokens[2].parse().expect("a revision"));
+        match *tokens {
             ["admin", ..] => checks.admin(),
             ["put", _, _, key] => checks.keys(Access::Write, &bytes(key), &[]),
             ["delete", _, _, key, end] => checks.keys(Access::Write, &bytes(key), &bytes(end)),
             ["range", _, _, key, end] => checks.keys(Access::Read, &bytes(key), &bytes(end)),
-            _ => panic!("{words:?}"),
+            _ => panic!("{tokens:?}"),
         }
     }
 
-    fn change(&mut self, words: &[&str]) -> Result<(), api::Error> {
-        let text = |at: usize| words[at].to_owned();
-        let (number, message) = match *words {
+    fn change(&mut self, tokens: &[&str]) -> Result<(), api::Error> {
+        let text = |at: usize| tokens[at].to_owned();
+        let (number, message) = match *tokens {
             ["enable"] => (1000, Vec::new()),
             ["disable"] => (1011, Vec::new()),
             ["user-add", .., option] => {
-                let options = ["0", "1", "2"].iter().position(|it| *it == option);
-                let options =
-                    options.filter(|it| *it > 0).map(|it| UserAddOptions { no_password: it == 2 });
+                let options = ["0", "1", "2"].iter().position(|name| *name == option);
+                let options = options
+                    .filter(|index| *index > 0)
+                    .map(|index| UserAddOptions { no_password: index == 2 });
                 let name = text(1);
                 let hashed_password = text(2);
                 let password = String::new();
@@ -108,17 +109,19 @@ impl Teller {
                 let revoke = pb::AuthRoleRevokePermissionRequest { role: text(1), key, range_end };
                 (1204, revoke.encode_to_vec())
             }
-            _ => panic!("{words:?}"),
+            _ => panic!("{tokens:?}"),
         };
         let message = self.respell(&message, [0, 1]);
-        self.apply(number, &message).map(|answer| assert_eq!(answer, Answer::Done))
+        self.apply(number, &message).map(|response| assert_eq!(response, Answer::Done))
     }
 
     /// Replaces one side of each spelling by the other.
     fn respell(&self, bytes: &[u8], [from, to]: [usize; 2]) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
         for pair in self.spellings {
-            while let Some(at) = bytes.windows(pair[from].len()).position(|it| it == pair[from]) {
+            while let Some(at) =
+                bytes.windows(pair[from].len()).position(|window| window == pair[from])
+            {
                 bytes[at..][..pair[to].len()].copy_from_slice(pair[to]);
             }
         }
@@ -139,8 +142,8 @@ impl Teller {
         let op = OpRef::new(number, message).expect("a request");
         let at = (self.index, self.index);
         let tokens = &mut Vec::new();
-        let notes = &mut Vec::new();
-        let applied = self.store.apply(op, at, &mut self.backend, tokens, notes);
+        let log_messages = &mut Vec::new();
+        let applied = self.store.apply(op, at, &mut self.backend, tokens, log_messages);
         applied.expect("a message")
     }
 
@@ -189,13 +192,13 @@ fn bytes(word: &str) -> Vec<u8> {
 }
 
 #[test]
-fn every_answer_and_every_row_is_that_of_etcd() {
+fn every_response_and_every_row_is_that_of_etcd() {
     Teller::new().tell();
 }
 
 /// The new spellings keep the lengths and the order of the names.
 #[test]
-fn names_that_are_not_utf8_change_no_answer_and_no_row() {
+fn names_that_are_not_utf8_change_no_response_and_no_row() {
     let spellings: &[[&[u8]; 2]] = &[
         [b"alice", b"a\xffice"],
         [b"carol", b"caro\xc3"],
@@ -206,7 +209,7 @@ fn names_that_are_not_utf8_change_no_answer_and_no_row() {
 }
 
 #[test]
-fn names_that_look_alike_in_answers_stay_apart_and_in_the_order_of_their_bytes() {
+fn names_that_look_alike_in_responses_stay_apart_and_in_the_order_of_their_bytes() {
     let mut teller = Teller::new();
     let names: [&[u8]; 4] = [b"\x80", "\u{fffd}".as_bytes(), b"\xfe", b"\xff"];
     for name in names.into_iter().rev() {
@@ -244,8 +247,8 @@ fn a_hash_is_decoded_as_by_go() {
         assert_eq!(teller.fields(1100, &[b"old"]), Ok(Answer::Done));
         let added = teller.fields(1100, &[b"new", b"", b"", text]);
         let changed = teller.fields(1103, &[b"old", b"", text]);
-        for (name, answer) in [(b"new", added), (b"old", changed)] {
-            let stored = answer.map(|_| teller.user(name).password);
+        for (name, response) in [(b"new", added), (b"old", changed)] {
+            let stored = response.map(|_| teller.user(name).password);
             assert_eq!(stored.as_deref(), hash.ok_or(&api::Error::NoPasswordUser), "{text:?}");
         }
         assert_eq!(teller.store.reader().revision(), if hash.is_some() { 4 } else { 2 });

@@ -43,8 +43,8 @@ impl Member {
     fn apply(&mut self, op: OpRef<'_>) -> Result<Answer, api::Error> {
         let _reader = self.store.reader().clone();
         let tokens = &mut Vec::new();
-        let notes = &mut Vec::new();
-        self.store.apply(op, (1, 1), &mut self.backend, tokens, notes).expect("a message")
+        let log_messages = &mut Vec::new();
+        self.store.apply(op, (1, 1), &mut self.backend, tokens, log_messages).expect("a message")
     }
 
     fn restart(&mut self) {
@@ -247,27 +247,32 @@ fn permits(permission: &Permission, access: Access, key: &Bytes) -> bool {
 fn compare(reader: &Reader, user: &str, permissions: &[Permission], keys: &[Bytes], seed: u64) {
     let checks = reader.checks(user, reader.revision());
     for access in [Access::Read, Access::Write] {
-        let is_permitted = |key| permissions.iter().any(|it| permits(it, access, key));
+        let is_permitted =
+            |key| permissions.iter().any(|permission| permits(permission, access, key));
         let permitted: Vec<bool> = keys.iter().map(is_permitted).collect();
         for (first, key) in keys.iter().enumerate() {
             let expect = |range_end: &[u8], expected: bool| {
-                let answer = checks.keys(access, key, range_end).is_ok();
+                let response = checks.keys(access, key, range_end).is_ok();
                 assert_eq!(
-                    answer, expected,
+                    response, expected,
                     "seed {seed}: {user} {access:?} {key:?} {range_end:?}"
                 );
             };
-            let refused = (first..keys.len()).find(|at| !permitted[*at]);
+            let rejected = (first..keys.len()).find(|at| !permitted[*at]);
             expect(&[], permitted[first]);
-            expect(&[0], refused.is_none());
-            let refused = refused.unwrap_or(keys.len() - 1);
-            for end in (refused.max(2)..keys.len()).take(2) {
-                expect(&keys[end], permitted[first] && end == refused);
+            expect(&[0], rejected.is_none());
+            let rejected = rejected.unwrap_or(keys.len() - 1);
+            for end in (rejected.max(2)..keys.len()).take(2) {
+                expect(&keys[end], permitted[first] && end == rejected);
             }
             let some = || (first..keys.len()).step_by(2).take(3);
             let next = |from: &[u8]| some().map(|at| &keys[at][..]).find(|key| *key >= from);
-            let answer = checks.each_key(access, next).is_ok();
-            assert_eq!(answer, some().all(|at| permitted[at]), "seed {seed}: {user} from {key:?}");
+            let response = checks.each_key(access, next).is_ok();
+            assert_eq!(
+                response,
+                some().all(|at| permitted[at]),
+                "seed {seed}: {user} from {key:?}"
+            );
         }
     }
 }
