@@ -79,7 +79,7 @@ impl Lessor {
     /// If the database is corrupted.
     pub fn restore(backend: &Backend, ttl_min: i64) -> Result<Self, RestoreError> {
         let mut table = Table::default();
-        let mut damaged = None;
+        let mut corrupted_id = None;
         backend.reader().scan(
             Bucket::Lease,
             &[],
@@ -95,12 +95,12 @@ impl Lessor {
                     ControlFlow::Continue(())
                 }
                 Err(_) => {
-                    damaged = Some(key.iter().map(|byte| format!("{byte:02x}")).collect());
+                    corrupted_id = Some(key.iter().map(|byte| format!("{byte:02x}")).collect());
                     ControlFlow::Break(())
                 }
             },
         )?;
-        if let Some(id) = damaged {
+        if let Some(id) = corrupted_id {
             return Err(RestoreError::Damaged(id));
         }
         let reader = Reader::default();

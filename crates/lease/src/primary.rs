@@ -17,7 +17,7 @@ const FIRST_CHECKPOINT_AFTER: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(100);
 /// The maximum number of leases plus their keys in one revocation batch: a few milliseconds of
 /// work, for which other writes wait.
-const REVOKED_TOGETHER_MAX: usize = 1000;
+const REVOKE_BATCH_MAX: usize = 1000;
 /// The time after which the revocation of a lease is retried.
 const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of checkpoints in one proposal.
@@ -29,7 +29,7 @@ struct Timer {
     /// The lease, as the primary has last seen it.
     lease: Lease,
     expiry: Duration,
-    /// Its place in [`Primary::wakes`]. A keep-alive leaves it there, so this may be before
+    /// Its place in [`Primary::expiry_queue`]. A keep-alive leaves it there, so this may be before
     /// `expiry`.
     wake_at: Duration,
     /// Its place in [`Primary::checkpoints`].
@@ -38,7 +38,7 @@ struct Timer {
 
 impl Timer {
     /// Lets the lease last for at least this many seconds after `from`.
-    fn prolong(&mut self, seconds: i64, from: Duration) {
+    fn extend(&mut self, seconds: i64, from: Duration) {
         let ttl = Duration::from_secs(seconds.max(0).cast_unsigned());
         self.expiry = self.expiry.max(from.saturating_add(ttl));
     }
@@ -56,11 +56,11 @@ pub struct Primary {
     elected_at: Duration,
     timers: BTreeMap<i64, Timer>,
     /// When to look at each lease. Invariant: holds exactly the `wake_at` of all timers.
-    wakes: BTreeSet<(Duration, i64)>,
+    expiry_queue: BTreeSet<(Duration, i64)>,
     /// Invariant: holds exactly the `checkpoint_at` of all timers.
     checkpoints: BTreeSet<(Duration, i64)>,
     /// When leases were found due, until all of those are handed out.
-    found_at: Option<Duration>,
+    expiry_detected_at: Option<Duration>,
 }
 
 impl Primary {
@@ -71,9 +71,9 @@ impl Primary {
             has_checkpoints,
             elected_at: now,
             timers: BTreeMap::new(),
-            wakes: BTreeSet::new(),
+            expiry_queue: BTreeSet::new(),
             checkpoints: BTreeSet::new(),
-            found_at: None,
+            expiry_detected_at: None,
         };
         for (&id, &lease) in &table.leases {
             primary.start(id, lease, now, FIRST_CHECKPOINT_AFTER);
@@ -84,7 +84,7 @@ impl Primary {
     /// Extends all leases as if their timers had started at `from`. No lease is shortened.
     pub fn extend(&mut self, from: Duration) {
         for timer in self.timers.values_mut() {
-            timer.prolong(replicated_ttl(timer.lease), from);
+            timer.extend(replicated_ttl(timer.lease), from);
         }
     }
 
@@ -97,13 +97,13 @@ impl Primary {
         {
             // The former leader has cleared a checkpoint for a keep-alive.
             if replicated_ttl(lease) > replicated_ttl(timer.lease) {
-                timer.prolong(replicated_ttl(lease), now);
+                timer.extend(replicated_ttl(lease), now);
             }
             timer.lease = lease;
             return;
         }
         if let Some(timer) = self.timers.remove(&id) {
-            self.wakes.remove(&(timer.wake_at, id));
+            self.expiry_queue.remove(&(timer.wake_at, id));
             if let Some(at) = timer.checkpoint_at {
                 self.checkpoints.remove(&(at, id));
             }
@@ -117,9 +117,9 @@ impl Primary {
         let is_long = lease.ttl > CHECKPOINT_INTERVAL.as_secs().cast_signed();
         let checkpoint_at = (self.has_checkpoints && is_long).then(|| now + checkpoint_after);
         let mut timer = Timer { lease, expiry: now, wake_at: now, checkpoint_at };
-        timer.prolong(replicated_ttl(lease), now);
+        timer.extend(replicated_ttl(lease), now);
         timer.wake_at = timer.expiry;
-        self.wakes.insert((timer.wake_at, id));
+        self.expiry_queue.insert((timer.wake_at, id));
         self.checkpoints.extend(checkpoint_at.map(|at| (at, id)));
         self.timers.insert(id, timer);
     }
@@ -140,7 +140,7 @@ impl Primary {
     /// Resets a lease to its full TTL, if it exists.
     pub fn renew(&mut self, id: i64, now: Duration) {
         if let Some(timer) = self.timers.get_mut(&id) {
-            timer.prolong(timer.lease.ttl, now);
+            timer.extend(timer.lease.ttl, now);
         }
     }
 
@@ -157,7 +157,7 @@ impl Primary {
     pub fn remaining(&self, id: i64, now: Duration) -> Option<i64> {
         let expiry = self.timers.get(&id)?.expiry;
         Some(match expiry.checked_sub(now + Duration::from_nanos(1)) {
-            Some(left) => left.as_secs().cast_signed(),
+            Some(remaining) => remaining.as_secs().cast_signed(),
             None => -(now - expiry).as_secs().cast_signed(),
         })
     }
@@ -165,14 +165,17 @@ impl Primary {
     /// Sorts IDs so that the next lease to expire comes first. Leases that the primary has not seen
     /// yet come last.
     pub fn sort(&self, ids: &mut [i64]) {
-        ids.sort_by_cached_key(|id| self.timers.get(id).map_or(Duration::MAX, |it| it.expiry));
+        ids.sort_by_cached_key(|id| {
+            self.timers.get(id).map_or(Duration::MAX, |timer| timer.expiry)
+        });
     }
 
     /// When [`Primary::take_expired`] or [`Primary::take_checkpoints`] should next be called.
     #[must_use]
     pub fn next_due(&self) -> Option<Duration> {
         let first = |queue: &BTreeSet<(Duration, i64)>| queue.first().map(|(at, _)| *at);
-        let expiry = self.found_at.map(|at| at + GRACE).or_else(|| first(&self.wakes));
+        let expiry =
+            self.expiry_detected_at.map(|at| at + GRACE).or_else(|| first(&self.expiry_queue));
         expiry.into_iter().chain(first(&self.checkpoints)).min()
     }
 
@@ -181,29 +184,31 @@ impl Primary {
     // DIFF(etcd): etcd revokes up to 500 leases every half second, however many keys they have.
     pub fn take_expired(&mut self, table: &Table, now: Duration) -> Vec<i64> {
         let mut expired = Vec::new();
-        let Some(found_at) = self.found_at else {
-            self.found_at = self.wakes.first().is_some_and(|(at, _)| *at <= now).then_some(now);
+        let Some(expiry_detected_at) = self.expiry_detected_at else {
+            if self.expiry_queue.first().is_some_and(|(at, _)| *at <= now) {
+                self.expiry_detected_at = Some(now);
+            }
             return expired;
         };
-        if now < found_at + GRACE {
+        if now < expiry_detected_at + GRACE {
             return expired;
         }
         let mut work = 0;
-        while work < REVOKED_TOGETHER_MAX {
-            let Some(id) = take_due(&mut self.wakes, found_at) else {
-                self.found_at = None;
+        while work < REVOKE_BATCH_MAX {
+            let Some(id) = take_due(&mut self.expiry_queue, expiry_detected_at) else {
+                self.expiry_detected_at = None;
                 break;
             };
             let timer = self.timers.get_mut(&id).expect("a lease in the queue is there");
             work += 1;
-            if timer.expiry <= found_at {
+            if timer.expiry <= expiry_detected_at {
                 timer.wake_at = now + REVOKE_RETRY_INTERVAL;
-                work += table.keys(id).take(REVOKED_TOGETHER_MAX).count();
+                work += table.keys(id).take(REVOKE_BATCH_MAX).count();
                 expired.push(id);
             } else {
                 timer.wake_at = timer.expiry;
             }
-            self.wakes.insert((timer.wake_at, id));
+            self.expiry_queue.insert((timer.wake_at, id));
         }
         expired
     }
@@ -219,8 +224,8 @@ impl Primary {
             let next = now + CHECKPOINT_INTERVAL.min(now - self.elected_at);
             timer.checkpoint_at = Some(next);
             self.checkpoints.insert((next, id));
-            let left = timer.expiry.saturating_sub(now);
-            let remaining = left.as_nanos().div_ceil(1_000_000_000) as i64;
+            let time_to_expiry = timer.expiry.saturating_sub(now);
+            let remaining = time_to_expiry.as_nanos().div_ceil(1_000_000_000) as i64;
             if (1..replicated_ttl(timer.lease)).contains(&remaining) {
                 due.push((id, remaining));
             }
@@ -231,6 +236,9 @@ impl Primary {
 
 /// Pops the first lease of a queue if it is due.
 fn take_due(queue: &mut BTreeSet<(Duration, i64)>, now: Duration) -> Option<i64> {
-    queue.first().filter(|(at, _)| *at <= now)?;
+    let &(due_at, _) = queue.first()?;
+    if due_at > now {
+        return None;
+    }
     queue.pop_first().map(|(_, id)| id)
 }

@@ -15,9 +15,9 @@ struct Script {
 impl Script {
     /// Runs one command.
     fn run(&mut self, line: &str) -> String {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let number = |i: usize| words[i].parse::<i64>().expect("a number");
-        match words[0] {
+        let tokens: Vec<&str> = line.split_whitespace().collect();
+        let number = |i: usize| tokens[i].parse::<i64>().expect("a number");
+        match tokens[0] {
             "grant" => match self.lessor.grant(&mut self.backend, number(1), number(2)) {
                 Ok(ttl) => format!("{ttl}"),
                 Err(err) => err.to_string(),
@@ -29,9 +29,9 @@ impl Script {
                 }),
                 Err(err) => err.to_string(),
             },
-            "attach" => self.lessor.attach(number(1), words[2].as_bytes()).to_string(),
+            "attach" => self.lessor.attach(number(1), tokens[2].as_bytes()).to_string(),
             "detach" => {
-                self.lessor.detach(number(1), words[2].as_bytes());
+                self.lessor.detach(number(1), tokens[2].as_bytes());
                 String::new()
             }
             "keys" => {
@@ -44,7 +44,7 @@ impl Script {
             }),
             "leases" => format!("{:?}", self.lessor.table().ids().collect::<Vec<_>>()),
             "apply" => {
-                let persist = words[3] == "persist";
+                let persist = tokens[3] == "persist";
                 self.lessor.apply_checkpoint(&mut self.backend, number(1), number(2), persist);
                 String::new()
             }
@@ -70,8 +70,8 @@ fn check(script: &str) {
     let lines = script.lines().map(str::trim);
     for (number, line) in lines.enumerate().filter(|(_, line)| !line.is_empty()) {
         let (command, expected) = line.split_once("->").unwrap_or((line, ""));
-        let answer = run.run(command);
-        assert_eq!(answer.trim(), expected.trim(), "line {number}: {command}");
+        let response = run.run(command);
+        assert_eq!(response.trim(), expected.trim(), "line {number}: {command}");
     }
 }
 
