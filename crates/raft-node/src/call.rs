@@ -13,6 +13,9 @@ use raft::{Message, MessageType, Ready, Storage};
 use crate::error::Error;
 use crate::shared::Shared;
 
+/// The key of a call that is in no list of waiters. Real keys start at 1.
+const NO_KEY: u64 = 0;
+
 /// A message to be handled by the member. A proposal waits while there is no leader; other messages
 /// do not wait.
 ///
@@ -23,7 +26,7 @@ pub struct Proposal<'a, S: Storage> {
     shared: &'a Shared<S>,
     /// `None` once the member has handled it.
     message: Option<Message>,
-    /// The key of its entry in the list of waiting proposals; 0 if it is not in the list.
+    /// The key of its entry in the list of waiting proposals, or [`NO_KEY`].
     key: u64,
 }
 
@@ -40,7 +43,7 @@ pub struct NextReady<'a, S: Storage> {
 
 impl<'a, S: Storage> Proposal<'a, S> {
     pub(crate) const fn new(shared: &'a Shared<S>, message: Message) -> Self {
-        Self { shared, message: Some(message), key: 0 }
+        Self { shared, message: Some(message), key: NO_KEY }
     }
 
     /// Returns the result if it is available. Otherwise registers `waker`, which is woken when it
@@ -51,9 +54,9 @@ impl<'a, S: Storage> Proposal<'a, S> {
             return Some(Err(Error::Stopped));
         }
         let message = self.message.as_ref().expect("not polled after it has returned");
-        if message.msg_type == MessageType::Prop && !state.takes_proposals {
+        if message.msg_type == MessageType::Prop && !state.accepts_proposals {
             if let Some(waker) = waker {
-                if self.key == 0 {
+                if self.key == NO_KEY {
                     self.key = state.new_key();
                 }
                 state.proposers.add(self.key, waker);
@@ -62,13 +65,13 @@ impl<'a, S: Storage> Proposal<'a, S> {
         }
         let mut message = self.message.take()?;
         if message.msg_type == MessageType::Prop {
-            // as in etcd, this member becomes the sender, even if a follower has forwarded the
-            // proposal
+            // As in etcd, this member becomes the sender, even if a follower has forwarded the
+            // proposal.
             message.from = state.raw.basic_status().id;
         }
         Some(match state.raw.step(message) {
-            // like etcd, ignore messages that only a member itself may send, and responses from
-            // outside the configuration
+            // Like etcd, ignore messages that only a member itself may send, and responses from
+            // outside the configuration.
             Err(raft::Error::StepLocalMsg | raft::Error::StepPeerNotFound) => Ok(()),
             result => result.map_err(Error::from),
         })
@@ -96,7 +99,7 @@ impl<'a, S: Storage> Proposal<'a, S> {
 
 impl<'a, S: Storage> NextReady<'a, S> {
     pub(crate) const fn new(shared: &'a Shared<S>) -> Self {
-        Self { shared, key: 0 }
+        Self { shared, key: NO_KEY }
     }
 
     fn attempt(&mut self, waker: Option<&Waker>) -> Option<Result<Ready, Error>> {
@@ -104,9 +107,9 @@ impl<'a, S: Storage> NextReady<'a, S> {
         if state.is_stopped {
             return Some(Err(Error::Stopped));
         }
-        if !state.may_hand_out() {
+        if !state.has_ready() {
             if let Some(waker) = waker {
-                if self.key == 0 {
+                if self.key == NO_KEY {
                     self.key = state.new_key();
                 }
                 state.readers.add(self.key, waker);
@@ -114,7 +117,7 @@ impl<'a, S: Storage> NextReady<'a, S> {
             return None;
         }
         let ready = state.raw.ready();
-        state.is_ready_out = !state.is_async;
+        state.awaits_advance = !state.is_async;
         Some(Ok(ready))
     }
 
@@ -168,7 +171,7 @@ impl<S: Storage> Future for NextReady<'_, S> {
 
 impl<S: Storage> Drop for Proposal<'_, S> {
     fn drop(&mut self) {
-        if self.key != 0 {
+        if self.key != NO_KEY {
             self.shared.lock().proposers.remove(self.key);
         }
     }
@@ -176,7 +179,7 @@ impl<S: Storage> Drop for Proposal<'_, S> {
 
 impl<S: Storage> Drop for NextReady<'_, S> {
     fn drop(&mut self) {
-        if self.key != 0 {
+        if self.key != NO_KEY {
             self.shared.lock().readers.remove(self.key);
         }
     }
@@ -219,11 +222,11 @@ fn block<F: Future + Unpin>(future: &mut F, deadline: Option<Instant>) -> Option
         match deadline {
             None => thread::park(),
             Some(deadline) => {
-                let left = deadline.checked_duration_since(Instant::now())?;
-                if left.is_zero() {
+                let remaining = deadline.checked_duration_since(Instant::now())?;
+                if remaining.is_zero() {
                     return None;
                 }
-                thread::park_timeout(left);
+                thread::park_timeout(remaining);
             }
         }
     }

@@ -171,7 +171,7 @@ impl<S: Storage> Node<S> {
             return;
         }
         state.raw.advance(ready);
-        state.is_ready_out = false;
+        state.awaits_advance = false;
     }
 
     /// Calls `f` with the storage, to write what a [`Ready`] contains. The member is locked
@@ -201,7 +201,7 @@ impl<S: Storage> Node<S> {
         // If this member was not in the configuration before, it may just not have learned yet that
         // it was added.
         if was_member && !is_member(&state.raw) {
-            state.takes_proposals = false;
+            state.accepts_proposals = false;
         }
         Ok(conf_state)
     }
@@ -240,14 +240,14 @@ impl<S: Storage> Node<S> {
 
     /// Reports that a message to `id` could not be sent; see [`RawNode::report_unreachable`].
     pub fn report_unreachable(&self, id: u64) {
-        // a stopped member ignores reports
+        // A stopped member ignores reports.
         let _ = self.with_raw(|raw| raw.report_unreachable(id));
     }
 
     /// Reports how sending a snapshot to `id` ended. A failure must be reported, or the leader
     /// sends that member no more entries.
     pub fn report_snapshot(&self, id: u64, status: SnapshotStatus) {
-        // a stopped member ignores reports
+        // A stopped member ignores reports.
         let _ = self.with_raw(|raw| raw.report_snapshot(id, status));
     }
 

@@ -49,9 +49,9 @@ pub(crate) struct State<S> {
     lead: u64,
     /// Whether proposals are handled at once instead of waiting. This is so if there is a leader,
     /// and this member was not removed from the configuration since that leader appeared.
-    pub(crate) takes_proposals: bool,
+    pub(crate) accepts_proposals: bool,
     /// Whether a `Ready` was returned that must still be passed to `advance`.
-    pub(crate) is_ready_out: bool,
+    pub(crate) awaits_advance: bool,
     /// Whether the member uses asynchronous storage writes, so that a `Ready` is not passed to
     /// `advance`.
     pub(crate) is_async: bool,
@@ -76,7 +76,7 @@ impl<S: Storage> State<S> {
     }
 
     pub(crate) fn log(&mut self, level: Level, text: impl FnOnce() -> String) {
-        if self.log_level.is_some_and(|wanted| level >= wanted) {
+        if self.log_level.is_some_and(|min_level| level >= min_level) {
             self.lines.append(&mut self.raw.take_log_lines());
             self.lines.push(LogLine { level, text: text() });
         }
@@ -94,7 +94,7 @@ impl<S: Storage> State<S> {
         let id = status.id;
         let term = status.hard_state.term;
         self.lead = lead;
-        self.takes_proposals = lead != NONE;
+        self.accepts_proposals = lead != NONE;
         self.log(Level::Info, || match (before, lead) {
             (_, NONE) => format!("raft.node: {id:x} lost leader {before:x} at term {term}"),
             (NONE, _) => format!("raft.node: {id:x} elected leader {lead:x} at term {term}"),
@@ -105,17 +105,17 @@ impl<S: Storage> State<S> {
     }
 
     /// Whether the next call of `ready` can return at once.
-    pub(crate) fn may_hand_out(&self) -> bool {
-        !self.is_ready_out && self.raw.has_ready()
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.awaits_advance && self.raw.has_ready()
     }
 
     /// Removes and returns the wakers of all calls that can continue now.
     fn take_woken(&mut self) -> Vec<(u64, Waker)> {
         let mut woken = Vec::new();
-        if self.is_stopped || self.takes_proposals {
+        if self.is_stopped || self.accepts_proposals {
             self.proposers.move_to(&mut woken);
         }
-        if !self.readers.wakers.is_empty() && (self.is_stopped || self.may_hand_out()) {
+        if !self.readers.wakers.is_empty() && (self.is_stopped || self.has_ready()) {
             self.readers.move_to(&mut woken);
         }
         woken
@@ -137,8 +137,8 @@ impl<S: Storage> Shared<S> {
         let state = Mutex::new(State {
             raw,
             lead: NONE,
-            takes_proposals: false,
-            is_ready_out: false,
+            accepts_proposals: false,
+            awaits_advance: false,
             is_async,
             is_stopped: false,
             proposers: Waiters::default(),
@@ -165,8 +165,8 @@ impl<S: Storage> Shared<S> {
 
     /// Applies a tick now, or leaves it to the current holder of the lock.
     pub(crate) fn tick(&self) {
-        let more = |ticks| (ticks < TICKS_MAX).then_some(ticks + 1);
-        if self.ticks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).is_err() {
+        let increment = |ticks| (ticks < TICKS_MAX).then_some(ticks + 1);
+        if self.ticks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, increment).is_err() {
             self.missed.fetch_add(1, Ordering::SeqCst);
         }
         // Either this thread finds the lock free, or its holder finds the tick after releasing the
@@ -233,8 +233,8 @@ impl<S: Storage> DerefMut for Guard<'_, S> {
 
 impl<S: Storage> Drop for Guard<'_, S> {
     fn drop(&mut self) {
-        let mut held = self.state.take();
-        while let Some(mut state) = held {
+        let mut guard = self.state.take();
+        while let Some(mut state) = guard {
             // After a panic in this step the member's state may be incomplete. Stop the member;
             // otherwise other calls could wait for ever for work that this thread no longer does.
             state.is_stopped |= thread::panicking() && !self.was_panicking;
@@ -248,7 +248,7 @@ impl<S: Storage> Drop for Guard<'_, S> {
                 waker.wake();
             }
             fence(Ordering::SeqCst);
-            held = if self.shared.has_ticks() { self.shared.try_lock() } else { None };
+            guard = if self.shared.has_ticks() { self.shared.try_lock() } else { None };
         }
     }
 }

@@ -234,7 +234,7 @@ fn proposals_wait_again_when_the_leader_is_lost() {
 }
 
 #[test]
-fn a_new_leader_is_told_in_the_log() {
+fn a_new_leader_is_reported_in_the_log() {
     let node = member(1, &[1, 2, 3]);
     for (from, term) in [(2, 2), (3, 3)] {
         hear_leader(&node, from, term);
@@ -279,7 +279,7 @@ fn a_proposal_of_a_follower_waits_too_and_becomes_this_members() {
 // ---- messages ----
 
 #[test]
-fn local_messages_and_unknown_answers_are_ignored() {
+fn local_messages_and_unknown_responses_are_ignored() {
     let node = leader_of_one();
     let before = node.status().expect("not stopped").to_string();
     for name in ["MsgHup", "MsgBeat", "MsgUnreachable", "MsgSnapStatus", "MsgCheckQuorum"] {
@@ -292,9 +292,9 @@ fn local_messages_and_unknown_answers_are_ignored() {
         let m = Message { msg_type, from: u64::MAX, index: 2, log_term: 9, ..Message::default() };
         assert_eq!(node.step(m).wait(), Ok(()), "{name}");
     }
-    let stranger =
+    let unknown_peer =
         Message { msg_type: MessageType::AppResp, from: 9, term: 9, ..Message::default() };
-    assert_eq!(node.step(stranger).wait(), Ok(()));
+    assert_eq!(node.step(unknown_peer).wait(), Ok(()));
     assert_eq!(node.status().expect("not stopped").to_string(), before);
     assert!(node.ready().now().expect("not stopped").is_none());
 }
@@ -434,8 +434,8 @@ fn a_removed_leader_takes_no_proposals() {
 #[test]
 fn a_change_that_is_impossible_is_an_error() {
     let node = leader_of_one();
-    let refused = node.apply_conf_change(&removal());
-    assert_eq!(refused, Err(Error::ConfChange(raft::ConfChangeError::RemovedAllVoters)));
+    let rejected = node.apply_conf_change(&removal());
+    assert_eq!(rejected, Err(Error::ConfChange(raft::ConfChangeError::RemovedAllVoters)));
     assert_eq!(node.propose("x".into()).wait(), Ok(()));
 }
 
