@@ -28,35 +28,35 @@ impl<'a> Bounds<'a> {
         Ok((child, Self { from, to }))
     }
 
-    /// Calls `problem` for each key of a page that is out of order or out of bounds.
+    /// Calls `report` for each key of a page that is out of order or out of bounds.
     pub(crate) fn check(
         self,
         pages: &Pages,
         page: Page<'_>,
-        mut problem: impl FnMut(String) -> Result<(), Error>,
+        mut report: impl FnMut(String) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut before: Option<&[u8]> = None;
+        let mut previous: Option<&[u8]> = None;
         for index in 0..page.count() {
-            let key = page.key(index).ok_or_else(|| pages.bad_row(page.id, index))?;
+            let key = page.key(index).ok_or_else(|| pages.invalid_element(page.id, index))?;
             if page.is_leaf() && key.is_empty() {
-                problem(format!("key {index} is empty"))?;
+                report(format!("key {index} is empty"))?;
             }
-            if before.is_some_and(|before| before >= key) {
-                problem(format!("key {index} is not above the one before it"))?;
+            if previous.is_some_and(|previous| previous >= key) {
+                report(format!("key {index} is not above the one before it"))?;
             }
             if index == 0 && key < self.from {
-                problem("first key is below the key of the branch above".to_owned())?;
+                report("first key is below the key of the branch above".to_owned())?;
             }
             if index + 1 == page.count() && self.to.is_some_and(|to| key >= to) {
-                problem("last key reaches the next key of the branch above".to_owned())?;
+                report("last key reaches the next key of the branch above".to_owned())?;
             }
-            before = Some(key);
+            previous = Some(key);
         }
         Ok(())
     }
 
     /// Fails at the first key that is out of order or out of bounds.
-    pub(crate) fn require(self, pages: &Pages, page: Page<'_>) -> Result<(), Error> {
-        self.check(pages, page, |what| Err(pages.corrupted(page.id, what)))
+    pub(crate) fn validate(self, pages: &Pages, page: Page<'_>) -> Result<(), Error> {
+        self.check(pages, page, |reason| Err(pages.corrupted(page.id, reason)))
     }
 }

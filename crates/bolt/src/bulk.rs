@@ -10,20 +10,20 @@ use std::sync::Arc;
 use crate::layout::{FLAG_BRANCH, Page, PageHeader};
 use crate::page_set::PageSet;
 use crate::pages::{Pages, Source};
-use crate::readahead::{GAP_BYTES_MAX, join};
+use crate::readahead::{GAP_BYTES_MAX, coalesce};
 
 /// How many bytes a pass may add to the cache. Beyond that, it evicts the oldest quarter.
 const FETCHED_BYTES_MAX: u64 = 32 << 20;
 /// The readahead window, in bytes. The next WAL fsync queues behind these reads.
-const AHEAD_BYTES: u64 = 1 << 20;
+const READAHEAD_BYTES: u64 = 1 << 20;
 /// How many leaves are prefetched together. The first pages of the next group are prefetched with
 /// them, to learn their lengths.
 const GROUP_LEAVES: usize = 32;
 /// Page cache residency is queried in chunks of this size.
-const PART_BYTES: u64 = 2 << 20;
+const CHUNK_BYTES: u64 = 2 << 20;
 /// How far beyond the wanted pages residency is queried. The kernel reads ahead by itself, and
 /// those pages must not count as cached.
-const SURVEY_BYTES: u64 = 8 << 20;
+const RESIDENCY_LOOKAHEAD_BYTES: u64 = 8 << 20;
 
 /// Fetches the pages that one pass over one state is about to read, and evicts them afterwards.
 /// Pages that the cache had before are left alone. It only gives hints, so it verifies nothing. All
@@ -34,7 +34,7 @@ pub(crate) struct BulkRead {
     page_size: u64,
     high_water: u64,
     /// The chunks for which `uncached` is known, by number.
-    surveyed: PageSet,
+    probed_chunks: PageSet,
     /// The pages that the cache lacked before the pass came near them.
     uncached: PageSet,
     /// The pages that were fetched and not evicted yet.
@@ -44,9 +44,15 @@ pub(crate) struct BulkRead {
     fetched_count: u64,
     /// The page after those that were wanted last.
     last_end: u64,
-    /// For each depth, the ID of the branch there and how many of its children were passed or
-    /// prefetched.
-    path: Vec<(u64, usize)>,
+    /// The progress in the branch at each depth.
+    path: Vec<BranchProgress>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct BranchProgress {
+    id: u64,
+    /// The first child that was neither passed nor prefetched.
+    next_child: usize,
 }
 
 impl BulkRead {
@@ -61,7 +67,7 @@ impl BulkRead {
             source: Arc::clone(&pages.source),
             page_size,
             high_water,
-            surveyed: PageSet::new(pages.meta.size() / PART_BYTES + 1),
+            probed_chunks: PageSet::new(pages.meta.size() / CHUNK_BYTES + 1),
             uncached: PageSet::new(high_water),
             fetched: PageSet::new(high_water),
             runs: VecDeque::new(),
@@ -74,12 +80,12 @@ impl BulkRead {
     /// Prepares for reading the `index`-th child of a branch, and then those after it. `depth`
     /// pages lie above the branch.
     pub(crate) fn before_child(&mut self, branch: Page<'_>, index: usize, depth: usize) {
-        self.path.resize(depth + 1, (0, 0));
+        self.path.resize(depth + 1, BranchProgress::default());
         let count = branch.count();
         if index >= count {
             return;
         }
-        if self.path[depth].0 == branch.id && index < self.path[depth].1 {
+        if self.path[depth].id == branch.id && index < self.path[depth].next_child {
             return;
         }
         self.evict_if_full();
@@ -87,25 +93,26 @@ impl BulkRead {
         self.fetch(branch.id..branch.id + branch.bytes().len() as u64 / self.page_size);
         let high_water = self.high_water;
         let children = (index..count)
-            .map_while(|at| Some(branch.branch_row(at)?.1))
+            .map_while(|child| Some(branch.branch_element(child)?.1))
             .take_while(|id| (2..high_water).contains(id));
         let Some(first) = children.clone().next() else { return };
         self.fetch_all(children.clone().take(1).map(|id| id..id + 1).collect());
         // The next branch would be evicted again before it is read.
         let is_branch = self.header(first).is_some_and(|header| header.flags == FLAG_BRANCH);
-        let (heads, whole) = if is_branch { (1, 1) } else { (2 * GROUP_LEAVES, GROUP_LEAVES) };
-        self.fetch_all(children.clone().take(heads).map(|id| id..id + 1).collect());
+        let (header_count, full_count) =
+            if is_branch { (1, 1) } else { (2 * GROUP_LEAVES, GROUP_LEAVES) };
+        self.fetch_all(children.clone().take(header_count).map(|id| id..id + 1).collect());
         let mut group = Vec::new();
         let mut bytes = 0;
-        for id in children.take(whole) {
+        for id in children.take(full_count) {
             let count = self.header(id).map_or(0, |header| u64::from(header.overflow)) + 1;
             group.push(id..high_water.min(id + count));
             bytes += count * self.page_size;
-            if bytes >= AHEAD_BYTES {
+            if bytes >= READAHEAD_BYTES {
                 break;
             }
         }
-        self.path[depth] = (branch.id, index + group.len());
+        self.path[depth] = BranchProgress { id: branch.id, next_child: index + group.len() };
         self.fetch_all(group);
     }
 
@@ -113,13 +120,13 @@ impl BulkRead {
     pub(crate) fn before_bytes(&mut self, bytes: Range<u64>) {
         // Commits write to the pages that this state does not use, so an early residency check of
         // those is out of date.
-        for part in bytes.start.div_ceil(PART_BYTES)..bytes.end.div_ceil(PART_BYTES) {
-            let ahead = part + (AHEAD_BYTES + SURVEY_BYTES).div_ceil(PART_BYTES);
-            if !self.part(ahead).is_empty() {
-                self.survey(ahead);
+        for chunk in bytes.start.div_ceil(CHUNK_BYTES)..bytes.end.div_ceil(CHUNK_BYTES) {
+            let ahead = chunk + (READAHEAD_BYTES + RESIDENCY_LOOKAHEAD_BYTES).div_ceil(CHUNK_BYTES);
+            if !self.chunk_pages(ahead).is_empty() {
+                self.probe_residency(ahead);
             }
         }
-        let end = (bytes.end + AHEAD_BYTES / 2).next_multiple_of(AHEAD_BYTES / 2);
+        let end = (bytes.end + READAHEAD_BYTES / 2).next_multiple_of(READAHEAD_BYTES / 2);
         self.before_pages(bytes.start / self.page_size..end / self.page_size);
         // That may have evicted the branches.
         self.path.clear();
@@ -138,7 +145,7 @@ impl BulkRead {
             return;
         }
         self.last_end = ids.end;
-        self.survey_near(&ids);
+        self.probe_residency_near(&ids);
         for run in runs(ids, |id| self.uncached.contains(id) && !self.fetched.contains(id)) {
             self.source.map().prefetch(self.bytes(&run));
             for id in run.clone() {
@@ -151,19 +158,19 @@ impl BulkRead {
 
     /// Fetches these pages, and short gaps between them.
     fn fetch_all(&mut self, ranges: Vec<Range<u64>>) {
-        let mut ranges = join(ranges, 0);
-        for wide in join(ranges.clone(), GAP_BYTES_MAX / self.page_size) {
+        let mut ranges = coalesce(ranges, 0);
+        for merged in coalesce(ranges.clone(), GAP_BYTES_MAX / self.page_size) {
             // Since the residency check, the system may have evicted a page, or a commit may have
             // written to a gap. Prefetching again costs too much only if all pages are cached.
             if self.fetched_count > 0 {
-                self.survey_near(&wide);
-                for ids in self.uncached_now(&wide) {
+                self.probe_residency_near(&merged);
+                for ids in self.uncached_now(&merged) {
                     ids.clone().for_each(|id| _ = self.uncached.insert(id));
                     ranges.push(ids);
                 }
             }
         }
-        for range in join(ranges, 0) {
+        for range in coalesce(ranges, 0) {
             self.fetch(range);
         }
     }
@@ -183,26 +190,27 @@ impl BulkRead {
             self.fetched_count -= run.end - run.start;
             oldest.push(run);
         }
-        for run in join(oldest, 0) {
+        for run in coalesce(oldest, 0) {
             self.source.map().evict(self.bytes(&run));
         }
     }
 
-    fn survey_near(&mut self, ids: &Range<u64>) {
-        let end = (ids.end * self.page_size + SURVEY_BYTES).min(self.high_water * self.page_size);
-        for part in ids.start * self.page_size / PART_BYTES..end.div_ceil(PART_BYTES) {
-            if !self.surveyed.contains(part) {
-                self.survey(part);
+    fn probe_residency_near(&mut self, ids: &Range<u64>) {
+        let end = (ids.end * self.page_size + RESIDENCY_LOOKAHEAD_BYTES)
+            .min(self.high_water * self.page_size);
+        for chunk in ids.start * self.page_size / CHUNK_BYTES..end.div_ceil(CHUNK_BYTES) {
+            if !self.probed_chunks.contains(chunk) {
+                self.probe_residency(chunk);
             }
         }
     }
 
     /// Records which pages of a chunk are not cached, or are cached only for this pass.
-    fn survey(&mut self, part: u64) {
-        let ids = self.part(part);
-        if !self.surveyed.insert(part) {
-            let known = ids.clone().filter(|id| !self.fetched.contains(*id));
-            known.for_each(|id| self.uncached.remove(id));
+    fn probe_residency(&mut self, chunk: u64) {
+        let ids = self.chunk_pages(chunk);
+        if !self.probed_chunks.insert(chunk) {
+            let not_fetched = ids.clone().filter(|id| !self.fetched.contains(*id));
+            not_fetched.for_each(|id| self.uncached.remove(id));
         }
         for id in self.uncached_now(&ids).into_iter().flatten() {
             self.uncached.insert(id);
@@ -211,12 +219,14 @@ impl BulkRead {
 
     fn uncached_now(&self, ids: &Range<u64>) -> Vec<Range<u64>> {
         let ranges = self.source.map().uncached(self.bytes(ids)).into_iter();
-        ranges.map(|it| it.start / self.page_size..it.end.div_ceil(self.page_size)).collect()
+        ranges
+            .map(|range| range.start / self.page_size..range.end.div_ceil(self.page_size))
+            .collect()
     }
 
-    fn part(&self, part: u64) -> Range<u64> {
-        let count = PART_BYTES / self.page_size;
-        part * count..self.high_water.min((part + 1) * count)
+    fn chunk_pages(&self, chunk: u64) -> Range<u64> {
+        let count = CHUNK_BYTES / self.page_size;
+        chunk * count..self.high_water.min((chunk + 1) * count)
     }
 
     fn bytes(&self, ids: &Range<u64>) -> Range<u64> {
@@ -233,7 +243,7 @@ impl Drop for BulkRead {
         self.evict_down_to(0);
         // Evict the kernel's readahead too, or the next scrub step would treat it as already
         // cached.
-        let end = self.high_water.min(self.last_end + SURVEY_BYTES / self.page_size);
+        let end = self.high_water.min(self.last_end + RESIDENCY_LOOKAHEAD_BYTES / self.page_size);
         let ahead = self.last_end..end;
         if ahead.clone().any(|id| self.uncached.contains(id)) {
             for id in self.uncached_now(&ahead).into_iter().flatten() {
@@ -247,9 +257,9 @@ impl Drop for BulkRead {
 }
 
 /// The runs of wanted IDs.
-fn runs(ids: Range<u64>, is_wanted: impl Fn(u64) -> bool) -> Vec<Range<u64>> {
+fn runs(ids: Range<u64>, include: impl Fn(u64) -> bool) -> Vec<Range<u64>> {
     let mut runs: Vec<Range<u64>> = Vec::new();
-    for id in ids.filter(|id| is_wanted(*id)) {
+    for id in ids.filter(|id| include(*id)) {
         match runs.last_mut() {
             Some(run) if run.end == id => run.end += 1,
             _ => runs.push(id..id + 1),

@@ -3,7 +3,7 @@
 use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
 use crate::page_set::PageSet;
 use crate::pages::Pages;
-use crate::walk::{Place, Walk};
+use crate::walk::{Visit, Walk};
 use crate::{Damage, Error, ReadTx};
 
 /// The most problems that are reported, as a single corrupted page can cause thousands.
@@ -60,53 +60,53 @@ pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> V
     };
     let walk = Walk::new(pages, page);
     let mut checker = Checker { pages, walk, leaf_levels: Vec::new(), problems: Vec::new() };
-    let free =
-        (meta.freelist != FREELIST_NONE && scope != Scope::Buckets).then(|| checker.free_pages());
-    while let Some(place) = checker.walk.next() {
+    let checks_freelist = meta.freelist != FREELIST_NONE && scope != Scope::Buckets;
+    let free = if checks_freelist { Some(checker.free_pages()) } else { None };
+    while let Some(visit) = checker.walk.next() {
         if checker.problems.len() >= PROBLEMS_MAX {
             break;
         }
         before_page();
-        let result = checker.page(&place, scope);
-        checker.note(result);
+        let result = checker.check_page(&visit, scope);
+        checker.record_error(result);
     }
     if let Some(free) = free {
-        checker.compare(&free, scope);
+        checker.check_freelist(&free, scope);
     }
     checker.problems
 }
 
 impl<'a> Checker<'a> {
-    fn note(&mut self, result: Result<(), Error>) {
+    fn record_error(&mut self, result: Result<(), Error>) {
         self.problems.extend(result.err().map(|error| error.into_corruption(&self.pages.path, 0)));
     }
 
-    fn problem(&mut self, page: u64, what: impl Into<String>) {
+    fn report(&mut self, page: u64, reason: impl Into<String>) {
         if self.problems.len() < PROBLEMS_MAX {
             let path = self.pages.path.to_path_buf();
-            self.problems.push(Damage { path, page, what: what.into() });
+            self.problems.push(Damage { path, page, what: reason.into() });
         }
     }
 
-    fn page(&mut self, place: &Place<'a>, scope: Scope) -> Result<(), Error> {
-        self.leaf_levels.truncate(place.nesting + usize::from(place.level > 0));
-        self.leaf_levels.resize(place.nesting + 1, None);
-        let page = self.walk.read(place)?;
-        place.bounds.check(self.pages, page, |what| {
-            self.problem(page.id, what);
+    fn check_page(&mut self, visit: &Visit<'a>, scope: Scope) -> Result<(), Error> {
+        self.leaf_levels.truncate(visit.nesting + usize::from(visit.level > 0));
+        self.leaf_levels.resize(visit.nesting + 1, None);
+        let page = self.walk.read(visit)?;
+        visit.bounds.check(self.pages, page, |reason| {
+            self.report(page.id, reason);
             Ok(())
         })?;
-        self.walk.descend(place, page)?;
+        self.walk.descend(visit, page)?;
         if !page.is_leaf() || page.count() == 0 {
             return Ok(());
         }
-        if *self.leaf_levels[place.nesting].get_or_insert(place.level) != place.level {
-            self.problem(page.id, "leaf lies at another depth than the first leaf of its bucket");
+        if *self.leaf_levels[visit.nesting].get_or_insert(visit.level) != visit.level {
+            self.report(page.id, "leaf lies at another depth than the first leaf of its bucket");
         }
-        let is_value = |index| page.leaf_row(index).is_some_and(|row| !row.bucket);
-        let is_top = place.nesting == 0 && !matches!(scope, Scope::Subtree(_));
-        if is_top && (0..page.count()).any(is_value) {
-            self.problem(page.id, "a value among the top-level buckets");
+        let is_value = |index| page.leaf_element(index).is_some_and(|element| !element.bucket);
+        let is_top_level = visit.nesting == 0 && !matches!(scope, Scope::Subtree(_));
+        if is_top_level && (0..page.count()).any(is_value) {
+            self.report(page.id, "a value among the top-level buckets");
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl<'a> Checker<'a> {
     fn free_pages(&mut self) -> PageSet {
         let mut free = PageSet::new(self.pages.meta.high_water);
         let result = self.read_free_pages(&mut free);
-        self.note(result);
+        self.record_error(result);
         free
     }
 
@@ -123,26 +123,26 @@ impl<'a> Checker<'a> {
         let pages = self.pages;
         let id = pages.meta.freelist;
         let (header, bytes) = pages.raw(Pointer::unchecked(id))?;
-        let listed = freelist_ids(bytes).map_err(|what| pages.corrupted(id, what))?;
+        let free_ids = freelist_ids(bytes).map_err(|reason| pages.corrupted(id, reason))?;
         for id in id..=id + u64::from(header.overflow) {
             self.walk.reached.insert(id);
         }
-        for page in listed {
+        for page in free_ids {
             if !(2..pages.meta.high_water).contains(&page) {
-                self.problem(id, format!("free page {page} is out of range"));
+                self.report(id, format!("free page {page} is out of range"));
             } else if !free.insert(page) {
-                self.problem(page, "page is in the list of free pages twice");
+                self.report(page, "page is in the list of free pages twice");
             }
         }
         Ok(())
     }
 
-    fn compare(&mut self, free: &PageSet, scope: Scope) {
+    fn check_freelist(&mut self, free: &PageSet, scope: Scope) {
         for id in 2..self.pages.meta.high_water {
             match (self.walk.reached.contains(id), free.contains(id)) {
-                (true, true) => self.problem(id, "page is free and reached"),
+                (true, true) => self.report(id, "page is free and reached"),
                 (false, false) if scope == Scope::File => {
-                    self.problem(id, "page is neither free nor reached")
+                    self.report(id, "page is neither free nor reached")
                 }
                 _ => {}
             }

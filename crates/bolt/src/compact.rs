@@ -9,7 +9,7 @@ use crate::{Bucket, BucketMut, Cursor, Db, Error, ReadTx, WriteTx};
 /// never gets more of them.
 const FILL_PERCENT: f64 = 0.9;
 /// How many elements a transaction of the copy may hold.
-const TX_ROWS_MAX: usize = 10_000;
+const TX_ELEMENTS_MAX: usize = 10_000;
 
 /// A bucket that is being copied, and the position that the copy has reached.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ struct Level<'a> {
 /// How many more elements a transaction of the copy may hold, and how many bytes it holds.
 #[derive(Debug)]
 struct TxBudget {
-    rows: usize,
+    remaining_elements: usize,
     bytes: usize,
     bytes_max: usize,
 }
@@ -55,8 +55,8 @@ pub fn compact_with_fill<D: Disk>(
     tx_bytes_max: usize,
     fill_percent: f64,
 ) -> Result<(), Error> {
-    let mut copy = Copier::with_fill(fill_percent);
-    while !copy.step(src, dst, tx_bytes_max)? {}
+    let mut copier = Copier::with_fill(fill_percent);
+    while !copier.step(src, dst, tx_bytes_max)? {}
     Ok(())
 }
 
@@ -92,9 +92,10 @@ impl Copier {
     ) -> Result<bool, Error> {
         let mut levels = self.resume(src)?;
         let mut tx = dst.begin_write()?;
-        let mut budget = TxBudget { rows: TX_ROWS_MAX, bytes_max: bytes_max.max(1), bytes: 0 };
+        let mut budget =
+            TxBudget { remaining_elements: TX_ELEMENTS_MAX, bytes_max: bytes_max.max(1), bytes: 0 };
         while !levels.is_empty() {
-            match copy_rows(src, &mut tx, &mut levels, &mut budget, self.fill_percent)? {
+            match copy_elements(src, &mut tx, &mut levels, &mut budget, self.fill_percent)? {
                 Stop::Done => {
                     levels.pop();
                 }
@@ -148,17 +149,17 @@ impl Copier {
 }
 
 /// Copies elements of the innermost bucket, and creates its copy if it is missing.
-fn copy_rows<'a, D: Disk>(
+fn copy_elements<'a, D: Disk>(
     src: &ReadTx,
     tx: &mut WriteTx<'_, D>,
     levels: &mut [Level<'a>],
     budget: &mut TxBudget,
     fill_percent: f64,
 ) -> Result<Stop<'a>, Error> {
-    let mut bucket = make(tx, levels, fill_percent)?;
+    let mut bucket = open_destination_bucket(tx, levels, fill_percent)?;
     let Some(level) = levels.last_mut() else { return Ok(Stop::Done) };
-    while budget.rows > 0 && budget.bytes < budget.bytes_max {
-        budget.rows -= 1;
+    while budget.remaining_elements > 0 && budget.bytes < budget.bytes_max {
+        budget.remaining_elements -= 1;
         let Some(item) = level.cursor.next()? else { return Ok(Stop::Done) };
         if item.key <= level.last_key {
             // The next step would resume at an earlier element, so the copy might never end.
@@ -179,7 +180,7 @@ fn copy_rows<'a, D: Disk>(
 
 /// Returns the copy of the innermost bucket, which is created if it is missing; `None` for the
 /// bucket that holds the top-level buckets.
-fn make<'tx, D: Disk>(
+fn open_destination_bucket<'tx, D: Disk>(
     tx: &'tx mut WriteTx<'_, D>,
     levels: &[Level<'_>],
     fill_percent: f64,

@@ -28,7 +28,7 @@ pub struct Cursor<'tx> {
     stack: Vec<Frame<'tx>>,
     /// If `stack` is empty: whether the cursor is after the last element, and not before the first
     /// one.
-    behind: bool,
+    is_past_end: bool,
     bulk: Option<Box<BulkRead>>,
     leaves: Option<Box<Leaves>>,
 }
@@ -41,13 +41,13 @@ struct Frame<'tx> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Direction {
-    Up,
-    Down,
+    Forward,
+    Backward,
 }
 
 impl<'tx> Cursor<'tx> {
     pub(crate) fn new(pages: &'tx Pages, root: Page<'tx>) -> Self {
-        Self { pages, root, stack: Vec::new(), behind: false, bulk: None, leaves: None }
+        Self { pages, root, stack: Vec::new(), is_past_end: false, bulk: None, leaves: None }
     }
 
     /// Makes this a cursor for one pass over many elements in ascending order. If the file is too
@@ -73,12 +73,12 @@ impl<'tx> Cursor<'tx> {
 
     /// Goes to the first element.
     pub fn first(&mut self) -> Result<Option<Item<'tx>>, Error> {
-        self.edge(Direction::Up)
+        self.seek_end(Direction::Forward)
     }
 
     /// Goes to the last element.
     pub fn last(&mut self) -> Result<Option<Item<'tx>>, Error> {
-        self.edge(Direction::Down)
+        self.seek_end(Direction::Backward)
     }
 
     /// Goes to the first element whose key is at least `key`.
@@ -86,15 +86,15 @@ impl<'tx> Cursor<'tx> {
         self.stack.clear();
         let mut page = self.root;
         loop {
-            let broken = || self.pages.corrupted(page.id, "a row lies outside the page");
+            let corrupted = || self.pages.corrupted(page.id, "a row lies outside the page");
             if page.is_leaf() {
-                let index = match page.search(key).ok_or_else(broken)? {
-                    Ok(at) | Err(at) => at,
+                let index = match page.search(key).ok_or_else(corrupted)? {
+                    Ok(pos) | Err(pos) => pos,
                 };
                 self.stack.push(Frame { page, index });
                 break;
             }
-            let index = page.search_branch(key).ok_or_else(broken)?;
+            let index = page.search_branch(key).ok_or_else(corrupted)?;
             self.stack.push(Frame { page, index });
             page = self.child(page, index)?;
         }
@@ -102,7 +102,7 @@ impl<'tx> Cursor<'tx> {
         if top.index < top.page.count() {
             return self.item();
         }
-        self.next_leaf(Direction::Up, None)
+        self.next_leaf(Direction::Forward, None)
     }
 
     /// Goes to the next element; from before the first element, to the first one.
@@ -112,30 +112,30 @@ impl<'tx> Cursor<'tx> {
     )]
     pub fn next(&mut self) -> Result<Option<Item<'tx>>, Error> {
         let Some(top) = self.stack.last_mut() else {
-            return if self.behind { Ok(None) } else { self.first() };
+            return if self.is_past_end { Ok(None) } else { self.first() };
         };
         if top.index + 1 < top.page.count() {
             top.index += 1;
             return self.item();
         }
-        let here = top.page.key(top.index);
-        self.next_leaf(Direction::Up, here)
+        let previous_key = top.page.key(top.index);
+        self.next_leaf(Direction::Forward, previous_key)
     }
 
     /// Goes to the previous element; from after the last element, to the last one.
     pub fn prev(&mut self) -> Result<Option<Item<'tx>>, Error> {
         let Some(top) = self.stack.last_mut() else {
-            return if self.behind { self.last() } else { Ok(None) };
+            return if self.is_past_end { self.last() } else { Ok(None) };
         };
         if top.index > 0 {
             top.index -= 1;
             return self.item();
         }
-        let here = top.page.key(top.index);
-        self.next_leaf(Direction::Down, here)
+        let previous_key = top.page.key(top.index);
+        self.next_leaf(Direction::Backward, previous_key)
     }
 
-    fn edge(&mut self, direction: Direction) -> Result<Option<Item<'tx>>, Error> {
+    fn seek_end(&mut self, direction: Direction) -> Result<Option<Item<'tx>>, Error> {
         self.stack.clear();
         self.descend(self.root, direction)?;
         match self.stack.last() {
@@ -145,16 +145,16 @@ impl<'tx> Cursor<'tx> {
     }
 
     /// Goes to the nearest element in another leaf, skipping empty leaves, which bbolt leaves
-    /// behind within a transaction. `here` is the key that the cursor comes from.
+    /// behind within a transaction. `previous_key` is the key that the cursor comes from.
     fn next_leaf(
         &mut self,
         direction: Direction,
-        here: Option<&'tx [u8]>,
+        previous_key: Option<&'tx [u8]>,
     ) -> Result<Option<Item<'tx>>, Error> {
         for _ in 0..self.pages.meta.high_water {
-            if !self.turn(direction)? {
+            if !self.step_to_adjacent_leaf(direction)? {
                 self.stack.clear();
-                self.behind = direction == Direction::Up;
+                self.is_past_end = direction == Direction::Forward;
                 return Ok(None);
             }
             let Some(Frame { page, .. }) = self.stack.last().copied() else { return Ok(None) };
@@ -162,9 +162,9 @@ impl<'tx> Cursor<'tx> {
                 continue;
             }
             let item = self.item()?;
-            let in_order = match (here, &item, direction) {
-                (Some(here), Some(item), Direction::Up) => here < item.key,
-                (Some(here), Some(item), Direction::Down) => here > item.key,
+            let in_order = match (previous_key, &item, direction) {
+                (Some(previous_key), Some(item), Direction::Forward) => previous_key < item.key,
+                (Some(previous_key), Some(item), Direction::Backward) => previous_key > item.key,
                 _ => true,
             };
             return if in_order {
@@ -177,12 +177,12 @@ impl<'tx> Cursor<'tx> {
     }
 
     /// Goes from the current leaf to the next one in this direction; `false` at the last leaf.
-    fn turn(&mut self, direction: Direction) -> Result<bool, Error> {
+    fn step_to_adjacent_leaf(&mut self, direction: Direction) -> Result<bool, Error> {
         self.stack.pop();
         while let Some(frame) = self.stack.last_mut() {
             let next = match direction {
-                Direction::Up => frame.index + 1,
-                Direction::Down => frame.index.wrapping_sub(1),
+                Direction::Forward => frame.index + 1,
+                Direction::Backward => frame.index.wrapping_sub(1),
             };
             if next < frame.page.count() {
                 frame.index = next;
@@ -196,12 +196,12 @@ impl<'tx> Cursor<'tx> {
         Ok(false)
     }
 
-    /// Pushes the path from `page` to its first leaf, or to its last one if the direction is down.
+    /// Pushes the path from `page` to its first leaf, or to its last one when going backward.
     fn descend(&mut self, mut page: Page<'tx>, direction: Direction) -> Result<(), Error> {
         loop {
             let index = match direction {
-                Direction::Up => 0,
-                Direction::Down => page.count().saturating_sub(1),
+                Direction::Forward => 0,
+                Direction::Backward => page.count().saturating_sub(1),
             };
             self.stack.push(Frame { page, index });
             if page.is_leaf() {
@@ -229,16 +229,18 @@ impl<'tx> Cursor<'tx> {
     /// The element that the cursor is on.
     fn item(&self) -> Result<Option<Item<'tx>>, Error> {
         let Some(top) = self.stack.last() else { return Ok(None) };
-        let row = self.pages.leaf_row(top.page, top.index)?;
-        let value = if row.bucket { &[] } else { row.value };
-        Ok(Some(Item { key: row.key, value, is_bucket: row.bucket }))
+        let element = self.pages.leaf_element(top.page, top.index)?;
+        let value = if element.bucket { &[] } else { element.value };
+        Ok(Some(Item { key: element.key, value, is_bucket: element.bucket }))
     }
 
     /// The bucket that the cursor is on, if it is on one.
     pub fn bucket(&self) -> Result<Option<crate::Bucket<'tx>>, Error> {
         let Some(top) = self.stack.last() else { return Ok(None) };
-        match self.pages.leaf_row(top.page, top.index)? {
-            row if row.bucket => crate::Bucket::open(self.pages, top.page.id, row.value).map(Some),
+        match self.pages.leaf_element(top.page, top.index)? {
+            element if element.bucket => {
+                crate::Bucket::open(self.pages, top.page.id, element.value).map(Some)
+            }
             _ => Ok(None),
         }
     }

@@ -9,18 +9,18 @@ use platform::{Disk, File, Open};
 
 use crate::freelist::Freelist;
 use crate::layout::{
-    FLAG_FREELIST, FLAG_LEAF, Meta, NOTED_META_BYTES, Note, PAGE_BYTES_MAX, PAGE_BYTES_MIN,
+    FLAG_FREELIST, FLAG_LEAF, META_WITH_NOTE_BYTES, Meta, Note, PAGE_BYTES_MAX, PAGE_BYTES_MIN,
     PageHeader, Pointer, StoredBucket,
 };
 use crate::page_buffer::PageBuffer;
 use crate::pages::{Mapped, Pages};
 use crate::read::{ReadTx, Snapshot};
-use crate::shape::survey;
+use crate::shape::scan_tree;
 use crate::write::WriteTx;
 use crate::{Error, Leaves, Misshapen};
 
 /// The number of pages in a new file.
-const PAGES_AT_FIRST: u64 = 4;
+const INITIAL_PAGES: u64 = 4;
 
 /// The options of a [`Db`]. [`Options::default`] has the values that etcd's server uses.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ impl Default for Options {
 }
 
 /// An open database. The file is locked against other processes, and against this one, until the
-/// database is dropped. Readers and lent elements may outlive it.
+/// database is dropped. Readers and zero-copy values may outlive it.
 #[derive(Debug)]
 pub struct Db<D: Disk> {
     disk: D,
@@ -53,7 +53,7 @@ pub struct Db<D: Disk> {
     file: Arc<D::File>,
     file_len: u64,
     /// Whether readers of an earlier [`Db`] of this file may still see its pages.
-    has_former_readers: bool,
+    has_stale_readers: bool,
     /// Shared with every [`ReadTx`], to count them.
     readers: Arc<()>,
     /// In ascending order of their transactions. The last one is the last commit; the others still
@@ -82,7 +82,7 @@ impl<D: Disk> Db<D> {
     /// any more.
     pub fn in_file(disk: D, file: D::File, path: &Path, options: Options) -> Result<Self, Error> {
         check_lock(file.try_lock(), path)?;
-        if is_unused(&file, path)? {
+        if is_uninitialised(&file, path)? {
             initialise(&file, path, &options)?;
             let parent = path.parent().unwrap_or(Path::new("."));
             disk.sync_dir(parent).map_err(Error::disk("sync folder", parent))?;
@@ -90,14 +90,14 @@ impl<D: Disk> Db<D> {
         let path = Arc::new(path.to_owned());
         let file = Arc::new(file);
         let (pages, file_len) = open_pages(&file, &path, options.map_bytes)?;
-        let has_former_readers = file.is_read_elsewhere().map_err(Error::disk("lock", &path))?;
+        let has_stale_readers = file.is_read_elsewhere().map_err(Error::disk("lock", &path))?;
         Ok(Self {
             disk,
             options,
             path,
             file,
             file_len,
-            has_former_readers,
+            has_stale_readers,
             readers: Arc::new(()),
             snapshots: vec![Arc::new(Snapshot::new(pages))],
             freelist: None,
@@ -118,18 +118,18 @@ impl<D: Disk> Db<D> {
     /// [`Db::begin_write`] its walk. Does nothing if the free pages are known, or if the leaves are
     /// of another state. Fails if the tree is corrupted.
     pub fn find_free_pages(&mut self, leaves: &Leaves) -> Result<(), Error> {
-        if leaves.belong_to(&self.last().pages) {
-            self.survey_once(Some(leaves))?;
+        if leaves.matches_state(&self.last().pages) {
+            self.load_freelist(Some(leaves))?;
         }
         Ok(())
     }
 
     /// Returns the free pages. The first call walks the tree to find them, and the misshapen pages.
-    fn survey_once(&mut self, known: Option<&Leaves>) -> Result<&mut Freelist, Error> {
+    fn load_freelist(&mut self, verified_leaves: Option<&Leaves>) -> Result<&mut Freelist, Error> {
         if self.freelist.is_none() {
             let pages = &self.last().pages;
-            let (used, misshapen) = survey(pages, known)?;
-            self.freelist = Some(Freelist::without(&used, pages.meta.high_water));
+            let (used, misshapen) = scan_tree(pages, verified_leaves)?;
+            self.freelist = Some(Freelist::from_used_pages(&used, pages.meta.high_water));
             self.misshapen = misshapen;
         }
         Ok(self.freelist.as_mut().expect("set above"))
@@ -142,9 +142,9 @@ impl<D: Disk> Db<D> {
         if self.failed {
             return Err(Error::Failed(self.path.to_path_buf()));
         }
-        if self.has_former_readers {
+        if self.has_stale_readers {
             let is_read = self.file.is_read_elsewhere();
-            self.has_former_readers = is_read.map_err(Error::disk("lock", &self.path))?;
+            self.has_stale_readers = is_read.map_err(Error::disk("lock", &self.path))?;
         }
         let last = Arc::clone(self.last());
         // Unlike reading the reference count, `get_mut` also synchronizes with readers on other
@@ -152,10 +152,10 @@ impl<D: Disk> Db<D> {
         // reuse its pages.
         self.snapshots.retain_mut(|snapshot| Arc::get_mut(snapshot).is_none());
         let readers: Vec<u64> = self.snapshots.iter().map(|s| s.pages.meta.txid).collect();
-        let is_withheld = self.has_former_readers;
-        let freelist = self.survey_once(None)?;
+        let is_reuse_blocked = self.has_stale_readers;
+        let freelist = self.load_freelist(None)?;
         freelist.release(&readers);
-        freelist.set_withheld(is_withheld);
+        freelist.set_reuse_blocked(is_reuse_blocked);
         WriteTx::new(self, last.pages.clone())
     }
 
@@ -194,7 +194,7 @@ impl<D: Disk> Db<D> {
         let meta = Meta { txid: meta.txid + 1, note: self.note, ..meta };
         let (_, mut buffer) = self.begin_commit();
         self.write_pages(&mut buffer, &meta)?;
-        self.adopt(meta, BTreeMap::new())?;
+        self.publish(meta, BTreeMap::new())?;
         self.end_commit(buffer);
         Ok(())
     }
@@ -271,19 +271,23 @@ impl<D: Disk> Db<D> {
     }
 
     /// Makes a committed state the one that new transactions see.
-    pub(crate) fn adopt(&mut self, meta: Meta, freed: BTreeMap<u64, u64>) -> Result<(), Error> {
-        let before = Arc::clone(self.last());
-        let mut pages = before.pages.clone();
+    pub(crate) fn publish(&mut self, meta: Meta, freed: BTreeMap<u64, u64>) -> Result<(), Error> {
+        let previous = Arc::clone(self.last());
+        let mut pages = previous.pages.clone();
         if meta.size() > pages.source.map().len() {
             let map = map_file(&*self.file, &self.path, meta.size(), self.options.map_bytes)?;
             pages.source = Arc::new(Mapped { file: Arc::clone(&self.file), map });
         }
         let freelist = self.freelist.as_mut().expect("made by begin_write");
         let freed: Vec<(u64, u64)> = freed.into_iter().collect();
-        freelist.free(&freed, meta.txid, before.pages.meta.txid);
+        freelist.free(&freed, meta.txid, previous.pages.meta.txid);
         let free_pages = freelist.free_pages();
         let pinned_pages = freelist.pinned_pages();
-        self.snapshots.push(Arc::new(Snapshot { pages: pages.at(meta), free_pages, pinned_pages }));
+        self.snapshots.push(Arc::new(Snapshot {
+            pages: pages.with_meta(meta),
+            free_pages,
+            pinned_pages,
+        }));
         Ok(())
     }
 
@@ -300,8 +304,8 @@ impl<D: Disk> Db<D> {
 }
 
 impl<D: Disk> Drop for Db<D> {
-    /// Releases the file's lock, so that the file can be opened again while elements lent from it
-    /// are still being sent.
+    /// Releases the file's lock, so that the file can be opened again while zero-copy values from
+    /// it are still being sent.
     fn drop(&mut self) {
         // If unlocking fails, the lock is released when the last reader ends.
         let _ = self.file.unlock();
@@ -330,8 +334,8 @@ pub fn read_file(file: impl File, path: &Path) -> Result<ReadTx, Error> {
     Ok(ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default()))
 }
 
-pub(crate) fn check_lock(is_taken: std::io::Result<bool>, path: &Path) -> Result<(), Error> {
-    if is_taken.map_err(Error::disk("lock", path))? {
+pub(crate) fn check_lock(acquired: std::io::Result<bool>, path: &Path) -> Result<(), Error> {
+    if acquired.map_err(Error::disk("lock", path))? {
         Ok(())
     } else {
         Err(Error::Locked(path.to_owned()))
@@ -347,8 +351,8 @@ fn open_pages<F: File>(
     let file_len = file.len().map_err(Error::disk("measure", path))?;
     if file_len < meta.size() {
         // Reading a map beyond the end of its file kills the process.
-        let what = format!("file has {file_len} bytes, its pages {}", meta.size());
-        return Err(Error::corrupted(path, meta.slot(), what));
+        let reason = format!("file has {file_len} bytes, its pages {}", meta.size());
+        return Err(Error::corrupted(path, meta.slot(), reason));
     }
     let map = map_file(&**file, path, meta.size(), map_bytes)?;
     let source = Arc::new(Mapped { file: Arc::clone(file), map });
@@ -378,9 +382,9 @@ fn map_file<F: File>(file: &F, path: &Path, needed: u64, map_bytes: u64) -> Resu
 
 /// Whether the file is empty, or its creation was interrupted: its first two pages are written
 /// last, and only a commit makes it longer than four pages.
-fn is_unused<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
+fn is_uninitialised<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
     let len = file.len().map_err(Error::disk("measure", path))?;
-    if len == 0 || len > PAGES_AT_FIRST * u64::from(PAGE_BYTES_MAX) {
+    if len == 0 || len > INITIAL_PAGES * u64::from(PAGE_BYTES_MAX) {
         return Ok(len == 0);
     }
     let mut bytes = vec![0; len as usize];
@@ -389,10 +393,10 @@ fn is_unused<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
     // Page 2 is written first and begins with its ID, so the position of the first byte that is not
     // zero gives the page size.
     let page_size = zeros / 2;
-    let new = page_size.is_power_of_two()
+    let is_partly_initialised = page_size.is_power_of_two()
         && page_size >= PAGE_BYTES_MIN as usize
-        && len <= PAGES_AT_FIRST * page_size as u64;
-    Ok(new)
+        && len <= INITIAL_PAGES * page_size as u64;
+    Ok(is_partly_initialised)
 }
 
 /// Writes an empty database with the same bytes as bbolt, in an order that leaves no valid meta
@@ -422,7 +426,7 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
     for txid in [0, 1] {
         let root = StoredBucket { root: Pointer::unchecked(3), sequence: 0 };
         let meta =
-            Meta { page_size, root, freelist: 2, high_water: PAGES_AT_FIRST, txid, note: None };
+            Meta { page_size, root, freelist: 2, high_water: INITIAL_PAGES, txid, note: None };
         bytes.extend(page(meta.encode(txid)));
     }
     file.write_all_at(&bytes, 0).map_err(Error::disk("write", path))?;
@@ -434,8 +438,8 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
 /// possible page size.
 pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
     let read =
-        |offset: u64| -> Result<Result<(Meta, [u8; NOTED_META_BYTES]), &'static str>, Error> {
-            let mut bytes = [0; NOTED_META_BYTES];
+        |offset: u64| -> Result<Result<(Meta, [u8; META_WITH_NOTE_BYTES]), &'static str>, Error> {
+            let mut bytes = [0; META_WITH_NOTE_BYTES];
             let mut len = 0;
             while len < bytes.len() {
                 let offset = offset + len as u64;
@@ -448,25 +452,25 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
         };
     // Do not fall back to the older meta page if the root checksum is corrupted: that would lose a
     // completed commit.
-    let with_seal = |(meta, bytes): (Meta, [u8; NOTED_META_BYTES])| {
-        let meta = Meta { note: meta.note_in(&bytes), ..meta };
-        meta.with_seal(&bytes).map_err(|what| Error::corrupted(path, meta.slot(), what))
+    let with_trailer = |(meta, bytes): (Meta, [u8; META_WITH_NOTE_BYTES])| {
+        let meta = Meta { note: meta.decode_note(&bytes), ..meta };
+        meta.with_trailer(&bytes).map_err(|reason| Error::corrupted(path, meta.slot(), reason))
     };
-    let what = match read(0)? {
+    let reason = match read(0)? {
         Ok((first, bytes)) => {
             let second = read(u64::from(first.page_size))?.ok();
-            let newer =
-                second.filter(|(it, _)| it.page_size == first.page_size && it.txid > first.txid);
-            return with_seal(newer.unwrap_or((first, bytes)));
+            let newer = second
+                .filter(|(other, _)| other.page_size == first.page_size && other.txid > first.txid);
+            return with_trailer(newer.unwrap_or((first, bytes)));
         }
-        Err(what) => what,
+        Err(reason) => reason,
     };
     let mut page_size = PAGE_BYTES_MIN;
     while page_size <= PAGE_BYTES_MAX {
         match read(u64::from(page_size))? {
-            Ok(second) if second.0.page_size == page_size => return with_seal(second),
+            Ok((meta, bytes)) if meta.page_size == page_size => return with_trailer((meta, bytes)),
             _ => page_size *= 2,
         }
     }
-    Err(Error::corrupted(path, 0, format!("{what}, and there is no valid second meta page")))
+    Err(Error::corrupted(path, 0, format!("{reason}, and there is no valid second meta page")))
 }

@@ -62,13 +62,13 @@ impl Error {
     /// `page`.
     pub(crate) fn into_corruption(self, path: &Path, page: u64) -> Damage {
         match self {
-            Self::Damaged(damage) => *damage,
+            Self::Damaged(corruption) => *corruption,
             other => Damage { path: path.to_owned(), page, what: other.to_string() },
         }
     }
 
     #[cold]
-    pub(crate) fn corrupted(path: &Path, page: u64, what: impl Into<String>) -> Self {
-        Self::Damaged(Box::new(Damage { path: path.to_owned(), page, what: what.into() }))
+    pub(crate) fn corrupted(path: &Path, page: u64, reason: impl Into<String>) -> Self {
+        Self::Damaged(Box::new(Damage { path: path.to_owned(), page, what: reason.into() }))
     }
 }

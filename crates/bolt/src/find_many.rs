@@ -25,11 +25,11 @@ pub(crate) fn find_many<'a, 'k>(
     let mut children = Vec::new();
     for _ in 0..DEPTH_MAX {
         for (page, keys) in level.drain(..) {
-            let read = match page.is_leaf() {
+            let result = match page.is_leaf() {
                 true => read_leaf(page, keys, &mut values),
                 false => distribute(page, pages.meta.is_sealed(), keys, &mut children),
             };
-            read.ok_or_else(|| pages.corrupted(page.id, "a row lies outside the page"))?;
+            result.ok_or_else(|| pages.corrupted(page.id, "a row lies outside the page"))?;
         }
         if children.is_empty() {
             return Ok(values);
@@ -45,19 +45,19 @@ pub(crate) fn find_many<'a, 'k>(
 /// Divides keys among the children of a branch. Returns `None` if an element is invalid.
 fn distribute<'k>(
     branch: Page<'_>,
-    is_sealed: bool,
+    has_checksums: bool,
     mut keys: Keys<'k>,
     children: &mut Vec<(Pointer, Keys<'k>)>,
 ) -> Option<()> {
-    while let Some(((first, _), later)) = keys.split_first() {
-        let at = branch.search_branch(first)?;
+    while let Some(((first, _), following)) = keys.split_first() {
+        let index = branch.search_branch(first)?;
         let mut count = keys.len();
-        if !later.is_empty() && at + 1 < branch.count() {
-            let next_child = branch.key(at + 1)?;
-            count = 1 + later.iter().take_while(|(key, _)| *key < next_child).count();
+        if !following.is_empty() && index + 1 < branch.count() {
+            let next_child = branch.key(index + 1)?;
+            count = 1 + following.iter().take_while(|(key, _)| *key < next_child).count();
         }
-        let (taken, rest) = keys.split_at(count);
-        children.push((branch.child(at, is_sealed)?.1, taken));
+        let (child_keys, rest) = keys.split_at(count);
+        children.push((branch.child(index, has_checksums)?.1, child_keys));
         keys = rest;
     }
     Some(())
@@ -66,9 +66,9 @@ fn distribute<'k>(
 /// Records the values of the keys that a leaf has. Returns `None` if an element is invalid.
 fn read_leaf<'a>(leaf: Page<'a>, keys: Keys<'_>, values: &mut [Option<&'a [u8]>]) -> Option<()> {
     for (key, position) in keys {
-        if let Ok(at) = leaf.search(key)? {
-            let row = leaf.leaf_row(at)?;
-            values[*position] = (!row.bucket).then_some(row.value);
+        if let Ok(index) = leaf.search(key)? {
+            let element = leaf.leaf_element(index)?;
+            values[*position] = (!element.bucket).then_some(element.value);
         }
     }
     Some(())

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
 use crate::page_set::PageSet;
-use crate::shape::survey;
+use crate::shape::scan_tree;
 use crate::{Error, ReadTx};
 
 /// The free pages in ascending order: those in the file's list, or those that no bucket reaches if
@@ -13,11 +13,12 @@ pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
     let pages = tx.pages();
     let list = pages.meta.freelist;
     if list == FREELIST_NONE {
-        let runs = Freelist::without(&survey(pages, None)?.0, pages.meta.high_water).runs;
+        let (used, _) = scan_tree(pages, None)?;
+        let runs = Freelist::from_used_pages(&used, pages.meta.high_water).runs;
         return Ok(runs.into_iter().flat_map(|(id, length)| id..id + length).collect());
     }
     let (_, bytes) = pages.raw(Pointer::unchecked(list))?;
-    let mut ids = freelist_ids(bytes).map_err(|what| pages.corrupted(list, what))?;
+    let mut ids = freelist_ids(bytes).map_err(|reason| pages.corrupted(list, reason))?;
     ids.sort_unstable();
     Ok(ids)
 }
@@ -31,7 +32,7 @@ pub(crate) struct Freelist {
     by_length: BTreeSet<(u64, u64)>,
     free: u64,
     /// Whether no free page may be used, because readers of an earlier database may see it.
-    is_withheld: bool,
+    is_reuse_blocked: bool,
     /// The replaced pages that are only kept for a reader, by the transaction that the reader sees.
     pinned: BTreeMap<u64, Vec<Freed>>,
     pinned_pages: u64,
@@ -51,7 +52,7 @@ struct Freed {
 
 impl Freelist {
     /// All pages below `high_water`, except the meta pages and those that are used.
-    pub(crate) fn without(used: &PageSet, high_water: u64) -> Self {
+    pub(crate) fn from_used_pages(used: &PageSet, high_water: u64) -> Self {
         let mut list = Self::empty();
         let mut start = None;
         for id in 2..=high_water {
@@ -72,7 +73,7 @@ impl Freelist {
             runs: BTreeMap::new(),
             by_length: BTreeSet::new(),
             free: 0,
-            is_withheld: false,
+            is_reuse_blocked: false,
             pinned: BTreeMap::new(),
             pinned_pages: 0,
             allocated: BTreeMap::new(),
@@ -91,13 +92,13 @@ impl Freelist {
 
     /// Sets whether free pages must not be used for now. If so, a commit writes only after the
     /// high-water mark.
-    pub(crate) fn set_withheld(&mut self, is_withheld: bool) {
-        self.is_withheld = is_withheld;
+    pub(crate) fn set_reuse_blocked(&mut self, is_reuse_blocked: bool) {
+        self.is_reuse_blocked = is_reuse_blocked;
     }
 
     /// Allocates `pages` adjacent pages from the shortest run that is long enough.
     pub(crate) fn allocate(&mut self, pages: u64, txid: u64) -> Option<u64> {
-        if self.is_withheld {
+        if self.is_reuse_blocked {
             return None;
         }
         let (length, id) = self.by_length.range((pages, 0)..).next().copied()?;
@@ -129,14 +130,14 @@ impl Freelist {
     /// Frees the replaced pages that no reader sees. `readers` are the transactions that still have
     /// readers, in ascending order, and the last commit at the end.
     pub(crate) fn release(&mut self, readers: &[u64]) {
-        let gone: Vec<u64> =
+        let closed_readers: Vec<u64> =
             self.pinned.keys().copied().filter(|id| readers.binary_search(id).is_err()).collect();
-        for reader in gone {
+        for reader in closed_readers {
             for page in self.pinned.remove(&reader).unwrap_or_default() {
                 let next = readers.partition_point(|&txid| txid < page.allocated_by);
                 match readers.get(next).filter(|&&txid| txid < page.freed_by) {
                     Some(&reader) => self.pinned.entry(reader).or_default().push(page),
-                    None => self.give(page),
+                    None => self.add_free(page),
                 }
             }
         }
@@ -145,12 +146,12 @@ impl Freelist {
         }
     }
 
-    fn give(&mut self, page: Freed) {
+    fn add_free(&mut self, page: Freed) {
         self.pinned_pages -= page.pages;
         let mut id = page.id;
         let mut length = page.pages;
-        let before = self.runs.range(..=id).next_back().map(|(&id, &length)| (id, length));
-        if let Some((first, pages)) = before {
+        let previous_run = self.runs.range(..=id).next_back().map(|(&id, &length)| (id, length));
+        if let Some((first, pages)) = previous_run {
             assert!(first + pages <= id, "page {id} is freed twice");
             if first + pages == id {
                 self.remove_run(first, pages);
@@ -158,8 +159,8 @@ impl Freelist {
                 length += pages;
             }
         }
-        let behind = self.runs.range(id..).next().map(|(&id, &length)| (id, length));
-        if let Some((first, pages)) = behind {
+        let next_run = self.runs.range(id..).next().map(|(&id, &length)| (id, length));
+        if let Some((first, pages)) = next_run {
             assert!(first >= id + length, "page {first} is freed twice");
             if first == id + length {
                 self.remove_run(first, pages);
@@ -176,8 +177,9 @@ impl Freelist {
     }
 
     fn remove_run(&mut self, id: u64, length: u64) {
-        let known = self.runs.remove(&id) == Some(length) && self.by_length.remove(&(length, id));
-        assert!(known, "run of {length} free pages at {id} is not known");
+        let was_present =
+            self.runs.remove(&id) == Some(length) && self.by_length.remove(&(length, id));
+        assert!(was_present, "run of {length} free pages at {id} is not known");
         self.free -= length;
     }
 }
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_holds_up_only_the_pages_that_it_sees() {
+    fn a_reader_pins_only_the_pages_that_it_sees() {
         let mut list = list(&[(10, 4)]);
         // There are readers of transaction 4 and of the last commit. Transaction 5 replaces page
         // 50, 6 replaces the page that 5 wrote, and 7 the page that 6 wrote.

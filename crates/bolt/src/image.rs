@@ -43,41 +43,41 @@ impl Image {
     /// the end.
     pub fn read_at(&mut self, offset: u64, buf: &mut [u8]) -> Result<usize, Error> {
         let offset = offset.min(self.size());
-        let left = usize::try_from(self.size() - offset).unwrap_or(usize::MAX);
-        let len = buf.len().min(left);
-        self.verify(if len == left { u64::MAX } else { offset + len as u64 })?;
+        let remaining = usize::try_from(self.size() - offset).unwrap_or(usize::MAX);
+        let len = buf.len().min(remaining);
+        self.verify(if len == remaining { u64::MAX } else { offset + len as u64 })?;
         if let Some(bulk) = &mut self.bulk {
             bulk.before_bytes(offset..offset + len as u64);
         }
         let page_size = u64::from(self.tx.page_size());
-        let mut done = 0;
-        while done < len {
-            let at = offset + done as u64;
-            let rest = &mut buf[done..len];
-            let id = at / page_size;
-            let within = (at % page_size) as usize;
+        let mut copied = 0;
+        while copied < len {
+            let position = offset + copied as u64;
+            let rest = &mut buf[copied..len];
+            let id = position / page_size;
+            let page_offset = (position % page_size) as usize;
             if id >= 2 {
                 // Read the file and not the map: a page that is free in this state may be written
                 // at this moment, which the map's contract does not allow.
-                let read = self.tx.pages().source.read_exact_at(rest, at);
+                let read = self.tx.pages().source.read_exact_at(rest, position);
                 read.map_err(Error::disk("read", self.tx.path()))?;
                 return Ok(len);
             }
-            let take = rest.len().min(page_size as usize - within);
-            rest[..take].copy_from_slice(&self.meta_page(id)[within..][..take]);
-            done += take;
+            let chunk_len = rest.len().min(page_size as usize - page_offset);
+            rest[..chunk_len].copy_from_slice(&self.meta_page(id)[page_offset..][..chunk_len]);
+            copied += chunk_len;
         }
-        Ok(done)
+        Ok(copied)
     }
 
     /// Verifies pages until this many bytes, or all pages, are covered.
     fn verify(&mut self, bytes: u64) -> Result<(), Error> {
         while self.scrub.bytes() < bytes && !self.scrub.is_done() {
-            let holes = self.scrub.step_with(&self.tx, STEP_BYTES, &mut self.bulk);
-            if let Some(hole) = holes.into_iter().next() {
+            let corrupted_pages = self.scrub.step_with(&self.tx, STEP_BYTES, &mut self.bulk);
+            if let Some(page) = corrupted_pages.into_iter().next() {
                 // A retry must hit the same corruption.
-                self.scrub = Scrub::from_hole(Medium::Map, &hole);
-                return Err(Error::Damaged(Box::new(hole.damage)));
+                self.scrub = Scrub::from_hole(Medium::Map, &page);
+                return Err(Error::Damaged(Box::new(page.damage)));
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The on-disk layout of meta, branch, leaf and freelist pages. All numbers are little-endian.
 //!
 //! ```text
-//! page    id u64 | flags u16 | count u16 | overflow u32 | rows, then their data
+//! page    id u64 | flags u16 | count u16 | overflow u32 | elements, then their data
 //! meta    page | magic u32 | version u32 | page size u32 | flags u32 | root bucket | free list u64
 //!              | high water u64 | txid u64 | FNV-1a of what lies between page and here u64
 //! bucket  root page u64, 0 if the bucket's only page follows inline | sequence u64
@@ -33,16 +33,17 @@ use std::ops::Range;
 use crate::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub(crate) const PAGE_HEADER_BYTES: usize = 16;
-pub(crate) const ROW_HEADER_BYTES: usize = 16;
+pub(crate) const ELEMENT_HEADER_BYTES: usize = 16;
 pub(crate) const BUCKET_HEADER_BYTES: usize = 16;
 /// The number of bytes that bbolt uses on a meta page.
 pub(crate) const META_BYTES: usize = PAGE_HEADER_BYTES + 64;
 /// The same with the checksum trailer. Both are in one sector, so a power failure cannot tear them
 /// apart.
-pub(crate) const SEALED_META_BYTES: usize = META_BYTES + 2 * SEAL_COPY_BYTES;
+pub(crate) const META_WITH_TRAILER_BYTES: usize = META_BYTES + 2 * TRAILER_COPY_BYTES;
 /// The same with the note.
-pub(crate) const NOTED_META_BYTES: usize = SEALED_META_BYTES + size_of::<Note>() + CHECKSUM_BYTES;
-const SEAL_COPY_BYTES: usize = 12;
+pub(crate) const META_WITH_NOTE_BYTES: usize =
+    META_WITH_TRAILER_BYTES + size_of::<Note>() + CHECKSUM_BYTES;
+const TRAILER_COPY_BYTES: usize = 12;
 pub(crate) const CHECKSUM_BYTES: usize = 4;
 
 pub(crate) const PAGE_BYTES_MIN: u32 = 1024;
@@ -54,7 +55,7 @@ pub(crate) const FLAG_LEAF: u16 = 0x02;
 pub(crate) const FLAG_META: u16 = 0x04;
 pub(crate) const FLAG_FREELIST: u16 = 0x10;
 /// The flag of a leaf element that holds a bucket.
-pub(crate) const ROW_BUCKET: u32 = 0x01;
+pub(crate) const BUCKET_LEAF_FLAG: u32 = 0x01;
 
 /// The page ID which means that the freelist is not in the file.
 pub const FREELIST_NONE: u64 = u64::MAX;
@@ -174,16 +175,16 @@ pub struct LeafRow<'a> {
     pub value: &'a [u8],
 }
 
-pub(crate) fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    Some(u16::from_le_bytes(bytes.get(at..)?.first_chunk().copied()?))
+pub(crate) fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
+    Some(u16::from_le_bytes(bytes.get(offset..)?.first_chunk().copied()?))
 }
 
-pub(crate) fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
-    Some(u32::from_le_bytes(bytes.get(at..)?.first_chunk().copied()?))
+pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
+    Some(u32::from_le_bytes(bytes.get(offset..)?.first_chunk().copied()?))
 }
 
-pub(crate) fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
-    Some(u64::from_le_bytes(bytes.get(at..)?.first_chunk().copied()?))
+pub(crate) fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
+    Some(u64::from_le_bytes(bytes.get(offset..)?.first_chunk().copied()?))
 }
 
 /// Reads a freelist, given with its header and overflow pages.
@@ -191,17 +192,17 @@ pub(crate) fn freelist_ids(page: &[u8]) -> Result<Vec<u64>, &'static str> {
     const SHORT: &str = "list of free pages is cut short";
     let header = PageHeader::decode(page).filter(|header| header.flags == FLAG_FREELIST);
     let header = header.ok_or("not a list of free pages")?;
-    let (words, _) = page.get(PAGE_HEADER_BYTES..).ok_or(SHORT)?.as_chunks();
-    let mut words = words.iter().copied().map(u64::from_le_bytes);
+    let (ids, _) = page.get(PAGE_HEADER_BYTES..).ok_or(SHORT)?.as_chunks();
+    let mut ids = ids.iter().copied().map(u64::from_le_bytes);
     // If the count does not fit into the header, the list begins with it.
     let count = match header.count {
-        u16::MAX => words.next().ok_or(SHORT)?,
+        u16::MAX => ids.next().ok_or(SHORT)?,
         count => u64::from(count),
     };
-    if count > words.len() as u64 {
+    if count > ids.len() as u64 {
         return Err(SHORT);
     }
-    Ok(words.take(count as usize).collect())
+    Ok(ids.take(count as usize).collect())
 }
 
 /// Encodes the used part of a freelist.
@@ -244,7 +245,7 @@ impl RawMeta {
     }
 
     /// Sets the magic number, the version and the checksum.
-    pub(crate) fn completed(self) -> Self {
+    pub(crate) fn with_checksum(self) -> Self {
         let meta = Self { magic: MAGIC, version: VERSION, ..self };
         let page = meta.encode(0);
         let covered = page.get(PAGE_HEADER_BYTES..META_BYTES - size_of::<u64>());
@@ -257,7 +258,7 @@ impl RawMeta {
             Err(InvalidMeta::Magic)
         } else if self.version != VERSION {
             Err(InvalidMeta::Version)
-        } else if self.checksum != self.completed().checksum {
+        } else if self.checksum != self.with_checksum().checksum {
             Err(InvalidMeta::Checksum)
         } else {
             Ok(())
@@ -271,7 +272,7 @@ impl Meta {
         let raw = self.raw();
         let mut page = raw.encode(id);
         if let Some(root) = self.root.root.checksum {
-            page.extend(seal_copy(root, raw.checksum as u32).repeat(2));
+            page.extend(encode_trailer_copy(root, raw.checksum as u32).repeat(2));
         }
         page
     }
@@ -280,7 +281,7 @@ impl Meta {
     pub(crate) fn encode_with_note(&self) -> Vec<u8> {
         let mut page = self.encode(self.slot());
         if let Some(note) = self.note {
-            page.resize(SEALED_META_BYTES, 0);
+            page.resize(META_WITH_TRAILER_BYTES, 0);
             page.extend(self.encode_note(note));
         }
         page.resize(self.page_size as usize, 0);
@@ -297,8 +298,8 @@ impl Meta {
 
     /// Reads the note of the meta page from which this was decoded. A corrupted note counts as
     /// none.
-    pub(crate) fn note_in(&self, page: &[u8]) -> Option<Note> {
-        let bytes = page.get(SEALED_META_BYTES..NOTED_META_BYTES)?;
+    pub(crate) fn decode_note(&self, page: &[u8]) -> Option<Note> {
+        let bytes = page.get(META_WITH_TRAILER_BYTES..META_WITH_NOTE_BYTES)?;
         let note = [u64_at(bytes, 0)?, u64_at(bytes, 8)?, u64_at(bytes, 16)?];
         (self.encode_note(note) == bytes).then_some(note)
     }
@@ -306,24 +307,26 @@ impl Meta {
     fn raw(&self) -> RawMeta {
         let Self { page_size, root, freelist, high_water, txid, .. } = *self;
         let root = BucketHeader { root: root.root.id, sequence: root.sequence };
-        RawMeta { page_size, root, freelist, high_water, txid, ..RawMeta::default() }.completed()
+        RawMeta { page_size, root, freelist, high_water, txid, ..RawMeta::default() }
+            .with_checksum()
     }
 
     /// Adds the checksum trailer of the meta page from which this was decoded. One of its two
     /// copies is enough.
-    pub(crate) fn with_seal(mut self, page: &[u8]) -> Result<Self, &'static str> {
-        let seal = page.get(META_BYTES..SEALED_META_BYTES).ok_or("meta page is cut short")?;
-        let mut copies = seal.chunks(SEAL_COPY_BYTES);
+    pub(crate) fn with_trailer(mut self, page: &[u8]) -> Result<Self, &'static str> {
+        let trailer =
+            page.get(META_BYTES..META_WITH_TRAILER_BYTES).ok_or("meta page is cut short")?;
+        let mut copies = trailer.chunks(TRAILER_COPY_BYTES);
         let intact = copies.clone().find_map(|copy| {
             let root = u32_at(copy, 0)?;
             let meta = u32_at(copy, 4)?;
-            (seal_copy(root, meta) == copy).then_some((root, meta))
+            (encode_trailer_copy(root, meta) == copy).then_some((root, meta))
         });
-        let own = RawMeta::decode(page).map(|raw| raw.checksum as u32);
+        let meta_checksum = RawMeta::decode(page).map(|raw| raw.checksum as u32);
         self.root.root.checksum = match intact {
             // bbolt's surgery changes the fields of a meta page, and leaves the rest of it.
-            Some((root, meta)) => (Some(meta) == own).then_some(root),
-            None if copies.any(|copy| copy == [0; SEAL_COPY_BYTES]) => None,
+            Some((root, meta)) => (Some(meta) == meta_checksum).then_some(root),
+            None if copies.any(|copy| copy == [0; TRAILER_COPY_BYTES]) => None,
             None => {
                 return Err(
                     "both copies of the seal are damaged; `etcdutl bbolt surgery unseal` removes it",
@@ -375,7 +378,7 @@ impl Meta {
     }
 }
 
-fn seal_copy(root: u32, meta: u32) -> Vec<u8> {
+fn encode_trailer_copy(root: u32, meta: u32) -> Vec<u8> {
     let mut copy = [root, meta].map(u32::to_le_bytes).concat();
     copy.extend(crc32c::crc32c(&copy).to_le_bytes());
     copy
@@ -394,7 +397,7 @@ impl Pointer {
     }
 
     /// A pointer with the checksum of these bytes.
-    pub(crate) fn sealed(id: u64, bytes: &[u8]) -> Self {
+    pub(crate) fn checksummed(id: u64, bytes: &[u8]) -> Self {
         Self { id, checksum: Some(crc32c::crc32c(bytes)) }
     }
 
@@ -417,9 +420,9 @@ impl StoredBucket {
     }
 
     /// Reads the start of an element's value; `None` if it is too short.
-    pub(crate) fn decode(value: &[u8], is_sealed: bool) -> Option<Self> {
+    pub(crate) fn decode(value: &[u8], has_checksums: bool) -> Option<Self> {
         let BucketHeader { root: id, sequence } = BucketHeader::decode(value)?;
-        let checksum = match is_sealed && id != 0 {
+        let checksum = match has_checksums && id != 0 {
             true => Some(u32_at(value, BUCKET_HEADER_BYTES)?),
             false => None,
         };
@@ -456,11 +459,11 @@ impl PageHeader {
 /// A leaf with at most this many elements is searched linearly: its keys lie far apart between the
 /// values, and the CPU can fetch several of them ahead, while it would have to wait at each step of
 /// a binary search.
-const SCAN_ROWS_MAX: usize = 32;
+const LINEAR_SEARCH_ELEMENTS_MAX: usize = 32;
 
 /// Returns the first eight bytes as a number. If the numbers of two keys differ, they have the same
 /// order as the keys.
-fn first_word(key: &[u8]) -> u64 {
+fn key_prefix(key: &[u8]) -> u64 {
     match key.first_chunk() {
         Some(word) => u64::from_be_bytes(*word),
         None => key.iter().rev().fold(0, |word, byte| (word >> 8) | (u64::from(*byte) << 56)),
@@ -479,8 +482,8 @@ impl<'a> Page<'a> {
         if !leaf && header.count == 0 {
             return Err("branch without rows");
         }
-        let rows_end = PAGE_HEADER_BYTES + usize::from(header.count) * ROW_HEADER_BYTES;
-        if rows_end > bytes.len() {
+        let headers_end = PAGE_HEADER_BYTES + usize::from(header.count) * ELEMENT_HEADER_BYTES;
+        if headers_end > bytes.len() {
             return Err("more rows than fit on the page");
         }
         Ok(Self { id, bytes, count: header.count, leaf })
@@ -512,51 +515,51 @@ impl<'a> Page<'a> {
     }
 
     /// The `index`-th element of a leaf.
-    pub(crate) fn leaf_row(&self, index: usize) -> Option<LeafRow<'a>> {
-        let at = PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;
-        let row = self.bytes.get(at..)?;
-        let start = u32_at(row, 4)? as usize;
-        let key_len = u32_at(row, 8)? as usize;
-        let value_len = u32_at(row, 12)? as usize;
+    pub(crate) fn leaf_element(&self, index: usize) -> Option<LeafRow<'a>> {
+        let offset = PAGE_HEADER_BYTES + index * ELEMENT_HEADER_BYTES;
+        let element = self.bytes.get(offset..)?;
+        let start = u32_at(element, 4)? as usize;
+        let key_len = u32_at(element, 8)? as usize;
+        let value_len = u32_at(element, 12)? as usize;
         if key_len > KEY_BYTES_MAX || value_len > VALUE_BYTES_MAX {
             return None;
         }
-        let (key, rest) = row.get(start..)?.split_at_checked(key_len)?;
-        let bucket = u32_at(row, 0)? & ROW_BUCKET != 0;
+        let (key, rest) = element.get(start..)?.split_at_checked(key_len)?;
+        let bucket = u32_at(element, 0)? & BUCKET_LEAF_FLAG != 0;
         Some(LeafRow { bucket, key, value: rest.get(..value_len)? })
     }
 
     /// The elements of a leaf, without those that cannot be read.
-    pub(crate) fn readable_rows(self) -> impl Iterator<Item = LeafRow<'a>> {
-        (0..self.count()).filter_map(move |index| self.leaf_row(index))
+    pub(crate) fn readable_elements(self) -> impl Iterator<Item = LeafRow<'a>> {
+        (0..self.count()).filter_map(move |index| self.leaf_element(index))
     }
 
     /// Key and page ID of the `index`-th element of a branch.
-    pub(crate) fn branch_row(&self, index: usize) -> Option<(&'a [u8], u64)> {
-        let at = PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;
-        let row = self.bytes.get(at..)?;
-        let start = u32_at(row, 0)? as usize;
-        let key_len = u32_at(row, 4)? as usize;
-        Some((row.get(start..)?.get(..key_len)?, u64_at(row, 8)?))
+    pub(crate) fn branch_element(&self, index: usize) -> Option<(&'a [u8], u64)> {
+        let offset = PAGE_HEADER_BYTES + index * ELEMENT_HEADER_BYTES;
+        let element = self.bytes.get(offset..)?;
+        let start = u32_at(element, 0)? as usize;
+        let key_len = u32_at(element, 4)? as usize;
+        Some((element.get(start..)?.get(..key_len)?, u64_at(element, 8)?))
     }
 
     /// The page ID in the `index`-th element of a branch, even if its key cannot be read.
     pub(crate) fn child_id(&self, index: usize) -> Option<u64> {
-        u64_at(self.bytes, PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES + 8)
+        u64_at(self.bytes, PAGE_HEADER_BYTES + index * ELEMENT_HEADER_BYTES + 8)
     }
 
     /// Key and pointer of the `index`-th element of a branch.
-    pub(crate) fn child(&self, index: usize, is_sealed: bool) -> Option<(&'a [u8], Pointer)> {
-        let (key, id) = self.branch_row(index)?;
+    pub(crate) fn child(&self, index: usize, has_checksums: bool) -> Option<(&'a [u8], Pointer)> {
+        let (key, id) = self.branch_element(index)?;
         let end = key.as_ptr().addr() - self.bytes.as_ptr().addr() + key.len();
-        let checksum = if is_sealed { Some(u32_at(self.bytes, end)?) } else { None };
+        let checksum = if has_checksums { Some(u32_at(self.bytes, end)?) } else { None };
         Some((key, Pointer { id, checksum }))
     }
 
     /// Where on the page the key and the value of the `index`-th element are.
-    pub(crate) fn row_data(&self, index: usize) -> Option<Range<usize>> {
+    pub(crate) fn element_range(&self, index: usize) -> Option<Range<usize>> {
         let key = self.key(index)?;
-        let value_len = if self.leaf { self.leaf_row(index)?.value.len() } else { 0 };
+        let value_len = if self.leaf { self.leaf_element(index)?.value.len() } else { 0 };
         let start = key.as_ptr().addr() - self.bytes.as_ptr().addr();
         Some(start..start + key.len() + value_len)
     }
@@ -564,9 +567,9 @@ impl<'a> Page<'a> {
     /// The key of the `index`-th element.
     pub(crate) fn key(&self, index: usize) -> Option<&'a [u8]> {
         if self.leaf {
-            self.leaf_row(index).map(|row| row.key)
+            self.leaf_element(index).map(|element| element.key)
         } else {
-            self.branch_row(index).map(|(key, _)| key)
+            self.branch_element(index).map(|(key, _)| key)
         }
     }
 
@@ -575,9 +578,9 @@ impl<'a> Page<'a> {
     pub(crate) fn search(&self, key: &[u8]) -> Option<Result<usize, usize>> {
         let mut low = 0;
         let mut high = self.count();
-        let word = first_word(key);
-        if high <= SCAN_ROWS_MAX && self.leaf {
-            while low < high && first_word(self.key(low)?) < word {
+        let prefix = key_prefix(key);
+        if high <= LINEAR_SEARCH_ELEMENTS_MAX && self.leaf {
+            while low < high && key_prefix(self.key(low)?) < prefix {
                 low += 1;
             }
             // All elements before `low` are less than `key`; the binary search below covers the
@@ -586,7 +589,7 @@ impl<'a> Page<'a> {
         while low < high {
             let middle = low.midpoint(high);
             let probe = self.key(middle)?;
-            match first_word(probe).cmp(&word).then_with(|| probe.cmp(key)) {
+            match key_prefix(probe).cmp(&prefix).then_with(|| probe.cmp(key)) {
                 std::cmp::Ordering::Less => low = middle + 1,
                 std::cmp::Ordering::Equal => return Some(Ok(middle)),
                 std::cmp::Ordering::Greater => high = middle,
@@ -599,8 +602,8 @@ impl<'a> Page<'a> {
     /// is invalid.
     pub(crate) fn search_branch(&self, key: &[u8]) -> Option<usize> {
         Some(match self.search(key)? {
-            Ok(at) => at,
-            Err(at) => at.saturating_sub(1),
+            Ok(index) => index,
+            Err(index) => index.saturating_sub(1),
         })
     }
 }
@@ -620,21 +623,21 @@ mod tests {
     };
 
     #[test]
-    fn a_note_counts_only_if_it_is_intact_and_of_the_same_commit() {
+    fn a_note_is_read_only_if_intact_and_from_the_same_commit() {
         let meta = Meta { note: Some([1, 2, 3]), ..META };
         let mut page = meta.encode_with_note();
-        assert_eq!(META.note_in(&page), meta.note);
-        assert_eq!(META.note_in(&META.encode_with_note()), None);
-        assert_eq!(Meta { txid: 5, ..META }.note_in(&page), None);
-        for byte in SEALED_META_BYTES..NOTED_META_BYTES {
+        assert_eq!(META.decode_note(&page), meta.note);
+        assert_eq!(META.decode_note(&META.encode_with_note()), None);
+        assert_eq!(Meta { txid: 5, ..META }.decode_note(&page), None);
+        for byte in META_WITH_TRAILER_BYTES..META_WITH_NOTE_BYTES {
             page[byte] ^= 1;
-            assert_eq!(META.note_in(&page), None);
+            assert_eq!(META.decode_note(&page), None);
             page[byte] ^= 1;
         }
     }
 
     #[test]
-    fn a_meta_page_reads_back_and_every_flipped_bit_shows() {
+    fn a_meta_page_round_trips_and_every_bit_flip_is_detected() {
         let mut page = META.encode(1);
         assert_eq!(page.len(), META_BYTES);
         assert_eq!(Meta::decode(&page), Ok(META));
@@ -649,52 +652,52 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_makes_or_breaks_a_seal() {
-        let read = |page: &[u8]| Meta::decode(page)?.with_seal(page);
+    fn a_single_bit_flip_neither_adds_nor_removes_the_trailer() {
+        let read = |page: &[u8]| Meta::decode(page)?.with_trailer(page);
         for checksum in [None, Some(0), Some(0x1234_5678)] {
             let mut meta = META;
             meta.root.root.checksum = checksum;
             let mut page = meta.encode(0);
-            page.resize(SEALED_META_BYTES, 0);
-            for bit in META_BYTES * 8..SEALED_META_BYTES * 8 {
+            page.resize(META_WITH_TRAILER_BYTES, 0);
+            for bit in META_BYTES * 8..META_WITH_TRAILER_BYTES * 8 {
                 page[bit / 8] ^= 1 << (bit % 8);
                 assert_eq!(read(&page), Ok(meta));
                 page[bit / 8] ^= 1 << (bit % 8);
             }
             page[META_BYTES] ^= 1;
-            page[META_BYTES + SEAL_COPY_BYTES] ^= 1;
+            page[META_BYTES + TRAILER_COPY_BYTES] ^= 1;
             read(&page).expect_err("no intact copy");
         }
     }
 
     #[test]
-    fn a_seal_does_not_count_for_fields_that_a_tool_has_changed() {
-        let mut sealed = META;
-        sealed.root.root.checksum = Some(5);
-        let mut page = sealed.encode(0);
+    fn the_trailer_is_ignored_after_a_tool_changes_the_meta_page() {
+        let mut checksummed = META;
+        checksummed.root.root.checksum = Some(5);
+        let mut page = checksummed.encode(0);
         let changed = Meta { high_water: 10, ..META };
         page[..META_BYTES].copy_from_slice(&changed.encode(0));
-        assert_eq!(changed.with_seal(&page), Ok(changed));
+        assert_eq!(changed.with_trailer(&page), Ok(changed));
     }
 
     #[test]
-    fn impossible_meta_pages_are_refused_despite_their_checksum() {
-        let refuse = |change: fn(&mut Meta)| {
+    fn impossible_meta_pages_are_rejected_despite_their_checksum() {
+        let assert_rejected = |change: fn(&mut Meta)| {
             let mut meta = META;
             change(&mut meta);
             Meta::decode(&meta.encode(0)).expect_err("impossible");
         };
-        refuse(|meta| meta.page_size = 0);
-        refuse(|meta| meta.page_size = 4095);
-        refuse(|meta| meta.page_size = 512);
-        refuse(|meta| meta.root.root.id = 1);
-        refuse(|meta| meta.root.root.id = 9);
-        refuse(|meta| meta.freelist = 9);
-        refuse(|meta| meta.high_water = u64::MAX);
+        assert_rejected(|meta| meta.page_size = 0);
+        assert_rejected(|meta| meta.page_size = 4095);
+        assert_rejected(|meta| meta.page_size = 512);
+        assert_rejected(|meta| meta.root.root.id = 1);
+        assert_rejected(|meta| meta.root.root.id = 9);
+        assert_rejected(|meta| meta.freelist = 9);
+        assert_rejected(|meta| meta.high_water = u64::MAX);
     }
 
     #[test]
-    fn a_list_of_free_pages_reads_back_even_if_its_header_cannot_count_it() {
+    fn a_freelist_round_trips_even_if_its_count_overflows_the_header() {
         for count in [0, 1, 65_534, 65_535, 65_536] {
             let ids: Vec<u64> = (2..).take(count).collect();
             let page = encode_freelist(7, 0, &ids);

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use crate::layout::Page;
 use crate::page_set::PageSet;
-use crate::pages::{Pages, Source};
+use crate::pages::{Extent, Pages, Source};
 
 /// Some verified leaves of one state of one file, none of which holds a bucket or is misshapen. It
 /// takes two bits for each page of the file.
@@ -18,8 +18,8 @@ pub struct Leaves {
     txid: u64,
     high_water: u64,
     /// The first page of each leaf, and its last one.
-    firsts: PageSet,
-    lasts: PageSet,
+    first_pages: PageSet,
+    last_pages: PageSet,
 }
 
 impl Leaves {
@@ -29,37 +29,37 @@ impl Leaves {
             source: Arc::downgrade(&pages.source),
             txid: pages.meta.txid,
             high_water,
-            firsts: PageSet::new(high_water),
-            lasts: PageSet::new(high_water),
+            first_pages: PageSet::new(high_water),
+            last_pages: PageSet::new(high_water),
         }
     }
 
     /// Whether the leaves are those of this state.
-    pub(crate) fn belong_to(&self, pages: &Pages) -> bool {
+    pub(crate) fn matches_state(&self, pages: &Pages) -> bool {
         self.txid == pages.meta.txid && self.source.ptr_eq(&Arc::downgrade(&pages.source))
     }
 
     /// Adds a verified page of the map, if it is a leaf that refers to no other page, and begins
     /// with `key`, which its parent has for it.
     pub(crate) fn add(&mut self, pages: &Pages, key: &[u8], page: Page<'_>) {
-        let is_value = |index| page.leaf_row(index).is_some_and(|row| !row.bucket);
+        let is_value = |index| page.leaf_element(index).is_some_and(|element| !element.bucket);
         if page.is_leaf()
             && page.count() > 0
             && page.key(0) == Some(key)
             && (0..page.count()).all(is_value)
         {
-            let (id, count) = pages.extent(page);
-            self.firsts.insert(id);
-            self.lasts.insert(id + count - 1);
+            let Extent { id, count } = pages.extent(page);
+            self.first_pages.insert(id);
+            self.last_pages.insert(id + count - 1);
         }
     }
 
     /// The length in pages of the leaf `id`, if it was added. Leaves that overlap can get too short
     /// a length, but still overlap.
     pub(crate) fn length(&self, id: u64) -> Option<u64> {
-        if id >= self.high_water || !self.firsts.contains(id) {
+        if id >= self.high_water || !self.first_pages.contains(id) {
             return None;
         }
-        (id..self.high_water).find(|page| self.lasts.contains(*page)).map(|last| last - id + 1)
+        (id..self.high_water).find(|page| self.last_pages.contains(*page)).map(|last| last - id + 1)
     }
 }

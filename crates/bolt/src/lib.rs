@@ -8,7 +8,7 @@
 //!
 //! A file is an array of pages. Pages 0 and 1 are the two meta pages, written alternately: the
 //! valid one with the higher transaction ID says where the root bucket is. A bucket is a B+tree of
-//! branch and leaf pages; a leaf element (`row` in the code) is a key with a value, or with a
+//! branch and leaf pages; a leaf element is a key with a value, or with a
 //! bucket inside this bucket. A page too small for its elements is followed by overflow pages.
 //!
 //! A page that is reachable from a meta page is immutable. [`WriteTx`] loads the pages it touches
@@ -40,6 +40,7 @@
 mod bounds;
 mod bulk;
 mod check;
+mod checksums;
 mod compact;
 mod cursor;
 mod db;
@@ -49,7 +50,6 @@ mod freelist;
 mod image;
 mod layout;
 mod leaves;
-mod mend;
 mod node;
 mod page_buffer;
 mod page_set;
@@ -57,9 +57,9 @@ mod pages;
 pub mod raw;
 mod read;
 mod readahead;
+mod repair;
 pub mod salvage;
 mod scrub;
-mod seal;
 mod shape;
 mod spill;
 mod stats;
@@ -76,9 +76,9 @@ pub use freelist::free_pages;
 pub use image::Image;
 pub use layout::Note;
 pub use leaves::Leaves;
-pub use mend::LEAF_PAGES_MAX;
 pub use read::{Bucket, ReadTx};
 pub use readahead::Readahead;
+pub use repair::LEAF_PAGES_MAX;
 pub use scrub::{Hole, Medium, Scrub};
 pub use shape::{Misshapen, misshapen_pages};
 pub use stats::{BucketStats, PageStats, Stats, stats};

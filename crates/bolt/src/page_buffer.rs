@@ -12,19 +12,19 @@ const FULL_BYTES: usize = 1 << 20;
 /// not in memory.
 const GATHER_BYTES_MAX: usize = 1 << 20;
 /// The memory is kept for the next commit unless a large page has made it larger than this.
-const KEPT_BYTES_MAX: usize = 4 << 20;
+const RETAINED_BYTES_MAX: usize = 4 << 20;
 
 /// Encoded pages that are not in the file yet.
 #[derive(Debug, Default)]
 pub(crate) struct PageBuffer {
     data: Vec<u8>,
-    /// The ID of each page, and its place in `data`.
-    places: Vec<(u64, Range<usize>)>,
+    /// The ID of each page, and its range in `data`.
+    entries: Vec<(u64, Range<usize>)>,
 }
 
 impl PageBuffer {
     pub(crate) fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.entries.is_empty()
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -37,48 +37,48 @@ impl PageBuffer {
         self.data.reserve(len);
         encode(&mut self.data);
         self.data.resize(start + len, 0);
-        self.places.push((id, start..self.data.len()));
+        self.entries.push((id, start..self.data.len()));
         &self.data[start..]
     }
 
     /// Writes the pages to the file of `pages` without an fsync, and empties the buffer.
     pub(crate) fn flush(&mut self, pages: &Pages) -> Result<(), Error> {
-        let Self { data, places } = self;
+        let Self { data, entries } = self;
         let page_size = u64::from(pages.meta.page_size);
-        places.sort_unstable_by_key(|(id, _)| *id);
+        entries.sort_unstable_by_key(|(id, _)| *id);
         let mut gathered = Vec::new();
-        let mut rest = places.as_slice();
-        while let Some(((first, place), mut tail)) = rest.split_first() {
-            let mut in_memory = place.clone();
+        let mut rest = entries.as_slice();
+        while let Some(((first, range), mut tail)) = rest.split_first() {
+            let mut in_memory = range.clone();
             gathered.clear();
-            let mut next = first + place.len() as u64 / page_size;
-            while let Some(((id, place), more)) = tail.split_first() {
+            let mut next_id = first + range.len() as u64 / page_size;
+            while let Some(((id, range), next_tail)) = tail.split_first() {
                 let len = in_memory.len() + gathered.len();
-                if *id != next {
+                if *id != next_id {
                     break;
                 }
-                if gathered.is_empty() && place.start == in_memory.end {
-                    in_memory.end = place.end;
-                } else if len + place.len() <= GATHER_BYTES_MAX {
+                if gathered.is_empty() && range.start == in_memory.end {
+                    in_memory.end = range.end;
+                } else if len + range.len() <= GATHER_BYTES_MAX {
                     if gathered.is_empty() {
                         gathered.extend_from_slice(&data[in_memory.clone()]);
                         in_memory = 0..0;
                     }
-                    gathered.extend_from_slice(&data[place.clone()]);
+                    gathered.extend_from_slice(&data[range.clone()]);
                 } else {
                     break;
                 }
-                next += place.len() as u64 / page_size;
-                tail = more;
+                next_id += range.len() as u64 / page_size;
+                tail = next_tail;
             }
             let bytes = if gathered.is_empty() { &data[in_memory] } else { &gathered };
-            let written = pages.source.write_all_at(bytes, first * page_size);
-            written.map_err(Error::disk("write", &pages.path))?;
+            let result = pages.source.write_all_at(bytes, first * page_size);
+            result.map_err(Error::disk("write", &pages.path))?;
             rest = tail;
         }
-        places.clear();
+        entries.clear();
         data.clear();
-        data.shrink_to(KEPT_BYTES_MAX);
+        data.shrink_to(RETAINED_BYTES_MAX);
         Ok(())
     }
 }

@@ -19,27 +19,37 @@ impl PageSet {
 
     /// Adds an ID; `false` if it was there already.
     pub(crate) fn insert(&mut self, id: u64) -> bool {
-        let (chunk, word, bit) = locate(id);
+        let BitPosition { chunk, word, mask } = locate(id);
         let word = &mut self.chunks[chunk].get_or_insert_with(|| Box::new([0; CHUNK_WORDS]))[word];
-        let is_new = *word & bit == 0;
-        *word |= bit;
+        let is_new = *word & mask == 0;
+        *word |= mask;
         is_new
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
-        let (chunk, word, bit) = locate(id);
+        let BitPosition { chunk, word, mask } = locate(id);
         if let Some(words) = &mut self.chunks[chunk] {
-            words[word] &= !bit;
+            words[word] &= !mask;
         }
     }
 
     pub(crate) fn contains(&self, id: u64) -> bool {
-        let (chunk, word, bit) = locate(id);
-        self.chunks[chunk].as_ref().is_some_and(|words| words[word] & bit != 0)
+        let BitPosition { chunk, word, mask } = locate(id);
+        self.chunks[chunk].as_ref().is_some_and(|words| words[word] & mask != 0)
     }
 }
 
 /// The chunk of an ID, the word in that chunk, and the mask of its bit.
-fn locate(id: u64) -> (usize, usize, u64) {
-    ((id / CHUNK_PAGES) as usize, (id % CHUNK_PAGES / 64) as usize, 1 << (id % 64))
+struct BitPosition {
+    chunk: usize,
+    word: usize,
+    mask: u64,
+}
+
+fn locate(id: u64) -> BitPosition {
+    BitPosition {
+        chunk: (id / CHUNK_PAGES) as usize,
+        word: (id % CHUNK_PAGES / 64) as usize,
+        mask: 1 << (id % 64),
+    }
 }

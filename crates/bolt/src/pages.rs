@@ -14,8 +14,8 @@ use crate::layout::{FLAG_BRANCH, LeafRow, Meta, Page, PageHeader, Pointer, Store
 
 /// The maximum number of top-level buckets whose root is cached, and the maximum size at which the
 /// file's root is cached.
-const COPIED_BUCKETS_MAX: usize = 16;
-const COPIED_OVERFLOW_MAX: u32 = 4;
+const CACHED_ROOTS_MAX: usize = 16;
+const CACHED_ROOT_OVERFLOW_MAX: u32 = 4;
 
 /// How many branch pages may lie above a leaf. A tree of the largest file has far fewer; more of
 /// them mean that there is a cycle.
@@ -42,7 +42,7 @@ impl dyn Source {
         // SAFETY: writes are copy-on-write and never touch a page of a live state, the file does
         // not shrink below such a state, and the file lock excludes other writers.
         //
-        // Page repair (`mend.rs`) is the one exception to the contract of `slice_unchecked`: it
+        // Page repair (`repair.rs`) is the one exception to the contract of `slice_unchecked`: it
         // rewrites a corrupted page in place, possibly while a reader is checksumming it. It writes
         // only the page's original bytes. So an intact cached page does not change, and a partly
         // repaired page fails its checksum as it did before.
@@ -79,6 +79,15 @@ impl<F: File> Source for Mapped<F> {
     }
 }
 
+/// A page with its overflow pages.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent {
+    /// The first page.
+    pub(crate) id: u64,
+    /// The length in pages.
+    pub(crate) count: u64,
+}
+
 /// The pages up to a high-water mark.
 #[derive(Clone, Debug)]
 pub(crate) struct Pages {
@@ -87,7 +96,7 @@ pub(crate) struct Pages {
     /// Invariant: up to [`Meta::size`] the bytes are in the file and in the map.
     pub(crate) meta: Meta,
     /// Whether anyone has hit corruption, in this state of the file or in another.
-    pub(crate) has_met_damage: Arc<AtomicBool>,
+    pub(crate) saw_corruption: Arc<AtomicBool>,
     /// Verified copies of the roots, by page ID. Every lookup passes two of these, and verifying
     /// them each time would double its checksum cost.
     roots: Arc<[(u64, Box<[u8]>)]>,
@@ -95,33 +104,38 @@ pub(crate) struct Pages {
 
 impl Pages {
     pub(crate) fn new(source: Arc<dyn Source>, path: Arc<PathBuf>, meta: Meta) -> Self {
-        Self { source, path, meta, has_met_damage: Arc::default(), roots: Arc::new([]) }.at(meta)
+        Self { source, path, meta, saw_corruption: Arc::default(), roots: Arc::new([]) }
+            .with_meta(meta)
     }
 
     /// The pages of another state of this file.
-    pub(crate) fn at(mut self, meta: Meta) -> Self {
+    pub(crate) fn with_meta(mut self, meta: Meta) -> Self {
         self.meta = meta;
         // A corrupted root gets no copy, and so the lookups that need it report it.
-        self.roots =
-            meta.is_sealed().then(|| self.copy_roots()).flatten().unwrap_or_default().into();
+        let roots = if meta.is_sealed() { self.cache_roots() } else { None };
+        self.roots = roots.unwrap_or_default().into();
         self
     }
 
     /// Copies the root of the file, and those of its buckets that are branches.
-    fn copy_roots(&self) -> Option<Vec<(u64, Box<[u8]>)>> {
-        let copy = |pointer: Pointer, is_wanted: fn(PageHeader) -> bool| {
+    fn cache_roots(&self) -> Option<Vec<(u64, Box<[u8]>)>> {
+        let copy = |pointer: Pointer, should_cache: fn(PageHeader) -> bool| {
             let (header, bytes) = self.raw(Pointer::unchecked(pointer.id)).ok()?;
-            let bytes: Box<[u8]> = is_wanted(header).then(|| bytes.into())?;
-            (Pointer::sealed(pointer.id, &bytes) == pointer).then_some((pointer.id, bytes))
+            let bytes: Box<[u8]> = should_cache(header).then(|| bytes.into())?;
+            (Pointer::checksummed(pointer.id, &bytes) == pointer).then_some((pointer.id, bytes))
         };
-        let (id, bytes) = copy(self.meta.root.root, |it| it.overflow <= COPIED_OVERFLOW_MAX)?;
+        let (id, bytes) =
+            copy(self.meta.root.root, |page| page.overflow <= CACHED_ROOT_OVERFLOW_MAX)?;
         let root = Page::new(id, &bytes).ok().filter(Page::is_leaf)?;
-        let rows = (0..root.count().min(COPIED_BUCKETS_MAX)).filter_map(|at| root.leaf_row(at));
-        let mut roots: Vec<_> = rows
-            .filter_map(|row| StoredBucket::decode(row.bucket.then_some(row.value)?, true))
+        let elements =
+            (0..root.count().min(CACHED_ROOTS_MAX)).filter_map(|index| root.leaf_element(index));
+        let mut roots: Vec<_> = elements
+            .filter_map(|element| {
+                StoredBucket::decode(element.bucket.then_some(element.value)?, true)
+            })
             .filter(|bucket| bucket.root.id != 0)
             .filter_map(|bucket| {
-                copy(bucket.root, |it| it.flags == FLAG_BRANCH && it.overflow == 0)
+                copy(bucket.root, |page| page.flags == FLAG_BRANCH && page.overflow == 0)
             })
             .collect();
         roots.insert(0, (id, bytes));
@@ -143,8 +157,8 @@ impl Pages {
 
     /// The same pages, with a private corruption flag. Corruption that exists only on disk has not
     /// affected any read.
-    pub(crate) fn unobserved(&self) -> Self {
-        Self { has_met_damage: Arc::default(), ..self.clone() }
+    pub(crate) fn with_private_corruption_flag(&self) -> Self {
+        Self { saw_corruption: Arc::default(), ..self.clone() }
     }
 
     /// Checks a page as it is on the disk, which may differ from what the page cache shows. Returns
@@ -156,21 +170,21 @@ impl Pages {
     ) -> Result<u64, Error> {
         const CHUNK_BYTES: usize = 1 << 20;
         let offset = self.offset(pointer.id)?;
-        let mut read = |piece: &mut [u8], at: usize| {
-            let read = self.source.read_from_disk_at(piece, offset + at as u64);
+        let mut read = |chunk: &mut [u8], chunk_offset: usize| {
+            let read = self.source.read_from_disk_at(chunk, offset + chunk_offset as u64);
             let read = read.map(|reason| *cached = reason.or(cached.take()));
             read.map_err(|err| {
                 self.corrupted(pointer.id, format!("the disk cannot read it: {err}"))
             })
         };
-        let mut piece = vec![0; self.meta.page_size as usize];
-        read(&mut piece, 0)?;
-        let (header, len) = self.header(pointer.id, &piece)?;
-        let mut checksum = crc32c::crc32c(&piece);
-        for at in (piece.len()..len).step_by(CHUNK_BYTES) {
-            piece.resize(CHUNK_BYTES.min(len - at), 0);
-            read(&mut piece, at)?;
-            checksum = crc32c::crc32c_append(checksum, &piece);
+        let mut chunk = vec![0; self.meta.page_size as usize];
+        read(&mut chunk, 0)?;
+        let (header, len) = self.header(pointer.id, &chunk)?;
+        let mut checksum = crc32c::crc32c(&chunk);
+        for chunk_offset in (chunk.len()..len).step_by(CHUNK_BYTES) {
+            chunk.resize(CHUNK_BYTES.min(len - chunk_offset), 0);
+            read(&mut chunk, chunk_offset)?;
+            checksum = crc32c::crc32c_append(checksum, &chunk);
         }
         self.verify(pointer, || checksum)?;
         Ok(u64::from(header.overflow) + 1)
@@ -190,9 +204,12 @@ impl Pages {
         if header.id != id {
             return Err(self.corrupted(id, format!("page header has id {}", header.id)));
         }
-        let pages = Some(u64::from(header.overflow) + 1);
-        let pages = pages.filter(|pages| *pages <= self.meta.high_water - id);
-        let len = pages.and_then(|it| usize::try_from(it * u64::from(self.meta.page_size)).ok());
+        let count = u64::from(header.overflow) + 1;
+        let len = if count <= self.meta.high_water - id {
+            usize::try_from(count * u64::from(self.meta.page_size)).ok()
+        } else {
+            None
+        };
         Ok((header, len.ok_or_else(|| self.corrupted(id, "overflow pages out of range"))?))
     }
 
@@ -208,20 +225,22 @@ impl Pages {
     /// A branch or leaf page.
     pub(crate) fn page(&self, pointer: Pointer) -> Result<Page<'_>, Error> {
         let (_, bytes) = self.raw(pointer)?;
-        Page::new(pointer.id, bytes).map_err(|what| self.corrupted(pointer.id, what))
+        Page::new(pointer.id, bytes).map_err(|reason| self.corrupted(pointer.id, reason))
     }
 
     /// Like [`Pages::page`] for the root of a bucket, which may be a copy outside of the map.
     pub(crate) fn root_page(&self, pointer: Pointer) -> Result<Page<'_>, Error> {
         match self.roots.iter().find(|(id, _)| *id == pointer.id) {
-            Some((id, bytes)) => Page::new(*id, bytes).map_err(|what| self.corrupted(*id, what)),
+            Some((id, bytes)) => {
+                Page::new(*id, bytes).map_err(|reason| self.corrupted(*id, reason))
+            }
             None => self.page(pointer),
         }
     }
 
-    /// The first page and the length in pages, of a page that is not inline.
-    pub(crate) fn extent(&self, page: Page<'_>) -> (u64, u64) {
-        (page.id, page.bytes().len() as u64 / u64::from(self.meta.page_size))
+    /// The extent of a page that is not inline.
+    pub(crate) fn extent(&self, page: Page<'_>) -> Extent {
+        Extent { id: page.id, count: page.bytes().len() as u64 / u64::from(self.meta.page_size) }
     }
 
     /// The key and the pointer in the `index`-th element of a branch.
@@ -230,7 +249,7 @@ impl Pages {
         page: Page<'a>,
         index: usize,
     ) -> Result<(&'a [u8], Pointer), Error> {
-        page.child(index, self.meta.is_sealed()).ok_or_else(|| self.bad_row(page.id, index))
+        page.child(index, self.meta.is_sealed()).ok_or_else(|| self.invalid_element(page.id, index))
     }
 
     /// Reads the beginning of each page, with nothing in between, so that the CPU waits for many of
@@ -248,18 +267,22 @@ impl Pages {
     }
 
     #[cold]
-    pub(crate) fn corrupted(&self, page: u64, what: impl Into<String>) -> Error {
-        self.has_met_damage.store(true, Ordering::Relaxed);
-        Error::corrupted(&self.path, page, what)
+    pub(crate) fn corrupted(&self, page: u64, reason: impl Into<String>) -> Error {
+        self.saw_corruption.store(true, Ordering::Relaxed);
+        Error::corrupted(&self.path, page, reason)
     }
 
-    pub(crate) fn bad_row(&self, page: u64, index: usize) -> Error {
+    pub(crate) fn invalid_element(&self, page: u64, index: usize) -> Error {
         self.corrupted(page, format!("row {index} lies outside the page"))
     }
 
     /// The `index`-th element of a leaf.
-    pub(crate) fn leaf_row<'a>(&self, page: Page<'a>, index: usize) -> Result<LeafRow<'a>, Error> {
-        page.leaf_row(index).ok_or_else(|| self.bad_row(page.id, index))
+    pub(crate) fn leaf_element<'a>(
+        &self,
+        page: Page<'a>,
+        index: usize,
+    ) -> Result<LeafRow<'a>, Error> {
+        page.leaf_element(index).ok_or_else(|| self.invalid_element(page.id, index))
     }
 
     /// The element of `key` in the tree under `page`.
@@ -269,15 +292,16 @@ impl Pages {
         key: &[u8],
     ) -> Result<Option<LeafRow<'a>>, Error> {
         for _ in 0..DEPTH_MAX {
-            let broken = || self.corrupted(page.id, "a row lies outside the page");
+            let corrupted = || self.corrupted(page.id, "a row lies outside the page");
             if page.is_leaf() {
-                return match page.search(key).ok_or_else(broken)? {
-                    Ok(at) => self.leaf_row(page, at).map(Some),
+                return match page.search(key).ok_or_else(corrupted)? {
+                    Ok(index) => self.leaf_element(page, index).map(Some),
                     Err(_) => Ok(None),
                 };
             }
-            let at = page.search_branch(key).ok_or_else(broken)?;
-            page = self.page(self.child(page, at)?.1)?;
+            let index = page.search_branch(key).ok_or_else(corrupted)?;
+            let (_, child) = self.child(page, index)?;
+            page = self.page(child)?;
         }
         Err(self.corrupted(page.id, "tree too deep"))
     }

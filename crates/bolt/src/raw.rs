@@ -183,7 +183,7 @@ pub struct RawPage<'a> {
 }
 
 impl<'a> RawPage<'a> {
-    pub(crate) fn rows(&self) -> Result<Page<'a>, PageError> {
+    pub(crate) fn as_page(&self) -> Result<Page<'a>, PageError> {
         Page::new(self.header.id, self.bytes).map_err(PageError::Malformed)
     }
 
@@ -191,13 +191,14 @@ impl<'a> RawPage<'a> {
     pub fn leaf_rows(
         self,
     ) -> Result<impl Iterator<Item = Result<LeafRow<'a>, PageError>>, PageError> {
-        let page = self.rows()?;
-        Ok((0..page.count()).map(move |at| page.leaf_row(at).ok_or(PageError::Row(at))))
+        let page = self.as_page()?;
+        Ok((0..page.count())
+            .map(move |index| page.leaf_element(index).ok_or(PageError::Row(index))))
     }
 
     /// The key and the child page of an element of a branch.
     pub fn branch_row(&self, index: usize) -> Result<(&'a [u8], u64), PageError> {
-        self.rows()?.branch_row(index).ok_or(PageError::Row(index))
+        self.as_page()?.branch_element(index).ok_or(PageError::Row(index))
     }
 
     /// The IDs in a freelist.

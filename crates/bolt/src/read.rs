@@ -108,7 +108,8 @@ impl ReadTx {
     pub fn lend(&self, value: &[u8]) -> Bytes {
         let map = self.pages().source.mapped(0, 0);
         let offset = value.as_ptr().addr().checked_sub(map.as_ptr().addr());
-        let Some(offset) = offset.map(|it| it as u64).filter(|it| *it < self.size()) else {
+        let Some(offset) = offset.map(|start| start as u64).filter(|start| *start < self.size())
+        else {
             return Bytes::copy_from_slice(value);
         };
         let snapshot = Arc::clone(&self.snapshot);
@@ -133,7 +134,7 @@ impl ReadTx {
         self.pages().meta.is_sealed()
     }
 
-    /// The note of this commit, see [`Db::set_note`](crate::Db::set_note).
+    /// The user metadata of this commit, see [`Db::set_note`](crate::Db::set_note).
     #[must_use]
     pub fn note(&self) -> Option<Note> {
         self.pages().meta.note
@@ -141,14 +142,14 @@ impl ReadTx {
 
     /// Clears the corruption flag after a repair.
     pub fn forget_damage(&self) {
-        self.pages().has_met_damage.store(false, Ordering::Relaxed);
+        self.pages().saw_corruption.store(false, Ordering::Relaxed);
     }
 
     /// Whether any transaction has hit a corrupted page since the file was opened, or since
     /// [`ReadTx::forget_damage`].
     #[must_use]
     pub fn has_met_damage(&self) -> bool {
-        self.pages().has_met_damage.load(Ordering::Relaxed)
+        self.pages().saw_corruption.load(Ordering::Relaxed)
     }
 
     /// The page size in bytes.
@@ -206,7 +207,7 @@ impl<'tx> Bucket<'tx> {
     pub(crate) fn open(pages: &'tx Pages, page: u64, value: &'tx [u8]) -> Result<Self, Error> {
         let stored = pages.stored_bucket(page, value)?;
         let root = match stored.root.id {
-            0 => Page::inline(page, value).map_err(|what| pages.corrupted(page, what))?,
+            0 => Page::inline(page, value).map_err(|reason| pages.corrupted(page, reason))?,
             _ => pages.root_page(stored.root)?,
         };
         Ok(Self { pages, stored, root })
@@ -214,8 +215,8 @@ impl<'tx> Bucket<'tx> {
 
     /// The value of `key`; `None` if the key is missing or belongs to a bucket.
     pub fn get(&self, key: &[u8]) -> Result<Option<&'tx [u8]>, Error> {
-        let row = self.pages.find(self.root, key)?;
-        Ok(row.and_then(|row| (!row.bucket).then_some(row.value)))
+        let element = self.pages.find(self.root, key)?;
+        Ok(element.and_then(|element| (!element.bucket).then_some(element.value)))
     }
 
     /// What [`Bucket::get`] returns for each of `keys`, which may be in any order. For many keys
@@ -231,7 +232,9 @@ impl<'tx> Bucket<'tx> {
     /// value.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Self>, Error> {
         match self.pages.find(self.root, name)? {
-            Some(row) if row.bucket => Self::open(self.pages, self.root.id, row.value).map(Some),
+            Some(element) if element.bucket => {
+                Self::open(self.pages, self.root.id, element.value).map(Some)
+            }
             _ => Ok(None),
         }
     }

@@ -27,9 +27,9 @@ pub struct Readahead<'tx> {
     /// level was prefetched.
     levels: Vec<std::vec::IntoIter<u64>>,
     /// How many more pages the tree can have, unless it has a cycle.
-    pages_left: u64,
+    remaining_pages: u64,
     /// How many elements were prefetched that the scan has not reached.
-    rows_ahead: usize,
+    elements_ahead: usize,
 }
 
 impl ReadTx {
@@ -39,10 +39,10 @@ impl ReadTx {
         let root = self.bucket(name).ok().flatten().and_then(|bucket| bucket.root_page());
         let pages = self.pages();
         let levels = vec![Vec::from_iter(root).into_iter()];
-        let mut ahead =
-            Readahead { pages, levels, pages_left: pages.meta.high_water, rows_ahead: 0 };
-        ahead.next_row();
-        ahead
+        let mut readahead =
+            Readahead { pages, levels, remaining_pages: pages.meta.high_water, elements_ahead: 0 };
+        readahead.next_row();
+        readahead
     }
 }
 
@@ -51,12 +51,12 @@ impl Readahead<'_> {
     #[inline]
     pub fn next_row(&mut self) {
         // A cursor looks at the element after its current one.
-        while self.rows_ahead <= 1 && !self.levels.is_empty() {
+        while self.elements_ahead <= 1 && !self.levels.is_empty() {
             if self.visit_batch().is_none() {
                 self.levels.clear();
             }
         }
-        self.rows_ahead = self.rows_ahead.saturating_sub(1);
+        self.elements_ahead = self.elements_ahead.saturating_sub(1);
     }
 
     /// Visits the next pages of the lowest level, and prefetches what they refer to. `None` if one
@@ -71,10 +71,12 @@ impl Readahead<'_> {
         for id in batch {
             let page = self.pages.page(Pointer::unchecked(id)).ok()?;
             if page.is_leaf() {
-                self.rows_ahead += page.count();
+                self.elements_ahead += page.count();
             } else {
-                self.pages_left = self.pages_left.checked_sub(page.count() as u64)?;
-                children.extend((0..page.count()).filter_map(|row| Some(page.branch_row(row)?.1)));
+                self.remaining_pages = self.remaining_pages.checked_sub(page.count() as u64)?;
+                children.extend(
+                    (0..page.count()).filter_map(|index| Some(page.branch_element(index)?.1)),
+                );
             }
             if page.bytes().len() as u64 > page_size {
                 let len = page.bytes().len().min(LONG_PAGE_BYTES_MAX) as u64;
@@ -102,13 +104,13 @@ pub(crate) fn prefetch_pages(pages: &Pages, ids: impl Iterator<Item = u64>) {
 }
 
 fn prefetch(pages: &Pages, ranges: Vec<Range<u64>>) {
-    for range in join(ranges, GAP_BYTES_MAX) {
+    for range in coalesce(ranges, GAP_BYTES_MAX) {
         pages.source.map().prefetch(range);
     }
 }
 
 /// Sorts ranges, and joins those that are at most `gap` apart.
-pub(crate) fn join(mut ranges: Vec<Range<u64>>, gap: u64) -> Vec<Range<u64>> {
+pub(crate) fn coalesce(mut ranges: Vec<Range<u64>>, gap: u64) -> Vec<Range<u64>> {
     ranges.sort_unstable_by_key(|range| range.start);
     ranges.dedup_by(|next, joined| {
         let is_near = next.start <= joined.end + gap;
@@ -180,30 +182,33 @@ mod tests {
     }
 
     #[test]
-    fn each_row_is_asked_for_in_time() {
+    fn each_element_is_prefetched_in_time() {
         let mut db = Db::open(MemDisk::new(), Path::new("db"), Options::default()).expect("a file");
         let mut tx = db.begin_write().expect("a transaction");
         let mut bucket = tx.create_bucket_if_missing(b"rows").expect("a bucket");
-        for row in 0..3000_u32 {
-            let value = vec![1; if row % 100 < 2 { 100_000 } else { 1000 }];
-            bucket.put(&row.to_be_bytes(), &value).expect("a row");
+        for element in 0..3000_u32 {
+            let value = vec![1; if element % 100 < 2 { 100_000 } else { 1000 }];
+            bucket.put(&element.to_be_bytes(), &value).expect("a row");
         }
         tx.commit().expect("a commit");
         let mut pages = db.begin_read().pages().clone();
-        let asked = (0..pages.meta.high_water).map(|_| AtomicBool::new(false)).collect();
-        let file = Arc::new(Noting(pages.source, asked));
+        let prefetched = (0..pages.meta.high_water).map(|_| AtomicBool::new(false)).collect();
+        let file = Arc::new(Noting(pages.source, prefetched));
         pages.source = file.clone();
         let tx = ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default());
-        let is_asked = |bytes: &[u8]| {
+        let is_prefetched = |bytes: &[u8]| {
             let offset = bytes.as_ptr().addr() - file.0.mapped(0, 0).as_ptr().addr();
             file.1[offset / 4096].load(Ordering::Relaxed)
         };
 
         let mut readahead = tx.readahead(b"rows");
         let mut cursor = tx.cursor(b"rows").expect("a page").expect("a bucket");
-        while let Some(row) = cursor.next().expect("a row") {
-            assert!(is_asked(row.key) && is_asked(&row.value[row.value.len() - 1..]));
-            assert!(row.value.chunks(4096).all(is_asked));
+        while let Some(element) = cursor.next().expect("a row") {
+            assert!(
+                is_prefetched(element.key)
+                    && is_prefetched(&element.value[element.value.len() - 1..])
+            );
+            assert!(element.value.chunks(4096).all(is_prefetched));
             readahead.next_row();
         }
     }

@@ -30,7 +30,7 @@ use crate::{BucketMut, Db, Error, WriteTx};
 /// How many bytes of elements a transaction of the copy holds.
 const TX_BYTES: usize = 16 << 20;
 /// How many unused pages are tried as the list of buckets, if no meta page leads to one.
-const FOUND_ROOTS_MAX: usize = 8;
+const CANDIDATE_ROOTS_MAX: usize = 8;
 
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
@@ -91,7 +91,7 @@ pub struct Loss {
     /// may have been deleted since.
     pub found: Vec<Vec<u8>>,
     /// Whether some elements could not be read.
-    lacks_rows: bool,
+    has_missing_elements: bool,
 }
 
 /// The elements that can be copied from a file, and what is lost.
@@ -111,7 +111,7 @@ pub struct Salvage<'a> {
 pub struct SalvagedBucket<'a> {
     contents: Contents<'a>,
     /// The elements that are not on its intact leaves.
-    others: BTreeMap<Cow<'a, [u8]>, Cow<'a, [u8]>>,
+    recovered: BTreeMap<Cow<'a, [u8]>, Cow<'a, [u8]>>,
     losses: Vec<Loss>,
     /// The indexes of the losses that lack elements, in the order of their keys.
     gaps: Vec<usize>,
@@ -127,30 +127,31 @@ impl<'a> Salvage<'a> {
         let previous = roots.get(1).filter(|root| root.id != roots[0].id && !tree.is_intact());
         let mut previous = previous.map(|root| descend(*root));
         // A wrong checksum puts all small buckets in doubt, since they lie inside the list.
-        let is_sealed = roots.first().is_some_and(|root| root.checksum.is_some());
-        let needs_list = !tree.has_list() || (is_sealed && !tree.buckets[0].is_intact());
-        if let Some(better) =
-            previous.take_if(|previous| needs_list && previous.buckets[0].is_intact())
+        let has_checksums = roots.first().is_some_and(|root| root.checksum.is_some());
+        let needs_bucket_list =
+            !tree.has_bucket_list() || (has_checksums && !tree.buckets[0].is_intact());
+        if let Some(fallback) =
+            previous.take_if(|previous| needs_bucket_list && previous.buckets[0].is_intact())
         {
-            tree = better;
+            tree = fallback;
             state = State::Previous;
         }
         let mut end = file.page_count();
-        if !tree.has_list() || (state != State::Last && tree.lacks_buckets(schema)) {
+        if !tree.has_bucket_list() || (state != State::Last && tree.has_missing_buckets(schema)) {
             state = State::Unknown;
             end = page::count(file);
-            let found = unused_lists(file, schema, &tree).into_iter().map(descend);
-            tree = found
+            let candidates = candidate_roots(file, schema, &tree).into_iter().map(descend);
+            tree = candidates
                 .chain([tree])
-                .max_by_key(|tree| (tree.has_list(), tree.rows()))
+                .max_by_key(|tree| (tree.has_bucket_list(), tree.elements()))
                 .expect("one is added");
-            tree.open_ends(schema);
+            tree.add_trailing_gaps(schema);
         }
         corrected.append(&mut tree.corrected);
         let buckets = tree.buckets.into_iter().map(SalvagedBucket::new).collect();
         let mut salvage = Self { state, corrected, buckets };
         salvage.fill_gaps(page::unused_leaves(file, &tree.used, end), schema, previous.as_ref());
-        salvage.buckets.iter_mut().for_each(SalvagedBucket::add_doubtful_rows);
+        salvage.buckets.iter_mut().for_each(SalvagedBucket::add_suspect_elements);
         salvage
     }
 
@@ -163,9 +164,9 @@ impl<'a> Salvage<'a> {
     /// The value that the copy gets for a key of a top-level bucket.
     #[must_use]
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Option<&[u8]> {
-        let bucket = self.buckets().iter().find(|it| it.path() == [bucket])?;
-        let sound = || bucket.rows().find(|(other, _)| *other == key).map(|(_, value)| value);
-        bucket.others.get(key).map(|value| &**value).or_else(sound)
+        let bucket = self.buckets().iter().find(|candidate| candidate.path() == [bucket])?;
+        let intact = || bucket.rows().find(|(other, _)| *other == key).map(|(_, value)| value);
+        bucket.recovered.get(key).map(|value| &**value).or_else(intact)
     }
 
     /// Whether any element can be copied.
@@ -191,7 +192,7 @@ impl<'a> Salvage<'a> {
     pub fn write<D: Disk>(&self, dst: &mut Db<D>, fill_percent: f64) -> Result<u64, Error> {
         let mut count = 0;
         for source in self.buckets() {
-            let mut rows = source.rows();
+            let mut elements = source.rows();
             let mut is_done = false;
             while !is_done {
                 let mut tx = dst.begin_write()?;
@@ -200,13 +201,13 @@ impl<'a> Salvage<'a> {
                 bucket.set_fill_percent(fill_percent);
                 let mut bytes = 0;
                 while bytes < TX_BYTES && !is_done {
-                    match rows.next() {
+                    match elements.next() {
                         Some((key, value)) if bucket.get(key)?.is_none() => {
                             bucket.put(key, value)?;
                             bytes += key.len() + value.len();
                             count += 1;
                         }
-                        row => is_done = row.is_none(),
+                        element => is_done = element.is_none(),
                     }
                 }
                 tx.commit()?;
@@ -226,7 +227,7 @@ impl<'a> Salvage<'a> {
     ) {
         let incomplete = self.buckets.iter_mut().filter(|bucket| !bucket.gaps.is_empty());
         let mut incomplete: BTreeMap<_, _> =
-            incomplete.map(|it| (it.path().to_vec(), it)).collect();
+            incomplete.map(|entry| (entry.path().to_vec(), entry)).collect();
         if incomplete.is_empty() {
             return;
         }
@@ -235,25 +236,31 @@ impl<'a> Salvage<'a> {
         let mut last_keys = BTreeMap::new();
         for contents in previous.iter().flat_map(|tree| &tree.buckets) {
             let Some(bucket) = incomplete.get_mut(&contents.path) else { continue };
-            last_keys.extend(
-                contents
-                    .is_intact()
-                    .then(|| (&contents.path, contents.rows().last().map(|row| row.key))),
-            );
-            for LeafRow { key, value, .. } in contents.rows().filter(|row| !row.bucket) {
-                bucket.offer(key, || (key.to_vec().into(), value.to_vec().into()));
+            if contents.is_intact() {
+                let last_key = contents.elements().last().map(|element| element.key);
+                last_keys.insert(&contents.path, last_key);
+            }
+            for LeafRow { key, value, .. } in contents.elements().filter(|element| !element.bucket)
+            {
+                bucket.recover_into_gap(key, || (key.to_vec().into(), value.to_vec().into()));
             }
         }
         for leaf in unused {
-            let mut names = leaf.readable_rows().map(|row| schema.bucket_of(row.key, row.value));
+            let mut names = leaf
+                .readable_elements()
+                .map(|element| schema.bucket_of(element.key, element.value));
             if let Some(Some(name)) = names.next()
                 && names.all(|other| other == Some(name))
                 && let path = vec![name.to_vec()]
                 && let Some(bucket) = incomplete.get_mut(&path)
             {
                 let last_key = last_keys.get(&path).copied().flatten();
-                for row in leaf.readable_rows().filter(|row| Some(row.key) > last_key) {
-                    bucket.offer(row.key, || (row.key.into(), row.value.into()));
+                for element in
+                    leaf.readable_elements().filter(|element| Some(element.key) > last_key)
+                {
+                    bucket.recover_into_gap(element.key, || {
+                        (element.key.into(), element.value.into())
+                    });
                 }
             }
         }
@@ -263,8 +270,8 @@ impl<'a> Salvage<'a> {
 impl<'a> SalvagedBucket<'a> {
     fn new(contents: Contents<'a>) -> Self {
         let losses: Vec<Loss> = contents.losses().collect();
-        let gaps = (0..losses.len()).filter(|index| losses[*index].lacks_rows).collect();
-        Self { contents, others: BTreeMap::new(), losses, gaps }
+        let gaps = (0..losses.len()).filter(|index| losses[*index].has_missing_elements).collect();
+        Self { contents, recovered: BTreeMap::new(), losses, gaps }
     }
 
     /// The names of the buckets from the top-level one down to this one.
@@ -276,42 +283,56 @@ impl<'a> SalvagedBucket<'a> {
     /// The keys and values. Those of intact leaves come first, so that an element with a corrupted
     /// key cannot take the place of one.
     pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let sound = self.contents.rows().filter(|row| !row.bucket).map(|row| (row.key, row.value));
-        sound.chain(self.others.iter().map(|(key, value)| (&**key, &**value)))
+        let intact = self
+            .contents
+            .elements()
+            .filter(|element| !element.bucket)
+            .map(|element| (element.key, element.value));
+        intact.chain(self.recovered.iter().map(|(key, value)| (&**key, &**value)))
     }
 
     /// Keeps the first element that is offered for a key in a gap.
-    fn offer(&mut self, key: &[u8], row: impl FnOnce() -> (Cow<'a, [u8]>, Cow<'a, [u8]>)) {
-        let begun =
+    fn recover_into_gap(
+        &mut self,
+        key: &[u8],
+        element: impl FnOnce() -> (Cow<'a, [u8]>, Cow<'a, [u8]>),
+    ) {
+        let started_gaps =
             self.gaps.partition_point(|gap| self.losses[*gap].between[0].as_deref() < Some(key));
-        let Some(gap) = self.gaps[..begun].last() else { return };
+        let Some(gap) = self.gaps[..started_gaps].last() else { return };
         let loss = &mut self.losses[*gap];
-        let is_inside = loss.between[1].as_deref().is_none_or(|before| key < before);
-        if is_inside && !self.others.contains_key(key) {
-            self.others.extend([row()]);
+        let is_in_gap = loss.between[1].as_deref().is_none_or(|upper_bound| key < upper_bound);
+        if is_in_gap && !self.recovered.contains_key(key) {
+            self.recovered.extend([element()]);
             loss.found.push(key.to_vec());
         }
     }
 
     /// Adds the elements of corrupted leaves, unless an intact copy was found.
-    fn add_doubtful_rows(&mut self) {
-        for (key, value) in self.contents.doubtful_values() {
-            self.others.entry(key.to_vec().into()).or_insert_with(|| value.to_vec().into());
+    fn add_suspect_elements(&mut self) {
+        for (key, value) in self.contents.suspect_values() {
+            self.recovered.entry(key.to_vec().into()).or_insert_with(|| value.to_vec().into());
         }
     }
 }
 
 /// Unused leaves that look like the list of buckets of an earlier transaction.
-fn unused_lists(file: &RawFile, schema: &dyn Schema, tree: &Tree<'_>) -> Vec<Pointer> {
+fn candidate_roots(file: &RawFile, schema: &dyn Schema, tree: &Tree<'_>) -> Vec<Pointer> {
     let names = schema.buckets();
     let buckets = |leaf: &Page<'_>| {
-        leaf.readable_rows().filter(|row| row.bucket && names.contains(&row.key)).count()
+        leaf.readable_elements()
+            .filter(|element| element.bucket && names.contains(&element.key))
+            .count()
     };
     let unused = page::unused_leaves(file, &tree.used, page::count(file));
     let mut lists: Vec<Page<'_>> = unused.filter(|leaf| buckets(leaf) > 0).collect();
     lists.sort_by_key(|leaf| Reverse(buckets(leaf)));
     // The elements of its buckets show whether they have checksums.
-    lists.iter().take(FOUND_ROOTS_MAX).map(|leaf| Pointer::sealed(leaf.id, leaf.bytes())).collect()
+    lists
+        .iter()
+        .take(CANDIDATE_ROOTS_MAX)
+        .map(|leaf| Pointer::checksummed(leaf.id, leaf.bytes()))
+        .collect()
 }
 
 fn create<'tx, D: Disk>(

@@ -5,7 +5,7 @@ use platform::CachedRead;
 use crate::bulk::BulkRead;
 use crate::layout::Pointer;
 use crate::pages::Pages;
-use crate::walk::{Place, Walk};
+use crate::walk::{Visit, Walk};
 use crate::{Damage, Error, ReadTx};
 
 /// A bucket path, followed by a key.
@@ -64,8 +64,8 @@ impl Scrub {
 
     /// A pass that starts at the first key of a corrupted page.
     #[must_use]
-    pub fn from_hole(medium: Medium, hole: &Hole) -> Self {
-        let position = hole.bucket.iter().chain([&hole.from]).cloned().collect();
+    pub fn from_hole(medium: Medium, page: &Hole) -> Self {
+        let position = page.bucket.iter().chain([&page.from]).cloned().collect();
         Self::resume(medium, position)
     }
 
@@ -96,37 +96,37 @@ impl Scrub {
     ) -> Vec<Hole> {
         let Some(position) = self.position.take() else { return Vec::new() };
         let pages = tx.pages();
-        let on_disk = (self.medium == Medium::Disk).then(|| pages.unobserved());
+        let on_disk = (self.medium == Medium::Disk).then(|| pages.with_private_corruption_flag());
         let mut walk = Walk::resume(pages, pages.meta.root.root, &position, bulk.take());
-        walk.reads_ahead = on_disk.is_none();
+        walk.prefetches_children = on_disk.is_none();
         let end = self.bytes.saturating_add(bytes);
-        let mut holes = Vec::new();
-        while let Some(place) = walk.next() {
-            if place.is_inline() {
+        let mut corrupted_pages = Vec::new();
+        while let Some(visit) = walk.next() {
+            if visit.is_inline() {
                 continue;
             }
-            let from = place.bounds.from;
-            if place.resume.is_empty() && self.bytes >= end {
+            let from = visit.bounds.from;
+            if visit.resume.is_empty() && self.bytes >= end {
                 self.position = Some([walk.path(), vec![from.to_vec()]].concat());
                 break;
             }
-            match verify(&mut walk, &place, pages, on_disk.as_ref(), &mut self.cached_read) {
+            match verify(&mut walk, &visit, pages, on_disk.as_ref(), &mut self.cached_read) {
                 Ok(bytes) => self.bytes += bytes,
                 Err(error) => {
                     self.bytes += u64::from(pages.meta.page_size);
-                    holes.push(Hole {
+                    corrupted_pages.push(Hole {
                         bucket: walk.path(),
                         from: from.to_vec(),
-                        to: place.bounds.to.map(<[u8]>::to_vec),
-                        damage: error.into_corruption(&pages.path, place.pointer.id),
-                        pointer: place.pointer,
+                        to: visit.bounds.to.map(<[u8]>::to_vec),
+                        damage: error.into_corruption(&pages.path, visit.pointer.id),
+                        pointer: visit.pointer,
                         txid: pages.meta.txid,
                     });
                 }
             }
         }
         *bulk = walk.bulk;
-        holes
+        corrupted_pages
     }
 
     /// Why a read since the last call may have come from a cache, although the medium is the disk.
@@ -147,10 +147,10 @@ impl Scrub {
     }
 }
 
-/// Verifies the page at `place`, and descends into it. Returns its length in bytes.
+/// Verifies the page at `visit`, and descends into it. Returns its length in bytes.
 fn verify<'a>(
     walk: &mut Walk<'a>,
-    place: &Place<'a>,
+    visit: &Visit<'a>,
     pages: &Pages,
     on_disk: Option<&Pages>,
     cached_read: &mut Option<CachedRead>,
@@ -158,13 +158,13 @@ fn verify<'a>(
     if let Some(on_disk) = on_disk {
         // This comes first, because accessing an unreadable sector through the memory map kills the
         // process.
-        let count = on_disk.verify_on_disk(place.pointer, cached_read)?;
+        let count = on_disk.verify_on_disk(visit.pointer, cached_read)?;
         if let Some(bulk) = &mut walk.bulk {
-            bulk.before_pages(place.pointer.id..place.pointer.id + count);
+            bulk.before_pages(visit.pointer.id..visit.pointer.id + count);
         }
     }
-    let page = walk.read(place)?;
-    place.bounds.require(pages, page)?;
-    walk.descend(place, page)?;
+    let page = walk.read(visit)?;
+    visit.bounds.validate(pages, page)?;
+    walk.descend(visit, page)?;
     Ok(page.bytes().len() as u64)
 }

@@ -7,22 +7,22 @@
 use crate::layout::{FREELIST_NONE, Page, PageHeader, Pointer};
 use crate::page_set::PageSet;
 use crate::pages::Pages;
-use crate::walk::{Origin, Place, Walk};
+use crate::walk::{Origin, Visit, Walk};
 use crate::{Error, Leaves, ReadTx};
 
 /// A page that bbolt cannot modify safely.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("page {page}: {flaw}")]
+#[error("page {page}: {defect}")]
 pub struct Misshapen {
     page: u64,
-    flaw: Flaw,
+    defect: Defect,
     /// The page's bucket path, and a key that leads to the page.
     pub(crate) bucket: Vec<Vec<u8>>,
     pub(crate) key: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum Flaw {
+enum Defect {
     /// bbolt merges a small page with a neighbour, and asserts that there is one.
     #[error("the branch has a single child")]
     SingleChild,
@@ -39,39 +39,42 @@ enum Flaw {
 
 /// The misshapen pages of a database. Fails at the first corrupted page.
 pub fn misshapen_pages(tx: &ReadTx) -> Result<Vec<Misshapen>, Error> {
-    Ok(survey(tx.pages(), None)?.1)
+    let (_, misshapen) = scan_tree(tx.pages(), None)?;
+    Ok(misshapen)
 }
 
-/// Finds the pages that are in use, and the misshapen ones among them. The leaves in `known` are
-/// not read.
-pub(crate) fn survey(
+/// Finds the pages that are in use, and the misshapen ones among them. The leaves in
+/// `verified_leaves` are not read.
+pub(crate) fn scan_tree(
     pages: &Pages,
-    known: Option<&Leaves>,
+    verified_leaves: Option<&Leaves>,
 ) -> Result<(PageSet, Vec<Misshapen>), Error> {
     let mut walk = Walk::new(pages, pages.meta.root.root);
-    walk.known = known;
+    walk.verified_leaves = verified_leaves;
     if pages.meta.freelist != FREELIST_NONE {
         // Until the first commit is durable, the old meta page refers to this list.
         let (header, _) = pages.raw(Pointer::unchecked(pages.meta.freelist))?;
-        walk.claim(header.id, u64::from(header.overflow) + 1)?;
+        walk.mark_reached(header.id, u64::from(header.overflow) + 1)?;
     }
     let mut misshapen = Vec::new();
-    while let Some(place) = walk.next() {
-        let page = walk.enter(&place)?;
-        if let Some(flaw) = flaw(&place, page) {
-            let key = place.bounds.from.to_vec();
-            misshapen.push(Misshapen { page: page.id, flaw, bucket: walk.path(), key });
+    while let Some(visit) = walk.next() {
+        let page = walk.enter(&visit)?;
+        if let Some(defect) = defect(&visit, page) {
+            let key = visit.bounds.from.to_vec();
+            misshapen.push(Misshapen { page: page.id, defect, bucket: walk.path(), key });
         }
     }
     Ok((walk.reached, misshapen))
 }
 
-fn flaw(place: &Place<'_>, page: Page<'_>) -> Option<Flaw> {
-    match place.origin {
-        _ if !page.is_leaf() && page.count() == 1 => Some(Flaw::SingleChild),
-        Origin::Branch { .. } if page.count() == 0 => Some(Flaw::EmptyLeaf),
-        Origin::Branch { .. } if page.key(0)? > place.bounds.from => Some(Flaw::FirstKey),
-        Origin::Inline { .. } if PageHeader::decode(page.bytes())?.id != 0 => Some(Flaw::InlineId),
+fn defect(visit: &Visit<'_>, page: Page<'_>) -> Option<Defect> {
+    match visit.origin {
+        _ if !page.is_leaf() && page.count() == 1 => Some(Defect::SingleChild),
+        Origin::Branch { .. } if page.count() == 0 => Some(Defect::EmptyLeaf),
+        Origin::Branch { .. } if page.key(0)? > visit.bounds.from => Some(Defect::FirstKey),
+        Origin::Inline { .. } if PageHeader::decode(page.bytes())?.id != 0 => {
+            Some(Defect::InlineId)
+        }
         _ => None,
     }
 }

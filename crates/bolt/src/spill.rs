@@ -7,15 +7,15 @@ use std::ops::Range;
 use crate::Error;
 use crate::freelist::Freelist;
 use crate::layout::{
-    FLAG_BRANCH, FLAG_LEAF, PAGE_HEADER_BYTES, PageHeader, Pointer, ROW_BUCKET, ROW_HEADER_BYTES,
-    StoredBucket,
+    BUCKET_LEAF_FLAG, ELEMENT_HEADER_BYTES, FLAG_BRANCH, FLAG_LEAF, PAGE_HEADER_BYTES, PageHeader,
+    Pointer, StoredBucket,
 };
-use crate::node::{Node, Rows, Written};
+use crate::node::{Elements, Node, SpillResult};
 use crate::page_buffer::PageBuffer;
-use crate::pages::Pages;
+use crate::pages::{Extent, Pages};
 
 /// The minimum number of elements that a split leaves on a page.
-const SPLIT_ROWS_MIN: usize = 2;
+const MIN_KEYS_PER_PAGE: usize = 2;
 
 /// The pages that a commit writes and frees.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Spill<'a> {
     pub(crate) freed: &'a mut BTreeMap<u64, u64>,
     pub(crate) txid: u64,
     /// Whether the pointers to the written pages get checksums.
-    pub(crate) is_sealed: bool,
+    pub(crate) has_checksums: bool,
     pub(crate) high_water: u64,
     /// Invariant: it is empty only before the first page.
     pub(crate) buffer: PageBuffer,
@@ -54,7 +54,7 @@ pub(crate) fn rebalance(
     rebalance_children(root, pages, freed, threshold)?;
     while !root.is_leaf() && root.len() <= 1 {
         let page = root.page;
-        let mut heir = if root.len() == 0 {
+        let mut new_root = if root.len() == 0 {
             Node::empty_leaf()
         } else {
             root.child_mut(pages, 0)?;
@@ -62,9 +62,9 @@ pub(crate) fn rebalance(
         };
         // The new root must be written again, because its parent is gone. Its old page is freed
         // then.
-        heir.dirty = true;
+        new_root.dirty = true;
         free_page(page, freed);
-        *root = heir;
+        *root = new_root;
     }
     Ok(())
 }
@@ -75,20 +75,21 @@ fn rebalance_children(
     freed: &mut BTreeMap<u64, u64>,
     threshold: Threshold,
 ) -> Result<(), Error> {
-    let Rows::Branch(rows) = &mut node.rows else { return Ok(()) };
+    let Elements::Branch(elements) = &mut node.elements else { return Ok(()) };
     let mut has_small = false;
-    for child in rows.iter_mut().filter_map(|row| row.child.as_deref_mut()) {
+    for child in elements.iter_mut().filter_map(|element| element.child.as_deref_mut()) {
         rebalance_children(child, pages, freed, threshold)?;
         has_small |= is_small(child, threshold);
     }
     // Each child is visited once. The order determines how densely the elements are packed: bbolt
     // uses the order of a Go map, which is random. Odd pages before even ones give the same result
     // on average, and the same result in every run.
-    for turn in if has_small { [1, 0].as_slice() } else { &[] } {
+    for parity in if has_small { [1, 0].as_slice() } else { &[] } {
         let mut index = 0;
         while index < node.len() {
             let child = node.loaded_child(index).filter(|child| {
-                child.page.map_or(0, |(id, _)| id % 2) == *turn && is_small(child, threshold)
+                child.page.map_or(0, |extent| extent.id % 2) == *parity
+                    && is_small(child, threshold)
             });
             match child {
                 Some(child) if child.len() == 0 => {
@@ -103,12 +104,12 @@ fn rebalance_children(
             }
         }
     }
-    merge_narrow(node, pages, freed)
+    merge_single_child_branches(node, pages, freed)
 }
 
 /// Merges each child of a branch that is too narrow for bbolt with a neighbour. An only child has
 /// to stay. The branch is then too narrow itself, and its own merge gives that child neighbours.
-fn merge_narrow(
+fn merge_single_child_branches(
     node: &mut Node,
     pages: &Pages,
     freed: &mut BTreeMap<u64, u64>,
@@ -137,11 +138,11 @@ fn merge_narrow(
 /// element that is longer than a page may stay alone: a merge would write it and the neighbour
 /// again, and save one page at most.
 fn is_small(node: &Node, threshold: Threshold) -> bool {
-    let has_few_rows = || match node.is_leaf() {
+    let has_few_keys = || match node.is_leaf() {
         true => node.len() <= 1 && node.size() <= threshold.page_size,
         false => node.len() <= 2,
     };
-    node.unbalanced && (has_few_rows() || node.size() <= threshold.bytes)
+    node.unbalanced && (has_few_keys() || node.size() <= threshold.bytes)
 }
 
 /// Moves the elements of the child `index + 1` of a branch to the child `index`. Returns false if
@@ -153,7 +154,7 @@ fn merge(
     pages: &Pages,
     freed: &mut BTreeMap<u64, u64>,
 ) -> Result<bool, Error> {
-    if [index, index + 1].into_iter().any(|at| node.child_mut(pages, at).is_err()) {
+    if [index, index + 1].into_iter().any(|pos| node.child_mut(pages, pos).is_err()) {
         return Ok(false);
     }
     let left = node.child_mut(pages, index)?;
@@ -163,7 +164,7 @@ fn merge(
     let right = node.child_mut(pages, index + 1)?;
     if right.is_leaf() != left_is_leaf {
         if !left_is_empty && right.len() > 0 {
-            let page = right.page.map_or(0, |(id, _)| id);
+            let page = right.page.map_or(0, |extent| extent.id);
             return Err(pages.corrupted(page, "a branch and a leaf side by side"));
         }
         // A surgery command has replaced a branch with an empty leaf.
@@ -171,9 +172,12 @@ fn merge(
         free_page(empty.and_then(|empty| empty.page), freed);
         return Ok(true);
     }
-    let count = |bytes: usize| bytes.div_ceil(pages.meta.page_size as usize);
-    let apart = count(left_size) + count(right.size());
-    if left_is_leaf && apart > 2 && count(left_size + right.size() - PAGE_HEADER_BYTES) >= apart {
+    let page_count = |bytes: usize| bytes.div_ceil(pages.meta.page_size as usize);
+    let separate_pages = page_count(left_size) + page_count(right.size());
+    if left_is_leaf
+        && separate_pages > 2
+        && page_count(left_size + right.size() - PAGE_HEADER_BYTES) >= separate_pages
+    {
         return Ok(false);
     }
     let right = *node.remove_child(index + 1).expect("loaded above");
@@ -181,25 +185,27 @@ fn merge(
     let left = node.child_mut(pages, index)?;
     left.append(right);
     if !left_is_leaf {
-        merge_narrow(left, pages, freed)?;
+        merge_single_child_branches(left, pages, freed)?;
     }
     Ok(true)
 }
 
-pub(crate) fn free_page(page: Option<(u64, u64)>, freed: &mut BTreeMap<u64, u64>) {
-    if let Some((id, pages)) = page {
-        assert!(freed.insert(id, pages).is_none(), "page {id} is freed twice");
+pub(crate) fn free_page(page: Option<Extent>, freed: &mut BTreeMap<u64, u64>) {
+    if let Some(Extent { id, count }) = page {
+        assert!(freed.insert(id, count).is_none(), "page {id} is freed twice");
     }
 }
 
 impl Spill<'_> {
     /// Writes a tree; returns its root page, `None` if nothing has changed.
     pub(crate) fn tree(&mut self, root: Node, fill_percent: f64) -> Result<Option<Pointer>, Error> {
-        let Written::Pages(mut top) = self.write_node(root, fill_percent)? else { return Ok(None) };
+        let SpillResult::Pages(mut top) = self.write_node(root, fill_percent)? else {
+            return Ok(None);
+        };
         while top.len() > 1 {
             match self.write_node(Node::branch(&top), fill_percent)? {
-                Written::Pages(pages) => top = pages,
-                Written::Unchanged => panic!("a new branch is written"),
+                SpillResult::Pages(pages) => top = pages,
+                SpillResult::Unchanged => panic!("a new branch is written"),
             }
         }
         Ok(Some(match top.first() {
@@ -209,12 +215,12 @@ impl Spill<'_> {
     }
 
     /// Writes a node that has changed, after its children, to as many pages as it needs.
-    fn write_node(&mut self, mut node: Node, fill_percent: f64) -> Result<Written, Error> {
+    fn write_node(&mut self, mut node: Node, fill_percent: f64) -> Result<SpillResult, Error> {
         if !node.is_leaf() {
             node.replace_children(|child| self.write_node(*child, fill_percent))?;
         }
         if !node.dirty {
-            return Ok(Written::Unchanged);
+            return Ok(SpillResult::Unchanged);
         }
         free_page(node.page, self.freed);
         let parts = split(&node, self.pages.meta.page_size as usize, fill_percent);
@@ -222,13 +228,14 @@ impl Spill<'_> {
             let key = node.key(part.start).to_vec();
             Ok((key, self.write_page(&node, part)?))
         };
-        parts.into_iter().map(write).collect::<Result<_, _>>().map(Written::Pages)
+        parts.into_iter().map(write).collect::<Result<_, _>>().map(SpillResult::Pages)
     }
 
     /// Writes some elements of a node to a page of their own.
-    fn write_page(&mut self, node: &Node, rows: Range<usize>) -> Result<Pointer, Error> {
+    fn write_page(&mut self, node: &Node, range: Range<usize>) -> Result<Pointer, Error> {
         let page_size = self.pages.meta.page_size as usize;
-        let size = rows.clone().map(|at| node.row_size(at)).sum::<usize>() + PAGE_HEADER_BYTES;
+        let size =
+            range.clone().map(|index| node.element_size(index)).sum::<usize>() + PAGE_HEADER_BYTES;
         if u32::try_from(size).is_err() {
             // Several values of 2 GiB are on one page: the positions of the format have only 32
             // bits.
@@ -241,11 +248,11 @@ impl Spill<'_> {
         }
         let page = self.buffer.push(id, pages * page_size, |out| {
             let start = out.len();
-            encode(node, rows, id, pages as u32 - 1, out);
+            encode(node, range, id, pages as u32 - 1, out);
             assert_eq!(out.len() - start, size, "a page is as long as its rows");
         });
-        Ok(match self.is_sealed {
-            true => Pointer::sealed(id, page),
+        Ok(match self.has_checksums {
+            true => Pointer::checksummed(id, page),
             false => Pointer::unchecked(id),
         })
     }
@@ -264,48 +271,48 @@ impl Spill<'_> {
 /// Encodes an inline bucket, which is stored in the value of its element; `None` if the bucket is
 /// too large for that or contains buckets.
 pub(crate) fn inline(root: &Node, sequence: u64, page_size: usize) -> Option<Vec<u8>> {
-    let Rows::Leaf(rows) = &root.rows else { return None };
-    if rows.iter().any(|row| row.bucket) || root.size() > page_size / 4 {
+    let Elements::Leaf(elements) = &root.elements else { return None };
+    if elements.iter().any(|element| element.bucket) || root.size() > page_size / 4 {
         return None;
     }
     let mut value = StoredBucket { root: Pointer::default(), sequence }.encode();
-    encode(root, 0..rows.len(), 0, 0, &mut value);
+    encode(root, 0..elements.len(), 0, 0, &mut value);
     Some(value)
 }
 
 /// Appends a page without its padding.
-pub(crate) fn encode(node: &Node, rows: Range<usize>, id: u64, overflow: u32, out: &mut Vec<u8>) {
+pub(crate) fn encode(node: &Node, range: Range<usize>, id: u64, overflow: u32, out: &mut Vec<u8>) {
     let flags = if node.is_leaf() { FLAG_LEAF } else { FLAG_BRANCH };
-    let count = u16::try_from(rows.len()).expect("a split leaves no more rows than fit");
+    let count = u16::try_from(range.len()).expect("a split leaves no more rows than fit");
     PageHeader { id, flags, count, overflow }.encode(out);
     // The distance from an element's header to its key: the headers from this one on, and the data
     // of the elements before it.
-    let mut position = (rows.len() * ROW_HEADER_BYTES) as u32;
-    for at in rows.clone() {
-        let key_len = node.key(at).len() as u32;
-        let rest_len = match &node.rows {
-            Rows::Leaf(leaf) => {
-                let value_len = node.value(leaf[at]).len() as u32;
-                let flags = if leaf[at].bucket { ROW_BUCKET } else { 0 };
+    let mut position = (range.len() * ELEMENT_HEADER_BYTES) as u32;
+    for index in range.clone() {
+        let key_len = node.key(index).len() as u32;
+        let rest_len = match &node.elements {
+            Elements::Leaf(leaf) => {
+                let value_len = node.value(leaf[index]).len() as u32;
+                let flags = if leaf[index].bucket { BUCKET_LEAF_FLAG } else { 0 };
                 for number in [flags, position, key_len, value_len] {
                     out.extend_from_slice(&number.to_le_bytes());
                 }
                 value_len
             }
-            Rows::Branch(branch) => {
+            Elements::Branch(branch) => {
                 out.extend_from_slice(&position.to_le_bytes());
                 out.extend_from_slice(&key_len.to_le_bytes());
-                out.extend_from_slice(&branch[at].pointer.id.to_le_bytes());
-                branch[at].pointer.checksum_bytes() as u32
+                out.extend_from_slice(&branch[index].pointer.id.to_le_bytes());
+                branch[index].pointer.checksum_bytes() as u32
             }
         };
-        position = position - ROW_HEADER_BYTES as u32 + key_len + rest_len;
+        position = position - ELEMENT_HEADER_BYTES as u32 + key_len + rest_len;
     }
-    for at in rows {
-        out.extend_from_slice(node.key(at));
-        match &node.rows {
-            Rows::Leaf(leaf) => out.extend_from_slice(node.value(leaf[at])),
-            Rows::Branch(branch) => branch[at].pointer.encode_checksum(out),
+    for index in range {
+        out.extend_from_slice(node.key(index));
+        match &node.elements {
+            Elements::Leaf(leaf) => out.extend_from_slice(node.value(leaf[index])),
+            Elements::Branch(branch) => branch[index].pointer.encode_checksum(out),
         }
     }
 }
@@ -318,24 +325,24 @@ fn fill_bytes(page_size: usize, fill_percent: f64) -> usize {
 /// Distributes the elements of a leaf of which some are longer than a page. Elements share a page
 /// only if that saves space, because the removal of one means writing the others again.
 // DIFF(etcd): bbolt puts two to four elements on each page, however long they are.
-fn split_long(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usize>> {
-    let pages = |rows_bytes: usize| (PAGE_HEADER_BYTES + rows_bytes).div_ceil(page_size);
+fn split_oversized(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usize>> {
+    let pages = |bytes: usize| (PAGE_HEADER_BYTES + bytes).div_ceil(page_size);
     let mut parts = Vec::new();
     let mut start = 0;
-    let mut size = node.row_size(0);
-    for at in 1..node.len() {
-        let row = node.row_size(at);
-        let shares = match (at - start < SPLIT_ROWS_MIN, pages(size + row)) {
-            (true, together) => together < pages(size) + pages(row),
-            (false, 1) => PAGE_HEADER_BYTES + size + row <= threshold,
-            (false, together) => together == pages(size).max(pages(row)),
+    let mut size = node.element_size(0);
+    for index in 1..node.len() {
+        let element_bytes = node.element_size(index);
+        let shares_page = match (index - start < MIN_KEYS_PER_PAGE, pages(size + element_bytes)) {
+            (true, combined_pages) => combined_pages < pages(size) + pages(element_bytes),
+            (false, 1) => PAGE_HEADER_BYTES + size + element_bytes <= threshold,
+            (false, combined_pages) => combined_pages == pages(size).max(pages(element_bytes)),
         };
-        if !shares {
-            parts.push(start..at);
-            start = at;
+        if !shares_page {
+            parts.push(start..index);
+            start = index;
             size = 0;
         }
-        size += row;
+        size += element_bytes;
     }
     parts.push(start..node.len());
     parts
@@ -349,29 +356,29 @@ fn split(node: &Node, page_size: usize, fill_percent: f64) -> Vec<Range<usize>> 
     // Pages are filled completely only in a copy that `bbolt compact` makes, which must have
     // bbolt's layout.
     let has_slack = threshold < page_size;
-    if has_slack && node.is_leaf() && (0..len).any(|at| node.row_size(at) > page_size) {
-        return split_long(node, page_size, threshold);
+    if has_slack && node.is_leaf() && (0..len).any(|index| node.element_size(index) > page_size) {
+        return split_oversized(node, page_size, threshold);
     }
     let mut start = 0;
-    let mut left = node.size();
+    let mut remaining_bytes = node.size();
     let mut parts = Vec::new();
     while start < len {
-        let rest = len - start;
-        if rest <= 2 * SPLIT_ROWS_MIN || left < page_size {
+        let remaining_elements = len - start;
+        if remaining_elements <= 2 * MIN_KEYS_PER_PAGE || remaining_bytes < page_size {
             parts.push(start..len);
             break;
         }
         let mut size = PAGE_HEADER_BYTES;
         let mut end = start;
-        while end < len - SPLIT_ROWS_MIN {
-            let row = node.row_size(end);
-            if end - start >= SPLIT_ROWS_MIN && size + row > threshold {
+        while end < len - MIN_KEYS_PER_PAGE {
+            let element_bytes = node.element_size(end);
+            if end - start >= MIN_KEYS_PER_PAGE && size + element_bytes > threshold {
                 break;
             }
-            size += row;
+            size += element_bytes;
             end += 1;
         }
-        left -= size - PAGE_HEADER_BYTES;
+        remaining_bytes -= size - PAGE_HEADER_BYTES;
         parts.push(start..end);
         start = end;
     }

@@ -78,42 +78,44 @@ pub fn stats(tx: &ReadTx) -> Result<BucketStats<'_>, Error> {
     let pages = tx.pages();
     let mut walk = Walk::new(pages, pages.meta.root.root);
     // The buckets that enclose the current page, outermost first.
-    let mut open = Vec::new();
-    while let Some(place) = walk.next() {
-        place.limit_nesting(pages)?;
-        let page = walk.enter(&place)?;
-        if place.level == 0 {
-            close(&mut open, place.nesting);
-            let own = Stats { buckets: 1, ..Stats::default() };
-            let name = place.name().unwrap_or_default();
-            open.push(BucketStats { name, own, children: Vec::new() });
+    let mut stack = Vec::new();
+    while let Some(visit) = walk.next() {
+        visit.check_nesting(pages)?;
+        let page = walk.enter(&visit)?;
+        if visit.level == 0 {
+            pop_buckets(&mut stack, visit.nesting);
+            let counts = Stats { buckets: 1, ..Stats::default() };
+            let name = visit.name().unwrap_or_default();
+            stack.push(BucketStats { name, own: counts, children: Vec::new() });
         }
-        close(&mut open, place.nesting + 1);
-        let own = &mut open[place.nesting].own;
-        own.depth = own.depth.max(place.level as u64 + 1);
-        own.rows += if page.is_leaf() { page.count() as u64 } else { 0 };
+        pop_buckets(&mut stack, visit.nesting + 1);
+        let counts = &mut stack[visit.nesting].own;
+        counts.depth = counts.depth.max(visit.level as u64 + 1);
+        counts.rows += if page.is_leaf() { page.count() as u64 } else { 0 };
         let kind = match page.is_leaf() {
-            true if place.is_inline() => &mut own.inline,
-            true => &mut own.leaves,
-            false => &mut own.branches,
+            true if visit.is_inline() => &mut counts.inline,
+            true => &mut counts.leaves,
+            false => &mut counts.branches,
         };
         kind.add(measure(pages, page)?);
     }
-    close(&mut open, 1);
-    Ok(open.remove(0))
+    pop_buckets(&mut stack, 1);
+    Ok(stack.remove(0))
 }
 
 /// Moves each nested bucket into its parent, until `count` are left.
-fn close(open: &mut Vec<BucketStats<'_>>, count: usize) {
-    for inner in (count..open.len()).rev() {
-        let bucket = open.remove(inner);
-        open[inner - 1].children.push(bucket);
+fn pop_buckets(stack: &mut Vec<BucketStats<'_>>, count: usize) {
+    for inner in (count..stack.len()).rev() {
+        let bucket = stack.remove(inner);
+        stack[inner - 1].children.push(bucket);
     }
 }
 
 fn measure(pages: &Pages, page: Page<'_>) -> Result<PageStats, Error> {
     let used = match page.count().checked_sub(1) {
-        Some(last) => page.row_data(last).ok_or_else(|| pages.bad_row(page.id, last))?.end,
+        Some(last) => {
+            page.element_range(last).ok_or_else(|| pages.invalid_element(page.id, last))?.end
+        }
         None => PAGE_HEADER_BYTES,
     };
     let overflow = (page.bytes().len() as u64 - 1) / u64::from(pages.meta.page_size);

@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use crate::layout::{
-    FLAG_LEAF, FLAG_META, FREELIST_NONE, META_BYTES, Meta, PAGE_HEADER_BYTES, PageHeader,
-    ROW_HEADER_BYTES, RawMeta, SEALED_META_BYTES, encode_freelist,
+    ELEMENT_HEADER_BYTES, FLAG_LEAF, FLAG_META, FREELIST_NONE, META_BYTES, META_WITH_TRAILER_BYTES,
+    Meta, PAGE_HEADER_BYTES, PageHeader, RawMeta, encode_freelist,
 };
 use crate::raw::{PageError, PageKind, RawFile, RawPage};
 use crate::{Error, ReadTx, free_pages};
@@ -40,7 +40,7 @@ pub fn revert_meta(file: &RawFile) -> Result<Patch, PageError> {
 #[must_use]
 pub fn write_meta(id: u64, mut meta: RawMeta) -> Patch {
     meta.flags = FLAG_META.into();
-    Patch { page: id, bytes: meta.completed().encode(id) }
+    Patch { page: id, bytes: meta.with_checksum().encode(id) }
 }
 
 /// Removes the checksum trailer from both meta pages, which disables page verification. No patch is
@@ -48,7 +48,7 @@ pub fn write_meta(id: u64, mut meta: RawMeta) -> Patch {
 pub fn unseal(file: &RawFile) -> Result<Vec<Patch>, PageError> {
     let mut patches = Vec::new();
     for page in [0, 1] {
-        let mut bytes = file.page_bytes(page, 0)?[..SEALED_META_BYTES].to_vec();
+        let mut bytes = file.page_bytes(page, 0)?[..META_WITH_TRAILER_BYTES].to_vec();
         if bytes[META_BYTES..].iter().any(|byte| *byte != 0) {
             bytes[META_BYTES..].fill(0);
             patches.push(Patch { page, bytes });
@@ -64,7 +64,7 @@ pub fn abandon_freelist(file: &RawFile) -> Result<Vec<Patch>, PageError> {
         let mut meta = file.meta(page)?;
         if meta.validate().is_ok() {
             meta.freelist = FREELIST_NONE;
-            patches.push(Patch { page, bytes: meta.completed().encode(page) });
+            patches.push(Patch { page, bytes: meta.with_checksum().encode(page) });
         }
     }
     if patches.is_empty() {
@@ -82,14 +82,15 @@ pub fn rebuild_freelist(tx: &ReadTx) -> Result<Vec<Patch>, Error> {
     let overflow = encode_freelist(0, 0, &free).len() / page_size;
     let run = free.windows(overflow + 1).find(|run| run[overflow] - run[0] == overflow as u64);
     let first = run.map_or(old.high_water, |run| run[0]);
-    let taken = first..first + overflow as u64 + 1;
-    free.retain(|id| !taken.contains(id));
+    let list_pages = first..first + overflow as u64 + 1;
+    free.retain(|id| !list_pages.contains(id));
     let mut list = encode_freelist(first, overflow as u32, &free);
     list.resize((overflow + 1) * page_size, 0);
 
-    let exhausted = || tx.pages().corrupted(old.slot(), "impossible transaction id");
-    let txid = old.txid.checked_add(1).ok_or_else(exhausted)?;
-    let meta = Meta { freelist: first, high_water: old.high_water.max(taken.end), txid, ..old };
+    let txid_overflow = || tx.pages().corrupted(old.slot(), "impossible transaction id");
+    let txid = old.txid.checked_add(1).ok_or_else(txid_overflow)?;
+    let meta =
+        Meta { freelist: first, high_water: old.high_water.max(list_pages.end), txid, ..old };
     Ok(vec![
         Patch { page: first, bytes: list },
         Patch { page: meta.slot(), bytes: meta.encode(meta.slot()) },
@@ -117,35 +118,36 @@ pub fn clear_page(file: &RawFile, id: u64) -> Result<Cleared, PageError> {
 }
 
 /// Removes elements from a branch or a leaf. Only the other elements need to be readable.
-pub fn clear_rows(file: &RawFile, id: u64, rows: Range<usize>) -> Result<Cleared, PageError> {
+pub fn clear_rows(file: &RawFile, id: u64, range: Range<usize>) -> Result<Cleared, PageError> {
     let page = file.page(id)?;
     let old = page.header;
-    let kept: Vec<usize> = (0..old.count.into()).filter(|at| !rows.contains(at)).collect();
-    if kept.is_empty() {
+    let retained: Vec<usize> =
+        (0..old.count.into()).filter(|index| !range.contains(index)).collect();
+    if retained.is_empty() {
         return clear_page(file, id);
     }
-    let bytes = pack_rows(page, &kept)?;
+    let bytes = pack_elements(page, &retained)?;
     let overflow = ((bytes.len() - 1) / file.page_size() as usize) as u32;
     Ok(Cleared {
-        patch: with_header(PageHeader { count: kept.len() as u16, overflow, ..old }, &bytes),
+        patch: with_header(PageHeader { count: retained.len() as u16, overflow, ..old }, &bytes),
         abandons_pages: old.kind() == PageKind::Branch || overflow != old.overflow,
     })
 }
 
 /// Lays out some elements of a page without gaps, after space for the header.
-fn pack_rows(page: RawPage<'_>, kept: &[usize]) -> Result<Vec<u8>, PageError> {
-    let rows = page.rows()?;
-    let row_header = |index: usize| PAGE_HEADER_BYTES + index * ROW_HEADER_BYTES;
-    let position_field = if rows.is_leaf() { 4..8 } else { 0..4 };
-    let mut out = vec![0; row_header(kept.len())];
-    for (to, &from) in kept.iter().enumerate() {
-        let data = rows.row_data(from).ok_or(PageError::Row(from))?;
+fn pack_elements(page: RawPage<'_>, retained: &[usize]) -> Result<Vec<u8>, PageError> {
+    let parsed = page.as_page()?;
+    let header_offset = |index: usize| PAGE_HEADER_BYTES + index * ELEMENT_HEADER_BYTES;
+    let position_field = if parsed.is_leaf() { 4..8 } else { 0..4 };
+    let mut out = vec![0; header_offset(retained.len())];
+    for (to, &from) in retained.iter().enumerate() {
+        let data = parsed.element_range(from).ok_or(PageError::Row(from))?;
         if out.len() + data.len() > page.bytes.len() {
             return Err(PageError::Malformed("the remaining rows overlap"));
         }
-        let position = (out.len() - row_header(to)) as u32;
-        let header = &mut out[row_header(to)..row_header(to + 1)];
-        header.copy_from_slice(&page.bytes[row_header(from)..row_header(from + 1)]);
+        let position = (out.len() - header_offset(to)) as u32;
+        let header = &mut out[header_offset(to)..header_offset(to + 1)];
+        header.copy_from_slice(&page.bytes[header_offset(from)..header_offset(from + 1)]);
         header[position_field.clone()].copy_from_slice(&position.to_le_bytes());
         out.extend_from_slice(&page.bytes[data]);
     }

@@ -1,7 +1,7 @@
 //! Depth-first tree traversal, shared by the consistency check, the scrub, checksumming, statistics
 //! and the freelist scan.
 //!
-//! The caller takes each [`Place`] in turn, reads its page, and descends into it. It skips a
+//! The caller takes each [`Visit`] in turn, reads its page, and descends into it. It skips a
 //! subtree by not descending. Pages come in pre-order, and keys ascend. No page is read twice, so a
 //! walk terminates on any input.
 
@@ -18,7 +18,7 @@ pub(crate) const NESTING_MAX: usize = 64;
 
 /// A page that the walk has come to, and has not read yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place<'a> {
+pub(crate) struct Visit<'a> {
     /// For an inline bucket, this leads to the leaf that holds it.
     pub(crate) pointer: Pointer,
     pub(crate) bounds: Bounds<'a>,
@@ -45,7 +45,7 @@ pub(crate) enum Origin<'a> {
     Inline { name: &'a [u8], page: Page<'a> },
 }
 
-impl<'a> Place<'a> {
+impl<'a> Visit<'a> {
     /// The name of the bucket whose root this is.
     pub(crate) fn name(&self) -> Option<&'a [u8]> {
         match self.origin {
@@ -59,7 +59,7 @@ impl<'a> Place<'a> {
     }
 
     /// Fails if the caller's tree of buckets would become too deep for its recursion.
-    pub(crate) fn limit_nesting(&self, pages: &Pages) -> Result<(), Error> {
+    pub(crate) fn check_nesting(&self, pages: &Pages) -> Result<(), Error> {
         match self.nesting > NESTING_MAX {
             true => Err(pages.corrupted(self.pointer.id, "buckets are nested too deep")),
             false => Ok(()),
@@ -72,17 +72,17 @@ impl<'a> Place<'a> {
 pub(crate) struct Walk<'a> {
     pages: &'a Pages,
     /// The stack of pages still to visit.
-    ahead: Vec<Place<'a>>,
+    stack: Vec<Visit<'a>>,
     /// The bucket path of the current page.
     bucket: Vec<&'a [u8]>,
     /// The pages that were read or claimed.
     pub(crate) reached: PageSet,
     /// Leaves that count as reached without being visited.
-    pub(crate) known: Option<&'a Leaves>,
+    pub(crate) verified_leaves: Option<&'a Leaves>,
     /// Keeps a file that is too large for the page cache from filling it.
     pub(crate) bulk: Option<BulkRead>,
     /// Whether the children of a branch are prefetched.
-    pub(crate) reads_ahead: bool,
+    pub(crate) prefetches_children: bool,
 }
 
 impl<'a> Walk<'a> {
@@ -98,7 +98,7 @@ impl<'a> Walk<'a> {
         position: &'a [Vec<u8>],
         bulk: Option<BulkRead>,
     ) -> Self {
-        let start = Place {
+        let start = Visit {
             pointer: root,
             bounds: Bounds::ALL,
             origin: Origin::Start,
@@ -108,21 +108,21 @@ impl<'a> Walk<'a> {
         };
         Self {
             pages,
-            ahead: vec![start],
+            stack: vec![start],
             bucket: Vec::new(),
             reached: PageSet::new(pages.meta.high_water),
-            known: None,
+            verified_leaves: None,
             bulk,
-            reads_ahead: true,
+            prefetches_children: true,
         }
     }
 
     /// Advances to the next page.
-    pub(crate) fn next(&mut self) -> Option<Place<'a>> {
-        let place = self.ahead.pop()?;
-        self.bucket.truncate(place.nesting - usize::from(place.name().is_some()));
-        self.bucket.extend(place.name());
-        Some(place)
+    pub(crate) fn next(&mut self) -> Option<Visit<'a>> {
+        let visit = self.stack.pop()?;
+        self.bucket.truncate(visit.nesting - usize::from(visit.name().is_some()));
+        self.bucket.extend(visit.name());
+        Some(visit)
     }
 
     /// The bucket path of the current page.
@@ -135,100 +135,101 @@ impl<'a> Walk<'a> {
         self.bucket.iter().map(|name| name.to_vec()).collect()
     }
 
-    /// Reads and verifies the page at `place`.
-    pub(crate) fn read(&mut self, place: &Place<'a>) -> Result<Page<'a>, Error> {
-        let Pointer { id, .. } = place.pointer;
-        match (place.origin, &mut self.bulk) {
+    /// Reads and verifies the page at `visit`.
+    pub(crate) fn read(&mut self, visit: &Visit<'a>) -> Result<Page<'a>, Error> {
+        let Pointer { id, .. } = visit.pointer;
+        match (visit.origin, &mut self.bulk) {
             (Origin::Inline { page, .. }, _) => return Ok(page),
-            (Origin::Branch { page, index }, Some(bulk)) if self.reads_ahead => {
-                bulk.before_child(page, index, place.nesting + place.level - 1);
+            (Origin::Branch { page, index }, Some(bulk)) if self.prefetches_children => {
+                bulk.before_child(page, index, visit.nesting + visit.level - 1);
             }
             _ => {}
         }
-        if place.level > DEPTH_MAX {
+        if visit.level > DEPTH_MAX {
             return Err(self.pages.corrupted(id, "tree too deep"));
         }
-        let (header, bytes) = self.pages.raw(place.pointer)?;
-        self.claim(id, u64::from(header.overflow) + 1)?;
-        Page::new(id, bytes).map_err(|what| self.pages.corrupted(id, what))
+        let (header, bytes) = self.pages.raw(visit.pointer)?;
+        self.mark_reached(id, u64::from(header.overflow) + 1)?;
+        Page::new(id, bytes).map_err(|reason| self.pages.corrupted(id, reason))
     }
 
     /// Pushes the children of a page, or the buckets on it, onto the stack. If any element is
     /// corrupted, nothing is pushed.
-    pub(crate) fn descend(&mut self, place: &Place<'a>, page: Page<'a>) -> Result<(), Error> {
-        let first = self.ahead.len();
-        let added = match page.is_leaf() {
-            true => self.add_buckets(place, page),
-            false => self.add_children(place, page),
+    pub(crate) fn descend(&mut self, visit: &Visit<'a>, page: Page<'a>) -> Result<(), Error> {
+        let first = self.stack.len();
+        let result = match page.is_leaf() {
+            true => self.add_buckets(visit, page),
+            false => self.add_children(visit, page),
         };
-        if added.is_err() {
-            self.ahead.truncate(first);
+        if result.is_err() {
+            self.stack.truncate(first);
         }
-        let places = &mut self.ahead[first..];
-        if self.reads_ahead && self.bulk.is_none() && place.resume.is_empty() {
-            prefetch_pages(self.pages, places.iter().map(|place| place.pointer.id));
+        let children = &mut self.stack[first..];
+        if self.prefetches_children && self.bulk.is_none() && visit.resume.is_empty() {
+            prefetch_pages(self.pages, children.iter().map(|visit| visit.pointer.id));
         }
-        places.reverse();
-        added
+        children.reverse();
+        result
     }
 
-    /// Reads the page at `place`, and descends into it.
-    pub(crate) fn enter(&mut self, place: &Place<'a>) -> Result<Page<'a>, Error> {
-        let page = self.read(place)?;
-        self.descend(place, page).map(|()| page)
+    /// Reads the page at `visit`, and descends into it.
+    pub(crate) fn enter(&mut self, visit: &Visit<'a>) -> Result<Page<'a>, Error> {
+        let page = self.read(visit)?;
+        self.descend(visit, page).map(|()| page)
     }
 
     /// Records that `count` pages from `id` on are used. This is the guard against cycles.
-    pub(crate) fn claim(&mut self, id: u64, count: u64) -> Result<(), Error> {
+    pub(crate) fn mark_reached(&mut self, id: u64, count: u64) -> Result<(), Error> {
         match (id..id + count).find(|id| !self.reached.insert(*id)) {
             Some(id) => Err(self.pages.corrupted(id, "page is reached twice")),
             None => Ok(()),
         }
     }
 
-    fn add_children(&mut self, place: &Place<'a>, page: Page<'a>) -> Result<(), Error> {
-        let first = place.resume.first().and_then(|key| page.search_branch(key)).unwrap_or(0);
+    fn add_children(&mut self, visit: &Visit<'a>, page: Page<'a>) -> Result<(), Error> {
+        let first = visit.resume.first().and_then(|key| page.search_branch(key)).unwrap_or(0);
         for index in first..page.count() {
-            let (pointer, bounds) = place.bounds.child(self.pages, page, index)?;
-            if let Some(count) = self.known.and_then(|leaves| leaves.length(pointer.id)) {
-                self.claim(pointer.id, count)?;
+            let (pointer, bounds) = visit.bounds.child(self.pages, page, index)?;
+            if let Some(count) = self.verified_leaves.and_then(|leaves| leaves.length(pointer.id)) {
+                self.mark_reached(pointer.id, count)?;
                 continue;
             }
-            self.ahead.push(Place {
+            self.stack.push(Visit {
                 pointer,
                 bounds,
                 origin: Origin::Branch { page, index },
-                level: place.level + 1,
-                nesting: place.nesting,
-                resume: if index == first { place.resume } else { &[] },
+                level: visit.level + 1,
+                nesting: visit.nesting,
+                resume: if index == first { visit.resume } else { &[] },
             });
         }
         Ok(())
     }
 
-    fn add_buckets(&mut self, place: &Place<'a>, leaf: Page<'a>) -> Result<(), Error> {
+    fn add_buckets(&mut self, visit: &Visit<'a>, leaf: Page<'a>) -> Result<(), Error> {
         let pages = self.pages;
-        let first = place.resume.first().map_or(&b""[..], Vec::as_slice);
+        let first = visit.resume.first().map_or(&b""[..], Vec::as_slice);
         for index in 0..leaf.count() {
-            let row = pages.leaf_row(leaf, index)?;
-            if !row.bucket || row.key < first {
+            let element = pages.leaf_element(leaf, index)?;
+            if !element.bucket || element.key < first {
                 continue;
             }
-            let name = row.key;
-            let stored = pages.stored_bucket(leaf.id, row.value)?;
+            let name = element.key;
+            let stored = pages.stored_bucket(leaf.id, element.value)?;
             let (pointer, origin) = match stored.root.id {
-                0 => {
-                    (place.pointer, Origin::Inline { name, page: inline(pages, leaf, row.value)? })
-                }
+                0 => (
+                    visit.pointer,
+                    Origin::Inline { name, page: inline(pages, leaf, element.value)? },
+                ),
                 _ => (stored.root, Origin::Bucket { name, stored }),
             };
-            self.ahead.push(Place {
+            self.stack.push(Visit {
                 pointer,
                 bounds: Bounds::ALL,
                 origin,
                 level: 0,
-                nesting: place.nesting + 1,
-                resume: if name == first { place.resume.get(1..).unwrap_or_default() } else { &[] },
+                nesting: visit.nesting + 1,
+                resume: if name == first { visit.resume.get(1..).unwrap_or_default() } else { &[] },
             });
         }
         Ok(())
@@ -237,9 +238,9 @@ impl<'a> Walk<'a> {
 
 /// The page of an inline bucket, given the value of its element on `leaf`.
 fn inline<'a>(pages: &Pages, leaf: Page<'_>, value: &'a [u8]) -> Result<Page<'a>, Error> {
-    let page = Page::inline(leaf.id, value).map_err(|what| pages.corrupted(leaf.id, what))?;
+    let page = Page::inline(leaf.id, value).map_err(|reason| pages.corrupted(leaf.id, reason))?;
     for index in 0..page.count() {
-        if pages.leaf_row(page, index)?.bucket {
+        if pages.leaf_element(page, index)?.bucket {
             return Err(pages.corrupted(leaf.id, "bucket inside an inline bucket"));
         }
     }

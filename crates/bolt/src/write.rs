@@ -7,7 +7,7 @@ use platform::Disk;
 
 use crate::db::Db;
 use crate::layout::{FREELIST_NONE, Meta, Page, Pointer, StoredBucket};
-use crate::node::Node;
+use crate::node::{LeafValue, Node};
 use crate::pages::Pages;
 use crate::spill::{self, Spill};
 use crate::walk::Walk;
@@ -22,16 +22,16 @@ const FILL_PERCENT_DEFAULT: f64 = 0.5;
 pub struct WriteTx<'db, D: Disk> {
     db: &'db mut Db<D>,
     root: BucketState,
-    before: Before,
+    base: BaseState,
     /// Whether nothing was changed since [`WriteTx::rebalance`].
     is_balanced: bool,
     /// Whether the file is checksummed after the commit.
-    is_sealed: bool,
+    has_checksums: bool,
 }
 
 /// The state from which a transaction starts, and the pages of it that the transaction replaces.
 #[derive(Debug)]
-struct Before {
+struct BaseState {
     pages: Pages,
     /// Pages that are not needed any more: first page to length.
     freed: BTreeMap<u64, u64>,
@@ -57,18 +57,18 @@ pub(crate) struct BucketState {
 #[derive(Debug)]
 pub struct BucketMut<'tx> {
     state: &'tx mut BucketState,
-    before: &'tx mut Before,
+    base: &'tx mut BaseState,
 }
 
 impl<'db, D: Disk> WriteTx<'db, D> {
     pub(crate) fn new(db: &'db mut Db<D>, pages: Pages) -> Result<Self, Error> {
         let mut root = BucketState::in_file(pages.meta.root);
-        let is_sealed = pages.meta.is_sealed();
-        let mut before = Before { pages, freed: BTreeMap::new() };
+        let has_checksums = pages.meta.is_sealed();
+        let mut base = BaseState { pages, freed: BTreeMap::new() };
         for page in &db.misshapen {
-            BucketMut { state: &mut root, before: &mut before }.touch(page)?;
+            BucketMut { state: &mut root, base: &mut base }.mark_dirty(page)?;
         }
-        Ok(Self { db, root, before, is_balanced: false, is_sealed })
+        Ok(Self { db, root, base, is_balanced: false, has_checksums })
     }
 
     /// The pages that this transaction rewrites, besides the caller's changes.
@@ -79,18 +79,18 @@ impl<'db, D: Disk> WriteTx<'db, D> {
 
     /// Commits fully checksummed buckets in place of the file's current ones. They no longer use
     /// `freed`. Any misshapen leaves are kept, and left to the next commit.
-    pub(crate) fn commit_sealed(
+    pub(crate) fn commit_with_checksums(
         mut self,
         root: BucketState,
         freed: BTreeMap<u64, u64>,
     ) -> Result<(), Error> {
-        self.before.freed = freed;
-        Self { root, is_sealed: true, ..self }.write().map(drop)
+        self.base.freed = freed;
+        Self { root, has_checksums: true, ..self }.write().map(drop)
     }
 
     fn root(&mut self) -> BucketMut<'_> {
         self.is_balanced = false;
-        BucketMut { state: &mut self.root, before: &mut self.before }
+        BucketMut { state: &mut self.root, base: &mut self.base }
     }
 
     /// The top-level bucket `name`.
@@ -111,7 +111,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     /// Merges the pages that deletions have left too small. [`WriteTx::commit`] does this unless it
     /// is already done; a caller that measures the parts of a commit calls it separately.
     pub fn rebalance(&mut self) -> Result<(), Error> {
-        self.root.rebalance(&mut self.before)?;
+        self.root.rebalance(&mut self.base)?;
         self.is_balanced = true;
         Ok(())
     }
@@ -126,31 +126,31 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     }
 
     fn write(self) -> Result<&'db mut Db<D>, Error> {
-        let Self { db, mut root, mut before, is_balanced, is_sealed } = self;
-        let mut meta = before.pages.meta;
+        let Self { db, mut root, mut base, is_balanced, has_checksums } = self;
+        let mut meta = base.pages.meta;
         let (freelist, buffer) = db.begin_commit();
         if !is_balanced {
-            root.rebalance(&mut before)?;
+            root.rebalance(&mut base)?;
         }
         let mut spill = Spill {
-            pages: &before.pages,
+            pages: &base.pages,
             freelist,
-            freed: &mut before.freed,
+            freed: &mut base.freed,
             txid: meta.txid + 1,
-            is_sealed,
+            has_checksums,
             high_water: meta.high_water,
             buffer,
         };
-        root.settle(&mut spill)?;
+        root.spill_children(&mut spill)?;
         let stored = root.write_tree(&mut spill)?;
         meta.high_water = spill.high_water;
         let Spill { mut buffer, .. } = spill;
         meta.root = stored.unwrap_or(meta.root);
         if buffer.is_empty() {
-            assert!(before.freed.is_empty(), "freeing a page changes the root");
+            assert!(base.freed.is_empty(), "freeing a page changes the root");
             if stored.is_some() {
                 // Checksums were added to a single-page file. Its next commit stores the trailer.
-                db.adopt(meta, before.freed)?;
+                db.publish(meta, base.freed)?;
             }
             db.end_commit(buffer);
             return Ok(db);
@@ -158,12 +158,12 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         meta.txid += 1;
         meta.note = db.note;
         if meta.freelist != FREELIST_NONE {
-            let (header, _) = before.pages.raw(Pointer::unchecked(meta.freelist))?;
-            before.freed.insert(meta.freelist, u64::from(header.overflow) + 1);
+            let (header, _) = base.pages.raw(Pointer::unchecked(meta.freelist))?;
+            base.freed.insert(meta.freelist, u64::from(header.overflow) + 1);
             meta.freelist = FREELIST_NONE;
         }
         db.write_pages(&mut buffer, &meta)?;
-        db.adopt(meta, before.freed)?;
+        db.publish(meta, base.freed)?;
         db.end_commit(buffer);
         Ok(db)
     }
@@ -192,16 +192,16 @@ impl BucketState {
         }
     }
 
-    fn find<'a>(&'a self, pages: &'a Pages, key: &[u8]) -> Result<Option<(bool, &'a [u8])>, Error> {
-        let found = match &self.root {
+    fn find<'a>(&'a self, pages: &'a Pages, key: &[u8]) -> Result<Option<LeafValue<'a>>, Error> {
+        let result = match &self.root {
             Some(root) => root.find(key),
             None => Err(self.root_page),
         };
-        match found {
-            Ok(row) => Ok(row),
+        match result {
+            Ok(element) => Ok(element),
             Err(page) => {
-                let row = pages.find(pages.page(page)?, key)?;
-                Ok(row.map(|row| (row.bucket, row.value)))
+                let element = pages.find(pages.page(page)?, key)?;
+                Ok(element.map(|element| LeafValue::new(element.bucket, element.value)))
             }
         }
     }
@@ -214,13 +214,13 @@ impl BucketState {
             Some(root) => spill.tree(root, fill_percent)?,
             None => None,
         };
-        let after = StoredBucket { root: page.unwrap_or(root_page), sequence };
-        Ok((after != stored).then_some(after))
+        let updated = StoredBucket { root: page.unwrap_or(root_page), sequence };
+        Ok((updated != stored).then_some(updated))
     }
 
     /// Writes the bucket; returns the new value of its element, `None` if that has not changed.
     fn write(mut self, spill: &mut Spill<'_>) -> Result<Option<Vec<u8>>, Error> {
-        self.settle(spill)?;
+        self.spill_children(spill)?;
         if self.sequence != self.stored.sequence && self.stored.root.id == 0 {
             self.root_mut(spill.pages)?.dirty = true;
         }
@@ -235,20 +235,18 @@ impl BucketState {
     }
 
     /// Merges the nodes that have become too small, in this bucket and in those inside it.
-    fn rebalance(&mut self, before: &mut Before) -> Result<(), Error> {
+    fn rebalance(&mut self, base: &mut BaseState) -> Result<(), Error> {
         for bucket in self.buckets.values_mut() {
-            bucket.rebalance(before)?;
+            bucket.rebalance(base)?;
         }
         match &mut self.root {
-            Some(root) => {
-                spill::rebalance(root, &before.pages, &mut before.freed, self.fill_percent)
-            }
+            Some(root) => spill::rebalance(root, &base.pages, &mut base.freed, self.fill_percent),
             None => Ok(()),
         }
     }
 
     /// Writes the buckets inside this one.
-    fn settle(&mut self, spill: &mut Spill<'_>) -> Result<(), Error> {
+    fn spill_children(&mut self, spill: &mut Spill<'_>) -> Result<(), Error> {
         for (name, bucket) in std::mem::take(&mut self.buckets) {
             if let Some(value) = bucket.write(spill)? {
                 let root = self.root_mut(spill.pages)?;
@@ -281,7 +279,7 @@ impl<'tx> BucketMut<'tx> {
         if value.len() > VALUE_BYTES_MAX {
             return Err(Error::ValueTooLarge);
         }
-        let pages = &self.before.pages;
+        let pages = &self.base.pages;
         self.state.root_mut(pages)?.leaf_mut(pages, key)
     }
 
@@ -297,14 +295,16 @@ impl<'tx> BucketMut<'tx> {
         if keys.is_empty() {
             return Ok(0);
         }
-        let pages = &self.before.pages;
+        let pages = &self.base.pages;
         self.state.root_mut(pages)?.delete_values(pages, keys)
     }
 
     /// The value of `key`; `None` if the key is missing or belongs to a bucket.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, Error> {
-        let row = self.state.find(&self.before.pages, key)?;
-        Ok(row.and_then(|(bucket, value)| (!bucket).then_some(value)))
+        match self.state.find(&self.base.pages, key)? {
+            Some(LeafValue::Data(value)) => Ok(Some(value)),
+            Some(LeafValue::Bucket(_)) | None => Ok(None),
+        }
     }
 
     /// The bucket's sequence number.
@@ -331,20 +331,23 @@ impl<'tx> BucketMut<'tx> {
     /// Removes the bucket `name` inside this one and all it holds; `false` if the bucket does not
     /// exist.
     pub fn delete_bucket(&mut self, name: &[u8]) -> Result<bool, Error> {
-        let Before { pages, freed } = &mut *self.before;
+        let BaseState { pages, freed } = &mut *self.base;
         let value = match self.state.find(pages, name)? {
             None => return Ok(false),
-            Some((false, _)) => return Err(Error::IncompatibleValue),
-            Some((true, value)) => value,
+            Some(LeafValue::Data(_)) => return Err(Error::IncompatibleValue),
+            Some(LeafValue::Bucket(value)) => value,
         };
         let root = pages.stored_bucket(pages.meta.root.root.id, value)?.root;
         if root.id != 0 {
             // Buckets inside it may have been removed earlier in this transaction: their pages are
             // visited again here.
             let mut walk = Walk::new(pages, root);
-            while let Some(place) = walk.next() {
-                let page = walk.enter(&place)?;
-                freed.extend((!place.is_inline()).then(|| pages.extent(page)));
+            while let Some(visit) = walk.next() {
+                let page = walk.enter(&visit)?;
+                if !visit.is_inline() {
+                    let extent = pages.extent(page);
+                    freed.insert(extent.id, extent.count);
+                }
             }
         }
         self.state.buckets.remove(name);
@@ -354,40 +357,40 @@ impl<'tx> BucketMut<'tx> {
 
     /// Makes the commit write a leaf at or under a misshapen page again. It then gives all pages on
     /// the way there a valid shape.
-    fn touch(mut self, page: &Misshapen) -> Result<(), Error> {
+    fn mark_dirty(mut self, page: &Misshapen) -> Result<(), Error> {
         for name in &page.bucket {
             // Only keys that are out of order can hide a bucket that the walk has found.
             let Some(inner) = self.into_bucket(name)? else { return Ok(()) };
             self = inner;
         }
-        let pages = &self.before.pages;
+        let pages = &self.base.pages;
         self.state.root_mut(pages)?.leaf_mut(pages, &page.key)?.dirty = true;
         Ok(())
     }
 
     fn reborrow(&mut self) -> BucketMut<'_> {
-        BucketMut { state: self.state, before: self.before }
+        BucketMut { state: self.state, base: self.base }
     }
 
     /// Like [`BucketMut::bucket`], but takes `self` by value, so that a loop can follow a path of
     /// names.
     pub fn into_bucket(self, name: &[u8]) -> Result<Option<Self>, Error> {
-        let Self { state, before } = self;
+        let Self { state, base } = self;
         if !state.buckets.contains_key(name) {
-            let pages = &before.pages;
-            let Some((true, value)) = state.find(pages, name)? else { return Ok(None) };
+            let pages = &base.pages;
+            let Some(LeafValue::Bucket(value)) = state.find(pages, name)? else { return Ok(None) };
             let bucket = open(pages, value)?;
             state.buckets.insert(name.to_vec(), bucket);
         }
-        Ok(state.buckets.get_mut(name).map(|state| BucketMut { state, before }))
+        Ok(state.buckets.get_mut(name).map(|state| BucketMut { state, base }))
     }
 
     pub(crate) fn into_bucket_or_new(self, name: &[u8]) -> Result<Self, Error> {
         check_key(name)?;
-        let pages = &self.before.pages;
+        let pages = &self.base.pages;
         match self.state.find(pages, name)? {
-            Some((true, _)) => {}
-            Some((false, _)) => return Err(Error::IncompatibleValue),
+            Some(LeafValue::Bucket(_)) => {}
+            Some(LeafValue::Data(_)) => return Err(Error::IncompatibleValue),
             None => {
                 let empty = spill::inline(&Node::empty_leaf(), 0, pages.meta.page_size as usize)
                     .expect("an empty bucket lies inline");
@@ -405,7 +408,7 @@ fn open(pages: &Pages, value: &[u8]) -> Result<BucketState, Error> {
     let mut state = BucketState::in_file(pages.stored_bucket(root_page, value)?);
     if state.root_page.id == 0 {
         let page =
-            Page::inline(root_page, value).map_err(|what| pages.corrupted(root_page, what))?;
+            Page::inline(root_page, value).map_err(|reason| pages.corrupted(root_page, reason))?;
         state.root = Some(Node::from_page(pages, page, &[])?);
     }
     Ok(state)

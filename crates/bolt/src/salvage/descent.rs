@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::page::{self, Read};
+use super::page::{self, ReadOutcome};
 use super::{Loss, Schema};
 use crate::layout::{BUCKET_HEADER_BYTES, LeafRow, Page, Pointer, StoredBucket};
 use crate::page_set::PageSet;
@@ -16,7 +16,7 @@ use crate::raw::RawFile;
 use crate::walk::NESTING_MAX;
 
 /// A sentinel page ID for a gap that is not caused by corruption.
-const OPEN_END: u64 = u64::MAX;
+const TRAILING_GAP: u64 = u64::MAX;
 
 /// What is left of one state.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Contents<'a> {
     pub(super) sequence: u64,
     /// The intact leaves in the order of their keys. None is empty.
     leaves: Vec<Leaf<'a>>,
-    spots: Vec<Spot>,
+    corrupted_pages: Vec<CorruptedPage>,
 }
 
 #[derive(Debug)]
@@ -47,13 +47,13 @@ struct Leaf<'a> {
 
 /// A corrupted page.
 #[derive(Debug)]
-struct Spot {
+struct CorruptedPage {
     page: u64,
     /// The intact leaves under it, by index. Without any, the range begins at the next intact leaf.
     leaves: Range<usize>,
     /// The elements recovered from the page itself.
-    rows: Vec<Element>,
-    lacks_rows: bool,
+    elements: Vec<Element>,
+    has_missing_elements: bool,
 }
 
 /// An element recovered from a corrupted leaf.
@@ -66,13 +66,13 @@ struct Element {
 
 /// What a parent says about the keys of a page. Any one of these may be wrong.
 #[derive(Clone, Copy, Debug, Default)]
-struct Hint<'k> {
+struct KeyHints<'k> {
     first: Option<&'k [u8]>,
     /// The first keys of its neighbours.
     left: Option<&'k [u8]>,
     right: Option<&'k [u8]>,
     /// Whether the checksum for the page may be wrong, too.
-    is_doubtful: bool,
+    is_suspect: bool,
 }
 
 /// A descent in progress.
@@ -84,22 +84,28 @@ pub(super) struct Descent<'a, 's> {
     visited: PageSet,
     current: Contents<'a>,
     /// The name of the current bucket, if the schema has it.
-    known: Option<&'static [u8]>,
+    schema_bucket: Option<&'static [u8]>,
 }
 
 impl<'a, 's> Descent<'a, 's> {
     pub(super) fn run(file: &'a RawFile, schema: &'s dyn Schema, root: Pointer) -> Tree<'a> {
-        let set = || PageSet::new(page::count(file));
-        let tree = Tree { buckets: Vec::new(), corrected: Vec::new(), used: set(), root: root.id };
+        let new_page_set = || PageSet::new(page::count(file));
+        let tree = Tree {
+            buckets: Vec::new(),
+            corrected: Vec::new(),
+            used: new_page_set(),
+            root: root.id,
+        };
         let current = Contents::default();
-        let mut descent = Self { file, schema, tree, visited: set(), current, known: None };
-        descent.visit(root, Hint::default(), 0);
-        let mut ahead = VecDeque::from(descent.top_level_buckets(root.id));
+        let mut descent =
+            Self { file, schema, tree, visited: new_page_set(), current, schema_bucket: None };
+        descent.visit(root, KeyHints::default(), 0);
+        let mut queue = VecDeque::from(descent.top_level_buckets(root.id));
         descent.tree.buckets.push(std::mem::take(&mut descent.current));
-        while let Some((path, page, value)) = ahead.pop_front() {
+        while let Some(InnerBucket { path, page, value }) = queue.pop_front() {
             descent.bucket(path, page, &value, root.checksum.is_some());
             let contents = std::mem::take(&mut descent.current);
-            ahead.extend(contents.inner_buckets());
+            queue.extend(contents.inner_buckets());
             descent.tree.buckets.push(contents);
         }
         descent.tree
@@ -109,25 +115,30 @@ impl<'a, 's> Descent<'a, 's> {
     fn top_level_buckets(&mut self, root: u64) -> Vec<InnerBucket> {
         let mut buckets = self.current.inner_buckets();
         for name in self.schema.buckets() {
-            if buckets.iter().any(|(path, ..)| path[0] == name) {
+            if buckets.iter().any(|bucket| bucket.path[0] == name) {
                 continue;
             }
-            if let Some((path, page, _)) =
-                buckets.iter_mut().find(|it| is_one_bit_off(&it.0[0], name))
+            if let Some(InnerBucket { path, page, .. }) =
+                buckets.iter_mut().find(|bucket| is_one_bit_off(&bucket.path[0], name))
             {
                 path[0] = name.to_vec();
                 self.tree.corrected.push(*page);
             } else if !self.current.is_intact() {
-                buckets.push((vec![name.to_vec()], root, Vec::new()));
+                buckets.push(InnerBucket {
+                    path: vec![name.to_vec()],
+                    page: root,
+                    value: Vec::new(),
+                });
             }
         }
         buckets
     }
 
     /// Reads a bucket into `current`, given the value of its element on `page`.
-    fn bucket(&mut self, path: Vec<Vec<u8>>, page: u64, value: &[u8], is_sealed: bool) {
-        self.known = self.schema.buckets().into_iter().find(|name| path == [*name]);
-        let stored = StoredBucket::decode(value, is_sealed).or(StoredBucket::decode(value, false));
+    fn bucket(&mut self, path: Vec<Vec<u8>>, page: u64, value: &[u8], has_checksums: bool) {
+        self.schema_bucket = self.schema.buckets().into_iter().find(|name| path == [*name]);
+        let stored =
+            StoredBucket::decode(value, has_checksums).or(StoredBucket::decode(value, false));
         let stored = if path.len() <= NESTING_MAX { stored } else { None };
         self.current.path = path;
         let Some(StoredBucket { root, sequence }) = stored else {
@@ -135,12 +146,12 @@ impl<'a, 's> Descent<'a, 's> {
         };
         self.current.sequence = sequence;
         if root.id != 0 {
-            return self.visit(root, Hint::default(), 0);
+            return self.visit(root, KeyHints::default(), 0);
         }
         let bytes = &value[BUCKET_HEADER_BYTES..];
         match Page::inline(page, value)
             .ok()
-            .filter(|leaf| page::is_in_order(*leaf) && !page::hides_rows(*leaf))
+            .filter(|leaf| page::is_in_order(*leaf) && !page::has_uncounted_elements(*leaf))
         {
             Some(_) => self.add_leaf(Leaf { id: page, bytes: bytes.to_vec().into() }, true),
             None => match page::guess(page, bytes, 1).filter(Page::is_leaf) {
@@ -150,38 +161,40 @@ impl<'a, 's> Descent<'a, 's> {
         }
     }
 
-    fn visit(&mut self, mut pointer: Pointer, hint: Hint<'_>, depth: usize) {
+    fn visit(&mut self, mut pointer: Pointer, hint: KeyHints<'_>, depth: usize) {
         let id = pointer.id;
         let mut read = page::read(self.file, pointer);
-        if hint.is_doubtful && matches!(read, Read::Damaged(_)) {
+        if hint.is_suspect && matches!(read, ReadOutcome::Corrupted(_)) {
             pointer.checksum = None;
             read = page::read(self.file, pointer);
         }
         let (page, is_intact) = match &read {
-            Read::Sound(page) => (*page, true),
-            Read::Corrected { bytes, is_proven } => (leaf_or_branch(id, bytes), *is_proven),
-            Read::Damaged(page) => (*page, false),
-            Read::Unreadable => return self.current.add_gap(id),
+            ReadOutcome::Intact(page) => (*page, true),
+            ReadOutcome::Corrected { bytes, is_verified } => {
+                (leaf_or_branch(id, bytes), *is_verified)
+            }
+            ReadOutcome::Corrupted(page) => (*page, false),
+            ReadOutcome::Unreadable => return self.current.add_gap(id),
         };
-        let is_proven = is_intact && pointer.checksum.is_some();
-        let is_anchored = is_proven || page.count() == 0 || page.key(0) == hint.first;
-        if !(is_anchored || hint.fits(page)) || depth > DEPTH_MAX || !self.visited.insert(id) {
+        let is_verified = is_intact && pointer.checksum.is_some();
+        let matches_parent = is_verified || page.count() == 0 || page.key(0) == hint.first;
+        if !(matches_parent || hint.fits(page)) || depth > DEPTH_MAX || !self.visited.insert(id) {
             return self.current.add_gap(id);
         }
         self.tree.used.insert(id);
         if is_intact {
-            let end = page.count().checked_sub(1).and_then(|last| page.row_data(last));
+            let end = page.count().checked_sub(1).and_then(|last| page.element_range(last));
             let pages = end.map_or(1, |data| data.end.div_ceil(self.file.page_size() as usize));
             (id..id + pages as u64).for_each(|id| _ = self.tree.used.insert(id));
-            if matches!(read, Read::Corrected { .. }) {
+            if matches!(read, ReadOutcome::Corrected { .. }) {
                 self.tree.corrected.push(id);
             }
         }
         match (page.is_leaf(), &read) {
             (false, _) => self.visit_children(page, pointer, is_intact, hint, depth),
             (true, _) if !is_intact => self.add_corrupted_leaf(page),
-            (true, Read::Sound(page)) => {
-                self.add_leaf(Leaf { id, bytes: page.bytes().into() }, is_anchored)
+            (true, ReadOutcome::Intact(page)) => {
+                self.add_leaf(Leaf { id, bytes: page.bytes().into() }, matches_parent)
             }
             (true, _) => self.add_leaf(Leaf { id, bytes: page.bytes().to_vec().into() }, true),
         }
@@ -192,107 +205,124 @@ impl<'a, 's> Descent<'a, 's> {
         branch: Page<'_>,
         pointer: Pointer,
         is_intact: bool,
-        own: Hint<'_>,
+        parent_hint: KeyHints<'_>,
         depth: usize,
     ) {
-        let is_sealed = pointer.checksum.is_some();
+        let has_checksums = pointer.checksum.is_some();
         // A checksum mismatch does not show the extent of the corruption. The page may even be a
         // stale one that lacks children.
-        let is_doubtful = is_sealed && !is_intact;
+        let is_suspect = has_checksums && !is_intact;
         let first = self.current.leaves.len();
         let key = |index: usize| if index < branch.count() { branch.key(index) } else { None };
         for index in 0..branch.count() {
-            let mut hint = Hint { first: key(index), is_doubtful, ..own };
-            if !is_doubtful {
-                hint.left = index.checked_sub(1).and_then(key).or(own.left);
-                hint.right = key(index + 1).or(own.right);
+            let mut hint = KeyHints { first: key(index), is_suspect, ..parent_hint };
+            if !is_suspect {
+                hint.left = index.checked_sub(1).and_then(key).or(parent_hint.left);
+                hint.right = key(index + 1).or(parent_hint.right);
             }
-            let child = branch.child(index, is_sealed).map(|(_, child)| child);
+            let child = branch.child(index, has_checksums).map(|(_, child)| child);
             match child.or(branch.child_id(index).map(Pointer::unchecked)) {
                 Some(child) => self.visit(child, hint, depth + 1),
                 None => self.current.add_gap(branch.id),
             }
         }
-        if !is_sealed && !is_intact {
+        if !has_checksums && !is_intact {
             self.tree.corrected.push(branch.id);
         }
-        if is_doubtful {
+        if is_suspect {
             let end = self.current.leaves.len();
             let leaves = first.min(end)..end;
-            self.current.spots.push(Spot {
+            self.current.corrupted_pages.push(CorruptedPage {
                 page: branch.id,
                 leaves,
-                rows: Vec::new(),
-                lacks_rows: false,
+                elements: Vec::new(),
+                has_missing_elements: false,
             });
         }
     }
 
     /// Adds a well-formed leaf. If its keys overlap those of the one before, the one that is not
     /// anchored in its parent is corrupted.
-    fn add_leaf(&mut self, leaf: Leaf<'a>, is_anchored: bool) {
+    fn add_leaf(&mut self, leaf: Leaf<'a>, matches_parent: bool) {
         let page = leaf.page();
-        let Some(first) = leaf.rows().next().map(|row| row.key) else { return };
-        let overlaps = |before: &mut Leaf<'_>| before.last_key() >= first;
-        let is_known = |row: LeafRow<'_>| {
-            self.known
-                .is_none_or(|name| !row.bucket && self.schema.accepts(name, row.key, row.value))
+        let Some(first) = leaf.elements().next().map(|element| element.key) else { return };
+        let overlaps = |previous: &mut Leaf<'_>| previous.last_key() >= first;
+        let is_accepted = |element: LeafRow<'_>| {
+            self.schema_bucket.is_none_or(|name| {
+                !element.bucket && self.schema.accepts(name, element.key, element.value)
+            })
         };
-        if !leaf.rows().all(is_known)
-            || (!is_anchored && self.current.leaves.last_mut().is_some_and(overlaps))
+        if !leaf.elements().all(is_accepted)
+            || (!matches_parent && self.current.leaves.last_mut().is_some_and(overlaps))
         {
             return self.add_corrupted_leaf(page);
         }
-        while let Some(before) = self.current.leaves.pop_if(overlaps) {
+        while let Some(previous) = self.current.leaves.pop_if(overlaps) {
             let end = self.current.leaves.len();
-            for spot in &mut self.current.spots {
-                spot.leaves = spot.leaves.start.min(end)..spot.leaves.end.min(end);
+            for corrupted in &mut self.current.corrupted_pages {
+                corrupted.leaves = corrupted.leaves.start.min(end)..corrupted.leaves.end.min(end);
             }
-            self.add_corrupted_leaf(before.page());
+            self.add_corrupted_leaf(previous.page());
         }
         self.current.leaves.push(leaf);
     }
 
     /// Keeps the elements of a leaf that can be read, and that the schema accepts or can guess.
     fn add_corrupted_leaf(&mut self, leaf: Page<'_>) {
-        let mut rows: Vec<Element> = Vec::new();
+        let mut elements: Vec<Element> = Vec::new();
         // Elements that overlap could be far longer than their page.
-        let mut bytes_left = 2 * leaf.bytes().len();
-        for row in leaf.readable_rows() {
-            let LeafRow { bucket, key, value } = row;
-            let Some(left) = bytes_left.checked_sub(key.len() + value.len()) else { continue };
-            bytes_left = left;
-            match self.known {
+        let mut remaining_bytes = 2 * leaf.bytes().len();
+        for element in leaf.readable_elements() {
+            let LeafRow { bucket, key, value } = element;
+            let Some(remaining) = remaining_bytes.checked_sub(key.len() + value.len()) else {
+                continue;
+            };
+            remaining_bytes = remaining;
+            match self.schema_bucket {
                 _ if key.is_empty() => {}
                 Some(name) if !self.schema.accepts(name, key, value) => {
-                    let before = rows.last().map(|row| &row.key[..]);
-                    let before = before.or(self.current.leaves.last().map(Leaf::last_key));
+                    let previous_key = elements.last().map(|element| &element.key[..]);
+                    let previous_key =
+                        previous_key.or(self.current.leaves.last().map(Leaf::last_key));
                     let mut guesses = self.schema.guesses(name, key, value).into_iter();
-                    let guess = guesses.find(|(key, _)| Some(&key[..]) > before);
-                    rows.extend(guess.map(|(key, value)| Element { is_bucket: false, key, value }));
+                    let guess = guesses.find(|(key, _)| Some(&key[..]) > previous_key);
+                    elements.extend(guess.map(|(key, value)| Element {
+                        is_bucket: false,
+                        key,
+                        value,
+                    }));
                 }
-                known => rows.push(Element {
-                    is_bucket: bucket && known.is_none(),
+                schema_bucket => elements.push(Element {
+                    is_bucket: bucket && schema_bucket.is_none(),
                     key: key.to_vec(),
                     value: value.to_vec(),
                 }),
             }
         }
         let next = self.current.leaves.len();
-        let lacks_rows = rows.len() < leaf.count();
-        self.current.spots.push(Spot { page: leaf.id, leaves: next..next, rows, lacks_rows });
+        let has_missing_elements = elements.len() < leaf.count();
+        self.current.corrupted_pages.push(CorruptedPage {
+            page: leaf.id,
+            leaves: next..next,
+            elements,
+            has_missing_elements,
+        });
     }
 }
 
 /// The path of a bucket, and the page and the value of its element.
-type InnerBucket = (Vec<Vec<u8>>, u64, Vec<u8>);
+struct InnerBucket {
+    path: Vec<Vec<u8>>,
+    page: u64,
+    value: Vec<u8>,
+}
 
 impl Tree<'_> {
     /// How many values were reached.
-    pub(super) fn rows(&self) -> usize {
-        let count = |it: &Contents<'_>| {
-            it.leaves.iter().map(|leaf| leaf.page().count()).sum::<usize>()
-                + it.doubtful_values().count()
+    pub(super) fn elements(&self) -> usize {
+        let count = |contents: &Contents<'_>| {
+            contents.leaves.iter().map(|leaf| leaf.page().count()).sum::<usize>()
+                + contents.suspect_values().count()
         };
         self.buckets.iter().skip(1).map(count).sum()
     }
@@ -302,15 +332,18 @@ impl Tree<'_> {
     }
 
     /// Whether a bucket of the schema is missing. An unfinished copy is like that.
-    pub(super) fn lacks_buckets(&self, schema: &dyn Schema) -> bool {
-        schema.buckets().into_iter().any(|name| self.buckets.iter().all(|it| it.path != [name]))
+    pub(super) fn has_missing_buckets(&self, schema: &dyn Schema) -> bool {
+        schema
+            .buckets()
+            .into_iter()
+            .any(|name| self.buckets.iter().all(|contents| contents.path != [name]))
     }
 
     /// Adds a gap for the elements of later transactions, at the end of each bucket of the schema.
-    pub(super) fn open_ends(&mut self, schema: &dyn Schema) {
+    pub(super) fn add_trailing_gaps(&mut self, schema: &dyn Schema) {
         for name in schema.buckets() {
             match self.buckets.iter_mut().find(|contents| contents.path == [name]) {
-                Some(contents) => contents.add_gap(OPEN_END),
+                Some(contents) => contents.add_gap(TRAILING_GAP),
                 None => {
                     let mut contents =
                         Contents { path: vec![name.to_vec()], ..Contents::default() };
@@ -322,64 +355,90 @@ impl Tree<'_> {
     }
 
     /// Whether the list of buckets is intact, or some of it was read.
-    pub(super) fn has_list(&self) -> bool {
+    pub(super) fn has_bucket_list(&self) -> bool {
         self.buckets[0].is_intact() || !self.buckets[0].inner_buckets().is_empty()
     }
 }
 
 impl Contents<'_> {
     pub(super) fn is_intact(&self) -> bool {
-        self.spots.is_empty()
+        self.corrupted_pages.is_empty()
     }
 
     /// The elements of the intact leaves.
-    pub(super) fn rows(&self) -> impl Iterator<Item = LeafRow<'_>> {
-        self.leaves.iter().flat_map(Leaf::rows)
+    pub(super) fn elements(&self) -> impl Iterator<Item = LeafRow<'_>> {
+        self.leaves.iter().flat_map(Leaf::elements)
     }
 
     /// The keys and values on corrupted leaves.
-    pub(super) fn doubtful_values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let rows = self.spots.iter().flat_map(|spot| &spot.rows).filter(|row| !row.is_bucket);
-        rows.map(|row| (&row.key[..], &row.value[..]))
+    pub(super) fn suspect_values(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let elements = self
+            .corrupted_pages
+            .iter()
+            .flat_map(|corrupted| &corrupted.elements)
+            .filter(|element| !element.is_bucket);
+        elements.map(|element| (&element.key[..], &element.value[..]))
     }
 
     /// One loss for the corrupted pages between the same intact leaves.
     pub(super) fn losses(&self) -> impl Iterator<Item = Loss> {
-        self.spots.chunk_by(|left, right| left.leaves == right.leaves).map(|spots| {
-            let Range { start, end } = spots[0].leaves;
-            let after = start.checked_sub(1).map(|index| self.leaves[index].last_key());
-            let before = self.leaves.get(end).and_then(|leaf| leaf.page().key(0));
-            let mut pages: Vec<u64> =
-                spots.iter().map(|spot| spot.page).filter(|page| *page != OPEN_END).collect();
-            pages.dedup();
-            let rows = spots.iter().flat_map(|spot| &spot.rows);
-            Loss {
-                pages,
-                bucket: self.path.clone(),
-                between: [after, before].map(|key| key.map(<[u8]>::to_vec)),
-                doubtful: rows.map(|row| (row.key.clone(), row.value.clone())).collect(),
-                found: Vec::new(),
-                lacks_rows: spots.iter().any(|spot| spot.lacks_rows),
-            }
-        })
+        self.corrupted_pages.chunk_by(|left, right| left.leaves == right.leaves).map(
+            |corrupted_pages| {
+                let Range { start, end } = corrupted_pages[0].leaves;
+                let after = start.checked_sub(1).map(|index| self.leaves[index].last_key());
+                let before = self.leaves.get(end).and_then(|leaf| leaf.page().key(0));
+                let mut pages: Vec<u64> = corrupted_pages
+                    .iter()
+                    .map(|corrupted| corrupted.page)
+                    .filter(|page| *page != TRAILING_GAP)
+                    .collect();
+                pages.dedup();
+                let elements = corrupted_pages.iter().flat_map(|corrupted| &corrupted.elements);
+                Loss {
+                    pages,
+                    bucket: self.path.clone(),
+                    between: [after, before].map(|key| key.map(<[u8]>::to_vec)),
+                    doubtful: elements
+                        .map(|element| (element.key.clone(), element.value.clone()))
+                        .collect(),
+                    found: Vec::new(),
+                    has_missing_elements: corrupted_pages
+                        .iter()
+                        .any(|corrupted| corrupted.has_missing_elements),
+                }
+            },
+        )
     }
 
     /// The buckets inside this one. In the list of top-level buckets, every element is one.
     fn inner_buckets(&self) -> Vec<InnerBucket> {
-        let sound = self.leaves.iter().flat_map(|leaf| leaf.rows().map(|row| (leaf.id, row)));
-        let doubtful = self.spots.iter().flat_map(|spot| {
-            spot.rows.iter().map(|Element { is_bucket, key, value }| {
-                (spot.page, LeafRow { bucket: *is_bucket, key, value })
+        let intact =
+            self.leaves.iter().flat_map(|leaf| leaf.elements().map(|element| (leaf.id, element)));
+        let suspect = self.corrupted_pages.iter().flat_map(|corrupted| {
+            corrupted.elements.iter().map(|Element { is_bucket, key, value }| {
+                (corrupted.page, LeafRow { bucket: *is_bucket, key, value })
             })
         });
-        let rows = sound.chain(doubtful).filter(|(_, row)| row.bucket || self.path.is_empty());
+        let elements =
+            intact.chain(suspect).filter(|(_, element)| element.bucket || self.path.is_empty());
         let path = |name: &[u8]| [&self.path[..], &[name.to_vec()]].concat();
-        rows.map(|(page, row)| (path(row.key), page, row.value.to_vec())).collect()
+        elements
+            .map(|(page, element)| InnerBucket {
+                path: path(element.key),
+                page,
+                value: element.value.to_vec(),
+            })
+            .collect()
     }
 
     fn add_gap(&mut self, page: u64) {
         let next = self.leaves.len();
-        self.spots.push(Spot { page, leaves: next..next, rows: Vec::new(), lacks_rows: true });
+        self.corrupted_pages.push(CorruptedPage {
+            page,
+            leaves: next..next,
+            elements: Vec::new(),
+            has_missing_elements: true,
+        });
     }
 }
 
@@ -388,8 +447,8 @@ impl Leaf<'_> {
         leaf_or_branch(self.id, &self.bytes)
     }
 
-    fn rows(&self) -> impl Iterator<Item = LeafRow<'_>> {
-        self.page().readable_rows()
+    fn elements(&self) -> impl Iterator<Item = LeafRow<'_>> {
+        self.page().readable_elements()
     }
 
     fn last_key(&self) -> &[u8] {
@@ -398,13 +457,13 @@ impl Leaf<'_> {
     }
 }
 
-impl Hint<'_> {
+impl KeyHints<'_> {
     /// Whether the middle key of a page lies between its neighbours. If not, it is misplaced or
     /// stale.
     fn fits(&self, page: Page<'_>) -> bool {
         let mut keys = (page.count() / 2..page.count())
             .chain(0..page.count() / 2)
-            .filter_map(|at| page.key(at));
+            .filter_map(|index| page.key(index));
         keys.next()
             .is_some_and(|key| self.left < Some(key) && self.right.is_none_or(|right| key < right))
     }

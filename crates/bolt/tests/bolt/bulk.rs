@@ -11,11 +11,11 @@ use platform::{Disk, File, Map, MemDisk, MemFile, MemMap, Open};
 
 const PATH: &str = "/db";
 const PAGE: u64 = 4096;
-const ROWS: u32 = 9000;
+const ELEMENTS: u32 = 9000;
 /// How many pages Linux reads ahead by default on many disks.
 const KERNEL_PAGES: usize = 128;
 /// How many pages a pass may have in the cache, and how many it may prefetch without reading any.
-const HELD_PAGES_MAX: usize = (36 << 20) / PAGE as usize;
+const CACHED_PAGES_MAX: usize = (36 << 20) / PAGE as usize;
 const QUEUED_PAGES_MAX: usize = (3 << 20) / PAGE as usize;
 
 /// A file of 100 MB with short and long elements, whose leaves are partly out of order.
@@ -27,7 +27,7 @@ static DISK: LazyLock<MemDisk> = LazyLock::new(|| {
     for step in [1, 31, 47] {
         let mut tx = db.begin_write().expect("a transaction");
         let mut bucket = tx.create_bucket_if_missing(b"rows").expect("a bucket");
-        for row in (0..ROWS).step_by(step) {
+        for row in (0..ELEMENTS).step_by(step) {
             let len = [300, 10_000, 200_000][usize::from(row > 2000) + usize::from(row % 90 == 0)];
             bucket.put(&row.to_be_bytes(), &vec![1; len]).expect("a row");
         }
@@ -203,7 +203,7 @@ fn read_image(tx: &ReadTx, mut before_piece: impl FnMut(u64)) {
 
 fn scan(tx: &ReadTx) {
     let mut cursor = tx.cursor(b"rows").expect("no damage").expect("a bucket").in_bulk();
-    assert_eq!(std::iter::from_fn(|| cursor.next().expect("no damage")).count(), ROWS as usize);
+    assert_eq!(std::iter::from_fn(|| cursor.next().expect("no damage")).count(), ELEMENTS as usize);
 }
 
 fn scrub(tx: &ReadTx, medium: Medium) {
@@ -226,19 +226,19 @@ const PASSES: [Pass; 6] = [
 ];
 
 #[test]
-fn a_pass_asks_for_a_few_pages_at_a_time_and_leaves_the_cache_as_it_was() {
+fn a_pass_prefetches_a_few_pages_at_a_time_and_leaves_the_cache_as_it_was() {
     for (name, times, pass) in PASSES {
         let (tx, cache) = open(|page| page % 1000 < 50 || page % 13 == 0);
         let (before, count) = {
             let cache = cache.cache();
             (cache.has.clone(), cache.count)
         };
-        assert!(before.len() - count > 2 * HELD_PAGES_MAX);
+        assert!(before.len() - count > 2 * CACHED_PAGES_MAX);
         pass(&tx);
         let cache = cache.cache();
         assert!(cache.has == before, "{name}: {count} pages before, {} after", cache.count);
         assert_eq!(cache.misses, 0, "{name}");
-        assert!(cache.count_max - count <= HELD_PAGES_MAX, "{name}: {}", cache.count_max - count);
+        assert!(cache.count_max - count <= CACHED_PAGES_MAX, "{name}: {}", cache.count_max - count);
         assert!(cache.queued_max <= QUEUED_PAGES_MAX, "{name}: {}", cache.queued_max);
         assert!(cache.loaded <= times * before.len() * 11 / 10, "{name}: {}", cache.loaded);
     }
@@ -282,7 +282,7 @@ fn an_image_leaves_the_pages_that_commits_write_meanwhile() {
 }
 
 #[test]
-fn a_scan_asks_for_pages_that_the_system_has_evicted_meanwhile() {
+fn a_scan_prefetches_pages_that_the_system_has_evicted_meanwhile() {
     let (tx, cache) = open(|page| page % 2 == 0);
     let mut cursor = tx.cursor(b"rows").expect("no damage").expect("a bucket").in_bulk();
     cursor.first().expect("no damage");

@@ -12,7 +12,7 @@ const PAGE: usize = 1024;
 const KEYS: u32 = 700;
 
 /// The elements, by bucket and key.
-type Rows = BTreeMap<(&'static [u8], Vec<u8>), Vec<u8>>;
+type Elements = BTreeMap<(&'static [u8], Vec<u8>), Vec<u8>>;
 
 fn open(disk: &MemDisk) -> Result<Db<MemDisk>, Error> {
     let options = Options { page_size: PAGE as u32, map_bytes: 0, alloc_bytes: 0, no_sync: false };
@@ -45,9 +45,14 @@ fn key(number: u32) -> Vec<u8> {
 
 /// Writes every `step`-th key: a tree of three levels with some long elements, a bucket of one
 /// page, and an inline one.
-fn fill(db: &mut Db<MemDisk>, rows: &mut Rows, round: u8, step: usize) -> Result<(), Error> {
+fn fill(
+    db: &mut Db<MemDisk>,
+    elements: &mut Elements,
+    round: u8,
+    step: usize,
+) -> Result<(), Error> {
     let mut tx = db.begin_write()?;
-    let mut changed = rows.clone();
+    let mut changed = elements.clone();
     for (name, count) in [(&b"deep"[..], KEYS), (b"flat", 8), (b"inline", 1)] {
         let mut bucket = tx.create_bucket_if_missing(name)?;
         for number in (0..count).step_by(step) {
@@ -57,51 +62,53 @@ fn fill(db: &mut Db<MemDisk>, rows: &mut Rows, round: u8, step: usize) -> Result
         }
     }
     tx.commit()?;
-    *rows = changed;
+    *elements = changed;
     Ok(())
 }
 
 /// A file that was checksummed between its commits, as it was before the last one and after it.
-fn sample() -> (Vec<u8>, Vec<u8>, Rows) {
+fn sample() -> (Vec<u8>, Vec<u8>, Elements) {
     let disk = MemDisk::new();
-    let mut rows = Rows::new();
+    let mut elements = Elements::new();
     let mut db = open(&disk).expect("open");
-    fill(&mut db, &mut rows, 1, 1).expect("commit");
+    fill(&mut db, &mut elements, 1, 1).expect("commit");
     db.seal(|_| ()).expect("seal");
     for round in 2..5 {
-        fill(&mut db, &mut rows, round, 21).expect("commit");
+        fill(&mut db, &mut elements, round, 21).expect("commit");
     }
     let before = bytes_of(&disk);
-    fill(&mut db, &mut rows, 5, 21).expect("commit");
-    (before, bytes_of(&disk), rows)
+    fill(&mut db, &mut elements, 5, 21).expect("commit");
+    (before, bytes_of(&disk), elements)
 }
 
-fn holes(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<Hole> {
+fn corrupted_pages(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<Hole> {
     let mut scrub = Scrub::new(medium);
-    let mut holes = Vec::new();
+    let mut corrupted_pages = Vec::new();
     while !scrub.is_done() {
-        holes.extend(scrub.step(tx, step_bytes));
+        corrupted_pages.extend(scrub.step(tx, step_bytes));
     }
-    holes
+    corrupted_pages
 }
 
-fn is_in(hole: &Hole, bucket: &[u8], key: &[u8]) -> bool {
-    let has_key = *hole.from <= *key && hole.to.as_deref().is_none_or(|to| key < to);
-    hole.bucket.is_empty() || (hole.bucket == [bucket] && has_key)
+fn is_in(corrupted_page: &Hole, bucket: &[u8], key: &[u8]) -> bool {
+    let has_key =
+        *corrupted_page.from <= *key && corrupted_page.to.as_deref().is_none_or(|to| key < to);
+    corrupted_page.bucket.is_empty() || (corrupted_page.bucket == [bucket] && has_key)
 }
 
 /// Checks that exactly the elements in holes fail, in each way to read them, and that the others
 /// are right. Returns whether there is a hole.
-fn check_reads(tx: &ReadTx, rows: &Rows) -> bool {
-    let holes = holes(tx, Medium::Map, 20 * PAGE as u64);
-    for ((bucket, key), value) in rows.iter().step_by(3).chain(rows.iter().rev().take(9)) {
-        let is_lost = holes.iter().any(|hole| is_in(hole, bucket, key));
+fn check_reads(tx: &ReadTx, elements: &Elements) -> bool {
+    let corrupted_pages = corrupted_pages(tx, Medium::Map, 20 * PAGE as u64);
+    for ((bucket, key), value) in elements.iter().step_by(3).chain(elements.iter().rev().take(9)) {
+        let is_lost =
+            corrupted_pages.iter().any(|corrupted_page| is_in(corrupted_page, bucket, key));
         match tx.get(bucket, key) {
             Ok(found) => assert!(found == Some(&value[..]) && !is_lost),
             Err(error) => assert!(matches!(error, Error::Damaged(_)) && is_lost, "{error}"),
         }
     }
-    let deep = || rows.iter().filter(|((bucket, _), _)| *bucket == b"deep");
+    let deep = || elements.iter().filter(|((bucket, _), _)| *bucket == b"deep");
     if let Ok(bucket) = tx.bucket(b"deep") {
         let bucket = bucket.expect("a bucket");
         if let Ok(values) = bucket.get_many(deep().map(|((_, key), _)| &key[..])) {
@@ -117,16 +124,16 @@ fn check_reads(tx: &ReadTx, rows: &Rows) -> bool {
             }
         }
     }
-    let is_damaged = !holes.is_empty();
+    let is_corrupted = !corrupted_pages.is_empty();
     let mut copy = vec![0; tx.size() as usize];
-    assert_eq!(tx.image().read_at(0, &mut copy).is_err(), is_damaged);
-    assert_eq!(tx.has_met_damage(), is_damaged);
-    assert_eq!(bolt::check(tx).is_empty(), !is_damaged);
-    is_damaged
+    assert_eq!(tx.image().read_at(0, &mut copy).is_err(), is_corrupted);
+    assert_eq!(tx.has_met_damage(), is_corrupted);
+    assert_eq!(bolt::check(tx).is_empty(), !is_corrupted);
+    is_corrupted
 }
 
-fn check_file(bytes: &[u8], rows: &Rows) -> bool {
-    check_reads(&open(&disk_with(bytes)).expect("open").begin_read(), rows)
+fn check_file(bytes: &[u8], elements: &Elements) -> bool {
+    check_reads(&open(&disk_with(bytes)).expect("open").begin_read(), elements)
 }
 
 /// The pages after the meta pages, and whether each is in use.
@@ -138,20 +145,20 @@ fn pages(bytes: &[u8]) -> Vec<(usize, bool)> {
 
 #[test]
 fn a_flipped_bit_in_any_page_is_never_served() {
-    let (_, mut bytes, rows) = sample();
-    assert!(!check_file(&bytes, &rows));
+    let (_, mut bytes, elements) = sample();
+    assert!(!check_file(&bytes, &elements));
     for (id, is_used) in pages(&bytes) {
         // The places go through the header, the elements' headers and the data.
         let at = id * PAGE + id * 37 % [16, 200, PAGE][id % 3];
         bytes[at] ^= 1 << (id % 8);
-        assert_eq!(check_file(&bytes, &rows), is_used, "byte {at}");
+        assert_eq!(check_file(&bytes, &elements), is_used, "byte {at}");
         bytes[at] ^= 1 << (id % 8);
     }
 }
 
 #[test]
 fn a_lost_or_misplaced_write_is_never_served() {
-    let (before, after, rows) = sample();
+    let (before, after, elements) = sample();
     let page = |bytes: &[u8], id: usize| bytes.get(id * PAGE..(id + 1) * PAGE).map(<[u8]>::to_vec);
     let mut written = pages(&after);
     written.retain(|(id, is_used)| *is_used && page(&before, *id) != page(&after, *id));
@@ -166,26 +173,29 @@ fn a_lost_or_misplaced_write_is_never_served() {
         for wrong in [lost, misplaced] {
             let mut bytes = after.clone();
             bytes[id * PAGE..][..PAGE].copy_from_slice(&wrong);
-            assert_eq!(check_file(&bytes, &rows), bytes != after, "page {id}");
+            assert_eq!(check_file(&bytes, &elements), bytes != after, "page {id}");
         }
     }
 }
 
 #[test]
-fn damage_after_the_first_read_is_met_and_never_gets_a_new_checksum() {
-    let (_, bytes, mut rows) = sample();
+fn corruption_after_the_first_read_is_detected_and_never_gets_a_new_checksum() {
+    let (_, bytes, mut elements) = sample();
     let disk = disk_with(&bytes);
     let mut db = open(&disk).expect("open");
-    fill(&mut db, &mut rows, 6, 100).expect("commit");
+    fill(&mut db, &mut elements, 6, 100).expect("commit");
     let tx = db.begin_read();
-    assert!(!check_reads(&tx, &rows));
+    assert!(!check_reads(&tx, &elements));
     let now = bytes_of(&disk);
     let value = [key(400), vec![6; 20]].concat();
     let at = now.windows(value.len()).position(|bytes| bytes == value).expect("the row");
     write(&disk, &[7], at + value.len() - 1);
-    assert!(check_reads(&tx, &rows));
-    let on_disk = holes(&tx, Medium::Disk, 0);
-    assert!(matches!(&on_disk[..], [hole] if is_in(hole, b"deep", &key(400))), "{on_disk:?}");
+    assert!(check_reads(&tx, &elements));
+    let on_disk = corrupted_pages(&tx, Medium::Disk, 0);
+    assert!(
+        matches!(&on_disk[..], [corrupted_page] if is_in(corrupted_page, b"deep", &key(400))),
+        "{on_disk:?}"
+    );
 
     let mut copy = open(&MemDisk::new()).expect("open");
     bolt::compact(&tx, &mut copy, 10_000).expect_err("a copy of the damaged page");
@@ -194,12 +204,12 @@ fn damage_after_the_first_read_is_met_and_never_gets_a_new_checksum() {
     bucket.put(&key(400), b"new").expect_err("a change of the damaged page");
     bucket.put(&key(1), b"new").expect("a change of another page");
     change.commit().expect("commit");
-    rows.insert((b"deep", key(1)), b"new".to_vec());
-    assert!(check_reads(&db.begin_read(), &rows));
+    elements.insert((b"deep", key(1)), b"new".to_vec());
+    assert!(check_reads(&db.begin_read(), &elements));
 }
 
 #[test]
-fn the_last_piece_of_a_snapshot_is_withheld_wherever_the_damage_is() {
+fn the_last_piece_of_a_snapshot_is_withheld_wherever_the_corruption_is() {
     let (_, mut bytes, _) = sample();
     let (first, _) = *pages(&bytes).iter().find(|(_, is_used)| *is_used).expect("a page");
     bytes[first * PAGE + PAGE - 1] ^= 1;
@@ -211,14 +221,14 @@ fn the_last_piece_of_a_snapshot_is_withheld_wherever_the_damage_is() {
 }
 
 #[test]
-fn a_scrub_passes_every_row_while_commits_move_the_pages() {
-    let (_, bytes, mut rows) = sample();
+fn a_scrub_passes_every_element_while_commits_move_the_pages() {
+    let (_, bytes, mut elements) = sample();
     let mut db = open(&disk_with(&bytes)).expect("open");
     let mut scrub = Scrub::new(Medium::Disk);
     let mut steps = 0;
     while !scrub.is_done() {
         assert!(scrub.step(&db.begin_read(), 10 * PAGE as u64).is_empty());
-        fill(&mut db, &mut rows, steps, 50).expect("commit");
+        fill(&mut db, &mut elements, steps, 50).expect("commit");
         steps += 1;
     }
     let used = db.begin_read().size_in_use();
@@ -226,10 +236,10 @@ fn a_scrub_passes_every_row_while_commits_move_the_pages() {
 }
 
 #[test]
-fn an_interrupted_sealing_leaves_the_file_sealed_or_as_it_was() {
+fn an_interrupted_checksum_migration_is_atomic() {
     let disk = MemDisk::new();
-    let mut rows = Rows::new();
-    fill(&mut open(&disk).expect("open"), &mut rows, 1, 1).expect("commit");
+    let mut elements = Elements::new();
+    fill(&mut open(&disk).expect("open"), &mut elements, 1, 1).expect("commit");
     let bytes = bytes_of(&disk);
     for after in 0.. {
         let disk = disk_with(&bytes);
@@ -241,9 +251,9 @@ fn an_interrupted_sealing_leaves_the_file_sealed_or_as_it_was() {
         for disk in [disk.crashed(), disk] {
             let mut db = open(&disk).expect("open");
             assert!(db.begin_read().is_sealed() || result.is_err());
-            assert!(!check_reads(&db.begin_read(), &rows));
+            assert!(!check_reads(&db.begin_read(), &elements));
             db.seal(|_| ()).expect("seal");
-            assert!(db.begin_read().is_sealed() && !check_reads(&db.begin_read(), &rows));
+            assert!(db.begin_read().is_sealed() && !check_reads(&db.begin_read(), &elements));
         }
         if result.is_ok() {
             assert!(after > 2, "sealing takes several operations");
@@ -253,13 +263,13 @@ fn an_interrupted_sealing_leaves_the_file_sealed_or_as_it_was() {
 }
 
 #[test]
-fn rows_that_are_out_of_order_are_not_sealed() {
+fn keys_that_are_out_of_order_get_no_checksums() {
     for number in [0, 5, 333] {
         let disk = MemDisk::new();
-        fill(&mut open(&disk).expect("open"), &mut Rows::new(), 1, 1).expect("commit");
+        fill(&mut open(&disk).expect("open"), &mut Elements::new(), 1, 1).expect("commit");
         let mut bytes = bytes_of(&disk);
-        let row = [key(number), vec![1; 20]].concat();
-        let at = bytes.windows(row.len()).position(|bytes| bytes == row).expect("the row");
+        let element = [key(number), vec![1; 20]].concat();
+        let at = bytes.windows(element.len()).position(|bytes| bytes == element).expect("the row");
         bytes[at] = b'z';
         let disk = disk_with(&bytes);
         let error = open(&disk).expect("open").seal(|_| ()).expect_err("out of order");
@@ -269,8 +279,8 @@ fn rows_that_are_out_of_order_are_not_sealed() {
 }
 
 #[test]
-fn after_a_commit_without_checksums_the_file_is_sealed_anew() {
-    let (_, bytes, mut rows) = sample();
+fn checksums_are_added_again_after_a_commit_without_them() {
+    let (_, bytes, mut elements) = sample();
     let disk = disk_with(&bytes);
     let raw = bolt::raw::RawFile::open(&disk, Path::new(PATH)).expect("open");
     let patches = bolt::surgery::unseal(&raw).expect("meta pages");
@@ -278,10 +288,10 @@ fn after_a_commit_without_checksums_the_file_is_sealed_anew() {
     patches.iter().for_each(|patch| write(&disk, &patch.bytes, patch.page as usize * PAGE));
     let mut db = open(&disk).expect("open");
     // As after a commit by etcd, the pages that this commit does not touch keep their checksums.
-    fill(&mut db, &mut rows, 9, 300).expect("commit");
+    fill(&mut db, &mut elements, 9, 300).expect("commit");
     assert!(!db.begin_read().is_sealed());
     db.seal(|_| ()).expect("seal");
     drop(db);
     let tx = open(&disk).expect("open").begin_read();
-    assert!(tx.is_sealed() && !check_reads(&tx, &rows));
+    assert!(tx.is_sealed() && !check_reads(&tx, &elements));
 }

@@ -55,13 +55,14 @@ fn the_meta_page_is_written_after_its_pages_are_durable() {
     let disk = Layered::new(MemDisk::new(), Log::default());
     let options = Options { alloc_bytes: 16 << 20, map_bytes: 0, ..Options::default() };
     let mut db = Db::open(disk.clone(), Path::new(PATH), options).expect("open");
-    let made = "write pages 2..4\nsync\nwrite pages 0..2\nsync\nsync folder /d";
-    assert_eq!(disk.layer().take(), made);
+    let creation_calls = "write pages 2..4\nsync\nwrite pages 0..2\nsync\nsync folder /d";
+    assert_eq!(disk.layer().take(), creation_calls);
 
-    let mut commit = |rows: u32| {
+    let mut commit = |elements: u32| {
         let mut tx = db.begin_write().expect("begin");
         let mut bucket = tx.create_bucket_if_missing(b"key").expect("bucket");
-        (0..rows).for_each(|row| bucket.put(&row.to_be_bytes(), &[7; 100]).expect("put"));
+        (0..elements)
+            .for_each(|element| bucket.put(&element.to_be_bytes(), &[7; 100]).expect("put"));
         tx.commit().expect("commit");
         disk.layer().take()
     };
@@ -79,7 +80,7 @@ fn the_meta_page_is_written_after_its_pages_are_durable() {
 }
 
 #[test]
-fn without_sync_nothing_is_synced_until_asked() {
+fn without_sync_nothing_is_synced_until_requested() {
     let disk = Layered::new(MemDisk::new(), Log::default());
     let options = Options { no_sync: true, ..options() };
     let mut db = Db::open(disk.clone(), Path::new(PATH), options).expect("open");
@@ -97,10 +98,11 @@ fn without_sync_nothing_is_synced_until_asked() {
 
 /// Sets the first elements of a bucket to 100 copies of `byte`, and returns the size of the
 /// database.
-fn write_rows(db: &mut Db<MemDisk>, bucket: &[u8], rows: u32, byte: u8) -> u64 {
+fn write_elements(db: &mut Db<MemDisk>, bucket: &[u8], elements: u32, byte: u8) -> u64 {
     let mut tx = db.begin_write().expect("begin");
     let mut bucket = tx.create_bucket_if_missing(bucket).expect("bucket");
-    (0..rows).for_each(|row| bucket.put(&row.to_be_bytes(), &[byte; 100]).expect("put"));
+    (0..elements)
+        .for_each(|element| bucket.put(&element.to_be_bytes(), &[byte; 100]).expect("put"));
     tx.commit().expect("commit");
     db.begin_read().size()
 }
@@ -109,7 +111,7 @@ fn write_rows(db: &mut Db<MemDisk>, bucket: &[u8], rows: u32, byte: u8) -> u64 {
 fn replaced_pages_are_reused_once_no_reader_sees_them() {
     let disk = MemDisk::new();
     let mut db = open(&disk).expect("open");
-    let rewrite = |db: &mut Db<MemDisk>, round: u8| write_rows(db, b"key", 500, round);
+    let rewrite = |db: &mut Db<MemDisk>, round: u8| write_elements(db, b"key", 500, round);
     (0..3).for_each(|round| assert!(rewrite(&mut db, round) > 0));
     let size = rewrite(&mut db, 3);
     (4..20).for_each(|round| assert_eq!(rewrite(&mut db, round), size, "in place of the old"));
@@ -120,18 +122,18 @@ fn replaced_pages_are_reused_once_no_reader_sees_them() {
     (20..23).for_each(|round| assert!(rewrite(&mut db, round) > 0));
     let size = rewrite(&mut db, 23);
     (24..40).for_each(|round| assert_eq!(rewrite(&mut db, round), size, "beside the reader"));
-    for row in 0..500_u32 {
-        let value = reader.get(b"key", &row.to_be_bytes()).expect("get");
+    for element in 0..500_u32 {
+        let value = reader.get(b"key", &element.to_be_bytes()).expect("get");
         assert_eq!(value, Some(&[19; 100][..]));
     }
     // A lent value keeps the same pages from being reused as its reader.
     let value = reader.get(b"key", &7_u32.to_be_bytes()).expect("get").expect("there");
-    let lent = reader.lend(value);
-    assert_eq!(lent.as_ptr(), value.as_ptr(), "without a copy");
+    let zero_copy = reader.lend(value);
+    assert_eq!(zero_copy.as_ptr(), value.as_ptr(), "without a copy");
     drop(reader);
     (40..44).for_each(|round| assert_eq!(rewrite(&mut db, round), size, "beside what is lent"));
-    assert_eq!(lent, &[19; 100][..]);
-    drop(lent);
+    assert_eq!(zero_copy, &[19; 100][..]);
+    drop(zero_copy);
     let in_use = db.begin_read().size_in_use();
     rewrite(&mut db, 44);
     rewrite(&mut db, 45);
@@ -145,7 +147,7 @@ fn the_live_size_has_only_the_pages_of_the_last_commit_whatever_readers_keep() {
     let mut db = open(&disk).expect("open");
     let mut readers = Vec::new();
     for round in 0..12 {
-        write_rows(&mut db, b"key", 500, round);
+        write_elements(&mut db, b"key", 500, round);
         let tx = db.begin_read();
         let unreached = bolt::free_pages(&tx).expect("a sound tree").len() as u64;
         assert_eq!(tx.live_size(), tx.size() - unreached * u64::from(tx.page_size()), "{round}");
@@ -164,14 +166,15 @@ fn a_transaction_that_is_dropped_leaves_no_trace() {
     let mut db = open(&disk).expect("open");
     let mut tx = db.begin_write().expect("begin");
     let mut bucket = tx.create_bucket_if_missing(b"b").expect("bucket");
-    (0..500_u32).for_each(|row| bucket.put(&row.to_be_bytes(), &[1; 100]).expect("put"));
+    (0..500_u32).for_each(|element| bucket.put(&element.to_be_bytes(), &[1; 100]).expect("put"));
     tx.commit().expect("commit");
     let operations = disk.operations();
     for _ in 0..10 {
         let mut tx = db.begin_write().expect("begin");
         tx.delete_bucket(b"b").expect("delete");
         let mut bucket = tx.create_bucket_if_missing(b"c").expect("bucket");
-        (0..900_u32).for_each(|row| bucket.put(&row.to_be_bytes(), &[2; 100]).expect("put"));
+        (0..900_u32)
+            .for_each(|element| bucket.put(&element.to_be_bytes(), &[2; 100]).expect("put"));
     }
     assert_eq!(disk.operations(), operations);
     assert_eq!(db.begin_read().buckets().expect("buckets"), [b"b"]);
@@ -186,15 +189,15 @@ fn a_transaction_that_is_dropped_leaves_no_trace() {
 fn a_reader_may_outlive_the_database() {
     let disk = MemDisk::new();
     let mut db = open(&disk).expect("open");
-    let write = |db: &mut Db<MemDisk>, byte: u8| _ = write_rows(db, b"b", 100, byte);
+    let write = |db: &mut Db<MemDisk>, byte: u8| _ = write_elements(db, b"b", 100, byte);
     write(&mut db, 1);
     let reader = db.begin_read();
     drop(db);
     let mut db = open(&disk).expect("open again");
     (2..9).for_each(|byte| write(&mut db, byte));
     assert!(bolt::check(&reader).is_empty());
-    for row in 0..100_u32 {
-        let value = reader.get(b"b", &row.to_be_bytes()).expect("get");
+    for element in 0..100_u32 {
+        let value = reader.get(b"b", &element.to_be_bytes()).expect("get");
         assert_eq!(value, Some(&[1; 100][..]));
     }
     drop(reader);
@@ -262,9 +265,9 @@ fn a_map_that_is_outgrown_stays_with_its_readers() {
         readers.push(db.begin_read());
     }
     for (round, reader) in readers.iter().enumerate() {
-        for row in 0..20_u32 {
-            let value = reader.get(b"b", &row.to_be_bytes()).expect("get");
-            let expected = (row as usize <= round).then(|| vec![row as u8; 100_000]);
+        for element in 0..20_u32 {
+            let value = reader.get(b"b", &element.to_be_bytes()).expect("get");
+            let expected = (element as usize <= round).then(|| vec![element as u8; 100_000]);
             assert!(value == expected.as_deref());
         }
     }

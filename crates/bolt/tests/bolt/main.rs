@@ -3,7 +3,7 @@
 
 mod bulk;
 mod checksums;
-mod damage;
+mod corruption;
 mod file;
 mod model;
 mod salvage;

@@ -184,16 +184,16 @@ fn compare(bucket: &Bucket<'_>, model: &Model) {
     let read = |item: Item<'_>| (item.key.to_vec(), item.value.to_vec(), item.is_bucket);
 
     let mut cursor = bucket.cursor();
-    for row in &expected {
-        assert_eq!(cursor.next().expect("next").map(read), Some(item(row)));
+    for element in &expected {
+        assert_eq!(cursor.next().expect("next").map(read), Some(item(element)));
         if let Some(inner) = cursor.bucket().expect("bucket") {
-            compare(&inner, &model.buckets[*row.0]);
+            compare(&inner, &model.buckets[*element.0]);
         }
     }
     assert_eq!(cursor.next().expect("next"), None);
     assert_eq!(cursor.next().expect("next again"), None);
-    for row in expected.iter().rev() {
-        assert_eq!(cursor.prev().expect("prev").map(read), Some(item(row)));
+    for element in expected.iter().rev() {
+        assert_eq!(cursor.prev().expect("prev").map(read), Some(item(element)));
     }
     assert_eq!(cursor.prev().expect("prev"), None);
     assert_eq!(cursor.prev().expect("prev again"), None);
@@ -201,10 +201,10 @@ fn compare(bucket: &Bucket<'_>, model: &Model) {
     assert_eq!(cursor.first().expect("first").map(read), expected.iter().next().map(item));
 
     for key in (0..1000).step_by(7).map(key_bytes) {
-        let row = expected.range(&key[..]..).next();
-        assert_eq!(cursor.seek(&key).expect("seek").map(read), row.map(item));
-        let row = expected.range(..&key[..]).next_back();
-        assert_eq!(cursor.prev().expect("prev").map(read), row.map(item));
+        let element = expected.range(&key[..]..).next();
+        assert_eq!(cursor.seek(&key).expect("seek").map(read), element.map(item));
+        let element = expected.range(..&key[..]).next_back();
+        assert_eq!(cursor.prev().expect("prev").map(read), element.map(item));
         assert_eq!(bucket.get(&key).expect("get"), model.values.get(&key).map(|v| &v[..]));
     }
     // Unsorted keys, some of which repeat, are missing, or belong to buckets.
@@ -296,7 +296,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_was_written_is_read(ops in prop::collection::vec(op(), 1..60)) {
+    fn written_data_is_read_back(ops in prop::collection::vec(op(), 1..60)) {
         run(&ops);
     }
 
@@ -353,7 +353,7 @@ fn fail_each_operation(first: &[Op], second: &[Op]) {
 }
 
 #[test]
-fn many_rows_are_deleted_in_any_order_and_buckets_stay() {
+fn many_elements_are_deleted_in_any_order_and_buckets_stay() {
     let lists: [&[u8]; 4] = [&[], &[0, 1, 2, 5, 6, 19, 30], &[9, 3, 3, 8, 2, 30, 0], &[18, 19]];
     for (list, length) in lists.into_iter().flat_map(|list| [(list, 500), (list, 5000)]) {
         let options = Options { map_bytes: 1 << 30, ..Options::default() };

@@ -12,10 +12,10 @@ use proptest::prelude::*;
 
 const PATH: &str = "/d/db";
 const PAGE_BYTES: usize = 1024;
-const ROWS: u32 = 600;
+const ELEMENTS: u32 = 600;
 
 /// Values by the names of their buckets and their key.
-type Rows = BTreeMap<Vec<Vec<u8>>, Vec<u8>>;
+type Elements = BTreeMap<Vec<Vec<u8>>, Vec<u8>>;
 
 /// The bucket `log` has elements that never change.
 struct Log;
@@ -36,31 +36,31 @@ fn open(disk: &MemDisk) -> Db<MemDisk> {
     Db::open(disk.clone(), Path::new(PATH), options).expect("a database")
 }
 
-fn collect(bucket: Bucket<'_>, path: &[Vec<u8>], rows: &mut Rows) {
+fn collect(bucket: Bucket<'_>, path: &[Vec<u8>], elements: &mut Elements) {
     let mut cursor = bucket.cursor();
     while let Some(item) = cursor.next().expect("a row") {
         let path = [path, &[item.key.to_vec()]].concat();
         match cursor.bucket().expect("a bucket") {
-            Some(inner) => collect(inner, &path, rows),
-            None => drop(rows.insert(path, item.value.to_vec())),
+            Some(inner) => collect(inner, &path, elements),
+            None => drop(elements.insert(path, item.value.to_vec())),
         }
     }
 }
 
-fn rows_of(db: &Db<MemDisk>) -> Rows {
+fn elements_of(db: &Db<MemDisk>) -> Elements {
     let tx = db.begin_read();
     assert!(bolt::check(&tx).is_empty() && bolt::misshapen_pages(&tx).expect("sound").is_empty());
-    let mut rows = Rows::new();
-    collect(tx.root().expect("a root"), &[], &mut rows);
-    rows
+    let mut elements = Elements::new();
+    collect(tx.root().expect("a root"), &[], &mut elements);
+    elements
 }
 
 /// A file with three levels, long elements, nested and inline buckets, and free pages.
 struct Sample {
     bytes: Vec<u8>,
-    rows: Rows,
+    rows: Elements,
     /// The elements before the last transaction.
-    previous: Rows,
+    previous: Elements,
     /// The first page, the kind and the number of elements of each page in use.
     pages: Vec<(usize, PageKind, usize)>,
 }
@@ -72,9 +72,9 @@ impl Sample {
         if is_sealed {
             db.seal(|_| ()).expect("a seal");
         }
-        let mut previous = Rows::new();
-        for numbers in [0..300, 300..ROWS - 3, ROWS - 3..ROWS] {
-            previous = rows_of(&db);
+        let mut previous = Elements::new();
+        for numbers in [0..300, 300..ELEMENTS - 3, ELEMENTS - 3..ELEMENTS] {
+            previous = elements_of(&db);
             let mut tx = db.begin_write().expect("a transaction");
             let mut log = tx.create_bucket_if_missing(b"log").expect("a bucket");
             for number in numbers {
@@ -94,15 +94,17 @@ impl Sample {
                 .expect("a row");
             tx.commit().expect("a commit");
         }
-        let rows = rows_of(&db);
+        let elements = elements_of(&db);
         let free = bolt::free_pages(&db.begin_read()).expect("a sound tree");
         drop(db);
         let file = RawFile::open(&disk, Path::new(PATH)).expect("a file");
         let used = (2..file.page_count()).filter(|id| !free.contains(id));
         let headers = used.filter_map(|id| Some(file.page(id).ok()?.header));
-        let pages = headers.map(|it| (it.id as usize, it.kind(), it.count.into())).collect();
+        let pages = headers
+            .map(|header| (header.id as usize, header.kind(), header.count.into()))
+            .collect();
         let bytes = file.bytes()[..file.page_count() as usize * PAGE_BYTES].to_vec();
-        Self { bytes, rows, previous, pages }
+        Self { bytes, rows: elements, previous, pages }
     }
 
     /// Salvages a corrupted copy. If `is_named`, each element that is missing or wrong afterwards
@@ -117,11 +119,11 @@ impl Sample {
         let salvage = Salvage::plan(&file, &Log);
         let mut copy = open(&MemDisk::new());
         let count = salvage.write(&mut copy, 0.9).expect("a copy");
-        let kept = rows_of(&copy);
-        assert_eq!(count, kept.len() as u64);
+        let recovered = elements_of(&copy);
+        assert_eq!(count, recovered.len() as u64);
         let expected = if salvage.state == State::Last { &self.rows } else { &self.previous };
         for path in
-            expected.keys().filter(|path| is_named && kept.get(*path) != expected.get(*path))
+            expected.keys().filter(|path| is_named && recovered.get(*path) != expected.get(*path))
         {
             let is_around = |loss: &bolt::salvage::Loss| {
                 let Some([key, ..]) = path.strip_prefix(&loss.bucket[..]) else { return false };
@@ -131,8 +133,9 @@ impl Sample {
             let is_named = salvage.losses().any(is_around) || salvage.state == State::Unknown;
             assert!(is_named, "{path:?} is not among {:?}", Vec::from_iter(salvage.losses()));
         }
-        let lost = self.rows.iter().filter(|(path, value)| kept.get(*path) != Some(value)).count();
-        Outcome { lost, kept: kept.len(), is_lossless: salvage.is_lossless() }
+        let lost =
+            self.rows.iter().filter(|(path, value)| recovered.get(*path) != Some(value)).count();
+        Outcome { lost, kept: recovered.len(), is_lossless: salvage.is_lossless() }
     }
 }
 
@@ -176,7 +179,7 @@ fn without_checksums_a_flipped_bit_in_a_branch_loses_nothing() {
 }
 
 #[test]
-fn without_checksums_a_flipped_bit_in_a_leaf_loses_one_row_at_most() {
+fn without_checksums_a_flipped_bit_in_a_leaf_loses_one_element_at_most() {
     let sample = Sample::new(false);
     let leaves =
         sample.pages.iter().filter(|(_, kind, count)| *kind == PageKind::Leaf && *count > 4);
@@ -190,16 +193,16 @@ fn without_checksums_a_flipped_bit_in_a_leaf_loses_one_row_at_most() {
 }
 
 #[test]
-fn a_destroyed_page_loses_only_its_own_rows_or_the_last_transaction() {
+fn a_destroyed_page_loses_only_its_own_elements_or_the_last_transaction() {
     for sample in [false, true].map(Sample::new) {
         let last = sample.rows.len() - sample.previous.len();
         let metas = [0, 1].map(|page| (page, PageKind::Meta, 0));
         for (page, kind, count) in sample.pages.iter().chain(&metas) {
             let outcome =
                 sample.salvage(true, |bytes| bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0));
-            let own = if *kind == PageKind::Leaf { *count } else { 0 };
+            let page_elements = if *kind == PageKind::Leaf { *count } else { 0 };
             assert!(
-                outcome.lost <= own.max(last) && !outcome.is_lossless,
+                outcome.lost <= page_elements.max(last) && !outcome.is_lossless,
                 "page {page}: {outcome:?}"
             );
         }
@@ -207,7 +210,7 @@ fn a_destroyed_page_loses_only_its_own_rows_or_the_last_transaction() {
 }
 
 #[test]
-fn rows_are_found_without_meta_pages_and_without_any_branch() {
+fn elements_are_found_without_meta_pages_and_without_any_branch() {
     let sample = Sample::new(true);
     assert_eq!(sample.salvage(true, |bytes| bytes[..2 * PAGE_BYTES].fill(0)).lost, 0);
     let outcome = sample.salvage(true, |bytes| {
@@ -221,7 +224,7 @@ proptest! {
 
     /// Random bytes, misplaced pages, and truncation. With checksums, every loss is reported.
     #[test]
-    fn any_damage_is_survived(
+    fn any_corruption_is_survived(
         is_sealed in any::<bool>(),
         noise in prop::collection::vec((2..90_usize, 0..300_usize, prop::collection::vec(any::<u8>(), 1..40)), 0..8),
         moves in prop::collection::vec((2..90_usize, 2..90_usize), 0..4),
@@ -240,15 +243,17 @@ proptest! {
 }
 
 #[test]
-fn a_row_that_is_shifted_into_a_long_last_row_does_not_cut_that_off() {
+fn an_element_that_is_shifted_into_a_long_last_element_does_not_cut_that_off() {
     let sample = Sample::new(false);
     let is_long = |page: usize| sample.bytes[page * PAGE_BYTES + 12] > 0;
-    let leaves =
-        sample.pages.iter().filter(|it| it.1 == PageKind::Leaf && it.2 > 1 && is_long(it.0));
+    let leaves = sample
+        .pages
+        .iter()
+        .filter(|(page, kind, count)| *kind == PageKind::Leaf && *count > 1 && is_long(*page));
     assert!(leaves.clone().count() > 0);
     for (page, _, count) in leaves {
         // The position and the two lengths of each element.
-        let fields = (0..*count).flat_map(|row| [4, 8, 12].map(|at| 16 + 16 * row + at));
+        let fields = (0..*count).flat_map(|element| [4, 8, 12].map(|at| 16 + 16 * element + at));
         for bit in fields.map(|byte| 8 * byte + 1) {
             let outcome = sample.salvage(false, flip(8 * page * PAGE_BYTES + bit));
             assert!(outcome.lost <= 1, "page {page}, bit {bit}: {outcome:?}");

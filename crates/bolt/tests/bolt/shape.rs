@@ -59,13 +59,16 @@ fn overwrite(disk: &MemDisk, page: u64, bytes: &[u8]) {
 fn pages(disk: &MemDisk, kind: PageKind) -> Vec<(u64, usize)> {
     let file = raw(disk);
     let headers = (4..file.page_count() - 1).map(|id| file.header(id).expect("a page"));
-    headers.filter(|it| it.kind() == kind).map(|it| (it.id, it.count.into())).collect()
+    headers
+        .filter(|header| header.kind() == kind)
+        .map(|header| (header.id, header.count.into()))
+        .collect()
 }
 
 /// Leaves one element of a page, or none.
 fn cut(disk: &MemDisk, (page, count): (u64, usize), how: u8) {
-    let rows = [1..count, 0..count.saturating_sub(1), 0..count][usize::from(how)].clone();
-    let patch = surgery::clear_rows(&raw(disk), page, rows).expect("a surgery").patch;
+    let elements = [1..count, 0..count.saturating_sub(1), 0..count][usize::from(how)].clone();
+    let patch = surgery::clear_rows(&raw(disk), page, elements).expect("a surgery").patch;
     overwrite(disk, page, &patch.bytes);
 }
 
@@ -98,7 +101,7 @@ proptest! {
     }
 
     #[test]
-    fn the_first_commit_reshapes_any_tree_and_keeps_its_rows(
+    fn the_first_commit_rewrites_any_tree_and_keeps_its_elements(
         cuts in prop::collection::vec((any::<Index>(), any::<bool>(), 0..3_u8), 1..60),
         seals in any::<bool>(),
         knows_leaves in any::<bool>(),
@@ -133,7 +136,7 @@ proptest! {
 }
 
 #[test]
-fn a_crash_or_a_full_disk_during_the_reshaping_loses_nothing() {
+fn a_crash_or_a_full_disk_during_the_rewrite_loses_nothing() {
     let misshapen = misshapen_tree();
     for after in 0.. {
         let disk = misshapen.crashed();
@@ -158,14 +161,14 @@ fn a_crash_or_a_full_disk_during_the_reshaping_loses_nothing() {
 }
 
 #[test]
-fn a_file_that_is_also_damaged_is_left_as_it_is() {
+fn a_file_that_is_also_corrupted_is_left_as_it_is() {
     let disk = misshapen_tree();
     let free = bolt::free_pages(&open(&disk).begin_read()).expect("a sound tree");
     let mut leaves = pages(&disk, PageKind::Leaf).into_iter().map(|(id, _)| id);
     let leaf = leaves.rfind(|id| !free.contains(id)).expect("a leaf in use");
     overwrite(&disk, leaf, &[0; 16]);
     let before = raw(&disk).bytes().to_vec();
-    let refused = open(&disk).begin_write().map(drop);
-    assert!(matches!(refused, Err(Error::Damaged(damage)) if damage.page == leaf));
+    let rejected = open(&disk).begin_write().map(drop);
+    assert!(matches!(rejected, Err(Error::Damaged(damage)) if damage.page == leaf));
     assert!(raw(&disk).bytes() == before);
 }

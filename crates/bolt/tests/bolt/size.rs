@@ -63,12 +63,12 @@ impl Writer<'_> {
         let key = self.random.below(self.load.keys);
         self.latest.insert(key, self.revision);
         let value = vec![0; self.random.below(self.load.value_max) as usize];
-        bucket.put(&row(self.revision), &value).expect("put");
+        bucket.put(&element(self.revision), &value).expect("put");
     }
 }
 
 /// The key of a revision.
-fn row(revision: u64) -> [u8; 17] {
+fn element(revision: u64) -> [u8; 17] {
     let mut key = [0; 17];
     key[..8].copy_from_slice(&revision.to_be_bytes());
     key[8] = b'_';
@@ -94,14 +94,14 @@ fn run(load: &Load) -> (u64, u64) {
         while next <= end {
             let file = db.begin_read();
             let mut cursor = file.cursor(b"key").expect("cursor").expect("bucket");
-            let mut item = cursor.seek(&row(next)).expect("seek");
-            let mut gone = Vec::new();
+            let mut item = cursor.seek(&element(next)).expect("seek");
+            let mut deleted = Vec::new();
             for _ in 0..load.looked_at {
-                let Some(row) = item else { break };
-                let revision = u64::from_be_bytes(*row.key.first_chunk().expect("a revision"));
+                let Some(element) = item else { break };
+                let revision = u64::from_be_bytes(*element.key.first_chunk().expect("a revision"));
                 next = revision + 1;
                 if !keep.contains(&revision) {
-                    gone.push(revision);
+                    deleted.push(revision);
                 }
                 item = cursor.next().expect("next");
             }
@@ -115,8 +115,8 @@ fn run(load: &Load) -> (u64, u64) {
                 bucket.set_fill_percent(0.9);
                 writer.put(&mut bucket);
             }
-            for revision in gone {
-                assert!(bucket.delete(&row(revision)).expect("delete"));
+            for revision in deleted {
+                assert!(bucket.delete(&element(revision)).expect("delete"));
             }
             tx.commit().expect("commit");
         }
@@ -152,7 +152,7 @@ fn fill_and_thin_out(lengths: &[usize], fill_percent: f64) -> (u64, u64) {
     let mut bucket = tx.create_bucket_if_missing(b"key").expect("bucket");
     bucket.set_fill_percent(fill_percent);
     for (revision, length) in (0..).zip(lengths) {
-        bucket.put(&row(revision), &vec![revision as u8; *length]).expect("put");
+        bucket.put(&element(revision), &vec![revision as u8; *length]).expect("put");
     }
     tx.commit().expect("commit");
     // The reader keeps all pages from being reused, so the file grows by what is written.
@@ -160,19 +160,19 @@ fn fill_and_thin_out(lengths: &[usize], fill_percent: f64) -> (u64, u64) {
     let mut tx = db.begin_write().expect("begin");
     let mut bucket = tx.create_bucket_if_missing(b"key").expect("bucket");
     for revision in (0..lengths.len() as u64).step_by(3) {
-        assert!(bucket.delete(&row(revision)).expect("delete"));
+        assert!(bucket.delete(&element(revision)).expect("delete"));
     }
     tx.commit().expect("commit");
     let thin = db.begin_read();
     for (revision, length) in (0..).zip(lengths) {
         let expected = (revision % 3 != 0).then(|| vec![revision as u8; *length]);
-        assert_eq!(thin.get(b"key", &row(revision)).expect("get"), expected.as_deref());
+        assert_eq!(thin.get(b"key", &element(revision)).expect("get"), expected.as_deref());
     }
     (full.size_in_use() / 4096, (thin.size() - full.size()) / 4096)
 }
 
 #[test]
-fn long_rows_take_no_more_room_than_in_pairs() {
+fn long_elements_take_no_more_space_than_in_pairs() {
     for length in (4100..40_000).step_by(1700) {
         // An element has a header of 16 bytes and a key of 17, and a page has a header of 16.
         let pair = (16 + 2 * (33 + length as u64)).div_ceil(4096);
@@ -183,7 +183,7 @@ fn long_rows_take_no_more_room_than_in_pairs() {
 }
 
 #[test]
-fn removing_a_long_row_does_not_write_its_neighbours_again() {
+fn removing_a_long_element_does_not_write_its_neighbours_again() {
     // With these lengths, no two elements save a page by sharing.
     for lengths in [&[11_000][..], &[1_000_000 + 3000], &[12_000, 12_000, 500]] {
         let (_, written) = fill_and_thin_out(&lengths.repeat(12), 0.9);
@@ -192,7 +192,7 @@ fn removing_a_long_row_does_not_write_its_neighbours_again() {
 }
 
 #[test]
-fn completely_filled_pages_keep_long_rows_together_as_in_bbolt() {
+fn completely_filled_pages_keep_long_elements_together_as_in_bbolt() {
     for length in [11_000, 12_000, 40_000] {
         let (_, written) = fill_and_thin_out(&[length; 12], 1.0);
         assert!(written > 4 * length as u64 / 4096, "{length} bytes: {written} pages");

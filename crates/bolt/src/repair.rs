@@ -19,9 +19,9 @@ impl ReadTx {
     ///
     /// # Errors
     /// As [`ReadTx::mend`].
-    pub fn mend_from_cache(&self, hole: &Hole) -> Result<bool, Error> {
-        match self.pages().raw(hole.pointer) {
-            Ok((_, cached)) => self.write_if_checksum_matches(hole, &Vec::from(cached)),
+    pub fn mend_from_cache(&self, page: &Hole) -> Result<bool, Error> {
+        match self.pages().raw(page.pointer) {
+            Ok((_, cached)) => self.write_if_checksum_matches(page, &Vec::from(cached)),
             Err(_) => Ok(false),
         }
     }
@@ -34,25 +34,25 @@ impl ReadTx {
     /// If the disk fails, or the file was opened only for reading.
     ///
     /// # Panics
-    /// If `hole` was found by another transaction. Only a live transaction keeps the page from
+    /// If `page` was found by another transaction. Only a live transaction keeps the page from
     /// being reused.
-    pub fn mend(&self, hole: &Hole, rows: &[(&[u8], &[u8])]) -> Result<bool, Error> {
+    pub fn mend(&self, page: &Hole, elements: &[(&[u8], &[u8])]) -> Result<bool, Error> {
         let page_size = self.page_size() as usize;
         let mut leaf = Node::empty_leaf();
-        let mut filled = 0;
-        for (count, (key, value)) in (1..).zip(rows) {
-            if leaf.put(key, value, false).is_err() || filled > LEAF_PAGES_MAX * page_size {
+        let mut total_bytes = 0;
+        for (count, (key, value)) in (1..).zip(elements) {
+            if leaf.put(key, value, false).is_err() || total_bytes > LEAF_PAGES_MAX * page_size {
                 break;
             }
-            filled += page_size.min(key.len() + value.len());
-            if hole.to.is_some() && count < rows.len() {
+            total_bytes += page_size.min(key.len() + value.len());
+            if page.to.is_some() && count < elements.len() {
                 continue;
             }
-            let pages = leaf.size().div_ceil(page_size);
-            let mut bytes = Vec::with_capacity(pages * page_size);
-            encode(&leaf, 0..leaf.len(), hole.pointer.id, pages as u32 - 1, &mut bytes);
-            bytes.resize(pages * page_size, 0);
-            if self.write_if_checksum_matches(hole, &bytes)? {
+            let page_count = leaf.size().div_ceil(page_size);
+            let mut bytes = Vec::with_capacity(page_count * page_size);
+            encode(&leaf, 0..leaf.len(), page.pointer.id, page_count as u32 - 1, &mut bytes);
+            bytes.resize(page_count * page_size, 0);
+            if self.write_if_checksum_matches(page, &bytes)? {
                 return Ok(true);
             }
         }
@@ -67,16 +67,16 @@ impl ReadTx {
         self.pages().source.sync_data().map_err(Error::disk("sync", self.path()))
     }
 
-    fn write_if_checksum_matches(&self, hole: &Hole, bytes: &[u8]) -> Result<bool, Error> {
-        assert_eq!(hole.txid, self.txid(), "a hole is mended in the transaction that found it");
-        let offset = hole.pointer.id.saturating_mul(self.page_size().into());
-        let is_inside = offset.saturating_add(bytes.len() as u64) <= self.size();
-        if !is_inside || Pointer::sealed(hole.pointer.id, bytes) != hole.pointer {
+    fn write_if_checksum_matches(&self, page: &Hole, bytes: &[u8]) -> Result<bool, Error> {
+        assert_eq!(page.txid, self.txid(), "a hole is mended in the transaction that found it");
+        let offset = page.pointer.id.saturating_mul(self.page_size().into());
+        let is_in_bounds = offset.saturating_add(bytes.len() as u64) <= self.size();
+        if !is_in_bounds || Pointer::checksummed(page.pointer.id, bytes) != page.pointer {
             return Ok(false);
         }
         // A reader may have this page mapped. `Source::mapped` explains this exception to
         // copy-on-write, which relies on the checksum comparison above.
-        let written = self.pages().source.write_all_at(bytes, offset);
-        written.map(|()| true).map_err(Error::disk("write", self.path()))
+        let result = self.pages().source.write_all_at(bytes, offset);
+        result.map(|()| true).map_err(Error::disk("write", self.path()))
     }
 }

@@ -35,11 +35,11 @@ impl<D: Disk> Db<D> {
         // The old branches: first page to length.
         let mut branches = BTreeMap::new();
         let mut bytes = 0;
-        while let Some(place) = walk.next() {
-            place.limit_nesting(pages)?;
-            let page = walk.enter(&place)?;
-            place.bounds.require(pages, page)?;
-            if place.is_inline() {
+        while let Some(visit) = walk.next() {
+            visit.check_nesting(pages)?;
+            let page = walk.enter(&visit)?;
+            visit.bounds.validate(pages, page)?;
+            if visit.is_inline() {
                 continue;
             }
             bytes += page.bytes().len() as u64;
@@ -47,7 +47,7 @@ impl<D: Disk> Db<D> {
             let mut bucket = &mut root;
             for name in walk.bucket() {
                 if let (false, Origin::Bucket { stored, .. }) =
-                    (bucket.buckets.contains_key(*name), place.origin)
+                    (bucket.buckets.contains_key(*name), visit.origin)
                 {
                     bucket.buckets.insert(name.to_vec(), new_bucket(stored));
                 }
@@ -56,17 +56,21 @@ impl<D: Disk> Db<D> {
             // The root of a bucket becomes a single branch over all its leaves. The commit splits
             // it.
             match (page.is_leaf(), &mut bucket.root) {
-                (true, None) => bucket.root_page = Pointer::sealed(page.id, page.bytes()),
+                (true, None) => bucket.root_page = Pointer::checksummed(page.id, page.bytes()),
                 (true, Some(branch)) => {
-                    branch.push_branch(place.bounds.from, Pointer::sealed(page.id, page.bytes()));
+                    branch.push_branch(
+                        visit.bounds.from,
+                        Pointer::checksummed(page.id, page.bytes()),
+                    );
                 }
                 (false, branch) => {
-                    branches.extend([pages.extent(page)]);
+                    let extent = pages.extent(page);
+                    branches.insert(extent.id, extent.count);
                     branch.get_or_insert_with(|| Node::branch(&[]));
                 }
             }
         }
-        self.begin_write()?.commit_sealed(root, branches)
+        self.begin_write()?.commit_with_checksums(root, branches)
     }
 }
 

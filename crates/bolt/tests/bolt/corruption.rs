@@ -104,16 +104,16 @@ fn walk(tx: &ReadTx) -> Result<(), Error> {
         let keys: Vec<_> = (0..1300).step_by(13).map(key).collect();
         let _ = bucket.get_many(keys.iter().map(|key| &key[..]));
         let mut cursor = bucket.cursor();
-        let mut rows = 0;
+        let mut elements = 0;
         while cursor.next()?.is_some() {
-            rows += 1;
+            elements += 1;
         }
         let mut cursor = bucket.cursor();
         cursor.last()?;
         while cursor.prev()?.is_some() {
-            rows += 1;
+            elements += 1;
         }
-        assert!(rows < 1_000_000, "{rows} rows in a small file");
+        assert!(elements < 1_000_000, "{elements} rows in a small file");
     }
     Ok(())
 }
@@ -135,36 +135,36 @@ fn scan_and_change(disk: &MemDisk, name: &[u8]) -> Result<(), Error> {
     if let Some(leaves) = leaves_of(&db.begin_read(), name) {
         db.find_free_pages(&leaves)?;
     }
-    change_rows(db)
+    change_elements(db)
 }
 
 #[test]
-fn known_leaves_change_nothing_in_a_sound_file() {
+fn skipping_verified_leaves_changes_nothing_in_a_valid_file() {
     exercise(&small_sample()).expect("no damage");
 }
 
 #[test]
 fn the_leaves_of_another_file_are_ignored() {
-    let sound = small_sample();
-    let leaves = leaves_of(&open_bytes(&sound).expect("open"), b"key").expect("leaves");
-    let mut damaged = sound;
-    let wanted = key(1000);
-    for page in damaged.chunks_mut(1024) {
+    let intact = small_sample();
+    let leaves = leaves_of(&open_bytes(&intact).expect("open"), b"key").expect("leaves");
+    let mut corrupted = intact;
+    let expected = key(1000);
+    for page in corrupted.chunks_mut(1024) {
         let is_leaf = page[8] == 2;
-        if is_leaf && page.windows(wanted.len()).any(|it| it == wanted) {
+        if is_leaf && page.windows(expected.len()).any(|window| window == expected) {
             page.fill(0);
         }
     }
-    let mut db = Db::open(disk_with(&damaged), Path::new(PATH), options(1024)).expect("open");
+    let mut db = Db::open(disk_with(&corrupted), Path::new(PATH), options(1024)).expect("open");
     db.find_free_pages(&leaves).expect("nothing is read");
     assert!(matches!(db.begin_write(), Err(Error::Damaged(_))));
 }
 
 fn change(disk: &MemDisk) -> Result<(), Error> {
-    change_rows(Db::open(disk.clone(), Path::new(PATH), options(1024))?)
+    change_elements(Db::open(disk.clone(), Path::new(PATH), options(1024))?)
 }
 
-fn change_rows(mut db: Db<MemDisk>) -> Result<(), Error> {
+fn change_elements(mut db: Db<MemDisk>) -> Result<(), Error> {
     for round in 0..2 {
         let mut tx = db.begin_write()?;
         let mut bucket = tx.create_bucket_if_missing(b"key")?;
@@ -238,7 +238,7 @@ proptest! {
 }
 
 #[test]
-fn a_cut_file_is_an_error_that_names_it() {
+fn a_truncated_file_is_an_error_that_names_it() {
     for page_size in [1024, 4096] {
         let bytes = sample(page_size);
         let size = open_bytes(&bytes).expect("open").size() as usize;
@@ -277,7 +277,7 @@ fn either_meta_page_alone_is_enough() {
 }
 
 #[test]
-fn a_file_that_was_being_made_is_made_anew() {
+fn a_partly_initialised_file_is_initialised_again() {
     for page_size in [1024, 4096] {
         for after in 0..20 {
             let disk = MemDisk::new();
@@ -298,7 +298,7 @@ fn a_file_that_was_being_made_is_made_anew() {
 }
 
 #[test]
-fn a_non_database_file_is_refused_and_left_unchanged() {
+fn a_non_database_file_is_rejected_and_left_unchanged() {
     let text = b"this is not a database, but somebody may still want it ".repeat(200);
     for bytes in [&text[..], &text[..20], &[0, 0, 1, 0], &[0xff; 9000]] {
         let disk = disk_with(bytes);
@@ -345,32 +345,32 @@ impl ByHand {
     }
 
     /// Writes a leaf page with elements of flags, key and value.
-    fn leaf(&mut self, page: usize, rows: &[(u32, &[u8], &[u8])]) {
-        self.header(page, 2, rows.len() as u16);
-        let mut row = page * 1024 + 16;
-        let mut data = page * 1024 + 16 + rows.len() * 16;
-        for (flags, key, value) in rows {
-            let numbers = [*flags, (data - row) as u32, key.len() as u32, value.len() as u32];
+    fn leaf(&mut self, page: usize, elements: &[(u32, &[u8], &[u8])]) {
+        self.header(page, 2, elements.len() as u16);
+        let mut element = page * 1024 + 16;
+        let mut data = page * 1024 + 16 + elements.len() * 16;
+        for (flags, key, value) in elements {
+            let numbers = [*flags, (data - element) as u32, key.len() as u32, value.len() as u32];
             for (at, number) in numbers.iter().enumerate() {
-                self.put(row + at * 4..row + at * 4 + 4, &number.to_le_bytes());
+                self.put(element + at * 4..element + at * 4 + 4, &number.to_le_bytes());
             }
             self.put(data..data + key.len(), key);
             self.put(data + key.len()..data + key.len() + value.len(), value);
-            row += 16;
+            element += 16;
             data += key.len() + value.len();
         }
     }
 
-    fn branch(&mut self, page: usize, rows: &[(&[u8], u64)]) {
-        self.header(page, 1, rows.len() as u16);
-        let mut row = page * 1024 + 16;
-        let mut data = page * 1024 + 16 + rows.len() * 16;
-        for (key, id) in rows {
-            self.put(row..row + 4, &((data - row) as u32).to_le_bytes());
-            self.put(row + 4..row + 8, &(key.len() as u32).to_le_bytes());
-            self.put(row + 8..row + 16, &id.to_le_bytes());
+    fn branch(&mut self, page: usize, elements: &[(&[u8], u64)]) {
+        self.header(page, 1, elements.len() as u16);
+        let mut element = page * 1024 + 16;
+        let mut data = page * 1024 + 16 + elements.len() * 16;
+        for (key, id) in elements {
+            self.put(element..element + 4, &((data - element) as u32).to_le_bytes());
+            self.put(element + 4..element + 8, &(key.len() as u32).to_le_bytes());
+            self.put(element + 8..element + 16, &id.to_le_bytes());
             self.put(data..data + key.len(), key);
-            row += 16;
+            element += 16;
             data += key.len();
         }
     }
@@ -459,8 +459,8 @@ fn buckets_nested_without_end_do_not_exhaust_the_stack() {
     for page in 3..PAGES {
         let mut header = (page as u64 + 1).to_le_bytes().to_vec();
         header.extend([0; 8]);
-        let rows = [(1, &b"b"[..], &header[..])];
-        file.leaf(page, if page + 1 < PAGES { &rows } else { &[] });
+        let elements = [(1, &b"b"[..], &header[..])];
+        file.leaf(page, if page + 1 < PAGES { &elements } else { &[] });
     }
     assert_eq!(file.problems(), [""; 0]);
     let tx = open_bytes(&file.bytes).expect("open");
@@ -476,12 +476,12 @@ fn buckets_nested_without_end_do_not_exhaust_the_stack() {
 }
 
 #[test]
-fn the_checker_tells_what_is_wrong() {
-    let check = |rows: &[(u32, &[u8], &[u8])], expected: &str| {
+fn the_checker_reports_what_is_wrong() {
+    let check = |elements: &[(u32, &[u8], &[u8])], expected: &str| {
         let mut file = ByHand::new(6, u64::MAX);
         file.bucket(4);
         file.branch(4, &[(b"b", 5)]);
-        file.leaf(5, rows);
+        file.leaf(5, elements);
         assert_eq!(file.problems().join("\n"), expected);
     };
     check(&[(0, b"b", b""), (0, b"c", b"")], "");
@@ -508,8 +508,8 @@ fn the_checker_finds_trees_that_bbolt_only_reads() {
 }
 
 #[test]
-fn each_misshapen_page_is_named_and_the_first_commit_reshapes_it() {
-    let reshape = |file: &ByHand, expected: &str, rows: u64| {
+fn each_misshapen_page_is_reported_and_the_first_commit_rewrites_it() {
+    let reshape = |file: &ByHand, expected: &str, elements: u64| {
         assert_eq!(file.problems(), [""; 0]);
         let disk = disk_with(&file.bytes);
         let mut db = Db::open(disk, Path::new(PATH), options(1024)).expect("open");
@@ -518,7 +518,7 @@ fn each_misshapen_page_is_named_and_the_first_commit_reshapes_it() {
         db.begin_write().expect("begin").commit().expect("commit");
         let tx = db.begin_read();
         assert_eq!(bolt::misshapen_pages(&tx).expect("no damage"), []);
-        assert_eq!(bolt::stats(&tx).expect("no damage").children[0].own.rows, rows);
+        assert_eq!(bolt::stats(&tx).expect("no damage").children[0].own.rows, elements);
     };
     let mut file = ByHand::new(7, u64::MAX);
     file.bucket(4);
@@ -539,7 +539,7 @@ fn each_misshapen_page_is_named_and_the_first_commit_reshapes_it() {
 
 /// bbolt can also store the freelist in the file, with two encodings of its length.
 #[test]
-fn a_list_of_free_pages_is_checked_and_then_given_up() {
+fn a_stored_freelist_is_checked_and_then_dropped() {
     for long_form in [false, true] {
         let list = |free: &[u64]| {
             let mut file = ByHand::new(9, 2);
@@ -558,8 +558,8 @@ fn a_list_of_free_pages_is_checked_and_then_given_up() {
             }
             file
         };
-        let sound = list(&[5, 6, 7, 8]);
-        assert_eq!(sound.problems(), [""; 0]);
+        let intact = list(&[5, 6, 7, 8]);
+        assert_eq!(intact.problems(), [""; 0]);
         let text = list(&[4, 5, 5, 7, 99]).problems().join("\n");
         let expected = "/d/db: page 5: page is in the list of free pages twice\n\
             /d/db: page 2: free page 99 is out of range\n\
@@ -568,7 +568,7 @@ fn a_list_of_free_pages_is_checked_and_then_given_up() {
             /d/db: page 8: page is neither free nor reached";
         assert_eq!(text, expected);
 
-        let disk = disk_with(&sound.bytes);
+        let disk = disk_with(&intact.bytes);
         let mut db = Db::open(disk.clone(), Path::new(PATH), options(1024)).expect("open");
         for _ in 0..5 {
             let mut tx = db.begin_write().expect("begin");
