@@ -8,8 +8,8 @@ use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 use platform::Disk;
 
-use crate::allowance::{Allowance, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS};
 use crate::reader::Layers;
+use crate::token_bucket::{SMALL_BATCH_BYTES, SMALL_BATCH_ROWS, TokenBucket};
 use crate::{Batch, Bucket, Committed, Committer, Error, LastRequest, Reader};
 
 /// A commit rewrites every page from which it deletes a record. A compaction therefore ends its
@@ -73,11 +73,11 @@ pub struct ConsistentIndex {
 impl ConsistentIndex {
     /// Reads it from a database file.
     pub fn of_file(file: &bolt::ReadTx) -> Result<Self, bolt::Error> {
-        let number = |key| -> Result<u64, bolt::Error> {
+        let read_u64 = |key| -> Result<u64, bolt::Error> {
             let value = file.get(Bucket::Meta.name(), key)?;
             Ok(value.and_then(<[u8]>::first_chunk).copied().map_or(0, u64::from_be_bytes))
         };
-        Ok(Self { index: number(CONSISTENT_INDEX_KEY)?, term: number(TERM_KEY)? })
+        Ok(Self { index: read_u64(CONSISTENT_INDEX_KEY)?, term: read_u64(TERM_KEY)? })
     }
 }
 
@@ -105,11 +105,11 @@ pub struct Backend {
     /// When [`Backend::wants_commit`] first found writes in the open batch.
     pending_since: Option<Duration>,
     /// How long after that the open batch is due while [`Backend::may_wait`].
-    small_wait: Duration,
-    allowance: Allowance,
+    small_batch_delay: Duration,
+    commit_tokens: TokenBucket,
     /// Whether the open batch has records other than keys and leases, or [`Backend::hurry`] was
     /// called for it.
-    is_hurried: bool,
+    is_expedited: bool,
     /// The number of the frozen batch, until it is committed.
     in_flight: Option<u64>,
     batches: u64,
@@ -131,7 +131,7 @@ pub struct Writer<'a> {
     pending_bytes: &'a mut usize,
     removes_revisions: &'a mut bool,
     removes_member: &'a mut bool,
-    is_hurried: &'a mut bool,
+    is_expedited: &'a mut bool,
 }
 
 impl Backend {
@@ -168,9 +168,9 @@ impl Backend {
             removes_member: false,
             rewritten_bytes: 0,
             pending_since: None,
-            small_wait: Duration::ZERO,
-            allowance: Allowance::default(),
-            is_hurried: false,
+            small_batch_delay: Duration::ZERO,
+            commit_tokens: TokenBucket::default(),
+            is_expedited: false,
             in_flight: None,
             batches: 0,
             consistent_index,
@@ -208,7 +208,7 @@ impl Backend {
             pending_bytes: &mut self.pending_bytes,
             removes_revisions: &mut self.removes_revisions,
             removes_member: &mut self.removes_member,
-            is_hurried: &mut self.is_hurried,
+            is_expedited: &mut self.is_expedited,
         }
     }
 
@@ -302,15 +302,15 @@ impl Backend {
         let entries =
             self.consistent_index.index.saturating_sub(self.consistent_index_frozen.index);
         self.options.small_batches_wait
-            && !self.is_hurried
+            && !self.is_expedited
             && self.pending <= SMALL_BATCH_ROWS
             && self.pending_bytes <= SMALL_BATCH_BYTES
             && entries <= SMALL_BATCH_ROWS as u64
     }
 
-    /// Makes the open batch due after the batch interval, however small it is.
+    /// Expedites the open batch: makes it due after the batch interval, however small it is.
     pub fn hurry(&mut self) {
-        self.is_hurried = true;
+        self.is_expedited = true;
     }
 
     /// Whether it is time to [`Backend::freeze`]: the open batch is full, or it has waited long
@@ -325,29 +325,31 @@ impl Backend {
             return false;
         }
         if self.pending_since.is_none() {
-            self.small_wait = self.allowance.take(now);
+            self.small_batch_delay = self.commit_tokens.take(now);
         }
         let since = *self.pending_since.get_or_insert(now);
         self.removes_revisions
             || self.removes_member
             || self.pending >= self.options.batch_limit
             || self.pending_bytes >= BATCH_BYTES_MAX
-            || now.saturating_sub(since) >= self.wait()
+            || now.saturating_sub(since) >= self.commit_delay()
     }
 
     /// How long the open batch stays open unless it gets full.
-    fn wait(&self) -> Duration {
+    fn commit_delay(&self) -> Duration {
         let interval = self.options.batch_interval;
-        if self.may_wait() { interval.max(self.small_wait) } else { interval }
+        if self.may_wait() { interval.max(self.small_batch_delay) } else { interval }
     }
 
     /// When [`Backend::wants_commit`] must be called at the latest, unless a record is written or a
     /// batch is committed before.
     #[must_use]
     pub fn next_commit(&self) -> Option<Duration> {
-        let due = |since: Duration| since.saturating_add(self.wait());
-        (self.pending > 0 && self.in_flight.is_none())
-            .then(|| self.pending_since.map_or(Duration::ZERO, due))
+        if self.pending == 0 || self.in_flight.is_some() {
+            return None;
+        }
+        let deadline = |since: Duration| since.saturating_add(self.commit_delay());
+        Some(self.pending_since.map_or(Duration::ZERO, deadline))
     }
 
     /// Closes the open batch and returns it for [`Committer::commit`]; its records stay visible.
@@ -371,12 +373,12 @@ impl Backend {
         let mut layers = self.reader.layers_mut();
         assert!(layers.frozen.is_none(), "one frozen batch at a time");
         let successor = layers.open.successor();
-        let rows = Arc::new(std::mem::replace(&mut layers.open, successor));
-        layers.frozen = Some(Arc::clone(&rows));
+        let overlay = Arc::new(std::mem::replace(&mut layers.open, successor));
+        layers.frozen = Some(Arc::clone(&overlay));
         drop(layers);
         self.pending = 0;
         self.pending_since = None;
-        self.is_hurried = false;
+        self.is_expedited = false;
         self.frozen_removes_revisions = std::mem::take(&mut self.removes_revisions);
         self.removes_member = false;
         self.rewritten_bytes = 0;
@@ -385,7 +387,7 @@ impl Backend {
         self.in_flight = Some(self.batches);
         Some(Batch {
             id: self.batches,
-            rows,
+            overlay,
             last_request: self.last_request,
             leaves: self.leaves.take(),
         })
@@ -393,10 +395,10 @@ impl Backend {
 
     /// Handles the result of a commit or of a defragmentation. From then on, readers see the new
     /// state of the file; after a commit, the frozen batch is dropped at the same moment.
-    pub fn handle_committed(&mut self, done: Committed) {
+    pub fn handle_committed(&mut self, committed: Committed) {
         let mut layers = self.reader.layers_mut();
-        let old_file = std::mem::replace(&mut layers.file, done.file);
-        let old_rows = match done.batch_id {
+        let old_file = std::mem::replace(&mut layers.file, committed.file);
+        let old_overlay = match committed.batch_id {
             Some(id) => {
                 assert_eq!(self.in_flight, Some(id), "batches are committed as they were frozen");
                 self.in_flight = None;
@@ -408,7 +410,7 @@ impl Backend {
         };
         drop(layers);
         // Freeing ten thousand records takes a while, so it is done without the lock.
-        drop((old_file, old_rows));
+        drop((old_file, old_overlay));
     }
 
     /// The size of the database as etcd reports it: high-water mark times page size, in bytes, as
@@ -445,35 +447,35 @@ impl Backend {
 impl Writer<'_> {
     /// Sets a record.
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
-        self.count(bucket);
+        self.record_write(bucket);
         *self.pending_bytes += value.len();
-        self.layers.open.rows_mut(bucket).set(key, Some(value));
+        self.layers.open.bucket_mut(bucket).set(key, Some(value));
     }
 
     /// Sets one of many records with ascending keys. This stays fast even if the batch has a few
     /// records with higher keys.
     pub fn put_ascending(&mut self, bucket: Bucket, key: &[u8], value: Bytes) {
-        self.count(bucket);
+        self.record_write(bucket);
         *self.pending_bytes += value.len();
-        self.layers.open.rows_mut(bucket).set_ascending(key, value);
+        self.layers.open.bucket_mut(bucket).set_ascending(key, value);
     }
 
     /// Reserves capacity for this many records, and for those that may follow until the batch is
     /// frozen.
-    pub fn reserve(&mut self, bucket: Bucket, rows: usize) {
-        self.layers.open.rows_mut(bucket).reserve(rows + rows / 8);
+    pub fn reserve(&mut self, bucket: Bucket, additional: usize) {
+        self.layers.open.bucket_mut(bucket).reserve(additional + additional / 8);
     }
 
     /// Removes a record. A record that does not exist is not an error.
     pub fn delete(&mut self, bucket: Bucket, key: &[u8]) {
-        self.count(bucket);
+        self.record_write(bucket);
         *self.removes_revisions |= bucket == Bucket::Key;
         *self.removes_member |= bucket == Bucket::Members;
-        self.layers.open.rows_mut(bucket).set(key, None);
+        self.layers.open.bucket_mut(bucket).set(key, None);
     }
 
-    fn count(&mut self, bucket: Bucket) {
+    fn record_write(&mut self, bucket: Bucket) {
         *self.pending += 1;
-        *self.is_hurried |= !matches!(bucket, Bucket::Key | Bucket::Lease);
+        *self.is_expedited |= !matches!(bucket, Bucket::Key | Bucket::Lease);
     }
 }

@@ -14,14 +14,14 @@ const DEFRAG_STEP_BYTES: usize = 4 << 20;
 
 /// Branch pages are about 1 % of a file. Adding checksums needs the file size divided by this as
 /// free space, and a little more for the first commits.
-const SEAL_SHARE: u64 = 64;
-const SEAL_SPARE_BYTES: u64 = 64 << 10;
+const CHECKSUM_SPACE_DIVISOR: u64 = 64;
+const CHECKSUM_SPARE_BYTES: u64 = 64 << 10;
 
 /// A frozen batch that is to be committed.
 #[derive(Debug)]
 pub struct Batch {
     pub(crate) id: u64,
-    pub(crate) rows: Arc<Overlay>,
+    pub(crate) overlay: Arc<Overlay>,
     pub(crate) last_request: Option<LastRequest>,
     /// See [`Backend::set_leaves`].
     pub(crate) leaves: Option<Box<bolt::Leaves>>,
@@ -76,38 +76,38 @@ pub struct Committer<D: Disk> {
     has_buckets: bool,
     /// The defragmentation in progress, or the error that has ended it since its last step.
     defrag: Option<Result<Defrag<D>, Error>>,
-    defrags_begun: u64,
+    defrags_started: u64,
 }
 
 impl Batch {
     /// How many records the batch sets or removes.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.rows.len()
+        self.overlay.len()
     }
 
     /// Whether the batch has no records. Its commit may still create missing buckets.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.overlay.is_empty()
     }
 
     /// Whether the batch sets the record of `key`.
     #[must_use]
     pub fn sets(&self, bucket: Bucket, key: &[u8]) -> bool {
-        matches!(self.rows.rows(bucket).get(key), Some(Some(_)))
+        matches!(self.overlay.bucket(bucket).get(key), Some(Some(_)))
     }
 
     /// Whether the batch removes any record of the bucket.
     #[must_use]
     pub fn removes_from(&self, bucket: Bucket) -> bool {
-        self.rows.rows(bucket).iter_from(b"").any(|(_, value)| value.is_none())
+        self.overlay.bucket(bucket).iter_from(b"").any(|(_, value)| value.is_none())
     }
 }
 
 impl<D: Disk> Committer<D> {
     pub(crate) fn new(disk: D, db: bolt::Db<D>) -> Self {
-        Self { disk, db, has_buckets: false, defrag: None, defrags_begun: 0 }
+        Self { disk, db, has_buckets: false, defrag: None, defrags_started: 0 }
     }
 
     /// Writes a batch and makes it durable. After an error the process must stop.
@@ -115,14 +115,14 @@ impl<D: Disk> Committer<D> {
         self.commit_in_steps(batch, |_| ())
     }
 
-    /// As [`Committer::commit`], and calls `reached` at each [`CommitStep`].
+    /// As [`Committer::commit`], and calls `on_step` at each [`CommitStep`].
     ///
     /// Creates the buckets of [`Bucket::ALL`] that are missing, so that etcd finds all of them when
     /// it opens the file.
     pub fn commit_in_steps(
         &mut self,
         batch: Batch,
-        mut reached: impl FnMut(CommitStep),
+        mut on_step: impl FnMut(CommitStep),
     ) -> Result<Committed, Error> {
         if let Some(leaves) = &batch.leaves {
             self.db.find_free_pages(leaves)?;
@@ -131,18 +131,18 @@ impl<D: Disk> Committer<D> {
         let mut tx = self.db.begin_write()?;
         let reshaped_pages = tx.misshapen().len();
         for bucket in Bucket::ALL {
-            if self.has_buckets && batch.rows.rows(bucket).iter_from(b"").next().is_none() {
+            if self.has_buckets && batch.overlay.bucket(bucket).iter_from(b"").next().is_none() {
                 continue;
             }
-            batch.rows.write(bucket, &mut tx, |_| true, || reached(CommitStep::RowsRemoved))?;
+            batch.overlay.write(bucket, &mut tx, |_| true, || on_step(CommitStep::RowsRemoved))?;
         }
-        reached(CommitStep::RowsSet);
+        on_step(CommitStep::RowsSet);
         tx.rebalance()?;
-        reached(CommitStep::PagesMerged);
+        on_step(CommitStep::PagesMerged);
         tx.commit()?;
         self.has_buckets = true;
         if let Some(Ok(defrag)) = &mut self.defrag
-            && let Err(err) = defrag.follow(&batch.rows)
+            && let Err(err) = defrag.replay_commit(&batch.overlay)
         {
             self.defrag = Some(Err(err));
         }
@@ -155,8 +155,8 @@ impl<D: Disk> Committer<D> {
     pub fn seal(&mut self, backend: &mut Backend, progress: impl FnMut(u64)) -> Result<(), Error> {
         let file = self.view();
         let dir = file.path().parent().unwrap_or(Path::new("."));
-        let needed = file.size() / SEAL_SHARE + SEAL_SPARE_BYTES;
-        if !file.is_sealed() && self.disk.free_bytes(dir).unwrap_or(u64::MAX) >= needed {
+        let needed_bytes = file.size() / CHECKSUM_SPACE_DIVISOR + CHECKSUM_SPARE_BYTES;
+        if !file.is_sealed() && self.disk.free_bytes(dir).unwrap_or(u64::MAX) >= needed_bytes {
             self.db.seal(progress)?;
             backend.handle_committed(self.committed(None));
         }
@@ -184,8 +184,8 @@ impl<D: Disk> Committer<D> {
     /// old one stays in use. If it fails later, every following [`Committer::commit`] fails, too.
     pub fn defrag(&mut self) -> Result<Committed, Error> {
         loop {
-            if let DefragProgress::Finished(done) = self.defrag_step(DEFRAG_STEP_BYTES)? {
-                return Ok(done);
+            if let DefragProgress::Finished(committed) = self.defrag_step(DEFRAG_STEP_BYTES)? {
+                return Ok(committed);
             }
         }
     }
@@ -196,8 +196,8 @@ impl<D: Disk> Committer<D> {
     /// step begins anew.
     pub fn defrag_step(&mut self, bytes: usize) -> Result<DefragProgress, Error> {
         let mut defrag = self.defrag.take().unwrap_or_else(|| {
-            self.defrags_begun += 1;
-            Defrag::begin(&self.disk, &self.db, self.defrags_begun)
+            self.defrags_started += 1;
+            Defrag::start(&self.disk, &self.db, self.defrags_started)
         })?;
         if defrag.step(&self.db.begin_read(), bytes)? {
             defrag.replace(&mut self.db)?;
@@ -218,9 +218,9 @@ impl<D: Disk> Committer<D> {
     /// of the two databases under the old name.
     pub fn install(&mut self, from: &Path, options: Options) -> Result<Backend, Error> {
         let path = self.db.path().to_owned();
-        let (backend, mut fresh) = Backend::open(self.disk.clone(), from, options)?;
-        fresh.db.rename(&path)?;
-        *self = fresh;
+        let (backend, mut new_committer) = Backend::open(self.disk.clone(), from, options)?;
+        new_committer.db.rename(&path)?;
+        *self = new_committer;
         Ok(backend)
     }
 

@@ -32,14 +32,14 @@ pub(crate) struct Defrag<D: Disk> {
     copier: bolt::Copier,
     /// How many bytes must be copied by the end of the next step, so that the copy catches up with
     /// the commits.
-    due_bytes: u64,
+    target_bytes: u64,
     reserve_bytes: u64,
-    temporary: Temporary<D>,
+    temp_file: TempFile<D>,
 }
 
 /// The name of a file that is removed when this is dropped, unless it was renamed.
 #[derive(Debug)]
-struct Temporary<D: Disk> {
+struct TempFile<D: Disk> {
     disk: D,
     path: PathBuf,
 }
@@ -48,13 +48,13 @@ impl<D: Disk> Defrag<D> {
     /// Creates the new file beside that of `old`. Each copy needs its own `number`, because a
     /// disk's layer still knows `old` by the name that it had as a copy. Startup removes what a
     /// crash has left.
-    pub(crate) fn begin(disk: &D, old: &bolt::Db<D>, number: u64) -> Result<Self, Error> {
+    pub(crate) fn start(disk: &D, old: &bolt::Db<D>, number: u64) -> Result<Self, Error> {
         let path = old.path().with_file_name(format!("db.tmp.{number}"));
         match disk.remove(&path) {
             Err(err) if err.kind() == ErrorKind::NotFound => {}
             result => result.map_err(|source| Error::disk("remove", &path, source))?,
         }
-        let temporary = Temporary { disk: disk.clone(), path: path.clone() };
+        let temp_file = TempFile { disk: disk.clone(), path: path.clone() };
         // DIFF(etcd): etcd uses the page size of the host, with which the copy can be larger than
         // the original.
         let page_size = old.begin_read().page_size();
@@ -63,11 +63,15 @@ impl<D: Disk> Defrag<D> {
         if old.begin_read().is_sealed() {
             db.seal(|_| ())?;
         }
-        let file = (!old.options().no_sync).then(|| disk.open(&path, Open::ReadWrite));
-        let synced_file = file.transpose().map_err(|source| Error::disk("open", &path, source))?;
-        let reserve_bytes = RESERVE_BYTES.min(temporary.free_bytes() / 4);
+        let synced_file = if old.options().no_sync {
+            None
+        } else {
+            let file = disk.open(&path, Open::ReadWrite);
+            Some(file.map_err(|source| Error::disk("open", &path, source))?)
+        };
+        let reserve_bytes = RESERVE_BYTES.min(temp_file.free_bytes() / 4);
         let copier = bolt::Copier::default();
-        Ok(Self { db, synced_file, copier, due_bytes: 0, reserve_bytes, temporary })
+        Ok(Self { db, synced_file, copier, target_bytes: 0, reserve_bytes, temp_file })
     }
 
     /// Copies about `bytes` bytes, and fsyncs them so that a WAL fsync never waits behind much
@@ -75,18 +79,18 @@ impl<D: Disk> Defrag<D> {
     pub(crate) fn step(&mut self, old: &bolt::ReadTx, bytes: usize) -> Result<bool, Error> {
         self.db.set_note(old.note());
         let is_complete = loop {
-            let free_bytes = self.temporary.free_bytes();
+            let free_bytes = self.temp_file.free_bytes();
             if free_bytes < self.reserve_bytes {
                 let path = old.path().to_owned();
                 let needed_bytes = old.size_in_use();
                 return Err(Error::NoSpace { path, needed_bytes });
             }
             let is_complete = self.copier.step(old, &mut self.db, bytes)?;
-            if is_complete || self.copied_bytes() >= self.due_bytes {
+            if is_complete || self.copied_bytes() >= self.target_bytes {
                 break is_complete;
             }
         };
-        self.due_bytes = self.copied_bytes();
+        self.target_bytes = self.copied_bytes();
         match &self.synced_file {
             None => {}
             Some(_) if is_complete => self.db.sync()?,
@@ -98,13 +102,13 @@ impl<D: Disk> Defrag<D> {
     }
 
     /// Replays a commit of the old file, for the records that are copied already.
-    pub(crate) fn follow(&mut self, rows: &Overlay) -> Result<(), Error> {
-        self.due_bytes += 2 * rows.put_bytes();
+    pub(crate) fn replay_commit(&mut self, overlay: &Overlay) -> Result<(), Error> {
+        self.target_bytes += 2 * overlay.put_bytes();
         let mut tx = self.db.begin_write()?;
         for bucket in crate::Bucket::ALL {
             if self.copier.has_passed(&[bucket.name()]) {
                 let is_copied = |key: &[u8]| self.copier.has_passed(&[bucket.name(), key]);
-                rows.write(bucket, &mut tx, is_copied, || ())?;
+                overlay.write(bucket, &mut tx, is_copied, || ())?;
             }
         }
         Ok(tx.commit()?)
@@ -127,13 +131,13 @@ impl<D: Disk> Defrag<D> {
     }
 }
 
-impl<D: Disk> Temporary<D> {
+impl<D: Disk> TempFile<D> {
     fn free_bytes(&self) -> u64 {
         self.disk.free_bytes(self.path.parent().unwrap_or(Path::new("."))).unwrap_or(u64::MAX)
     }
 }
 
-impl<D: Disk> Drop for Temporary<D> {
+impl<D: Disk> Drop for TempFile<D> {
     fn drop(&mut self) {
         if self.disk.exists(&self.path).unwrap_or(true) {
             // If the file cannot be removed, the next startup removes it.

@@ -13,11 +13,11 @@ pub fn hash(tx: &bolt::ReadTx, skip: impl Fn(&[u8], &[u8]) -> bool) -> Result<u3
     while let Some(item) = buckets.next()? {
         let Some(bucket) = buckets.bucket()? else { continue };
         crc = crc32c::crc32c_append(crc, item.key);
-        let mut rows = bucket.cursor().in_bulk();
-        while let Some(row) = rows.next()? {
-            if !skip(item.key, row.key) {
-                crc = crc32c::crc32c_append(crc, row.key);
-                crc = crc32c::crc32c_append(crc, row.value);
+        let mut records = bucket.cursor().in_bulk();
+        while let Some(record) = records.next()? {
+            if !skip(item.key, record.key) {
+                crc = crc32c::crc32c_append(crc, record.key);
+                crc = crc32c::crc32c_append(crc, record.value);
             }
         }
     }

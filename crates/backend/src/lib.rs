@@ -2,8 +2,8 @@
 //! batches.
 //!
 //! The apply thread owns the [`Backend`], which accepts writes, and the commit thread owns the
-//! [`Committer`], which writes the database file. Any thread may hold a [`Reader`]. A record (`row`
-//! in the code) is a key-value pair in a bucket, and is opaque to this crate.
+//! [`Committer`], which writes the database file. Any thread may hold a [`Reader`]. A record
+//! ([`Row`]) is a key-value pair in a bucket, and is opaque to this crate.
 //!
 //! ```text
 //! put, delete -> open batch --freeze--> frozen batch --commit--> file
@@ -19,19 +19,18 @@
 //! The consistent index is written into the batch whose entries it covers, so that a batch is
 //! durable with its index or not at all.
 
-mod allowance;
 mod backend;
 mod bucket;
 mod committer;
 mod defrag;
 mod hash;
 mod last_request;
-mod mender;
 mod overlay;
 mod reader;
+mod repair;
 mod scrubber;
+mod token_bucket;
 
-pub use allowance::{PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS, SMALL_BATCH_WAIT};
 pub use backend::{
     AUTH_ENABLED_KEY, AUTH_REVISION_KEY, BATCH_BYTES_MAX, Backend, CONSISTENT_INDEX_KEY,
     ConsistentIndex, Options, REWRITTEN_BYTES_MAX, TERM_KEY, Writer,
@@ -42,9 +41,10 @@ pub use committer::{Batch, CommitStep, Committed, Committer, DefragProgress};
 pub use defrag::defrag_space;
 pub use hash::{hash, skip_local};
 pub use last_request::LastRequest;
-pub use mender::Mender;
 pub use reader::{Reader, Row};
+pub use repair::Mender;
 pub use scrubber::Scrubber;
+pub use token_bucket::{PROMPT_BATCHES, SMALL_BATCH_BYTES, SMALL_BATCH_ROWS, SMALL_BATCH_WAIT};
 
 /// Why an operation failed. All of these errors mean that the file or the disk is broken. The
 /// caller stops the process, except after a failed defragmentation (see [`Committer::defrag`]).

@@ -12,25 +12,25 @@ use crate::Bucket;
 use crate::reader::is_below;
 
 /// The number of deletions that take about 50 µs.
-const STEP_REMOVALS: usize = 64;
+const STEP_DELETES: usize = 64;
 
 /// The records of one batch, by bucket.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
-    buckets: [Rows; Bucket::COUNT],
+    buckets: [BucketBuffer; Bucket::COUNT],
 }
 
 /// The records of one bucket; the value `None` means that the key is deleted.
 ///
 /// Revisions ascend, so nearly every put into bucket `key` comes after all others, and is simply
-/// pushed to `run`. `rest` holds the records that come out of order: deletions of a compaction,
-/// leases, and revisions that have overtaken a large deletion.
+/// pushed to `appended`. `unordered` holds the records that come out of order: deletions of a
+/// compaction, leases, and revisions that have overtaken a large deletion.
 ///
-/// Invariant: `run` ascends strictly, and no key is in both.
+/// Invariant: `appended` ascends strictly, and no key is in both.
 #[derive(Debug, Default)]
-pub(crate) struct Rows {
-    run: Vec<(Key, Option<Bytes>)>,
-    rest: BTreeMap<Key, Option<Bytes>>,
+pub(crate) struct BucketBuffer {
+    appended: Vec<(Key, Option<Bytes>)>,
+    unordered: BTreeMap<Key, Option<Bytes>>,
 }
 
 /// The longest key that is kept without an allocation of its own; keys of `key` have 17 or 18
@@ -47,130 +47,135 @@ pub(crate) enum Key {
 /// The records of a bucket from a key on, ascending.
 #[derive(Debug)]
 pub(crate) struct Iter<'a> {
-    run: slice::Iter<'a, (Key, Option<Bytes>)>,
-    rest: btree_map::Range<'a, Key, Option<Bytes>>,
-    run_head: Option<(&'a Key, &'a Option<Bytes>)>,
-    rest_head: Option<(&'a Key, &'a Option<Bytes>)>,
+    appended: slice::Iter<'a, (Key, Option<Bytes>)>,
+    unordered: btree_map::Range<'a, Key, Option<Bytes>>,
+    appended_head: Option<(&'a Key, &'a Option<Bytes>)>,
+    unordered_head: Option<(&'a Key, &'a Option<Bytes>)>,
 }
 
 impl Overlay {
-    pub(crate) fn rows(&self, bucket: Bucket) -> &Rows {
+    pub(crate) fn bucket(&self, bucket: Bucket) -> &BucketBuffer {
         &self.buckets[bucket as usize]
     }
 
-    pub(crate) fn rows_mut(&mut self, bucket: Bucket) -> &mut Rows {
+    pub(crate) fn bucket_mut(&mut self, bucket: Bucket) -> &mut BucketBuffer {
         &mut self.buckets[bucket as usize]
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.buckets.iter().all(Rows::is_empty)
+        self.buckets.iter().all(BucketBuffer::is_empty)
     }
 
     /// How many records there are.
     pub(crate) fn len(&self) -> usize {
-        self.buckets.iter().map(Rows::len).sum()
+        self.buckets.iter().map(BucketBuffer::len).sum()
     }
 
     /// The bytes of the keys and values of all records that are set.
     pub(crate) fn put_bytes(&self) -> u64 {
-        let rows = self.buckets.iter().flat_map(|rows| rows.iter_from(b""));
-        rows.filter_map(|(key, value)| Some((key.as_slice().len() + value.as_ref()?.len()) as u64))
+        let records = self.buckets.iter().flat_map(|records| records.iter_from(b""));
+        records
+            .filter_map(|(key, value)| Some((key.as_slice().len() + value.as_ref()?.len()) as u64))
             .sum()
     }
 
-    /// Sets and removes the records of a bucket in a file, in ascending order while `is_wanted`
-    /// holds for their keys. Creates the bucket if it is missing. Calls `removed_some` after every
-    /// [`STEP_REMOVALS`] removals.
+    /// Sets and removes the records of a bucket in a file, in ascending order while `should_write`
+    /// holds for their keys. Creates the bucket if it is missing. Calls `on_deletes` after every
+    /// [`STEP_DELETES`] removals.
     pub(crate) fn write<D: platform::Disk>(
         &self,
         bucket: Bucket,
         tx: &mut bolt::WriteTx<'_, D>,
-        is_wanted: impl Fn(&[u8]) -> bool,
-        mut removed_some: impl FnMut(),
+        should_write: impl Fn(&[u8]) -> bool,
+        mut on_deletes: impl FnMut(),
     ) -> Result<(), bolt::Error> {
-        let rows =
-            || self.rows(bucket).iter_from(b"").take_while(|(key, _)| is_wanted(key.as_slice()));
-        let mut file = tx.create_bucket_if_missing(bucket.name())?;
-        file.set_fill_percent(bucket.fill_percent(rows().any(|(_, value)| value.is_some())));
-        let mut removals = Vec::new();
-        for (key, value) in rows() {
+        let records = || {
+            self.bucket(bucket).iter_from(b"").take_while(|(key, _)| should_write(key.as_slice()))
+        };
+        let mut file_bucket = tx.create_bucket_if_missing(bucket.name())?;
+        file_bucket
+            .set_fill_percent(bucket.fill_percent(records().any(|(_, value)| value.is_some())));
+        let mut deletes = Vec::new();
+        for (key, value) in records() {
             match value {
-                Some(value) => file.put_shared(key.as_slice(), value)?,
-                None => removals.push(key.as_slice()),
+                Some(value) => file_bucket.put_shared(key.as_slice(), value)?,
+                None => deletes.push(key.as_slice()),
             }
-            if removals.len() == STEP_REMOVALS {
-                file.delete_many(&removals)?;
-                removals.clear();
-                removed_some();
+            if deletes.len() == STEP_DELETES {
+                file_bucket.delete_many(&deletes)?;
+                deletes.clear();
+                on_deletes();
             }
         }
-        file.delete_many(&removals).map(drop)
+        file_bucket.delete_many(&deletes).map(drop)
     }
 
     /// Returns an empty overlay with capacity for as many records as `self` has, so that under a
     /// steady load the vectors do not have to grow again for every batch.
     pub(crate) fn successor(&self) -> Self {
-        let rows = |n: usize| Rows {
-            run: Vec::with_capacity(self.buckets[n].run.len()),
-            rest: BTreeMap::new(),
+        let new_buffer = |n: usize| BucketBuffer {
+            appended: Vec::with_capacity(self.buckets[n].appended.len()),
+            unordered: BTreeMap::new(),
         };
-        Self { buckets: std::array::from_fn(rows) }
+        Self { buckets: std::array::from_fn(new_buffer) }
     }
 }
 
-impl Rows {
+impl BucketBuffer {
     fn is_empty(&self) -> bool {
-        self.run.is_empty() && self.rest.is_empty()
+        self.appended.is_empty() && self.unordered.is_empty()
     }
 
     fn len(&self) -> usize {
-        self.run.len() + self.rest.len()
+        self.appended.len() + self.unordered.len()
     }
 
-    pub(crate) fn reserve(&mut self, rows: usize) {
-        self.run.reserve(rows);
+    pub(crate) fn reserve(&mut self, additional: usize) {
+        self.appended.reserve(additional);
     }
 
     pub(crate) fn set(&mut self, key: &[u8], value: Option<Bytes>) {
-        let position = match self.run.last() {
+        let position = match self.appended.last() {
             None => Err(0),
-            Some((last, _)) if last.as_slice() < key => Err(self.run.len()),
-            Some(_) => self.run.binary_search_by(|(probe, _)| probe.as_slice().cmp(key)),
+            Some((last, _)) if last.as_slice() < key => Err(self.appended.len()),
+            Some(_) => self.appended.binary_search_by(|(probe, _)| probe.as_slice().cmp(key)),
         };
         match position {
-            Ok(at) => self.run[at].1 = value,
-            Err(at) if at == self.run.len() && !self.rest_reaches(key) => {
-                self.run.push((Key::new(key), value));
+            Ok(pos) => self.appended[pos].1 = value,
+            Err(pos) if pos == self.appended.len() && !self.overlaps_unordered(key) => {
+                self.appended.push((Key::new(key), value));
             }
             Err(_) => {
-                self.rest.insert(Key::new(key), value);
+                self.unordered.insert(Key::new(key), value);
             }
         }
     }
 
-    /// Like [`Rows::set`], for one of many ascending keys. The few records after it make way, so
-    /// that it is pushed to `run`.
+    /// Like [`BucketBuffer::set`], for one of many ascending keys. The few records after it make
+    /// way, so that it is pushed to `appended`.
     pub(crate) fn set_ascending(&mut self, key: &[u8], value: Bytes) {
-        while let Some((later, row)) = self.run.pop_if(|(last, _)| last.as_slice() >= key) {
-            self.rest.insert(later, row);
+        while let Some((higher_key, higher_value)) =
+            self.appended.pop_if(|(last, _)| last.as_slice() >= key)
+        {
+            self.unordered.insert(higher_key, higher_value);
         }
-        self.rest.remove(key);
-        self.run.push((Key::new(key), Some(value)));
+        self.unordered.remove(key);
+        self.appended.push((Key::new(key), Some(value)));
     }
 
-    /// Whether `rest` may hold `key`.
-    fn rest_reaches(&self, key: &[u8]) -> bool {
-        self.rest.last_key_value().is_some_and(|(last, _)| last.as_slice() >= key)
+    /// Whether `unordered` may hold `key`.
+    fn overlaps_unordered(&self, key: &[u8]) -> bool {
+        self.unordered.last_key_value().is_some_and(|(last, _)| last.as_slice() >= key)
     }
 
     /// Returns `None` if this overlay does not contain `key`, and `Some(None)` if the key is
     /// deleted.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
-        let found = self.run.binary_search_by(|(probe, _)| probe.as_slice().cmp(key));
-        match found {
-            Ok(at) => Some(self.run[at].1.as_ref()),
-            Err(_) if self.rest.is_empty() => None,
-            Err(_) => self.rest.get(key).map(Option::as_ref),
+        let position = self.appended.binary_search_by(|(probe, _)| probe.as_slice().cmp(key));
+        match position {
+            Ok(pos) => Some(self.appended[pos].1.as_ref()),
+            Err(_) if self.unordered.is_empty() => None,
+            Err(_) => self.unordered.get(key).map(Option::as_ref),
         }
     }
 
@@ -184,12 +189,12 @@ impl Rows {
         limit: usize,
     ) -> Vec<(Key, Option<Bytes>)> {
         let mut out = Vec::new();
-        let mut left = limit;
+        let mut remaining = limit;
         for (key, value) in self.iter_from(from) {
-            if left == 0 || !is_below(key.as_slice(), to) {
+            if remaining == 0 || !is_below(key.as_slice(), to) {
                 break;
             }
-            left -= usize::from(value.is_some());
+            remaining -= usize::from(value.is_some());
             out.push((key.clone(), value.clone()));
         }
         out
@@ -197,10 +202,16 @@ impl Rows {
 
     /// The records with keys from `from` on, ascending.
     pub(crate) fn iter_from(&self, from: &[u8]) -> Iter<'_> {
-        let start = self.run.partition_point(|(key, _)| key.as_slice() < from);
-        let mut run = self.run[start..].iter();
-        let mut rest = self.rest.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
-        Iter { run_head: run.next().map(|(k, v)| (k, v)), rest_head: rest.next(), run, rest }
+        let start = self.appended.partition_point(|(key, _)| key.as_slice() < from);
+        let mut appended = self.appended[start..].iter();
+        let mut unordered =
+            self.unordered.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
+        Iter {
+            appended_head: appended.next().map(|(k, v)| (k, v)),
+            unordered_head: unordered.next(),
+            appended,
+            unordered,
+        }
     }
 }
 
@@ -208,16 +219,16 @@ impl<'a> Iterator for Iter<'a> {
     type Item = (&'a Key, &'a Option<Bytes>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let from_run = match (&self.run_head, &self.rest_head) {
-            (Some((run, _)), Some((rest, _))) => run < rest,
-            (run, _) => run.is_some(),
+        let is_appended_next = match (&self.appended_head, &self.unordered_head) {
+            (Some((appended, _)), Some((unordered, _))) => appended < unordered,
+            (appended, _) => appended.is_some(),
         };
-        if from_run {
-            let next = self.run.next().map(|(key, value)| (key, value));
-            std::mem::replace(&mut self.run_head, next)
+        if is_appended_next {
+            let next = self.appended.next().map(|(key, value)| (key, value));
+            std::mem::replace(&mut self.appended_head, next)
         } else {
-            let next = self.rest.next();
-            std::mem::replace(&mut self.rest_head, next)
+            let next = self.unordered.next();
+            std::mem::replace(&mut self.unordered_head, next)
         }
     }
 }

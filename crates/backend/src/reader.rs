@@ -11,7 +11,7 @@ use crate::overlay::Overlay;
 use crate::{Bucket, Error};
 
 /// The minimum number of keys for a batched lookup, which costs a few allocations.
-const TOGETHER_ROWS_MIN: usize = 8;
+const BATCHED_LOOKUP_KEYS_MIN: usize = 8;
 
 /// The layers that a read combines, newest first.
 #[derive(Debug)]
@@ -47,12 +47,12 @@ impl Reader {
     /// The value of one record.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let layers = self.layers.read();
-        if let Some(row) = layers.open.rows(bucket).get(key) {
-            return Ok(row.cloned());
+        if let Some(record) = layers.open.bucket(bucket).get(key) {
+            return Ok(record.cloned());
         }
-        let below = layers.below();
+        let immutable = layers.immutable();
         drop(layers);
-        Ok(below.get(bucket, key)?.map(|row| row.to_owned()))
+        Ok(immutable.get(bucket, key)?.map(|record| record.to_owned()))
     }
 
     /// Looks up many records in the same state, and calls `visit` for each of them, in the order of
@@ -69,23 +69,26 @@ impl Reader {
         let open: Vec<Option<Option<Bytes>>> = if layers.open.is_empty() {
             Vec::new()
         } else {
-            let row = |(bucket, key): &(Bucket, K)| {
-                let row = layers.open.rows(*bucket).get(key.as_ref());
-                row.map(|value| value.cloned())
+            let record = |(bucket, key): &(Bucket, K)| {
+                let record = layers.open.bucket(*bucket).get(key.as_ref());
+                record.map(|value| value.cloned())
             };
-            keys.iter().map(row).collect()
+            keys.iter().map(record).collect()
         };
-        let below = layers.below();
+        let immutable = layers.immutable();
         drop(layers);
-        let in_file = below.find_together(keys)?;
+        let in_file = immutable.get_many_from_file(keys)?;
         for (index, (bucket, key)) in keys.iter().enumerate() {
             let flow = match (open.get(index), in_file.get(index)) {
-                (Some(Some(row)), _) => visit(index, row.as_ref().map(Row::Memory)),
+                (Some(Some(record)), _) => visit(index, record.as_ref().map(Row::Memory)),
                 (_, Some(value)) => {
-                    let row = below.get_frozen(*bucket, key.as_ref());
-                    visit(index, row.unwrap_or(value.map(|value| Row::File(value, &below.file))))
+                    let record = immutable.get_frozen(*bucket, key.as_ref());
+                    visit(
+                        index,
+                        record.unwrap_or(value.map(|value| Row::File(value, &immutable.file))),
+                    )
                 }
-                (_, None) => visit(index, below.get(*bucket, key.as_ref())?),
+                (_, None) => visit(index, immutable.get(*bucket, key.as_ref())?),
             };
             if flow.is_break() {
                 break;
@@ -107,7 +110,7 @@ impl Reader {
         limit: usize,
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        self.scan_with(bucket, (from, to), limit, Scan::Plain, visit).map(drop)
+        self.scan_with(bucket, (from, to), limit, ScanKind::Cached, visit).map(drop)
     }
 
     /// Like [`Reader::scan`] without a limit, and without filling the page cache; see
@@ -119,7 +122,7 @@ impl Reader {
         to: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        self.scan_with(bucket, (from, to), 0, Scan::Bulk, visit).map(drop)
+        self.scan_with(bucket, (from, to), 0, ScanKind::Bulk, visit).map(drop)
     }
 
     /// Like [`Reader::scan`] to the end of a bucket, with readahead. Returns the leaves that it has
@@ -132,7 +135,7 @@ impl Reader {
     ) -> Result<Option<Box<bolt::Leaves>>, Error> {
         let file = self.snapshot();
         let mut readahead = file.readahead(bucket.name());
-        self.scan_with(bucket, (from, b""), 0, Scan::Start, |key, value| {
+        self.scan_with(bucket, (from, b""), 0, ScanKind::Startup, |key, value| {
             readahead.next_row();
             visit(key, value)
         })
@@ -143,32 +146,32 @@ impl Reader {
         bucket: Bucket,
         (from, to): (&[u8], &[u8]),
         limit: usize,
-        kind: Scan,
+        kind: ScanKind,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<Option<Box<bolt::Leaves>>, Error> {
         let limit = if limit == 0 { usize::MAX } else { limit };
         let layers = self.layers.read();
-        let open = layers.open.rows(bucket).clone_range(from, to, limit);
-        let below = layers.below();
+        let open = layers.open.bucket(bucket).clone_range(from, to, limit);
+        let immutable = layers.immutable();
         drop(layers);
 
         let mut open =
             open.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).peekable();
-        let frozen = below.frozen.as_ref().map(|frozen| frozen.rows(bucket).iter_from(from));
+        let frozen = immutable.frozen.as_ref().map(|frozen| frozen.bucket(bucket).iter_from(from));
         let mut frozen = frozen
             .into_iter()
             .flatten()
             .map(|(key, value)| (key.as_slice(), value.as_deref()))
             .take_while(|(key, _)| is_below(key, to))
             .peekable();
-        let cursor = below.file.cursor(bucket.name())?;
+        let cursor = immutable.file.cursor(bucket.name())?;
         let cursor = match kind {
-            Scan::Plain => cursor,
-            Scan::Bulk => cursor.map(bolt::Cursor::in_bulk),
-            Scan::Start => cursor.map(bolt::Cursor::with_leaves),
+            ScanKind::Cached => cursor,
+            ScanKind::Bulk => cursor.map(bolt::Cursor::in_bulk),
+            ScanKind::Startup => cursor.map(bolt::Cursor::with_leaves),
         };
-        let mut file = FileRows::seek(cursor, from, to)?;
-        let mut left = limit;
+        let mut file = FileCursor::seek(cursor, from, to)?;
+        let mut remaining = limit;
         loop {
             // The next key is the least one of the three layers; if several layers have it, the
             // newest record counts.
@@ -186,8 +189,8 @@ impl Reader {
             open.next_if(|(head, _)| *head == key);
             frozen.next_if(|(head, _)| *head == key);
             if let Some(value) = value {
-                left -= 1;
-                if visit(key, value).is_break() || left == 0 {
+                remaining -= 1;
+                if visit(key, value).is_break() || remaining == 0 {
                     break;
                 }
             }
@@ -218,15 +221,15 @@ impl Reader {
 
 /// How a scan reads the file.
 #[derive(Clone, Copy, Debug)]
-enum Scan {
-    Plain,
+enum ScanKind {
+    Cached,
     Bulk,
-    Start,
+    Startup,
 }
 
 /// The frozen batch and the file at one moment. They never change, so reading them needs no lock.
 #[derive(Debug)]
-struct Below {
+struct ImmutableLayers {
     frozen: Option<Arc<Overlay>>,
     file: Arc<bolt::ReadTx>,
 }
@@ -244,38 +247,38 @@ pub enum Row<'a> {
 
 /// The file's records in a range, of which the next one has already been read.
 #[derive(Debug)]
-struct FileRows<'a> {
+struct FileCursor<'a> {
     cursor: Option<bolt::Cursor<'a>>,
     head: Option<bolt::Item<'a>>,
     to: &'a [u8],
 }
 
 impl Layers {
-    fn below(&self) -> Below {
-        Below { frozen: self.frozen.clone(), file: Arc::clone(&self.file) }
+    fn immutable(&self) -> ImmutableLayers {
+        ImmutableLayers { frozen: self.frozen.clone(), file: Arc::clone(&self.file) }
     }
 }
 
-impl Below {
+impl ImmutableLayers {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        if let Some(row) = self.get_frozen(bucket, key) {
-            return Ok(row);
+        if let Some(record) = self.get_frozen(bucket, key) {
+            return Ok(record);
         }
         Ok(self.file.get(bucket.name(), key)?.map(|value| Row::File(value, &self.file)))
     }
 
     /// What the frozen batch says about a record: nothing, that it is deleted, or its value.
     fn get_frozen(&self, bucket: Bucket, key: &[u8]) -> Option<Option<Row<'_>>> {
-        Some(self.frozen.as_ref()?.rows(bucket).get(key)?.map(Row::Memory))
+        Some(self.frozen.as_ref()?.bucket(bucket).get(key)?.map(Row::Memory))
     }
 
     /// The values that the file has for `keys`. The list is empty unless there are many keys, and
     /// all of one bucket.
-    fn find_together<K: AsRef<[u8]>>(
+    fn get_many_from_file<K: AsRef<[u8]>>(
         &self,
         keys: &[(Bucket, K)],
     ) -> Result<Vec<Option<&[u8]>>, Error> {
-        if keys.len() >= TOGETHER_ROWS_MIN
+        if keys.len() >= BATCHED_LOOKUP_KEYS_MIN
             && keys.iter().all(|(bucket, _)| *bucket == keys[0].0)
             && let Some(bucket) = self.file.bucket(keys[0].0.name())?
         {
@@ -290,8 +293,8 @@ impl Row<'_> {
     #[must_use]
     pub fn to_owned(&self) -> Bytes {
         match self {
-            Self::Memory(row) => Bytes::clone(row),
-            Self::File(row, _) | Self::Made(row) => Bytes::copy_from_slice(row),
+            Self::Memory(record) => Bytes::clone(record),
+            Self::File(record, _) | Self::Made(record) => Bytes::copy_from_slice(record),
         }
     }
 
@@ -300,7 +303,7 @@ impl Row<'_> {
     #[must_use]
     pub fn lend(&self) -> Bytes {
         match self {
-            Self::File(row, tx) => tx.lend(row),
+            Self::File(record, tx) => tx.lend(record),
             Self::Memory(_) | Self::Made(_) => self.to_owned(),
         }
     }
@@ -317,13 +320,13 @@ impl Deref for Row<'_> {
 
     fn deref(&self) -> &[u8] {
         match self {
-            Self::Memory(row) => row,
-            Self::File(row, _) | Self::Made(row) => row,
+            Self::Memory(record) => record,
+            Self::File(record, _) | Self::Made(record) => record,
         }
     }
 }
 
-impl<'a> FileRows<'a> {
+impl<'a> FileCursor<'a> {
     fn seek(
         mut cursor: Option<bolt::Cursor<'a>>,
         from: &[u8],
@@ -333,9 +336,9 @@ impl<'a> FileRows<'a> {
             Some(cursor) => cursor.seek(from)?,
             None => None,
         };
-        let mut rows = Self { cursor, head, to };
-        rows.cut();
-        Ok(rows)
+        let mut file_cursor = Self { cursor, head, to };
+        file_cursor.apply_upper_bound();
+        Ok(file_cursor)
     }
 
     fn head(&self) -> Option<(&'a [u8], Option<&'a [u8]>)> {
@@ -348,12 +351,12 @@ impl<'a> FileRows<'a> {
             && let Some(cursor) = &mut self.cursor
         {
             self.head = cursor.next()?;
-            self.cut();
+            self.apply_upper_bound();
         }
         Ok(())
     }
 
-    fn cut(&mut self) {
+    fn apply_upper_bound(&mut self) {
         self.head = self.head.filter(|item| is_below(item.key, self.to));
     }
 }

@@ -16,14 +16,14 @@ const STEP_TIME_MAX: Duration = Duration::from_secs(4);
 /// The minimum bytes per step, so that a small file is finished quickly.
 const STEP_BYTES_MIN: u64 = 256 << 10;
 /// The bytes per step after a read has hit corruption.
-const HURRIED_STEP_BYTES: u64 = 64 << 20;
+const EXPEDITED_STEP_BYTES: u64 = 64 << 20;
 /// How often a corrupted page is rechecked, until the file is replaced.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 struct Pass {
     scrub: Scrub,
-    is_hurried: bool,
+    is_expedited: bool,
     /// Later revisions are left to the next pass. Clients may write them faster than it reads, and
     /// it would never end.
     last_revision: i64,
@@ -64,7 +64,7 @@ impl Pass {
         }
         Some(Self {
             scrub: Scrub::resume(Medium::Disk, position),
-            is_hurried: false,
+            is_expedited: false,
             last_revision,
         })
     }
@@ -81,7 +81,7 @@ pub struct Scrubber {
     /// The store's current revision.
     revision: i64,
     /// By bucket and first key.
-    holes: BTreeMap<(Vec<Vec<u8>>, Vec<u8>), Hole>,
+    corrupted_pages: BTreeMap<(Vec<Vec<u8>>, Vec<u8>), Hole>,
     recheck_at: Duration,
     bytes: u64,
     passes: u64,
@@ -101,7 +101,7 @@ impl Scrubber {
             pass: None,
             stepped_at: now,
             revision: i64::MAX,
-            holes: BTreeMap::new(),
+            corrupted_pages: BTreeMap::new(),
             recheck_at: now,
             bytes: 0,
             passes: 0,
@@ -120,7 +120,7 @@ impl Scrubber {
     #[must_use]
     pub fn progress(&self) -> Option<Vec<u8>> {
         let pass = self.pass.as_ref()?;
-        if pass.is_hurried || !self.holes.is_empty() {
+        if pass.is_expedited || !self.corrupted_pages.is_empty() {
             return None;
         }
         pass.encode()
@@ -146,24 +146,24 @@ impl Scrubber {
     /// Starts a fast scan for all corruption that reads can hit. A pass in progress restarts
     /// afterwards.
     pub fn hurry(&mut self) {
-        let hurried =
-            Pass { scrub: Scrub::new(Medium::Map), is_hurried: true, last_revision: i64::MAX };
-        if self.pass.replace(hurried).is_some_and(|pass| !pass.is_hurried) {
+        let expedited =
+            Pass { scrub: Scrub::new(Medium::Map), is_expedited: true, last_revision: i64::MAX };
+        if self.pass.replace(expedited).is_some_and(|pass| !pass.is_expedited) {
             self.next_pass_at = Duration::ZERO;
         }
     }
 
-    /// Does what is due, and calls `found` with each corrupted page that is new or has changed.
-    /// Returns the reason if the pass may have read a cache instead of the disk.
+    /// Does what is due, and calls `on_corruption` with each corrupted page that is new or has
+    /// changed. Returns the reason if the pass may have read a cache instead of the disk.
     pub fn step(
         &mut self,
         file: &ReadTx,
         now: Duration,
-        mut found: impl FnMut(&Hole),
+        mut on_corruption: impl FnMut(&Hole),
     ) -> Option<CachedRead> {
         if now >= self.recheck_at {
             self.recheck_at = now + RECHECK_INTERVAL;
-            while let Some(first) = self.holes.first_entry()
+            while let Some(first) = self.corrupted_pages.first_entry()
                 && Scrub::from_hole(Medium::Disk, first.get()).step(file, 0).is_empty()
             {
                 first.remove();
@@ -172,26 +172,29 @@ impl Scrubber {
         if self.pass.is_none() && now >= self.next_pass_at && !self.interval.is_zero() {
             self.next_pass_at = now.saturating_add(self.interval);
             let scrub = Scrub::new(Medium::Disk);
-            self.pass = Some(Pass { scrub, is_hurried: false, last_revision: self.revision });
+            self.pass = Some(Pass { scrub, is_expedited: false, last_revision: self.revision });
         }
-        let slow = self.step_bytes(file, now);
+        let paced_bytes = self.step_bytes(file, now);
         self.stepped_at = now;
         let pass = self.pass.as_mut()?;
         pass.skip_later_revisions();
-        let Pass { scrub, is_hurried, .. } = pass;
-        let before = scrub.bytes();
-        for hole in scrub.step(file, if *is_hurried { HURRIED_STEP_BYTES } else { slow }) {
-            let place = (hole.bucket.clone(), hole.from.clone());
-            let known = self.holes.get(&place).map(|it| &it.damage);
-            if known.is_none_or(|it| it.page != hole.damage.page || it.what != hole.damage.what) {
-                found(&hole);
+        let Pass { scrub, is_expedited, .. } = pass;
+        let bytes_before = scrub.bytes();
+        for page in scrub.step(file, if *is_expedited { EXPEDITED_STEP_BYTES } else { paced_bytes })
+        {
+            let location = (page.bucket.clone(), page.from.clone());
+            let previous = self.corrupted_pages.get(&location).map(|old| &old.damage);
+            if previous
+                .is_none_or(|old| old.page != page.damage.page || old.what != page.damage.what)
+            {
+                on_corruption(&page);
             }
-            self.holes.insert(place, hole);
+            self.corrupted_pages.insert(location, page);
         }
-        self.bytes += scrub.bytes() - before;
+        self.bytes += scrub.bytes() - bytes_before;
         let cached_read = scrub.take_cached_read();
         if scrub.is_done() {
-            self.passes += u64::from(!*is_hurried);
+            self.passes += u64::from(!*is_expedited);
             self.pass = None;
         }
         cached_read
@@ -202,13 +205,13 @@ impl Scrubber {
     fn step_bytes(&self, file: &ReadTx, now: Duration) -> u64 {
         let step_time = now.saturating_sub(self.stepped_at).clamp(Self::PAUSE, STEP_TIME_MAX);
         let steps = ((self.interval / 2).as_millis() / step_time.as_millis()) as u64;
-        (file.size_in_use() / steps.max(1)).clamp(STEP_BYTES_MIN, HURRIED_STEP_BYTES)
+        (file.size_in_use() / steps.max(1)).clamp(STEP_BYTES_MIN, EXPEDITED_STEP_BYTES)
     }
 
     /// How many pages are known to be corrupted.
     #[must_use]
     pub fn damaged_pages(&self) -> usize {
-        self.holes.len()
+        self.corrupted_pages.len()
     }
 
     /// The bytes that all steps have read.

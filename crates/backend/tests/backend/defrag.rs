@@ -69,13 +69,13 @@ fn commit<D: Disk>(backend: &mut Backend, committer: &mut Committer<D>) {
     backend.handle_committed(done);
 }
 
-fn fill<D: Disk>(backend: &mut Backend, committer: &mut Committer<D>, rows: u32) {
-    for row in 0..rows {
-        backend.put(Bucket::Key, &row.to_be_bytes(), Bytes::from(vec![row as u8; 200]));
+fn fill<D: Disk>(backend: &mut Backend, committer: &mut Committer<D>, records: u32) {
+    for record in 0..records {
+        backend.put(Bucket::Key, &record.to_be_bytes(), Bytes::from(vec![record as u8; 200]));
     }
     commit(backend, committer);
-    (0..rows).filter(|row| row % 8 != 0).for_each(|row| {
-        backend.delete(Bucket::Key, &row.to_be_bytes());
+    (0..records).filter(|record| record % 8 != 0).for_each(|record| {
+        backend.delete(Bucket::Key, &record.to_be_bytes());
     });
     commit(backend, committer);
 }
@@ -83,9 +83,9 @@ fn fill<D: Disk>(backend: &mut Backend, committer: &mut Committer<D>, rows: u32)
 fn keys(backend: &Backend) -> Vec<u32> {
     let mut keys = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
-        let row = u32::from_be_bytes(key.try_into().expect("four bytes"));
-        assert_eq!(value, [row as u8; 200]);
-        keys.push(row);
+        let record = u32::from_be_bytes(key.try_into().expect("four bytes"));
+        assert_eq!(value, [record as u8; 200]);
+        keys.push(record);
         ControlFlow::Continue(())
     };
     backend.reader().scan(Bucket::Key, b"", b"", 0, visit).expect("scan");
@@ -93,7 +93,7 @@ fn keys(backend: &Backend) -> Vec<u32> {
 }
 
 #[test]
-fn free_pages_are_given_back_and_reads_go_on() {
+fn free_pages_are_reclaimed_while_reads_continue() {
     let disk = MemDisk::new();
     let (mut backend, mut committer) = open(disk.clone());
     fill(&mut backend, &mut committer, 2000);
@@ -185,7 +185,7 @@ fn commits_after_a_defragmentation_are_durable() {
 /// Two records are always written together. Readers on other threads always see the same value in
 /// both, whichever layers the records are in.
 #[test]
-fn reads_stay_consistent_while_rows_move_between_layers() {
+fn reads_stay_consistent_while_records_move_between_layers() {
     const ROUNDS: u64 = 2000;
     let (mut backend, mut committer) = open(MemDisk::new());
     let reader = backend.reader();
@@ -197,8 +197,8 @@ fn reads_stay_consistent_while_rows_move_between_layers() {
                 let mut newest = 0;
                 while !stop.load(Ordering::Relaxed) {
                     let mut seen = Vec::new();
-                    let visit = |_, row: Option<Row<'_>>| {
-                        let number = row.and_then(|row| (*row).try_into().ok());
+                    let visit = |_, record: Option<Row<'_>>| {
+                        let number = record.and_then(|record| (*record).try_into().ok());
                         seen.push(number.map_or(0, u64::from_be_bytes));
                         ControlFlow::Continue(())
                     };
@@ -242,8 +242,10 @@ fn commits_between_the_steps_reach_the_new_file() {
         let disk = MemDisk::new();
         let (mut backend, mut committer) = open(disk.clone());
         let value = |round: u32| Bytes::from(round.to_string());
-        for (bucket, row) in Bucket::ALL.into_iter().flat_map(|b| (0..8).map(move |row| (b, row))) {
-            backend.put(bucket, &[row], value(0));
+        for (bucket, record) in
+            Bucket::ALL.into_iter().flat_map(|b| (0..8).map(move |record| (b, record)))
+        {
+            backend.put(bucket, &[record], value(0));
         }
         for round in 1.. {
             for (number, bucket) in (0..).zip(Bucket::ALL) {
@@ -276,15 +278,15 @@ fn a_defragmentation_overtakes_commits_that_are_larger_than_its_steps() {
     let (mut backend, mut committer) = open(MemDisk::new());
     fill(&mut backend, &mut committer, 800);
     let mut expected = keys(&backend);
-    let mut rows = 800..1000_u32;
+    let mut records = 800..1000_u32;
     let done = loop {
         if let DefragProgress::Finished(done) = committer.defrag_step(1).expect("a step") {
             break done;
         }
-        assert!(!rows.is_empty(), "the copy falls behind");
-        for row in rows.by_ref().take(10) {
-            backend.put(Bucket::Key, &row.to_be_bytes(), Bytes::from(vec![row as u8; 200]));
-            expected.push(row);
+        assert!(!records.is_empty(), "the copy falls behind");
+        for record in records.by_ref().take(10) {
+            backend.put(Bucket::Key, &record.to_be_bytes(), Bytes::from(vec![record as u8; 200]));
+            expected.push(record);
         }
         commit(&mut backend, &mut committer);
     };
@@ -308,7 +310,7 @@ impl Layer for FullCopy {
 }
 
 #[test]
-fn a_commit_succeeds_although_the_new_file_refuses_it() {
+fn a_commit_succeeds_although_the_new_file_rejects_it() {
     let disk = Layered::new(MemDisk::new(), FullCopy::default());
     let (mut backend, mut committer) = open(disk.clone());
     fill(&mut backend, &mut committer, 80);
@@ -338,7 +340,7 @@ fn a_stop_removes_the_unfinished_file() {
 fn a_commit_can_pause_among_many_removals_but_not_among_puts() {
     let (mut backend, mut committer) = open(MemDisk::new());
     let mut pauses = |change: fn(&mut Backend, &[u8])| {
-        (0..1000_u32).for_each(|row| change(&mut backend, &row.to_be_bytes()));
+        (0..1000_u32).for_each(|record| change(&mut backend, &record.to_be_bytes()));
         let batch = backend.freeze().expect("rows");
         let mut pauses = 0;
         let count = |step| pauses += usize::from(step == CommitStep::RowsRemoved);
@@ -350,7 +352,7 @@ fn a_commit_can_pause_among_many_removals_but_not_among_puts() {
 }
 
 #[test]
-fn only_the_error_of_a_full_disk_advises_making_room() {
+fn only_the_error_of_a_full_disk_advises_freeing_space() {
     for (kind, is_full) in [
         (ErrorKind::StorageFull, true),
         (ErrorKind::QuotaExceeded, true),

@@ -1,6 +1,6 @@
 //! Tests of the backend: its batches, and the defragmentation, scrubbing and repair of its file.
 
 mod defrag;
-mod mender;
 mod model;
+mod repair;
 mod scrubber;

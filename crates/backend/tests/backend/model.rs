@@ -87,8 +87,8 @@ impl Run {
         let model = Model::new();
         let frozen = None;
         let done = None;
-        let lent = Vec::new();
-        Self { backend, committer, model, frozen, done, appended: 400, writes: 0, lent }
+        let zero_copy = Vec::new();
+        Self { backend, committer, model, frozen, done, appended: 400, writes: 0, lent: zero_copy }
     }
 
     fn put(&mut self, bucket: Bucket, key: u16) {
@@ -149,9 +149,10 @@ impl Run {
                 verify_scan(&self.backend.reader(), &self.model, bucket, from, to, limit);
             }
             Op::Lend(bucket, key) => {
-                let visit = |_, row: Option<Row<'_>>| {
-                    let row = row.map(|row| (row.lend(), Bytes::copy_from_slice(&row)));
-                    self.lent.extend(row);
+                let visit = |_, record: Option<Row<'_>>| {
+                    let record =
+                        record.map(|record| (record.lend(), Bytes::copy_from_slice(&record)));
+                    self.lent.extend(record);
                     ControlFlow::Continue(())
                 };
                 let keys = [(bucket, key_bytes(key))];
@@ -168,24 +169,24 @@ fn scan(
     to: &[u8],
     limit: usize,
 ) -> Vec<(Vec<u8>, Bytes)> {
-    let mut rows = Vec::new();
+    let mut records = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
-        rows.push((key.to_vec(), Bytes::copy_from_slice(value)));
+        records.push((key.to_vec(), Bytes::copy_from_slice(value)));
         ControlFlow::Continue(())
     };
     reader.scan(bucket, from, to, limit, visit).expect("scan");
-    rows
+    records
 }
 
 fn verify_scan(reader: &Reader, model: &Model, bucket: Bucket, from: u16, to: u16, limit: usize) {
     let from = key_bytes(from);
     let to = if to == 0 { Vec::new() } else { key_bytes(to) };
-    let rows = model
+    let records = model
         .iter()
         .filter(|((b, key), _)| *b == bucket && *key >= from && (to.is_empty() || *key < to))
         .map(|((_, key), value)| (key.clone(), value.clone()));
     let limit_or_all = if limit == 0 { usize::MAX } else { limit };
-    let expected: Vec<_> = rows.take(limit_or_all).collect();
+    let expected: Vec<_> = records.take(limit_or_all).collect();
     assert_eq!(scan(reader, bucket, &from, &to, limit), expected);
 }
 
@@ -197,13 +198,13 @@ fn verify(backend: &Backend, model: &Model) {
     let keys = |bucket_of: &dyn Fn(u16) -> Bucket| -> Vec<_> {
         (0..500).rev().step_by(7).map(|key| (bucket_of(key), key_bytes(key))).collect()
     };
-    verify_rows(backend, model, &keys(&|key| BUCKETS[usize::from(key) % 3]));
+    verify_records(backend, model, &keys(&|key| BUCKETS[usize::from(key) % 3]));
     for bucket in BUCKETS {
-        verify_rows(backend, model, &keys(&|_| bucket));
+        verify_records(backend, model, &keys(&|_| bucket));
     }
 }
 
-fn verify_rows(backend: &Backend, model: &Model, keys: &[(Bucket, Vec<u8>)]) {
+fn verify_records(backend: &Backend, model: &Model, keys: &[(Bucket, Vec<u8>)]) {
     let mut next = 0;
     let visit = |index: usize, value: Option<Row<'_>>| {
         assert_eq!(index, next, "in order");
@@ -340,7 +341,7 @@ fn a_batch_is_due_when_it_is_full_or_old() {
 }
 
 #[test]
-fn an_index_alone_is_written_when_asked() {
+fn an_index_alone_is_written_on_request() {
     let disk = MemDisk::new();
     let (mut backend, mut committer) = open(&disk);
     let batch = backend.freeze().expect("buckets");
@@ -352,9 +353,9 @@ fn an_index_alone_is_written_when_asked() {
     let batch = backend.freeze().expect("index");
     let done = committer.commit(batch).expect("commit");
     backend.handle_committed(done);
-    let row = |key: &[u8]| backend.get(Bucket::Meta, key).expect("get");
-    assert_eq!(row(b"consistent_index").as_deref(), Some(&[0, 0, 0, 0, 0, 0, 1, 2][..]));
-    assert_eq!(row(b"term").as_deref(), Some(&[0, 0, 0, 0, 0, 0, 0, 3][..]));
+    let record = |key: &[u8]| backend.get(Bucket::Meta, key).expect("get");
+    assert_eq!(record(b"consistent_index").as_deref(), Some(&[0, 0, 0, 0, 0, 0, 1, 2][..]));
+    assert_eq!(record(b"term").as_deref(), Some(&[0, 0, 0, 0, 0, 0, 0, 3][..]));
     assert!(backend.freeze().is_none());
     drop((backend, committer));
     assert_eq!(open(&disk).0.consistent_index(), ConsistentIndex { index: 0x0102, term: 3 });
@@ -395,9 +396,9 @@ fn check_lent_rows_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
     };
     let mut first = open();
     write(&mut first, b'a');
-    let mut lent = Vec::new();
-    let visit = |_, row: Option<Row<'_>>| {
-        lent.extend(row.map(|row| row.lend()));
+    let mut zero_copy = Vec::new();
+    let visit = |_, record: Option<Row<'_>>| {
+        zero_copy.extend(record.map(|record| record.lend()));
         ControlFlow::Continue(())
     };
     let keys: Vec<_> = (0..50_u8).map(|key| (Bucket::Key, [key])).collect();
@@ -408,11 +409,11 @@ fn check_lent_rows_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
     for letter in b'b'..=b'f' {
         write(&mut second, letter);
     }
-    assert_eq!(lent.len(), 50);
-    assert!(lent.iter().all(|row| row[..] == [b'a'; 3000]), "a row was written over");
+    assert_eq!(zero_copy.len(), 50);
+    assert!(zero_copy.iter().all(|record| record[..] == [b'a'; 3000]), "a row was written over");
 
     // Once they are dropped, free pages are reused, and the file stops growing.
-    drop(lent);
+    drop(zero_copy);
     let size = second.0.size();
     for letter in b'g'..=b'm' {
         write(&mut second, letter);
@@ -422,7 +423,7 @@ fn check_lent_rows_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
 }
 
 #[test]
-fn lent_rows_outlive_the_backend() {
+fn zero_copy_values_outlive_the_backend() {
     check_lent_rows_outlive_the_backend(&MemDisk::new(), Path::new(PATH));
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("lent_rows");
     OsDisk.remove_dir_all(&dir).expect("clean scratch folder");

@@ -33,14 +33,14 @@ fn run(scrubber: &mut Scrubber, file: &bolt::ReadTx, seconds: std::ops::Range<u6
     let mut found = Vec::new();
     for second in seconds {
         let before = scrubber.bytes();
-        scrubber.step(file, Duration::from_secs(second), |hole| found.push(hole.damage.page));
+        scrubber.step(file, Duration::from_secs(second), |page| found.push(page.damage.page));
         assert!(scrubber.bytes() - before < 300 << 10, "a step is short");
     }
     found
 }
 
 #[test]
-fn damage_is_reported_once_and_forgotten_with_the_file() {
+fn corruption_is_reported_once_and_forgotten_with_the_file() {
     let disk = MemDisk::new();
     let file = filled(&disk).view();
     let mut scrubber = Scrubber::new(HOUR, Duration::ZERO);
@@ -53,7 +53,7 @@ fn damage_is_reported_once_and_forgotten_with_the_file() {
 }
 
 #[test]
-fn a_damaged_page_is_reported_again_when_it_fails_in_another_way() {
+fn a_corrupted_page_is_reported_again_when_it_fails_in_another_way() {
     let disk = MemDisk::new();
     let file = filled(&disk).view();
     let mut scrubber = Scrubber::new(HOUR, Duration::ZERO);
@@ -78,7 +78,7 @@ fn without_an_interval_only_a_failed_read_starts_a_pass() {
 }
 
 #[test]
-fn a_pass_that_is_longer_than_the_uptime_goes_on_after_each_restart() {
+fn a_pass_that_is_longer_than_the_uptime_resumes_after_each_restart() {
     let file = filled(&MemDisk::new()).view();
     let mut record: Option<Vec<u8>> = None;
     let mut bytes = 0;
@@ -100,7 +100,7 @@ fn a_pass_that_is_longer_than_the_uptime_goes_on_after_each_restart() {
 }
 
 #[test]
-fn a_restart_does_not_skip_known_damage() {
+fn a_restart_does_not_skip_known_corruption() {
     let disk = MemDisk::new();
     let file = filled(&disk).view();
     damage(&disk, &[20]);
@@ -134,7 +134,7 @@ fn a_pass_reaches_the_last_bucket_although_clients_write_faster_than_it_reads() 
         let done = committer.commit(backend.freeze().expect("rows")).expect("commit");
         backend.handle_committed(done);
         scrubber.set_revision(revision);
-        scrubber.step(&committer.view(), Duration::from_secs(second), |hole| panic!("{hole:?}"));
+        scrubber.step(&committer.view(), Duration::from_secs(second), |page| panic!("{page:?}"));
     }
     assert_eq!(scrubber.passes(), 1);
     assert!(scrubber.bytes() > (4 << 20) + 500 * 900);

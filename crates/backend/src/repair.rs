@@ -15,37 +15,37 @@ const PAGE_BYTES_MAX: usize = 64 << 10;
 /// millions.
 const FAILURES_MAX: usize = 64;
 
-/// The corrupted pages of a file.
+/// A page repair in progress, with the corrupted pages of a file.
 #[derive(Debug)]
 pub struct Mender {
     file: ReadTx,
-    holes: Vec<Hole>,
+    corrupted_pages: Vec<Hole>,
 }
 
 impl Mender {
     /// Reads the whole file.
     #[must_use]
     pub fn new(file: ReadTx) -> Self {
-        Self { holes: file.holes(), file }
+        Self { corrupted_pages: file.holes(), file }
     }
 
     /// The pages that are still corrupted.
     #[must_use]
     pub fn holes(&self) -> &[Hole] {
-        &self.holes
+        &self.corrupted_pages
     }
 
-    /// Repairs as many pages as possible from one source, and returns them. `ask` sends a request
+    /// Repairs as many pages as possible from one source, and returns them. `fetch` sends a request
     /// to the source's [`Reader::rows_for`], and returns `None` if there is no response.
     ///
     /// # Errors
     /// If the disk fails. The process must stop then.
-    pub fn mend(&mut self, ask: impl FnMut(Bytes) -> Option<Bytes>) -> Result<Vec<Hole>, Error> {
-        let mended = self.write_pages(ask)?;
-        if !mended.is_empty() {
+    pub fn mend(&mut self, fetch: impl FnMut(Bytes) -> Option<Bytes>) -> Result<Vec<Hole>, Error> {
+        let repaired = self.write_pages(fetch)?;
+        if !repaired.is_empty() {
             self.sync()?;
         }
-        Ok(mended)
+        Ok(repaired)
     }
 
     /// Makes the written pages durable.
@@ -63,26 +63,27 @@ impl Mender {
     /// If a write fails. Intact pages are unaffected, and a new [`Mender`] can retry.
     pub fn write_pages(
         &mut self,
-        mut ask: impl FnMut(Bytes) -> Option<Bytes>,
+        mut fetch: impl FnMut(Bytes) -> Option<Bytes>,
     ) -> Result<Vec<Hole>, Error> {
-        let mut mended = Vec::new();
-        let mut holes = std::mem::take(&mut self.holes).into_iter();
-        while self.holes.len() < FAILURES_MAX
-            && let Some(hole) = holes.next()
+        let mut repaired = Vec::new();
+        let mut pages = std::mem::take(&mut self.corrupted_pages).into_iter();
+        while self.corrupted_pages.len() < FAILURES_MAX
+            && let Some(page) = pages.next()
         {
-            let Some(answer) = encode_request(&hole).map_or(Some(Bytes::new()), &mut ask) else {
-                self.holes.push(hole);
+            let Some(response) = encode_request(&page).map_or(Some(Bytes::new()), &mut fetch)
+            else {
+                self.corrupted_pages.push(page);
                 break;
             };
-            let mut fields = fields(&answer);
-            let rows: Vec<_> = std::iter::from_fn(|| fields.next().zip(fields.next())).collect();
-            match self.file.mend(&hole, &rows)? {
-                true => mended.push(hole),
-                false => self.holes.push(hole),
+            let mut fields = fields(&response);
+            let records: Vec<_> = std::iter::from_fn(|| fields.next().zip(fields.next())).collect();
+            match self.file.mend(&page, &records)? {
+                true => repaired.push(page),
+                false => self.corrupted_pages.push(page),
             }
         }
-        self.holes.extend(holes);
-        Ok(mended)
+        self.corrupted_pages.extend(pages);
+        Ok(repaired)
     }
 }
 
@@ -90,43 +91,43 @@ impl Reader {
     /// Serves a [`Mender`]'s request from the database file, with at most one leaf's worth of
     /// records. If this database is also corrupted, the response ends at the corruption.
     #[must_use]
-    pub fn rows_for(&self, question: &[u8]) -> Bytes {
-        let [name, from, to] = fields(question).take(4).collect::<Vec<_>>()[..] else {
+    pub fn rows_for(&self, request: &[u8]) -> Bytes {
+        let [name, from, to] = fields(request).take(4).collect::<Vec<_>>()[..] else {
             return Bytes::new();
         };
         let Some(bucket) = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name) else {
             return Bytes::new();
         };
-        let mut answer = Vec::new();
-        let mut filled = 0;
+        let mut response = Vec::new();
+        let mut total_bytes = 0;
         // A scan of all layers reads ahead, and so would lose the last record before a corrupted
         // page.
         let file = self.file();
         if let Ok(Some(mut cursor)) = file.cursor(bucket.name()) {
             let mut next = cursor.seek(from);
-            while let Ok(Some(row)) = next
-                && (to.is_empty() || row.key < to)
-                && filled <= LEAF_PAGES_MAX * PAGE_BYTES_MAX
+            while let Ok(Some(record)) = next
+                && (to.is_empty() || record.key < to)
+                && total_bytes <= LEAF_PAGES_MAX * PAGE_BYTES_MAX
             {
-                put_field(&mut answer, row.key);
-                put_field(&mut answer, row.value);
-                filled += PAGE_BYTES_MAX.min(row.key.len() + row.value.len());
+                put_field(&mut response, record.key);
+                put_field(&mut response, record.value);
+                total_bytes += PAGE_BYTES_MAX.min(record.key.len() + record.value.len());
                 next = cursor.next();
             }
         }
-        answer.into()
+        response.into()
     }
 }
 
 /// `None` for the page that lists the buckets. It points to other pages, so it differs in each
 /// file.
-fn encode_request(hole: &Hole) -> Option<Bytes> {
-    let [bucket] = &hole.bucket[..] else { return None };
-    let mut question = Vec::new();
-    for field in [&bucket[..], &hole.from, hole.to.as_deref().unwrap_or_default()] {
-        put_field(&mut question, field);
+fn encode_request(page: &Hole) -> Option<Bytes> {
+    let [bucket] = &page.bucket[..] else { return None };
+    let mut request = Vec::new();
+    for field in [&bucket[..], &page.from, page.to.as_deref().unwrap_or_default()] {
+        put_field(&mut request, field);
     }
-    Some(question.into())
+    Some(request.into())
 }
 
 fn put_field(out: &mut Vec<u8>, field: &[u8]) {

@@ -19,17 +19,17 @@ struct Database {
 impl Database {
     /// A checksummed database with records of many sizes. The size of its commits decides which
     /// records share a page.
-    fn new(rows: u32, batch: u32, fill: u8) -> Self {
+    fn new(records: u32, batch: u32, fill: u8) -> Self {
         let disk = MemDisk::new();
         let options = Options { map_bytes: 16 << 20, alloc_bytes: 0, ..Options::default() };
         let (mut backend, mut committer) =
             Backend::open(disk.clone(), Path::new(PATH), options).expect("open");
         committer.seal(&mut backend, |_| ()).expect("seal");
         let mut database = Self { disk, backend, committer };
-        for number in 0..rows {
+        for number in 0..records {
             let len = if number % 40 == 7 { 70_000 } else { number as usize * 37 % 900 };
             database.backend.put(Bucket::Key, &number.to_be_bytes(), vec![fill; len].into());
-            if number % batch == 0 || number == rows - 1 {
+            if number % batch == 0 || number == records - 1 {
                 database.commit();
             }
         }
@@ -66,64 +66,65 @@ impl Database {
     }
 
     /// Returns the number of pages that are still corrupted.
-    fn mend(&self, ask: impl FnMut(Bytes) -> Option<Bytes>) -> usize {
-        let mut mender = Mender::new(self.committer.view());
-        mender.mend(ask).expect("the disk works");
-        mender.holes().len()
+    fn mend(&self, fetch: impl FnMut(Bytes) -> Option<Bytes>) -> usize {
+        let mut repairer = Mender::new(self.committer.view());
+        repairer.mend(fetch).expect("the disk works");
+        repairer.holes().len()
     }
 
-    fn mend_from(&self, donor: &Reader) -> usize {
-        self.mend(|question| Some(donor.rows_for(&question)))
+    fn repair_from(&self, donor: &Reader) -> usize {
+        self.mend(|request| Some(donor.rows_for(&request)))
     }
 }
 
 #[test]
-fn each_leaf_gets_its_very_bytes_from_a_database_with_other_pages_and_later_rows() {
-    let own = Database::new(200, 3, 1);
+fn each_leaf_is_restored_exactly_from_a_database_with_other_pages_and_later_records() {
+    let local = Database::new(200, 3, 1);
     let donor = Database::new(260, 50, 1);
-    let sound = own.bytes();
-    let leaves = own.leaves();
+    let intact = local.bytes();
+    let leaves = local.leaves();
     assert!(leaves.len() > 20);
-    leaves.iter().for_each(|page| own.zero(*page));
-    assert_eq!(own.mend_from(&donor.backend.reader()), 0);
-    assert!(own.bytes() == sound);
+    leaves.iter().for_each(|page| local.zero(*page));
+    assert_eq!(local.repair_from(&donor.backend.reader()), 0);
+    assert!(local.bytes() == intact);
 }
 
 #[test]
-fn wrong_rows_and_broken_answers_change_nothing() {
-    let own = Database::new(200, 3, 1);
+fn wrong_records_and_malformed_responses_change_nothing() {
+    let local = Database::new(200, 3, 1);
     let right = Database::new(200, 3, 1);
     let wrong = Database::new(200, 3, 2);
-    let leaves = own.leaves();
-    leaves.iter().for_each(|page| own.zero(*page));
-    let damaged = own.bytes();
-    assert_eq!(own.mend_from(&wrong.backend.reader()), leaves.len());
-    assert_eq!(own.mend(|_| None), leaves.len());
-    let changes: [fn(&mut Vec<u8>); 3] = [|it| it.truncate(9), |it| it[0] = 0xff, |it| it[7] ^= 1];
+    let leaves = local.leaves();
+    leaves.iter().for_each(|page| local.zero(*page));
+    let corrupted = local.bytes();
+    assert_eq!(local.repair_from(&wrong.backend.reader()), leaves.len());
+    assert_eq!(local.mend(|_| None), leaves.len());
+    let changes: [fn(&mut Vec<u8>); 3] =
+        [|bytes| bytes.truncate(9), |bytes| bytes[0] = 0xff, |bytes| bytes[7] ^= 1];
     for change in changes {
-        let left = own.mend(|question| {
-            let mut answer = right.backend.reader().rows_for(&question).to_vec();
-            change(&mut answer);
-            Some(answer.into())
+        let remaining = local.mend(|request| {
+            let mut response = right.backend.reader().rows_for(&request).to_vec();
+            change(&mut response);
+            Some(response.into())
         });
-        assert_eq!(left, leaves.len());
+        assert_eq!(remaining, leaves.len());
     }
-    assert!(own.bytes() == damaged);
+    assert!(local.bytes() == corrupted);
     assert!(right.backend.reader().rows_for(b"\0\0\0\x03key\xff").is_empty());
 }
 
 #[test]
 fn a_repair_that_fails_at_any_write_can_be_done_again() {
     let donor = Database::new(39, 39, 1).backend.reader();
-    let ask = |question: Bytes| Some(donor.rows_for(&question));
+    let fetch = |request: Bytes| Some(donor.rows_for(&request));
     for after in 0.. {
-        let own = Database::new(39, 39, 1);
-        let sound = own.bytes();
-        own.leaves().into_iter().for_each(|page| own.zero(page));
-        own.disk.set_fault(Some(Fault { after, error: ErrorKind::StorageFull }));
-        let result = Mender::new(own.committer.view()).mend(ask);
-        own.disk.set_fault(None);
-        assert_eq!((own.mend(ask), own.bytes() == sound), (0, true));
+        let local = Database::new(39, 39, 1);
+        let intact = local.bytes();
+        local.leaves().into_iter().for_each(|page| local.zero(page));
+        local.disk.set_fault(Some(Fault { after, error: ErrorKind::StorageFull }));
+        let result = Mender::new(local.committer.view()).mend(fetch);
+        local.disk.set_fault(None);
+        assert_eq!((local.mend(fetch), local.bytes() == intact), (0, true));
         if result.is_ok() {
             assert!(after > 2, "a repair takes several operations");
             return;
@@ -132,31 +133,31 @@ fn a_repair_that_fails_at_any_write_can_be_done_again() {
 }
 
 #[test]
-fn databases_with_damage_in_neighbouring_pages_mend_each_other() {
+fn databases_with_corruption_in_neighbouring_pages_repair_each_other() {
     let both = [(); 2].map(|()| Database::new(200, 3, 1));
-    let sound = both[0].bytes();
+    let intact = both[0].bytes();
     for (number, page) in both[0].leaves().into_iter().enumerate() {
         both[number % 2].zero(page);
     }
-    assert_eq!(both[0].mend_from(&both[1].backend.reader()), 0);
-    assert_eq!(both[1].mend_from(&both[0].backend.reader()), 0);
-    assert!(both.iter().all(|database| database.bytes() == sound));
+    assert_eq!(both[0].repair_from(&both[1].backend.reader()), 0);
+    assert_eq!(both[1].repair_from(&both[0].backend.reader()), 0);
+    assert!(both.iter().all(|database| database.bytes() == intact));
 }
 
 #[test]
-fn a_commit_does_not_fail_at_the_damaged_neighbour_of_a_page_that_it_empties() {
+fn a_commit_does_not_fail_at_the_corrupted_neighbour_of_a_page_that_it_empties() {
     for leaf in 0..Database::new(39, 39, 1).leaves().len() {
-        let [mut own, mut donor] = [(); 2].map(|()| Database::new(39, 39, 1));
-        own.zero(own.leaves()[leaf]);
-        let rows = own.backend.reader();
+        let [mut local, mut donor] = [(); 2].map(|()| Database::new(39, 39, 1));
+        local.zero(local.leaves()[leaf]);
+        let records = local.backend.reader();
         for key in (0..39_u32).filter(|number| number % 8 != 0).map(u32::to_be_bytes) {
-            if rows.get(Bucket::Key, &key).is_ok() {
-                own.backend.write().delete(Bucket::Key, &key);
+            if records.get(Bucket::Key, &key).is_ok() {
+                local.backend.write().delete(Bucket::Key, &key);
                 donor.backend.write().delete(Bucket::Key, &key);
             }
         }
-        own.commit();
+        local.commit();
         donor.commit();
-        assert_eq!(own.mend_from(&donor.backend.reader()), 0);
+        assert_eq!(local.repair_from(&donor.backend.reader()), 0);
     }
 }

@@ -20,18 +20,18 @@ pub const PROMPT_BATCHES: u32 = 12;
 /// A token bucket for commits. It gains one token per [`SMALL_BATCH_WAIT`], up to
 /// [`PROMPT_BATCHES`].
 #[derive(Debug, Default)]
-pub(crate) struct Allowance {
+pub(crate) struct TokenBucket {
     /// When the bucket will be full again.
     full_at: Duration,
 }
 
-impl Allowance {
+impl TokenBucket {
     /// Takes a token for a batch that begins now. Returns how long that batch waits for it, if it
     /// stays small.
     pub(crate) fn take(&mut self, now: Duration) -> Duration {
         // Batches that could not wait leave no debt.
-        let spent = self.full_at.saturating_sub(now).min(SMALL_BATCH_WAIT * PROMPT_BATCHES);
-        self.full_at = now + spent + SMALL_BATCH_WAIT;
-        spent.saturating_sub(SMALL_BATCH_WAIT * (PROMPT_BATCHES - 1))
+        let deficit = self.full_at.saturating_sub(now).min(SMALL_BATCH_WAIT * PROMPT_BATCHES);
+        self.full_at = now + deficit + SMALL_BATCH_WAIT;
+        deficit.saturating_sub(SMALL_BATCH_WAIT * (PROMPT_BATCHES - 1))
     }
 }
