@@ -6,7 +6,7 @@
 use backend::{Backend, Bucket};
 use bytes::Bytes;
 
-use crate::store::{REVISION_MAX, compact_mark, put_compact_mark};
+use crate::store::{REVISION_MAX, read_compact_rev, write_compact_rev};
 use crate::{Error, Rev, SCHEDULED_COMPACT_KEY, hash};
 
 /// The highest revision that a bump may set. It leaves headroom for all later writes.
@@ -19,29 +19,32 @@ pub const BUMPED_REVISION_MAX: i64 = REVISION_MAX / 2;
 ///
 /// # Errors
 /// If the backend fails or is corrupted.
-pub fn stored_revision(rows: &backend::Reader) -> Result<i64, Error> {
-    let file = rows.snapshot();
-    let last_row = file
+pub fn stored_revision(backend_reader: &backend::Reader) -> Result<i64, Error> {
+    let file = backend_reader.snapshot();
+    let last_record = file
         .cursor(Bucket::Key.name())
         .and_then(|cursor| cursor.map_or(Ok(None), |mut cursor| cursor.last()));
-    let last = match last_row.map_err(backend::Error::from)? {
-        Some(row) => hash::parse(row.key)?.0.main,
+    let last = match last_record.map_err(backend::Error::from)? {
+        Some(record) => {
+            let (rev, _) = hash::parse_revision_key(record.key)?;
+            rev.main
+        }
         None => 0,
     };
-    Ok(last.max(stored_compact_revision(rows)?.unwrap_or(0)))
+    Ok(last.max(stored_compact_revision(backend_reader)?.unwrap_or(0)))
 }
 
 /// The revision of the last compaction that was requested in a database.
 ///
 /// # Errors
 /// If the backend fails or is corrupted.
-pub fn stored_compact_revision(rows: &backend::Reader) -> Result<Option<i64>, Error> {
-    compact_mark(rows, SCHEDULED_COMPACT_KEY)
+pub fn stored_compact_revision(backend_reader: &backend::Reader) -> Result<Option<i64>, Error> {
+    read_compact_rev(backend_reader, SCHEDULED_COMPACT_KEY)
 }
 
 /// Makes `revision` the current and the compact revision. The next startup removes the compacted
 /// records.
 pub fn bump_revision(backend: &mut Backend, revision: i64) {
     backend.put(Bucket::Key, &Rev::first_of(revision).to_key(), Bytes::new());
-    put_compact_mark(backend, SCHEDULED_COMPACT_KEY, revision);
+    write_compact_rev(backend, SCHEDULED_COMPACT_KEY, revision);
 }

@@ -10,10 +10,10 @@ use std::ops::ControlFlow;
 
 use backend::{Backend, Bucket, REWRITTEN_BYTES_MAX};
 
-use crate::hash::{HASHES_MAX, Hasher, parse};
+use crate::hash::{HASHES_MAX, Hasher, parse_revision_key};
 use crate::index::Cursor;
-use crate::shared::{Grace, WALK_KEYS};
-use crate::store::{FINISHED_COMPACT_KEY, put_compact_mark};
+use crate::shared::{GracePeriod, WALK_KEYS};
+use crate::store::{FINISHED_COMPACT_KEY, write_compact_rev};
 use crate::{Error, KvHash, Reader, Rev};
 
 /// How many chunks of [`WALK_KEYS`] keys one step prunes in the index: a fraction of a millisecond,
@@ -22,7 +22,7 @@ const WALKS_PER_STEP: usize = 4;
 
 /// The most records that one step looks at. A larger batch takes several steps, and its records are
 /// removed by the last one.
-const STEP_ROWS_MAX: usize = 250;
+const STEP_RECORDS_MAX: usize = 250;
 
 /// The number of revisions that are sorted at once.
 const RUN_REVS: usize = 4 * 1024;
@@ -55,7 +55,7 @@ pub(crate) struct Compactor {
     jobs: VecDeque<Job>,
     phase: Phase,
     /// Whether the last step had to wait for reads.
-    has_met_reads: bool,
+    is_blocked_by_reads: bool,
     /// The number of steps that have pruned the index.
     pub(crate) index_steps: u64,
 }
@@ -64,38 +64,38 @@ pub(crate) struct Compactor {
 struct Job {
     revision: i64,
     /// The previous compact revision.
-    compact_before: i64,
+    prev_compact_rev: i64,
     /// Whether the hash covers all changes since the previous compaction, see etcd's #15919.
-    hash_counts: bool,
+    is_hash_valid: bool,
 }
 
 /// The progress of the first job.
 #[derive(Debug)]
 enum Phase {
     /// Waiting for reads that may not know the new compact revision.
-    Wait(Grace),
+    Wait(GracePeriod),
     Index {
         cursor: Cursor,
-        removed: Removed,
-        kept: bool,
+        removed: RemovedRevisions,
+        any_kept: bool,
     },
-    Rows(RowWalk),
+    Backend(BackendScan),
 }
 
 /// A walk over the records up to the compact revision, which deletes those to remove.
 #[derive(Debug)]
-struct RowWalk {
+struct BackendScan {
     next: Rev,
     end: Rev,
-    removed: Removed,
+    removed: RemovedRevisions,
     /// Whether any revision up to the end remains.
-    kept: bool,
+    any_kept: bool,
     hasher: Hasher,
-    rows_removed: u64,
+    removed_records: u64,
     /// How many records of the current batch were looked at.
-    batch_rows: usize,
+    batch_records: usize,
     /// The keys of the batch's records that are to be removed.
-    gone: Vec<Vec<u8>>,
+    keys_to_delete: Vec<Vec<u8>>,
     neighbours: Neighbours,
 }
 
@@ -112,7 +112,7 @@ struct Neighbours {
 /// The revisions to remove. They are collected in key order and looked up in revision order. They
 /// are sorted in runs, because sorting all at once would block apply for too long.
 #[derive(Debug, Default)]
-struct Removed {
+struct RemovedRevisions {
     runs: Vec<Vec<Rev>>,
     /// The lowest remaining revision of each run, with the number of the run.
     heads: BinaryHeap<Reverse<(Rev, usize)>>,
@@ -127,7 +127,7 @@ impl Compactor {
             finished,
             jobs: VecDeque::new(),
             phase: Phase::default(),
-            has_met_reads: false,
+            is_blocked_by_reads: false,
             index_steps: 0,
         }
     }
@@ -135,21 +135,24 @@ impl Compactor {
     /// Queues a compaction whose revision readers already see. It replaces one that waits behind
     /// the first, because each would walk the whole store, and neither has a valid hash.
     // DIFF(etcd): etcd runs every compaction.
-    pub(crate) fn schedule(&mut self, revision: i64, compact_before: i64) {
-        let hash_counts = self.scheduled == self.finished;
+    pub(crate) fn schedule(&mut self, revision: i64, prev_compact_rev: i64) {
+        let is_hash_valid = self.scheduled == self.finished;
         self.scheduled = Some(revision);
         match self.jobs.get_mut(1) {
-            Some(waiting) => waiting.revision = revision,
-            None => self.jobs.push_back(Job { revision, compact_before, hash_counts }),
+            Some(queued) => queued.revision = revision,
+            None => self.jobs.push_back(Job { revision, prev_compact_rev, is_hash_valid }),
         }
     }
 
     pub(crate) fn awaits_reads(&self) -> bool {
-        self.has_met_reads
+        self.is_blocked_by_reads
     }
 
     pub(crate) fn is_within_batch(&self) -> bool {
-        matches!(self.phase, Phase::Index { .. } | Phase::Rows(RowWalk { batch_rows: 1.., .. }))
+        matches!(
+            self.phase,
+            Phase::Index { .. } | Phase::Backend(BackendScan { batch_records: 1.., .. })
+        )
     }
 
     pub(crate) fn step(
@@ -167,20 +170,22 @@ impl Compactor {
         loop {
             let next = match &mut self.phase {
                 Phase::Wait(grace) => {
-                    let is_over = grace.poll(&reader.shared);
-                    self.has_met_reads = !is_over;
-                    is_over.then(Phase::index)
+                    let has_elapsed = grace.poll(&reader.shared);
+                    self.is_blocked_by_reads = !has_elapsed;
+                    if has_elapsed { Some(Phase::index()) } else { None }
                 }
-                Phase::Index { cursor, removed, kept } => {
+                Phase::Index { cursor, removed, any_kept } => {
                     self.index_steps += 1;
-                    prune(reader, &job, cursor, removed, kept);
-                    cursor.is_done().then(|| Phase::rows(&job, std::mem::take(removed), *kept))
+                    prune(reader, &job, cursor, removed, any_kept);
+                    cursor
+                        .is_done()
+                        .then(|| Phase::backend(&job, std::mem::take(removed), *any_kept))
                 }
-                Phase::Rows(walk) => {
+                Phase::Backend(walk) => {
                     if walk.step(reader, backend, batch_limit.max(1))? {
                         let hash = walk.hasher.finish();
-                        let rows = walk.rows_removed;
-                        return Ok(self.finish(reader, backend, job, hash, rows));
+                        let records = walk.removed_records;
+                        return Ok(self.finish(reader, backend, job, hash, records));
                     }
                     None
                 }
@@ -198,65 +203,76 @@ impl Compactor {
         backend: &mut Backend,
         job: Job,
         hash: KvHash,
-        rows: u64,
+        records: u64,
     ) -> CompactionProgress {
-        put_compact_mark(backend, FINISHED_COMPACT_KEY, job.revision);
+        write_compact_rev(backend, FINISHED_COMPACT_KEY, job.revision);
         self.finished = Some(job.revision);
         self.jobs.pop_front();
         self.phase = Phase::default();
-        let hash = job.hash_counts.then_some(hash);
+        let hash = job.is_hash_valid.then_some(hash);
         if let Some(hash) = hash {
             let mut hashes = reader.shared.hashes.write();
             hashes.push(hash);
-            let surplus = hashes.len().saturating_sub(HASHES_MAX);
-            hashes.drain(..surplus);
+            let excess = hashes.len().saturating_sub(HASHES_MAX);
+            hashes.drain(..excess);
         }
-        CompactionProgress::Finished { revision: job.revision, hash, rows }
+        CompactionProgress::Finished { revision: job.revision, hash, rows: records }
     }
 }
 
 impl Default for Phase {
     fn default() -> Self {
-        Self::Wait(Grace::default())
+        Self::Wait(GracePeriod::default())
     }
 }
 
 impl Phase {
     fn index() -> Self {
-        Self::Index { cursor: Cursor::default(), removed: Removed::default(), kept: false }
+        Self::Index {
+            cursor: Cursor::default(),
+            removed: RemovedRevisions::default(),
+            any_kept: false,
+        }
     }
 
-    fn rows(job: &Job, mut removed: Removed, kept: bool) -> Self {
-        removed.seal();
-        Self::Rows(RowWalk {
+    fn backend(job: &Job, mut removed: RemovedRevisions, any_kept: bool) -> Self {
+        removed.finish_collecting();
+        Self::Backend(BackendScan {
             next: Rev::default(),
             end: Rev::first_of(job.revision.saturating_add(1)),
             removed,
-            kept,
-            hasher: Hasher::new(job.compact_before, job.revision),
-            rows_removed: 0,
-            batch_rows: 0,
-            gone: Vec::new(),
+            any_kept,
+            hasher: Hasher::new(job.prev_compact_rev, job.revision),
+            removed_records: 0,
+            batch_records: 0,
+            keys_to_delete: Vec::new(),
             neighbours: Neighbours::default(),
         })
     }
 }
 
 /// Prunes the next keys of the index.
-fn prune(reader: &Reader, job: &Job, cursor: &mut Cursor, removed: &mut Removed, kept: &mut bool) {
+fn prune(
+    reader: &Reader,
+    job: &Job,
+    cursor: &mut Cursor,
+    removed: &mut RemovedRevisions,
+    any_kept: &mut bool,
+) {
     for _ in 0..WALKS_PER_STEP {
         if cursor.is_done() {
             return;
         }
         let mut index = reader.shared.index.write();
-        let kept_now = index.compact(cursor, job.revision, WALK_KEYS, |rev| removed.push(rev));
+        let kept_revisions =
+            index.compact(cursor, job.revision, WALK_KEYS, |rev| removed.push(rev));
         drop(index);
         removed.sort_full();
-        *kept |= kept_now > 0;
+        *any_kept |= kept_revisions > 0;
     }
 }
 
-impl RowWalk {
+impl BackendScan {
     /// Looks at the next records, and deletes those to remove once the batch is full: after
     /// `batch_limit` records, or earlier if their neighbours are large. Returns whether there are
     /// no more records.
@@ -268,62 +284,62 @@ impl RowWalk {
     ) -> Result<bool, Error> {
         let from = self.next.to_key();
         let end = self.end.to_key();
-        let limit = batch_limit.saturating_sub(self.batch_rows).clamp(1, STEP_ROWS_MAX);
-        let mut rows = 0;
-        let mut looked = Ok(());
+        let limit = batch_limit.saturating_sub(self.batch_records).clamp(1, STEP_RECORDS_MAX);
+        let mut records = 0;
+        let mut result = Ok(());
         reader.backend.scan(Bucket::Key, &from, &end, limit, |key, value| {
-            rows += 1;
-            looked = self.visit(key, value).map(|goes| {
-                if goes {
-                    self.gone.push(key.to_vec());
+            records += 1;
+            result = self.visit(key, value).map(|is_removed| {
+                if is_removed {
+                    self.keys_to_delete.push(key.to_vec());
                 }
-                self.neighbours.visit(goes, value.len());
+                self.neighbours.visit(is_removed, value.len());
             });
-            let goes_on = looked.is_ok() && !self.neighbours.fill_batch();
-            if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let should_continue = result.is_ok() && !self.neighbours.is_batch_full();
+            if should_continue { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        looked?;
-        self.batch_rows += rows;
-        let is_last = rows < limit && !self.neighbours.fill_batch();
-        if is_last || self.batch_rows >= batch_limit || self.neighbours.fill_batch() {
-            self.batch_rows = 0;
+        result?;
+        self.batch_records += records;
+        let is_last = records < limit && !self.neighbours.is_batch_full();
+        if is_last || self.batch_records >= batch_limit || self.neighbours.is_batch_full() {
+            self.batch_records = 0;
             backend.count_rewritten(std::mem::take(&mut self.neighbours.bytes));
-            self.rows_removed += self.gone.len() as u64;
+            self.removed_records += self.keys_to_delete.len() as u64;
             let mut writer = backend.write();
-            self.gone.drain(..).for_each(|key| writer.delete(Bucket::Key, &key));
+            self.keys_to_delete.drain(..).for_each(|key| writer.delete(Bucket::Key, &key));
         }
         Ok(is_last)
     }
 
     /// Adds a record to the hash; returns whether the record is to be removed.
     fn visit(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
-        let (rev, _) = parse(key)?;
+        let (rev, _) = parse_revision_key(key)?;
         self.next = Rev { sub: rev.sub + 1, ..rev };
-        let goes = self.removed.contains(rev);
-        let kept = !self.kept || !goes;
-        self.hasher.write(key, value, |_| kept)?;
-        Ok(goes)
+        let is_removed = self.removed.contains(rev);
+        let is_hashed = !self.any_kept || !is_removed;
+        self.hasher.write(key, value, |_| is_hashed)?;
+        Ok(is_removed)
     }
 }
 
 impl Neighbours {
-    fn visit(&mut self, goes: bool, bytes: usize) {
-        if goes {
+    fn visit(&mut self, is_removed: bool, bytes: usize) {
+        if is_removed {
             self.bytes += std::mem::take(&mut self.previous);
         } else if self.follows_removed {
             self.bytes += bytes;
         } else {
             self.previous = bytes;
         }
-        self.follows_removed = goes;
+        self.follows_removed = is_removed;
     }
 
-    fn fill_batch(&self) -> bool {
+    fn is_batch_full(&self) -> bool {
         self.bytes >= REWRITTEN_BYTES_MAX
     }
 }
 
-impl Removed {
+impl RemovedRevisions {
     fn push(&mut self, rev: Rev) {
         match self.runs.last_mut() {
             Some(run) if run.len() < run.capacity() => run.push(rev),
@@ -346,26 +362,26 @@ impl Removed {
     }
 
     /// Ends the collection and prepares the lookups.
-    fn seal(&mut self) {
+    fn finish_collecting(&mut self) {
         for run in &mut self.runs[self.sorted..] {
             sort_descending(run);
         }
-        for (number, run) in self.runs.iter_mut().enumerate() {
+        for (run_index, run) in self.runs.iter_mut().enumerate() {
             if let Some(first) = run.pop() {
-                self.heads.push(Reverse((first, number)));
+                self.heads.push(Reverse((first, run_index)));
             }
         }
     }
 
     /// Whether `rev` is to be removed. Must be called with ascending revisions.
     fn contains(&mut self, rev: Rev) -> bool {
-        while let Some(Reverse((head, number))) = self.heads.peek().copied() {
+        while let Some(Reverse((head, run_index))) = self.heads.peek().copied() {
             if head > rev {
                 return false;
             }
             self.heads.pop();
-            if let Some(next) = self.runs[number].pop() {
-                self.heads.push(Reverse((next, number)));
+            if let Some(next) = self.runs[run_index].pop() {
+                self.heads.push(Reverse((next, run_index)));
             }
             if head == rev {
                 return true;

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use backend::{Backend, Bucket};
 
 use crate::index::{Cursor, Keys, PendingDeletion, Span};
+use crate::rev::LATEST_REVISION;
 use crate::shared::{Shared, WALK_KEYS};
 use crate::{DeleteRange, Event, EventBatch, Reader, Store, WriteTxn};
 
@@ -22,8 +23,8 @@ use crate::{DeleteRange, Event, EventBatch, Reader, Store, WriteTxn};
 pub struct Deletion {
     revision: i64,
     keys: usize,
-    /// The `key` and `range_end` of a range, and the position in it. `None` if the keys are a set.
-    range: Option<(Vec<u8>, Vec<u8>, Cursor)>,
+    /// `None` if the keys are a set.
+    range: Option<RangeProgress>,
     want_prev: bool,
     prev_kv: bool,
     events: Vec<Event>,
@@ -32,14 +33,23 @@ pub struct Deletion {
     is_done: bool,
 }
 
+/// A range that is being deleted, and the position in it.
+#[derive(Debug)]
+struct RangeProgress {
+    key: Vec<u8>,
+    range_end: Vec<u8>,
+    cursor: Cursor,
+}
+
 impl Store {
     /// The number of keys that exist in a range. Call it only while no deletion of these keys is in
     /// progress, or it visits them all.
     #[must_use]
     pub fn count(&self, key: &[u8], range_end: &[u8]) -> usize {
         let index = self.reader.shared.index.read();
-        Span::new(key, range_end)
-            .map_or(0, |span| index.count(&span, &mut Cursor::default(), i64::MAX, usize::MAX))
+        Span::new(key, range_end).map_or(0, |span| {
+            index.count(&span, &mut Cursor::default(), LATEST_REVISION, usize::MAX)
+        })
     }
 
     /// Whether a change of a key or a range must wait for the end of the deletion in progress.
@@ -63,7 +73,11 @@ impl Store {
     ) -> Deletion {
         let count = self.count(key, range_end);
         let keys = Keys::Range(key.into(), range_end.into());
-        let range = Some((key.into(), range_end.into(), Cursor::default()));
+        let range = Some(RangeProgress {
+            key: key.into(),
+            range_end: range_end.into(),
+            cursor: Cursor::default(),
+        });
         Deletion { range, prev_kv, ..self.mark_for_deletion(backend, want_prev, keys, count) }
     }
 
@@ -86,19 +100,23 @@ impl Store {
         backend: &mut Backend,
         want_prev: bool,
         keys: Keys,
-        left: usize,
+        remaining: usize,
     ) -> Deletion {
-        assert!(left > 0, "a revision has changes");
+        assert!(remaining > 0, "a revision has changes");
         let shared = &self.reader.shared;
         let revision = self.revision() + 1;
-        let earlier = shared.index.write().doomed.replace(PendingDeletion { revision, keys, left });
-        assert!(earlier.is_none(), "one deletion at a time");
+        let previous = shared.index.write().pending_deletion.replace(PendingDeletion {
+            revision,
+            keys,
+            remaining,
+        });
+        assert!(previous.is_none(), "one deletion at a time");
         shared.set_current(revision);
-        backend.write().reserve(Bucket::Key, left);
-        let events = Vec::with_capacity(left);
+        backend.write().reserve(Bucket::Key, remaining);
+        let events = Vec::with_capacity(remaining);
         Deletion {
             revision,
-            keys: left,
+            keys: remaining,
             range: None,
             want_prev,
             prev_kv: false,
@@ -142,17 +160,21 @@ impl Deletion {
         while keys_max > 0 && !self.is_done && result.is_ok() {
             let chunk = keys_max.min(WALK_KEYS);
             keys_max -= chunk;
-            result =
-                txn.delete_chunk(&mut changes, self.prev_kv, &mut deleted, |index, rev, note| {
+            result = txn.delete_chunk(
+                &mut changes,
+                self.prev_kv,
+                &mut deleted,
+                |index, rev, on_deleted| {
                     self.is_done = match &mut self.range {
-                        Some((key, range_end, cursor)) => {
+                        Some(RangeProgress { key, range_end, cursor }) => {
                             let span = Span::new(key, range_end).expect("the range has keys");
-                            index.delete_pending_range(&span, cursor, rev, chunk, note);
+                            index.delete_pending_range(&span, cursor, rev, chunk, on_deleted);
                             cursor.is_done()
                         }
-                        None => index.delete_pending_set(rev, chunk, note),
+                        None => index.delete_pending_set(rev, chunk, on_deleted),
                     };
-                });
+                },
+            );
         }
         self.events = txn.suspend();
         self.bytes += backend.unwritten_bytes() - bytes_before;
@@ -173,7 +195,7 @@ impl Deletion {
     #[must_use]
     pub fn finish(self, store: &mut Store) -> EventBatch {
         assert!(self.is_done && !self.events.is_empty(), "the deletion has written its revision");
-        store.reader.shared.index.write().doomed = None;
+        store.reader.shared.index.write().pending_deletion = None;
         EventBatch {
             revision: self.revision,
             events: self.events.into(),
@@ -186,7 +208,11 @@ impl Shared {
     /// The revision of the deletion in progress. Ranges see all of it, but the backend lacks some
     /// of its records.
     pub(crate) fn unfinished_revision(&self) -> Option<i64> {
-        self.index.read().doomed.as_ref().map(|doomed| doomed.revision)
+        self.index
+            .read()
+            .pending_deletion
+            .as_ref()
+            .map(|pending_deletion| pending_deletion.revision)
     }
 }
 

@@ -40,21 +40,21 @@ impl Hasher {
         Self { crc: crc32c::crc32c(Bucket::Key.name()), compact, revision }
     }
 
-    /// Adds a record. `kept` is called only for records at or below `compact`, and says whether to
-    /// hash the record: yes if the compaction keeps it, or if the compaction keeps no records at
+    /// Adds a record. `is_kept` is called only for records at or below `compact`, and says whether
+    /// to hash the record: yes if the compaction keeps it, or if the compaction keeps no records at
     /// all.
     pub(crate) fn write(
         &mut self,
         key: &[u8],
         value: &[u8],
-        kept: impl FnOnce(Rev) -> bool,
+        is_kept: impl FnOnce(Rev) -> bool,
     ) -> Result<(), Error> {
-        let (rev, tombstone) = parse(key)?;
-        let removed = || rev.main <= self.compact && !kept(rev);
+        let (rev, tombstone) = parse_revision_key(key)?;
+        let is_removed = || rev.main <= self.compact && !is_kept(rev);
         // Members before 3.5.16 remove a tombstone at the compact revision and later ones keep it,
         // so it is never hashed.
-        let ambiguous = rev.main == self.compact && tombstone;
-        if rev.main > self.revision || ambiguous || removed() {
+        let is_compact_rev_tombstone = rev.main == self.compact && tombstone;
+        if rev.main > self.revision || is_compact_rev_tombstone || is_removed() {
             return Ok(());
         }
         self.crc = crc32c::crc32c_append(self.crc, key);
@@ -67,7 +67,7 @@ impl Hasher {
     }
 }
 
-pub(crate) fn parse(key: &[u8]) -> Result<(Rev, bool), Error> {
+pub(crate) fn parse_revision_key(key: &[u8]) -> Result<(Rev, bool), Error> {
     Rev::from_key(key).ok_or(Error::Damaged { bucket: "key", what: "a key is not a revision" })
 }
 
@@ -82,53 +82,57 @@ pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), E
         return Err(Error::Future);
     }
     let revision = if revision == 0 { view.current } else { revision };
-    let Survivors { any_key_exists, revisions: mut kept } = kept_until(view, revision, compact);
+    let LiveRevisions { any_key_exists, revisions: mut kept_revisions } =
+        live_revisions(view, revision, compact);
     if !any_key_exists {
         // With no records to keep, etcd's members hash all records that they have.
         // DIFF(etcd): in etcd, the hash then depends on how many records the compaction has removed
         // so far. Here, records that the compaction does not keep are never hashed.
-        kept = kept_until(view, compact, compact).revisions;
+        kept_revisions = live_revisions(view, compact, compact).revisions;
     }
-    Ok((hash_rows(view, compact, revision, kept)?, view.current))
+    Ok((hash_records(view, compact, revision, kept_revisions)?, view.current))
 }
 
 /// The hash that a compaction at the current revision would record, if no key exists.
 pub(crate) fn hash_of_compaction_without_keys(view: &View<'_>) -> Result<Option<KvHash>, Error> {
     let compact = view.shared.compact();
-    let Survivors { any_key_exists, revisions: kept } = kept_until(view, view.current, compact);
+    let LiveRevisions { any_key_exists, revisions: kept_revisions } =
+        live_revisions(view, view.current, compact);
     if any_key_exists {
         return Ok(None);
     }
-    hash_rows(view, compact, view.current, kept).map(Some)
+    hash_records(view, compact, view.current, kept_revisions).map(Some)
 }
 
-/// Hashes the records after `compact` up to `revision`, and the earlier ones in `kept`.
-fn hash_rows(
+/// Hashes the records after `compact` up to `revision`, and the earlier ones in `kept_revisions`.
+fn hash_records(
     view: &View<'_>,
     compact: i64,
     revision: i64,
-    kept: Vec<Rev>,
+    kept_revisions: Vec<Rev>,
 ) -> Result<KvHash, Error> {
-    let mut kept = kept.into_iter().peekable();
+    let mut kept_revisions = kept_revisions.into_iter().peekable();
     let mut hasher = Hasher::new(compact, revision);
-    let mut add_rows = |hasher: &mut Hasher, from: &[u8], to: &[u8]| {
-        let mut added = Ok(());
+    let mut hash_range = |hasher: &mut Hasher, from: &[u8], to: &[u8]| {
+        let mut result = Ok(());
         view.backend.scan_in_bulk(Bucket::Key, from, to, |key, value| {
-            // Both the records and `kept` are in revision order.
-            added = hasher.write(key, value, |rev| {
-                while kept.next_if(|next| *next < rev).is_some() {}
-                kept.peek() == Some(&rev)
+            // Both the records and `kept_revisions` are in revision order.
+            result = hasher.write(key, value, |rev| {
+                while kept_revisions.next_if(|next| *next < rev).is_some() {}
+                kept_revisions.peek() == Some(&rev)
             });
-            if added.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        added
+        result
     };
-    if let Some(unfinished) = view.shared.unfinished_revision().filter(|it| *it <= revision) {
-        add_rows(&mut hasher, b"", &Rev::first_of(unfinished).to_key())?;
+    if let Some(unfinished) =
+        view.shared.unfinished_revision().filter(|pending| *pending <= revision)
+    {
+        hash_range(&mut hasher, b"", &Rev::first_of(unfinished).to_key())?;
         add_tombstones(view, unfinished, &mut hasher)?;
-        add_rows(&mut hasher, &Rev::first_of(unfinished + 1).to_key(), b"")?;
+        hash_range(&mut hasher, &Rev::first_of(unfinished + 1).to_key(), b"")?;
     } else {
-        add_rows(&mut hasher, b"", b"")?;
+        hash_range(&mut hasher, b"", b"")?;
     }
     Ok(hasher.finish())
 }
@@ -139,44 +143,44 @@ fn add_tombstones(view: &View<'_>, revision: i64, hasher: &mut Hasher) -> Result
     let span = Span::new(b"", b"\0").expect("a span without end is never empty");
     let mut cursor = Cursor::default();
     let mut rev = Rev::first_of(revision);
-    let mut rows = Vec::new();
+    let mut records = Vec::new();
     while !cursor.is_done() {
         let index = view.shared.index.read();
         index.walk(&span, &mut cursor, revision - 1, WALK_KEYS, |key, _| {
             if index.get(key, revision).is_none() {
-                rows.push(KeyValueRef::tombstone(key).encode_to_vec());
+                records.push(KeyValueRef::tombstone(key).encode_to_vec());
             }
         });
         drop(index);
-        for row in rows.drain(..) {
-            hasher.write(&rev.to_tombstone_key(), &row, |_| true)?;
+        for record in records.drain(..) {
+            hasher.write(&rev.to_tombstone_key(), &record, |_| true)?;
             rev.sub += 1;
         }
     }
     Ok(())
 }
 
-/// The result of [`kept_until`].
-struct Survivors {
+/// The result of [`live_revisions`].
+struct LiveRevisions {
     any_key_exists: bool,
     revisions: Vec<Rev>,
 }
 
 /// Finds the keys that exist at `revision`, and collects their revisions up to `compact`.
-fn kept_until(view: &View<'_>, revision: i64, compact: i64) -> Survivors {
+fn live_revisions(view: &View<'_>, revision: i64, compact: i64) -> LiveRevisions {
     let span = Span::new(b"", b"\0").expect("a span without end is never empty");
     let mut cursor = Cursor::default();
-    let mut any = false;
-    let mut kept = Vec::new();
+    let mut any_key_exists = false;
+    let mut kept_revisions = Vec::new();
     while !cursor.is_done() {
         let index = view.shared.index.read();
-        index.walk(&span, &mut cursor, revision, WALK_KEYS, |_, found| {
-            any = true;
-            if found.modified.main <= compact {
-                kept.push(found.modified);
+        index.walk(&span, &mut cursor, revision, WALK_KEYS, |_, state| {
+            any_key_exists = true;
+            if state.modified.main <= compact {
+                kept_revisions.push(state.modified);
             }
         });
     }
-    kept.sort_unstable();
-    Survivors { any_key_exists: any, revisions: kept }
+    kept_revisions.sort_unstable();
+    LiveRevisions { any_key_exists, revisions: kept_revisions }
 }

@@ -7,10 +7,10 @@
 //! reports how many remain, and so that a walk can skip deleted keys.
 
 mod builder;
-mod doomed;
 mod history;
 mod leaf;
 mod packed;
+mod pending_deletion;
 mod tree;
 pub(crate) mod varint;
 
@@ -19,14 +19,15 @@ use std::ops::{Bound, ControlFlow, Range};
 use known_bugs::known_bug;
 
 pub(crate) use builder::Builder;
-pub(crate) use doomed::{Keys, PendingDeletion};
-pub(crate) use history::{Change, Found, KeyHistory, Mark, Origin};
+pub(crate) use history::{Change, ChangeKind, KeyHistory, KeyState, Origin};
 use leaf::Leaf;
-pub(crate) use leaf::shared_len;
+pub(crate) use leaf::common_prefix_len;
 use packed::Histories;
-use tree::{Part, Route, Tally, Tree, in_direction};
+pub(crate) use pending_deletion::{Keys, PendingDeletion};
+use tree::{LiveCount, Part, ScanRange, Tree, in_direction};
 
 use crate::Rev;
+use crate::rev::LATEST_REVISION;
 
 /// All keys with at least one revision that is not compacted.
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ pub(crate) struct Index {
     records: Leaf,
     key: Vec<u8>,
     /// The keys of the deletion in progress.
-    pub(crate) doomed: Option<PendingDeletion>,
+    pub(crate) pending_deletion: Option<PendingDeletion>,
 }
 
 /// The keys of a request: one, or a range.
@@ -100,7 +101,7 @@ impl Cursor {
         &mut self,
         tree: &'t Tree,
         span: &Span<'_>,
-        suffices: impl Fn(Tally) -> bool,
+        can_use_count: impl Fn(LiveCount) -> bool,
         mut visit: impl FnMut(Part<'t>) -> Option<Vec<u8>>,
     ) {
         if self.done {
@@ -111,14 +112,15 @@ impl Cursor {
             End::Before(end) => Bound::Excluded(end),
             End::Unbounded => Bound::Unbounded,
         };
-        let mut route = Route { from: Some(span.from), end, is_backward: self.is_backward };
-        let resumed = self.next.take();
-        match &resumed {
-            Some(next) if self.is_backward => route.end = Bound::Included(next),
-            Some(next) => route.from = Some(next),
+        let mut scan_range =
+            ScanRange { from: Some(span.from), end, is_backward: self.is_backward };
+        let resume_key = self.next.take();
+        match &resume_key {
+            Some(next) if self.is_backward => scan_range.end = Bound::Included(next),
+            Some(next) => scan_range.from = Some(next),
             None => {}
         }
-        tree.parts(route, suffices, |part| {
+        tree.parts(scan_range, can_use_count, |part| {
             self.next = visit(part);
             if self.next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
@@ -126,20 +128,20 @@ impl Cursor {
     }
 
     /// Moves past the next `keys_max` keys of `span`. Calls `visit` for each leaf that has some of
-    /// them, with their positions. The keys of a node do not count if the node's tally says that it
-    /// `is_skipped`.
+    /// them, with their positions. The keys of a node do not count if `is_skipped` returns true for
+    /// its live count.
     fn advance<'t>(
         &mut self,
         tree: &'t Tree,
         span: &Span<'_>,
         mut keys_max: usize,
-        is_skipped: impl Fn(Tally) -> bool,
+        is_skipped: impl Fn(LiveCount) -> bool,
         mut visit: impl FnMut(&'t Leaf, Range<usize>),
     ) {
         let is_backward = self.is_backward;
         self.resume(tree, span, &is_skipped, |part| {
-            let Part::Leaf(leaf, range, tally) = part else { return None };
-            if is_skipped(tally) {
+            let Part::Leaf(leaf, range, live_count) = part else { return None };
+            if is_skipped(live_count) {
                 return None;
             }
             let count = range.len().min(keys_max);
@@ -156,12 +158,12 @@ impl Cursor {
 
     /// Like [`Cursor::advance`], for callers that change the leaves: returns a key of each, and the
     /// positions.
-    fn take(
+    fn collect_leaves(
         &mut self,
         tree: &Tree,
         span: &Span<'_>,
         keys_max: usize,
-        is_skipped: impl Fn(Tally) -> bool,
+        is_skipped: impl Fn(LiveCount) -> bool,
     ) -> Vec<(Vec<u8>, Range<usize>)> {
         let mut parts = Vec::new();
         self.advance(tree, span, keys_max, is_skipped, |leaf, range| {
@@ -180,77 +182,84 @@ impl Index {
 
     /// The number of keys that exist at the current revision.
     pub(crate) fn live(&self) -> usize {
-        self.tree.tally().live.saturating_sub(self.doomed.as_ref().map_or(0, |doomed| doomed.left))
+        self.tree.live_count().live.saturating_sub(
+            self.pending_deletion.as_ref().map_or(0, |pending_deletion| pending_deletion.remaining),
+        )
     }
 
     /// Whether `span` has keys of the deletion in progress.
     pub(crate) fn is_doomed(&self, span: &Span<'_>) -> bool {
-        self.hidden_in(span, i64::MAX).is_some()
+        self.deletion_hiding(span, LATEST_REVISION).is_some()
     }
 
-    /// The deletion in progress, if it hides keys of `span` at revision `at`.
+    /// The deletion in progress, if it hides keys of `span` at revision `at_rev`.
     #[inline]
-    fn hidden_in(&self, span: &Span<'_>, at: i64) -> Option<&PendingDeletion> {
-        self.doomed.as_ref().filter(|doomed| doomed.revision <= at && doomed.overlaps(span))
+    fn deletion_hiding(&self, span: &Span<'_>, at_rev: i64) -> Option<&PendingDeletion> {
+        self.pending_deletion.as_ref().filter(|pending_deletion| {
+            pending_deletion.revision <= at_rev && pending_deletion.overlaps(span)
+        })
     }
 
-    /// The key as of revision `at`.
-    pub(crate) fn get(&self, key: &[u8], at: i64) -> Option<Found> {
-        if self.hidden_in(&Span { from: key, end: End::Single }, at).is_some() {
+    /// The key as of revision `at_rev`.
+    pub(crate) fn get(&self, key: &[u8], at_rev: i64) -> Option<KeyState> {
+        if self.deletion_hiding(&Span { from: key, end: End::Single }, at_rev).is_some() {
             return None;
         }
         let leaf = self.tree.leaf_of(key);
-        self.histories.get(leaf.history(leaf.search(key).ok()?), at)
+        self.histories.get(leaf.history(leaf.search(key).ok()?), at_rev)
     }
 
     /// Adds a put; returns the state of the key that it replaces.
-    pub(crate) fn put(&mut self, key: &[u8], rev: Rev, leased: bool) -> Option<Found> {
-        assert!(self.doomed.as_ref().is_none_or(|it| !it.contains(key)), "the key is not doomed");
-        let change = Change::new(rev, if leased { Mark::PutLeased } else { Mark::Put });
-        let mut replaced = None;
-        self.tree.change(key, |leaf, tally| {
+    pub(crate) fn put(&mut self, key: &[u8], rev: Rev, leased: bool) -> Option<KeyState> {
+        assert!(
+            self.pending_deletion.as_ref().is_none_or(|deletion| !deletion.contains(key)),
+            "the key is not doomed"
+        );
+        let change = Change::new(rev, if leased { ChangeKind::PutLeased } else { ChangeKind::Put });
+        let mut previous = None;
+        self.tree.change(key, |leaf, live_count| {
             let position = leaf.search(key);
-            let history = position.map(|at| leaf.history(at)).unwrap_or_default();
-            replaced = self.histories.push(history, change, &mut self.packed);
-            if replaced.is_none() {
-                *tally = tally.plus(Tally { live: 1, since: rev.main });
+            let history = position.map(|pos| leaf.history(pos)).unwrap_or_default();
+            previous = self.histories.push(history, change, &mut self.packed);
+            if previous.is_none() {
+                *live_count = live_count.plus(LiveCount { live: 1, since: rev.main });
             }
             match position {
-                Ok(at) => {
-                    leaf.set_history(at, &self.packed);
+                Ok(pos) => {
+                    leaf.set_history(pos, &self.packed);
                     None
                 }
-                Err(at) => {
-                    let next = insert(leaf, at, key, &self.packed)?;
-                    let are_all_live = tally.live == leaf.len() + next.len();
+                Err(pos) => {
+                    let next = insert(leaf, pos, key, &self.packed)?;
+                    let are_all_live = live_count.live == leaf.len() + next.len();
                     let live = if are_all_live {
                         next.len()
                     } else {
-                        count_in(&next, 0..next.len(), &self.histories, i64::MAX)
+                        count_in(&next, 0..next.len(), &self.histories, LATEST_REVISION)
                     };
-                    tally.live -= live;
-                    Some((next, Tally { live, ..*tally }))
+                    live_count.live -= live;
+                    Some((next, LiveCount { live, ..*live_count }))
                 }
             }
         });
-        replaced
+        previous
     }
 
-    /// Calls `visit` for the keys of `span` that exist at revision `at`, starting at `cursor` and
-    /// in its direction. Looks at no more than `keys_max` keys, and not into nodes whose keys were
-    /// all deleted up to `at`.
+    /// Calls `visit` for the keys of `span` that exist at revision `at_rev`, starting at `cursor`
+    /// and in its direction. Looks at no more than `keys_max` keys, and not into nodes whose keys
+    /// were all deleted up to `at_rev`.
     pub(crate) fn walk(
         &self,
         span: &Span<'_>,
         cursor: &mut Cursor,
-        at: i64,
+        at_rev: i64,
         keys_max: usize,
-        mut visit: impl FnMut(&[u8], Found),
+        mut visit: impl FnMut(&[u8], KeyState),
     ) {
         let mut key = Vec::new();
         let is_backward = cursor.is_backward;
-        let is_empty = |tally: Tally| tally.is_empty_at(at);
-        let mut hidden = self.hidden_in(span, at);
+        let is_empty = |live_count: LiveCount| live_count.is_empty_at(at_rev);
+        let mut hidden = self.deletion_hiding(span, at_rev);
         if known_bug!("deleted-keys-visible") {
             hidden = None;
         }
@@ -260,46 +269,48 @@ impl Index {
             for (suffix, history) in
                 in_direction(range, is_backward).map(|position| leaf.record(position))
             {
-                if let Some(found) = self.histories.get(history, at) {
+                if let Some(state) = self.histories.get(history, at_rev) {
                     key.truncate(shared);
                     key.extend_from_slice(suffix);
-                    if hidden.is_none_or(|doomed| !doomed.contains(&key)) {
-                        visit(&key, found);
+                    if hidden.is_none_or(|pending_deletion| !pending_deletion.contains(&key)) {
+                        visit(&key, state);
                     }
                 }
             }
         });
     }
 
-    /// Counts the keys of `span` that exist at revision `at`, in chunks like [`Index::walk`]. It
-    /// looks only into the leaves at the ends of the span, and those in which a key was created or
-    /// deleted after `at`. It begins no leaf after `keys_max` such keys.
+    /// Counts the keys of `span` that exist at revision `at_rev`, in chunks like [`Index::walk`].
+    /// It looks only into the leaves at the ends of the span, and those in which a key was created
+    /// or deleted after `at_rev`. It begins no leaf after `keys_max` such keys.
     pub(crate) fn count(
         &self,
         span: &Span<'_>,
         cursor: &mut Cursor,
-        at: i64,
+        at_rev: i64,
         keys_max: usize,
     ) -> usize {
         let is_backward = cursor.is_backward;
-        let is_current = |tally: Tally| tally.since <= at;
+        let is_current = |live_count: LiveCount| live_count.since <= at_rev;
         let mut count = 0;
-        if self.hidden_in(span, at).is_some() {
+        if self.deletion_hiding(span, at_rev).is_some() {
             // The subtree counts still include the keys being deleted.
-            self.walk(span, cursor, at, keys_max, |_, _| count += 1);
+            self.walk(span, cursor, at_rev, keys_max, |_, _| count += 1);
             return count;
         }
-        let mut looked_at = 0;
+        let mut visited = 0;
         cursor.resume(&self.tree, span, is_current, |part| {
             match part {
                 Part::Counted(keys) => count += keys,
-                Part::Leaf(_, _, tally) if tally.is_empty_at(at) => {}
-                Part::Leaf(leaf, range, tally) if is_current(tally) && tally.live == leaf.len() => {
+                Part::Leaf(_, _, live_count) if live_count.is_empty_at(at_rev) => {}
+                Part::Leaf(leaf, range, live_count)
+                    if is_current(live_count) && live_count.live == leaf.len() =>
+                {
                     count += range.len();
                 }
-                Part::Leaf(leaf, range, _) if looked_at < keys_max => {
-                    looked_at += range.len();
-                    count += count_in(leaf, range, &self.histories, at);
+                Part::Leaf(leaf, range, _) if visited < keys_max => {
+                    visited += range.len();
+                    count += count_in(leaf, range, &self.histories, at_rev);
                 }
                 Part::Leaf(leaf, range, _) => {
                     return Some(leaf.key(if is_backward { range.end - 1 } else { range.start }));
@@ -311,46 +322,49 @@ impl Index {
     }
 
     /// Deletes the existing keys of `span`, in ascending chunks like [`Index::walk`], at `rev` and
-    /// the sub revisions after it. `deleted` gets each key, its last state, and the revision of its
-    /// deletion.
+    /// the sub revisions after it. `on_deleted` gets each key, its last state, and the revision of
+    /// its deletion.
     pub(crate) fn delete(
         &mut self,
         span: &Span<'_>,
         cursor: &mut Cursor,
         mut rev: Rev,
         keys_max: usize,
-        mut deleted: impl FnMut(&[u8], Found, Rev),
+        mut on_deleted: impl FnMut(&[u8], KeyState, Rev),
     ) {
         let Self { tree, histories, packed, records, key, .. } = self;
-        let mut delete_in = |leaf: &mut Leaf, tally: &mut Tally, range: Range<usize>| {
+        let mut delete_in = |leaf: &mut Leaf, live_count: &mut LiveCount, range: Range<usize>| {
             records.clear();
             leaf.prefix().clone_into(key);
             let shared = key.len();
-            for (suffix, history) in range.clone().map(|at| leaf.record(at)) {
-                let Some(found) = histories.delete(history, rev, packed) else {
+            for (suffix, history) in range.clone().map(|pos| leaf.record(pos)) {
+                let Some(state) = histories.delete(history, rev, packed) else {
                     records.push([suffix, b""], history);
                     continue;
                 };
                 records.push([suffix, b""], packed);
                 key.truncate(shared);
                 key.extend_from_slice(suffix);
-                deleted(key, found, rev);
+                on_deleted(key, state, rev);
                 rev.sub += 1;
                 // Later revisions may have overtaken an incremental deletion.
-                *tally = Tally { live: tally.live - 1, since: tally.since.max(rev.main) };
+                *live_count =
+                    LiveCount { live: live_count.live - 1, since: live_count.since.max(rev.main) };
             }
             leaf.replace(range.start, records);
             None
         };
         if let Some(single) = span.single() {
             cursor.done = true;
-            return tree.change(single, |leaf, tally| {
-                let at = leaf.search(single).ok()?;
-                delete_in(leaf, tally, at..at + 1)
+            return tree.change(single, |leaf, live_count| {
+                let pos = leaf.search(single).ok()?;
+                delete_in(leaf, live_count, pos..pos + 1)
             });
         }
-        for (first, range) in cursor.take(tree, span, keys_max, |tally| tally.live == 0) {
-            tree.change(&first, |leaf, tally| delete_in(leaf, tally, range));
+        for (first, range) in
+            cursor.collect_leaves(tree, span, keys_max, |live_count| live_count.live == 0)
+        {
+            tree.change(&first, |leaf, live_count| delete_in(leaf, live_count, range));
         }
     }
 
@@ -361,14 +375,14 @@ impl Index {
         cursor: &mut Cursor,
         rev: Rev,
         keys_max: usize,
-        mut deleted: impl FnMut(&[u8], Found, Rev),
+        mut on_deleted: impl FnMut(&[u8], KeyState, Rev),
     ) {
         let mut count = 0;
-        self.delete(span, cursor, rev, keys_max, |key, found, rev| {
+        self.delete(span, cursor, rev, keys_max, |key, state, rev| {
             count += 1;
-            deleted(key, found, rev);
+            on_deleted(key, state, rev);
         });
-        self.doomed.as_mut().expect("a deletion is under way").left -= count;
+        self.pending_deletion.as_mut().expect("a deletion is under way").remaining -= count;
     }
 
     /// Like [`Index::delete`], for the next keys of the incremental deletion of a key set. Returns
@@ -377,44 +391,46 @@ impl Index {
         &mut self,
         mut rev: Rev,
         keys_max: usize,
-        mut deleted: impl FnMut(&[u8], Found, Rev),
+        mut on_deleted: impl FnMut(&[u8], KeyState, Rev),
     ) -> bool {
-        let Some(PendingDeletion { keys: Keys::Set(keys), left, .. }) = &mut self.doomed else {
+        let Some(PendingDeletion { keys: Keys::Set(keys), remaining, .. }) =
+            &mut self.pending_deletion
+        else {
             unreachable!("a set is being deleted");
         };
         let next: Vec<_> = std::iter::from_fn(|| keys.pop_first()).take(keys_max).collect();
-        *left = keys.len();
+        *remaining = keys.len();
         let is_done = keys.is_empty();
         for key in &next {
             let span = Span { from: key, end: End::Single };
-            self.delete(&span, &mut Cursor::default(), rev, 1, |key, found, used| {
+            self.delete(&span, &mut Cursor::default(), rev, 1, |key, state, deleted_at| {
                 rev.sub += 1;
-                deleted(key, found, used);
+                on_deleted(key, state, deleted_at);
             });
         }
         is_done
     }
 
-    /// Compacts no more than `keys_max` keys to revision `at`, and calls `removed` for each
-    /// revision that this removes. Returns how many revisions up to `at` remain.
+    /// Compacts no more than `keys_max` keys to revision `at_rev`, and calls `on_removed` for each
+    /// revision that this removes. Returns how many revisions up to `at_rev` remain.
     pub(crate) fn compact(
         &mut self,
         cursor: &mut Cursor,
-        at: i64,
+        at_rev: i64,
         keys_max: usize,
-        mut removed: impl FnMut(Rev),
+        mut on_removed: impl FnMut(Rev),
     ) -> usize {
         let all = Span { from: b"", end: End::Unbounded };
-        let mut kept = 0;
-        for (key, range) in cursor.take(&self.tree, &all, keys_max, |_| false) {
+        let mut kept_revisions = 0;
+        for (key, range) in cursor.collect_leaves(&self.tree, &all, keys_max, |_| false) {
             // The live count is unchanged, because only deleted keys are removed.
             self.tree.change(&key, |leaf, _| {
                 // Backwards, so that a removal does not move the keys that are still to be visited.
                 for position in range.rev() {
                     let history = leaf.history(position);
                     let compacted =
-                        self.histories.compact(history, at, &mut removed, &mut self.packed);
-                    kept += usize::from(compacted.kept);
+                        self.histories.compact(history, at_rev, &mut on_removed, &mut self.packed);
+                    kept_revisions += usize::from(compacted.kept);
                     if compacted.empty {
                         leaf.remove(position);
                     } else {
@@ -426,29 +442,30 @@ impl Index {
             });
             self.tree.merge(&key);
         }
-        kept
+        kept_revisions
     }
 }
 
-/// How many of the keys at these positions exist at revision `at`.
-fn count_in(leaf: &Leaf, range: Range<usize>, histories: &Histories, at: i64) -> usize {
-    range.filter(|position| histories.get(leaf.history(*position), at).is_some()).count()
+/// How many of the keys at these positions exist at revision `at_rev`.
+fn count_in(leaf: &Leaf, range: Range<usize>, histories: &Histories, at_rev: i64) -> usize {
+    range.filter(|position| histories.get(leaf.history(*position), at_rev).is_some()).count()
 }
 
-/// Inserts a key at position `at` of `leaf`. If that takes two leaves, returns the second one.
-fn insert(leaf: &mut Leaf, at: usize, key: &[u8], history: &[u8]) -> Option<Leaf> {
-    if !leaf.suits(key) {
+/// Inserts a key at position `pos` of `leaf`. If that takes two leaves, returns the second one.
+fn insert(leaf: &mut Leaf, pos: usize, key: &[u8], history: &[u8]) -> Option<Leaf> {
+    if !leaf.accepts_cheaply(key) {
         // A key that lacks the prefix lies before or after all others.
-        let mut alone = Leaf::default();
-        alone.insert(0, key, history);
-        return Some(if at == 0 { std::mem::replace(leaf, alone) } else { alone });
+        let mut new_leaf = Leaf::default();
+        new_leaf.insert(0, key, history);
+        return Some(if pos == 0 { std::mem::replace(leaf, new_leaf) } else { new_leaf });
     }
-    leaf.insert(at, key, history);
-    leaf.is_full().then(|| {
-        let next = leaf.part(leaf.len() / 2..leaf.len());
-        *leaf = leaf.part(0..leaf.len() / 2);
-        next
-    })
+    leaf.insert(pos, key, history);
+    if !leaf.is_full() {
+        return None;
+    }
+    let next = leaf.slice(leaf.len() / 2..leaf.len());
+    *leaf = leaf.slice(0..leaf.len() / 2);
+    Some(next)
 }
 
 #[cfg(test)]

@@ -3,21 +3,21 @@
 //! Apply owns the [`Store`], which takes writes, and the watch thread owns the [`watch::Hub`]. Any
 //! thread may hold a [`Reader`]. The crate knows nothing of Raft or gRPC and reads no clock.
 //!
-//! Each revision of a key is stored as one backend record (`row` in the code), whose value is a
+//! Each revision of a key is stored as one backend record ([`Row`]), whose value is a
 //! serialized `mvccpb.KeyValue`. Ranges and watches return these bytes unchanged; the caller
 //! splices them into a response after a tag and a length.
 
 mod bump;
-mod census;
 mod compact;
+mod corrupted_page;
 mod deletion;
 mod event;
 mod hash;
-mod hole;
 mod index;
 mod live_keys;
 #[cfg(test)]
 mod meter;
+mod prefix_scan;
 pub mod quota;
 mod range;
 mod reader;
@@ -34,12 +34,12 @@ pub mod watch;
 
 pub use backend::Row;
 pub use bump::{BUMPED_REVISION_MAX, bump_revision, stored_compact_revision, stored_revision};
-pub use census::{Census, PrefixSize};
 pub use compact::CompactionProgress;
+pub use corrupted_page::describe_hole;
 pub use deletion::Deletion;
 pub use event::{Event, EventBatch, EventKind};
 pub use hash::KvHash;
-pub use hole::describe_hole;
+pub use prefix_scan::{Census, PrefixSize};
 pub use range::{RangeArgs, RangeChunk, RangeResult, SortOrder, SortTarget};
 pub use reader::{Pinned, Reader};
 pub use rev::Rev;

@@ -6,6 +6,7 @@ use backend::Bucket;
 use bytes::Bytes;
 
 use crate::index::{Cursor, Span};
+use crate::rev::LATEST_REVISION;
 use crate::shared::WALK_KEYS;
 use crate::view::decode;
 use crate::{Error, Reader, Rev};
@@ -23,7 +24,7 @@ pub(crate) struct LiveKeys {
 }
 
 impl LiveKeys {
-    pub(crate) fn below(prefix: &[u8]) -> Self {
+    pub(crate) fn with_prefix(prefix: &[u8]) -> Self {
         Self { from: prefix.to_vec(), end: prefix_end(prefix), cursor: Cursor::default() }
     }
 
@@ -39,11 +40,17 @@ impl LiveKeys {
         mut visit: impl FnMut(Rev, &KeyValueRef<'_>),
     ) -> Result<(), Error> {
         let span = Span::new(&self.from, &self.end).expect("the key has the prefix");
-        let mut after = self.cursor.clone();
+        let mut next_cursor = self.cursor.clone();
         let mut keys = Vec::new();
-        reader.shared.index.read().walk(&span, &mut after, i64::MAX, WALK_KEYS, |key, found| {
-            keys.push((key.to_vec(), found.modified));
-        });
+        reader.shared.index.read().walk(
+            &span,
+            &mut next_cursor,
+            LATEST_REVISION,
+            WALK_KEYS,
+            |key, state| {
+                keys.push((key.to_vec(), state.modified));
+            },
+        );
         self.cursor = Cursor::default();
         let mut bytes = 0;
         for (key, rev) in keys {
@@ -51,12 +58,13 @@ impl LiveKeys {
             if bytes >= STEP_BYTES {
                 return Ok(());
             }
-            let row = reader.backend.get(Bucket::Key, &rev.to_key())?;
-            let row = row.ok_or(Error::Damaged { bucket: "key", what: "a key has no row" })?;
-            visit(rev, &decode(&row)?);
-            bytes += row.len();
+            let record = reader.backend.get(Bucket::Key, &rev.to_key())?;
+            let record =
+                record.ok_or(Error::Damaged { bucket: "key", what: "a key has no row" })?;
+            visit(rev, &decode(&record)?);
+            bytes += record.len();
         }
-        self.cursor = after;
+        self.cursor = next_cursor;
         Ok(())
     }
 }

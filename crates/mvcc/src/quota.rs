@@ -7,12 +7,12 @@
 
 mod account;
 mod admission;
-mod claims;
 mod ledger;
-mod pins;
+mod pinned_value;
 mod prefix_map;
+mod reservations;
 mod rules;
-mod written;
+mod write_rate;
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -24,16 +24,17 @@ use parking_lot::RwLock;
 
 pub use self::account::Usage;
 pub use self::admission::{Sharing, UPDATES_MIN, Verdict, puts};
-pub use self::claims::{Claim, Doubts, Place};
 pub use self::ledger::CHILDREN_MAX;
 use self::ledger::Ledger;
-pub use self::pins::PinnedValue;
+pub use self::pinned_value::PinnedValue;
+pub use self::reservations::{Claim, Doubts, Place};
 use self::rules::Scope;
 pub use self::rules::{Limits, Rules, RulesError};
-pub use self::written::PERIOD_STEPS;
-use self::written::step_start;
-use crate::index::Found;
+pub use self::write_rate::PERIOD_STEPS;
+use self::write_rate::step_start;
+use crate::index::KeyState;
 use crate::live_keys::LiveKeys;
+use crate::rev::LATEST_REVISION;
 use crate::view::decode;
 use crate::{Reader, Rev, Store};
 
@@ -45,7 +46,7 @@ const CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct SharedLedger {
     ledger: RwLock<Ledger>,
     has_rules: AtomicBool,
-    has_refusals: AtomicBool,
+    has_full_prefixes: AtomicBool,
     has_updates: AtomicBool,
 }
 
@@ -62,20 +63,20 @@ pub struct Report {
 
 /// Background work, done only by the store's owner.
 #[derive(Debug, Default)]
-pub(crate) struct Upkeep {
+pub(crate) struct Maintenance {
     /// Whether the rules have been set since the store was restored.
     is_configured: bool,
     /// The new rules whose stored keys are not all counted.
-    counts: VecDeque<(Scope, LiveKeys)>,
+    pending_scans: VecDeque<(Scope, LiveKeys)>,
     /// Whether these scans complete the initial count of a restored store, and so grant no new
     /// margin.
     is_restoring: bool,
     /// The shortest period of `written=`.
     period: Option<Duration>,
     /// When the written bytes were last timestamped.
-    aged_at: Duration,
+    window_advanced_at: Duration,
     /// Whether the member applies entries soon after they are committed.
-    is_current: bool,
+    is_caught_up: bool,
     due_at: Option<Duration>,
 }
 
@@ -85,32 +86,32 @@ impl SharedLedger {
         self.has_rules.load(Ordering::Relaxed)
     }
 
-    /// Accounts for a put that `index` inserts. Both happen under one lock, so that admission finds
-    /// the size of each current record.
+    /// Accounts for a put that `insert` inserts. Both happen under one lock, so that admission
+    /// finds the size of each current record.
     #[inline(never)]
     pub(crate) fn on_put(
         &self,
         key: &[u8],
         value: &[u8],
         rev: Rev,
-        index: impl FnOnce() -> Option<Found>,
-    ) -> Option<Found> {
-        self.change(|ledger| {
-            let found = index();
-            ledger.put(key, size(key, value), rev, found.map(|found| found.modified));
-            found
+        insert: impl FnOnce() -> Option<KeyState>,
+    ) -> Option<KeyState> {
+        self.update(|ledger| {
+            let state = insert();
+            ledger.put(key, size(key, value), rev, state.map(|state| state.modified));
+            state
         })
     }
 
     #[inline(never)]
-    pub(crate) fn on_delete<'a>(&self, rows: impl Iterator<Item = (&'a [u8], Rev)>) {
-        self.change(|ledger| rows.for_each(|(key, rev)| ledger.delete(key, rev)));
+    pub(crate) fn on_delete<'a>(&self, records: impl Iterator<Item = (&'a [u8], Rev)>) {
+        self.update(|ledger| records.for_each(|(key, rev)| ledger.delete(key, rev)));
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
+    fn update<T>(&self, apply: impl FnOnce(&mut Ledger) -> T) -> T {
         let mut ledger = self.ledger.write();
-        let result = change(&mut ledger);
-        self.has_refusals.store(ledger.totals.refusing > 0, Ordering::Relaxed);
+        let result = apply(&mut ledger);
+        self.has_full_prefixes.store(ledger.totals.full_accounts > 0, Ordering::Relaxed);
         self.has_updates.store(!ledger.totals.reached.is_empty(), Ordering::Relaxed);
         result
     }
@@ -134,36 +135,40 @@ impl Reader {
     #[inline]
     #[must_use]
     pub fn has_full_prefix(&self) -> bool {
-        self.shared.quotas.has_refusals.load(Ordering::Relaxed)
+        self.shared.quotas.has_full_prefixes.load(Ordering::Relaxed)
     }
 
     /// Whether the applied usage permits this put.
     #[must_use]
     pub fn admits(&self, key: &[u8], value: &[u8]) -> bool {
         let ledger = self.shared.quotas.ledger.read();
-        let current = || self.current_row(key);
+        let current = || self.current_rev(key);
         ledger.account(key).is_none_or(|account| account.admits(size(key, value), current))
     }
 
     /// The caller may hold the accounting lock, because the writer never waits for it while holding
     /// the index lock.
-    fn current_row(&self, key: &[u8]) -> Option<Rev> {
-        self.shared.index.read().get(key, i64::MAX).map(|found| found.modified)
+    fn current_rev(&self, key: &[u8]) -> Option<Rev> {
+        self.shared.index.read().get(key, LATEST_REVISION).map(|state| state.modified)
     }
 
     /// Counts the current records of a restored store, in the order of the file.
-    fn count_restored(&self) -> Result<(), backend::Error> {
-        self.shared.quotas.change(|ledger| {
-            self.backend.scan_at_start(Bucket::Key, &Rev::first_of(1).to_key(), |name, row| {
-                if let Some((rev, false)) = Rev::from_key(name)
-                    && let Ok(row) = decode(row)
-                    && ledger.find(row.key).is_some()
-                    && self.current_row(row.key) == Some(rev)
-                {
-                    ledger.count_stored(row.key, size(row.key, row.value), rev);
-                }
-                ControlFlow::Continue(())
-            })?;
+    fn scan_restored_usage(&self) -> Result<(), backend::Error> {
+        self.shared.quotas.update(|ledger| {
+            self.backend.scan_at_start(
+                Bucket::Key,
+                &Rev::first_of(1).to_key(),
+                |rev_key, record| {
+                    if let Some((rev, false)) = Rev::from_key(rev_key)
+                        && let Ok(record) = decode(record)
+                        && ledger.find(record.key).is_some()
+                        && self.current_rev(record.key) == Some(rev)
+                    {
+                        ledger.account_stored(record.key, size(record.key, record.value), rev);
+                    }
+                    ControlFlow::Continue(())
+                },
+            )?;
             ledger.is_counting = false;
             Ok(())
         })
@@ -184,83 +189,90 @@ impl Store {
     /// tenant write during the count.
     pub fn set_quotas(&mut self, rules: &Rules, now: Duration) {
         let quotas = &self.reader.shared.quotas;
-        let upkeep = &mut self.quota_upkeep;
-        upkeep.counts.retain(|(scope, _)| rules.get(scope).is_some());
-        upkeep.is_restoring &= !upkeep.counts.is_empty();
-        quotas.change(|ledger| {
+        let maintenance = &mut self.quota_maintenance;
+        maintenance.pending_scans.retain(|(scope, _)| rules.get(scope).is_some());
+        maintenance.is_restoring &= !maintenance.pending_scans.is_empty();
+        quotas.update(|ledger| {
             for (scope, _) in rules.iter().filter(|(scope, _)| ledger.rules.get(scope).is_none()) {
-                upkeep.counts.push_back((scope.clone(), LiveKeys::below(&scope.prefix)));
+                maintenance
+                    .pending_scans
+                    .push_back((scope.clone(), LiveKeys::with_prefix(&scope.prefix)));
             }
             ledger.set_rules(rules);
-            ledger.is_counting = !upkeep.counts.is_empty();
+            ledger.is_counting = !maintenance.pending_scans.is_empty();
         });
-        if !upkeep.is_configured && !rules.is_empty() {
-            match self.reader.count_restored() {
-                Ok(()) => upkeep.counts.clear(),
+        if !maintenance.is_configured && !rules.is_empty() {
+            match self.reader.scan_restored_usage() {
+                Ok(()) => maintenance.pending_scans.clear(),
                 // Fall back to the incremental scan, which retries.
-                Err(_) => upkeep.is_restoring = true,
+                Err(_) => maintenance.is_restoring = true,
             }
             // It is unknown whether a full prefix has used its margin, so it gets no new one.
-            quotas.change(Ledger::base_margins_on_limits);
+            quotas.update(Ledger::base_margins_on_limits);
         }
-        upkeep.is_configured = true;
+        maintenance.is_configured = true;
         quotas.has_rules.store(!rules.is_empty(), Ordering::Relaxed);
-        upkeep.period = rules.iter().filter_map(|(_, limits)| limits.period()).min();
-        upkeep.age(quotas, now);
-        upkeep.schedule(now);
+        maintenance.period = rules.iter().filter_map(|(_, limits)| limits.period()).min();
+        maintenance.advance_window(quotas, now);
+        maintenance.schedule(now);
     }
 
     /// Sets whether the member is up to date. Puts applied during catch-up are attributed to the
     /// time when it was last up to date. They do not count if that is unknown, or more than a
     /// period ago.
-    pub fn count_writes(&mut self, is_current: bool) {
+    pub fn count_writes(&mut self, is_caught_up: bool) {
         let quotas = &self.reader.shared.quotas;
-        let upkeep = &mut self.quota_upkeep;
-        if is_current && !upkeep.is_current {
-            quotas.change(|ledger| {
-                ledger.age(upkeep.aged_at, upkeep.aged_at);
+        let maintenance = &mut self.quota_maintenance;
+        if is_caught_up && !maintenance.is_caught_up {
+            quotas.update(|ledger| {
+                ledger
+                    .advance_window(maintenance.window_advanced_at, maintenance.window_advanced_at);
                 ledger.lag = Some(Duration::ZERO);
                 ledger.counted_revision = 0;
             });
         }
-        upkeep.is_current = is_current;
+        maintenance.is_caught_up = is_caught_up;
     }
 
     /// Whether any quota limits the bytes written in a period.
     #[must_use]
     pub fn limits_writes(&self) -> bool {
-        self.quota_upkeep.period.is_some()
+        self.quota_maintenance.period.is_some()
     }
 
     /// When [`Store::tick_quotas`] has something to do.
     #[inline]
     #[must_use]
     pub fn quotas_due_at(&self) -> Option<Duration> {
-        self.quota_upkeep.due_at
+        self.quota_maintenance.due_at
     }
 
     /// Drops the written bytes that are older than their period, and counts some more stored keys.
     pub fn tick_quotas(&mut self, now: Duration) {
         let quotas = &self.reader.shared.quotas;
-        let upkeep = &mut self.quota_upkeep;
-        if upkeep.due_at.is_none_or(|at| now < at) {
+        let maintenance = &mut self.quota_maintenance;
+        if maintenance.due_at.is_none_or(|at| now < at) {
             return;
         }
-        if upkeep.step_end().is_some_and(|end| now >= end) {
-            upkeep.age(quotas, now);
+        if maintenance.step_end().is_some_and(|end| now >= end) {
+            maintenance.advance_window(quotas, now);
         }
-        let Some((_, keys)) = upkeep.counts.front_mut() else { return upkeep.schedule(now) };
-        let result = keys.step(&self.reader, |rev, row| {
-            quotas.change(|ledger| ledger.count_stored(row.key, size(row.key, row.value), rev));
+        let Some((_, keys)) = maintenance.pending_scans.front_mut() else {
+            return maintenance.schedule(now);
+        };
+        let result = keys.step(&self.reader, |rev, record| {
+            quotas.update(|ledger| {
+                ledger.account_stored(record.key, size(record.key, record.value), rev)
+            });
         });
-        if upkeep.is_restoring {
-            quotas.change(Ledger::base_margins_on_limits);
+        if maintenance.is_restoring {
+            quotas.update(Ledger::base_margins_on_limits);
         }
         if keys.is_done() {
-            upkeep.counts.pop_front();
-            quotas.change(|ledger| ledger.is_counting = !upkeep.counts.is_empty());
+            maintenance.pending_scans.pop_front();
+            quotas.update(|ledger| ledger.is_counting = !maintenance.pending_scans.is_empty());
         }
-        upkeep.schedule(if result.is_ok() { now } else { now + CORRUPTION_BACKOFF });
+        maintenance.schedule(if result.is_ok() { now } else { now + CORRUPTION_BACKOFF });
     }
 
     /// Adds the prefixes that have reached a limit since the last call to `reached`.
@@ -268,27 +280,28 @@ impl Store {
     pub fn take_reached_quotas(&mut self, reached: &mut Vec<Usage>) {
         let quotas = &self.reader.shared.quotas;
         if quotas.has_updates.load(Ordering::Relaxed) {
-            quotas.change(|ledger| reached.append(&mut ledger.totals.reached));
+            quotas.update(|ledger| reached.append(&mut ledger.totals.reached));
         }
     }
 }
 
-impl Upkeep {
-    fn age(&mut self, quotas: &SharedLedger, now: Duration) {
-        let since = std::mem::replace(&mut self.aged_at, now);
-        quotas.change(|ledger| {
-            ledger.age(since, now);
-            if !self.is_current {
+impl Maintenance {
+    fn advance_window(&mut self, quotas: &SharedLedger, now: Duration) {
+        let since = std::mem::replace(&mut self.window_advanced_at, now);
+        quotas.update(|ledger| {
+            ledger.advance_window(since, now);
+            if !self.is_caught_up {
                 ledger.lag = ledger.lag.map(|lag| lag.saturating_add(now.saturating_sub(since)));
             }
         });
     }
 
     fn step_end(&self) -> Option<Duration> {
-        self.period.map(|period| step_start(self.aged_at, period) + period / PERIOD_STEPS)
+        self.period
+            .map(|period| step_start(self.window_advanced_at, period) + period / PERIOD_STEPS)
     }
 
-    fn schedule(&mut self, count_at: Duration) {
-        self.due_at = if self.counts.is_empty() { self.step_end() } else { Some(count_at) };
+    fn schedule(&mut self, scan_at: Duration) {
+        self.due_at = if self.pending_scans.is_empty() { self.step_end() } else { Some(scan_at) };
     }
 }

@@ -4,7 +4,7 @@
 pub use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use crate::Error;
-use crate::index::Found;
+use crate::index::KeyState;
 
 /// A range request, with the fields of etcd's `RangeRequest`. The default has no limit, filter or
 /// order.
@@ -66,8 +66,8 @@ impl RangeArgs<'_> {
         if self.revision > current {
             return Err(Error::Future);
         }
-        let at = if self.revision > 0 { self.revision } else { current };
-        if at < compact { Err(Error::Compacted) } else { Ok(at) }
+        let at_rev = if self.revision > 0 { self.revision } else { current };
+        if at_rev < compact { Err(Error::Compacted) } else { Ok(at_rev) }
     }
 
     pub(crate) fn limit(&self) -> usize {
@@ -84,9 +84,9 @@ impl RangeArgs<'_> {
         bounds != [0; 4]
     }
 
-    pub(crate) fn passes(&self, found: &Found) -> bool {
-        let modified = found.modified.main;
-        let created = found.created;
+    pub(crate) fn passes_filters(&self, state: &KeyState) -> bool {
+        let modified = state.modified.main;
+        let created = state.created;
         (self.max_mod_revision == 0 || modified <= self.max_mod_revision)
             && (self.min_mod_revision == 0 || modified >= self.min_mod_revision)
             && (self.max_create_revision == 0 || created <= self.max_create_revision)

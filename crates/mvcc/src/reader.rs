@@ -68,22 +68,22 @@ impl Reader {
         self.view().is_short(args)
     }
 
-    /// Like [`Reader::range`], but calls `is_over` after every few keys, while it holds no lock.
-    /// Once that returns `true`, it must keep doing so. The result is then `None`, and `sink` may
-    /// have received some of the records.
+    /// Like [`Reader::range`], but calls `is_cancelled` after every few keys, while it holds no
+    /// lock. Once that returns `true`, it must keep doing so. The result is then `None`, and `sink`
+    /// may have received some of the records.
     ///
     /// # Errors
     /// As [`Reader::range`].
     pub fn range_until(
         &self,
         args: &RangeArgs<'_>,
-        is_over: impl Fn() -> bool,
+        is_cancelled: impl Fn() -> bool,
         mut sink: impl FnMut(Row<'_>),
     ) -> Result<Option<RangeResult>, Error> {
         self.read(|view| {
-            let view = View { is_over: Some(&is_over), ..view };
+            let view = View { is_cancelled: Some(&is_cancelled), ..view };
             let result = view.range(args, &mut sink)?;
-            Ok((!view.is_over()).then_some(result))
+            Ok((!view.is_cancelled()).then_some(result))
         })
     }
 
@@ -107,7 +107,7 @@ impl Reader {
     /// # Errors
     /// If the backend fails.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.read(|view| view.row_at(key, view.current))
+        self.read(|view| view.record_at(key, view.current))
     }
 
     /// The hash of the key space at `revision` (0 for the current one), and the current revision.
@@ -151,7 +151,7 @@ impl Reader {
         if self.is_retired() {
             Err(Error::Retired)
         } else {
-            result.inspect_err(|err| self.note(err))
+            result.inspect_err(|err| self.record_error(err))
         }
     }
 
@@ -166,7 +166,7 @@ impl Reader {
     /// intact.
     #[must_use]
     pub fn has_met_damaged_row(&self) -> bool {
-        self.shared.has_met_damage.load(Ordering::Relaxed)
+        self.shared.saw_corruption.load(Ordering::Relaxed)
     }
 
     /// The reader of the backend below the store.
@@ -176,9 +176,9 @@ impl Reader {
     }
 
     #[cold]
-    pub(crate) fn note(&self, error: &Error) {
+    pub(crate) fn record_error(&self, error: &Error) {
         if matches!(error, Error::Damaged { .. }) {
-            self.shared.has_met_damage.store(true, Ordering::Relaxed);
+            self.shared.saw_corruption.store(true, Ordering::Relaxed);
         }
     }
 
@@ -188,7 +188,7 @@ impl Reader {
         // it does not fail as compacted.
         let compact = self.shared.compact();
         let current = self.shared.current();
-        View { shared: &self.shared, backend: &self.backend, current, compact, is_over: None }
+        View { shared: &self.shared, backend: &self.backend, current, compact, is_cancelled: None }
     }
 
     /// Protects the currently readable revisions from compaction, for a series of reads or for
@@ -223,25 +223,26 @@ impl Pinned {
         self.compact_revision
     }
 
-    /// Like [`Reader::range`] at that moment. Calls `pause` after every few keys, while it holds no
-    /// lock.
+    /// Like [`Reader::range`] at that moment. Calls `yield_now` after every few keys, while it
+    /// holds no lock.
     ///
     /// # Errors
     /// As [`Reader::range`].
     pub fn range(
         &self,
         args: &RangeArgs<'_>,
-        pause: &dyn Fn(),
+        yield_now: &dyn Fn(),
         mut sink: impl FnMut(Row<'_>),
     ) -> Result<RangeResult, Error> {
-        let is_over = || {
-            pause();
+        let is_cancelled = || {
+            yield_now();
             false
         };
         let current = self.revision;
         let compact = self.compact_revision;
         self.reader.read(|view| {
-            View { current, compact, is_over: Some(&is_over), ..view }.range(args, &mut sink)
+            View { current, compact, is_cancelled: Some(&is_cancelled), ..view }
+                .range(args, &mut sink)
         })
     }
 }

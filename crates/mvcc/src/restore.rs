@@ -15,9 +15,9 @@ use bytes::Bytes;
 
 use self::batch::Batch;
 use self::merge::Merge;
-use self::run::{Row, Run};
-use crate::hash::parse;
-use crate::index::{Builder, Change, Index, Mark, Origin};
+use self::run::{IndexEntry, Run};
+use crate::hash::parse_revision_key;
+use crate::index::{Builder, Change, ChangeKind, Index, Origin};
 use crate::view::decode;
 use crate::{Error, Rev};
 
@@ -39,9 +39,9 @@ pub(crate) fn restore(backend: &backend::Reader) -> Result<Restored, Error> {
     let mut batch = Batch::default();
     let mut runs = Vec::new();
     let mut revision = 1;
-    let leaves = scan(backend, |key, row| {
-        revision = row.change.rev().main;
-        batch.push(key, row);
+    let leaves = scan(backend, |key, entry| {
+        revision = entry.change.rev().main;
+        batch.push(key, entry);
         if batch.bytes() >= BATCH_BYTES {
             runs.push(batch.take_sorted());
         }
@@ -58,41 +58,43 @@ pub(crate) fn restore(backend: &backend::Reader) -> Result<Restored, Error> {
 /// Calls `visit` with each record and its key, in revision order.
 fn scan(
     backend: &backend::Reader,
-    mut visit: impl FnMut(&[u8], Row),
+    mut visit: impl FnMut(&[u8], IndexEntry),
 ) -> Result<Option<Box<Leaves>>, Error> {
-    let mut read = Ok(());
+    let mut result = Ok(());
     let leaves = backend.scan_at_start(Bucket::Key, &Rev::first_of(1).to_key(), |key, value| {
-        read = read_row(key, value).map(|(key, row)| visit(key, row));
-        if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        result = decode_record(key, value).map(|(key, entry)| visit(key, entry));
+        if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    read.map(|()| leaves)
+    result.map(|()| leaves)
 }
 
-fn read_row<'a>(key: &[u8], value: &'a [u8]) -> Result<(&'a [u8], Row), Error> {
-    let (rev, tombstone) = parse(key)?;
+fn decode_record<'a>(key: &[u8], value: &'a [u8]) -> Result<(&'a [u8], IndexEntry), Error> {
+    let (rev, tombstone) = parse_revision_key(key)?;
     let kv = decode(value)?;
-    let (mark, lease) = match (tombstone, kv.lease) {
-        (true, _) => (Mark::Tombstone, 0),
-        (false, 0) => (Mark::Put, 0),
-        (false, lease) => (Mark::PutLeased, lease),
+    let (kind, lease) = match (tombstone, kv.lease) {
+        (true, _) => (ChangeKind::Tombstone, 0),
+        (false, 0) => (ChangeKind::Put, 0),
+        (false, lease) => (ChangeKind::PutLeased, lease),
     };
     let origin = Origin { created: kv.create_revision, version: kv.version };
-    Ok((kv.key, Row { change: Change::new(rev, mark), origin, lease }))
+    Ok((kv.key, IndexEntry { change: Change::new(rev, kind), origin, lease }))
 }
 
 /// Builds the index, and the list of keys with a lease.
 fn build(runs: Vec<Run>) -> (Index, Vec<(Bytes, i64)>) {
     let mut index = Builder::default();
     let mut leases = Vec::new();
-    let mut rows = Merge::new(runs);
+    let mut entries = Merge::new(runs);
     let mut key = Vec::new();
-    while let Some((next_key, first)) = rows.peek() {
+    while let Some((next_key, first)) = entries.peek() {
         next_key.clone_into(&mut key);
         // The first record of a key tells how many puts came before it, and the last one has the
         // current lease.
         let mut lease = 0;
-        let same = rows.take_key().inspect(|row| lease = row.lease);
-        index.push(&key, |history| history.refill(Some(first.origin), same.map(|row| row.change)));
+        let key_entries = entries.take_key().inspect(|entry| lease = entry.lease);
+        index.push(&key, |history| {
+            history.refill(Some(first.origin), key_entries.map(|entry| entry.change))
+        });
         if lease != 0 {
             leases.push((Bytes::copy_from_slice(&key), lease));
         }

@@ -1,5 +1,8 @@
 //! Revisions and the keys of bucket `key`.
 
+/// Stands for the newest state in a lookup in the key index, including a transaction in progress.
+pub(crate) const LATEST_REVISION: i64 = i64::MAX;
+
 /// Length of the key of a put in bucket `key`: main, `_`, sub.
 pub(crate) const REV_KEY_BYTES: usize = 17;
 
@@ -47,8 +50,8 @@ impl Rev {
     pub fn from_key(key: &[u8]) -> Option<(Self, bool)> {
         let (main, rest) = key.split_first_chunk::<8>()?;
         let (separator, rest) = rest.split_first()?;
-        let (sub, mark) = rest.split_first_chunk::<8>()?;
-        let tombstone = match mark {
+        let (sub, suffix) = rest.split_first_chunk::<8>()?;
+        let tombstone = match suffix {
             [] => false,
             [TOMBSTONE] => true,
             _ => return None,
@@ -79,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_revision_keys_are_refused() {
+    fn malformed_revision_keys_are_rejected() {
         let good = Rev { main: 5, sub: 1 }.to_tombstone_key();
         for len in (0..17).chain([19]) {
             let mut key = good.to_vec();

@@ -25,7 +25,7 @@ pub(crate) struct Shared {
     /// The hashes of the last compactions, oldest first.
     pub(crate) hashes: RwLock<Vec<KvHash>>,
     /// Whether a read has failed at a corrupted page or record.
-    pub(crate) has_met_damage: AtomicBool,
+    pub(crate) saw_corruption: AtomicBool,
     /// The revision of the last finished transaction. It is set after all records of the
     /// transaction are visible.
     current: AtomicI64,
@@ -57,11 +57,11 @@ pub(crate) struct OwnedReadGuard {
 /// therefore reach zero, one after the other, while new reads use the other counter (as in
 /// sleepable RCU).
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Grace {
+pub(crate) enum GracePeriod {
     #[default]
-    Begun,
+    Started,
     Flipped,
-    Over,
+    Elapsed,
 }
 
 impl Shared {
@@ -70,7 +70,7 @@ impl Shared {
             index: RwLock::new(index),
             quotas: SharedLedger::default(),
             hashes: RwLock::default(),
-            has_met_damage: AtomicBool::new(false),
+            saw_corruption: AtomicBool::new(false),
             current: AtomicI64::new(current),
             compact: AtomicI64::new(compact),
             epoch: AtomicU64::new(0),
@@ -97,11 +97,11 @@ impl Shared {
     /// Begins a read: everything readable at the compact revision loaded after this call stays
     /// until the guard is dropped.
     pub(crate) fn enter(&self) -> ReadGuard<'_> {
-        ReadGuard { reads: &self.reads[self.count_read()] }
+        ReadGuard { reads: &self.reads[self.register_read()] }
     }
 
     /// Counts a read that begins. Returns the position of its counter in `reads`.
-    fn count_read(&self) -> usize {
+    fn register_read(&self) -> usize {
         let parity = usize::from(self.epoch.load(Ordering::SeqCst) & 1 == 1);
         self.reads[parity].fetch_add(1, Ordering::SeqCst);
         parity
@@ -120,7 +120,7 @@ impl Drop for ReadGuard<'_> {
 
 impl OwnedReadGuard {
     pub(crate) fn new(shared: &Arc<Shared>) -> Self {
-        Self { parity: shared.count_read(), shared: Arc::clone(shared) }
+        Self { parity: shared.register_read(), shared: Arc::clone(shared) }
     }
 }
 
@@ -130,10 +130,10 @@ impl Drop for OwnedReadGuard {
     }
 }
 
-impl Grace {
+impl GracePeriod {
     /// Whether the wait is over; if not, poll again later.
     pub(crate) fn poll(&mut self, shared: &Shared) -> bool {
-        if matches!(self, Self::Begun) {
+        if matches!(self, Self::Started) {
             let epoch = shared.epoch.load(Ordering::SeqCst);
             if shared.reads_at(epoch + 1) > 0 {
                 return false;
@@ -146,7 +146,7 @@ impl Grace {
             if shared.reads_at(epoch + 1) > 0 {
                 return false;
             }
-            *self = Self::Over;
+            *self = Self::Elapsed;
         }
         true
     }
@@ -156,7 +156,7 @@ impl Grace {
 mod tests {
     use std::sync::atomic::Ordering;
 
-    use super::{Grace, ReadGuard, Shared};
+    use super::{GracePeriod, ReadGuard, Shared};
     use crate::index::Index;
 
     #[test]
@@ -164,12 +164,12 @@ mod tests {
         let shared = Shared::new(Index::default(), 1, -1);
         for _ in 0..3 {
             let early = shared.enter();
-            let mut grace = Grace::default();
+            let mut grace = GracePeriod::default();
             assert!(!grace.poll(&shared));
             let late = shared.enter();
             drop(early);
             assert!(grace.poll(&shared), "the late read began after the compaction");
-            let mut next = Grace::default();
+            let mut next = GracePeriod::default();
             assert!(!next.poll(&shared), "the next one waits for it");
             drop(late);
             assert!(next.poll(&shared));
@@ -179,11 +179,11 @@ mod tests {
     #[test]
     fn a_read_that_was_slow_to_count_itself_is_waited_for_by_the_next_compaction() {
         let shared = Shared::new(Index::default(), 1, -1);
-        assert!(Grace::default().poll(&shared));
+        assert!(GracePeriod::default().poll(&shared));
         // This read loaded the epoch before it moved on, and is counted only now.
         let slow = ReadGuard { reads: &shared.reads[0] };
         shared.reads[0].fetch_add(1, Ordering::SeqCst);
-        let mut next = Grace::default();
+        let mut next = GracePeriod::default();
         assert!(!next.poll(&shared));
         drop(slow);
         assert!(next.poll(&shared));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::compact::Compactor;
 use crate::index::Index;
-use crate::quota::Upkeep;
+use crate::quota::Maintenance;
 use crate::restore::Restored;
 use crate::shared::Shared;
 use crate::{CompactionProgress, Error, Reader, Rev, WriteTxn, restore};
@@ -27,7 +27,7 @@ pub(crate) const REVISION_MAX: i64 = i64::MAX / 2;
 pub struct Store {
     pub(crate) reader: Reader,
     compactor: Compactor,
-    pub(crate) quota_upkeep: Upkeep,
+    pub(crate) quota_maintenance: Maintenance,
 }
 
 impl Store {
@@ -38,29 +38,29 @@ impl Store {
     /// # Errors
     /// If the backend fails or is corrupted.
     pub fn restore(backend: &mut Backend) -> Result<(Self, Vec<(Bytes, i64)>), Error> {
-        let rows = backend.reader();
-        let Restored { index, revision, leases, leaves } = restore::restore(&rows)?;
+        let backend_reader = backend.reader();
+        let Restored { index, revision, leases, leaves } = restore::restore(&backend_reader)?;
         backend.set_leaves(leaves);
-        Ok((Self::load(rows, index, revision)?, leases))
+        Ok((Self::load(backend_reader, index, revision)?, leases))
     }
 
     /// Builds the index of a database that is only read.
     ///
     /// # Errors
     /// If the backend fails or is corrupted.
-    pub fn read_only(rows: backend::Reader) -> Result<Reader, Error> {
-        let Restored { index, revision, .. } = restore::restore(&rows)?;
-        Ok(Self::load(rows, index, revision)?.reader)
+    pub fn read_only(backend_reader: backend::Reader) -> Result<Reader, Error> {
+        let Restored { index, revision, .. } = restore::restore(&backend_reader)?;
+        Ok(Self::load(backend_reader, index, revision)?.reader)
     }
 
     /// `revision` is that of the newest record.
-    fn load(rows: backend::Reader, index: Index, revision: i64) -> Result<Self, Error> {
-        let scheduled = compact_mark(&rows, SCHEDULED_COMPACT_KEY)?;
-        let finished = compact_mark(&rows, FINISHED_COMPACT_KEY)?;
+    fn load(backend_reader: backend::Reader, index: Index, revision: i64) -> Result<Self, Error> {
+        let scheduled = read_compact_rev(&backend_reader, SCHEDULED_COMPACT_KEY)?;
+        let finished = read_compact_rev(&backend_reader, FINISHED_COMPACT_KEY)?;
         // A compaction may have removed all records up to its revision, including those of the
         // newest one, so the store must not start below it.
-        let marks = finished.into_iter().chain(scheduled).max();
-        let current = marks.map_or(revision, |mark| mark.max(revision));
+        let compact_rev = finished.into_iter().chain(scheduled).max();
+        let current = compact_rev.map_or(revision, |rev| rev.max(revision));
         if current > REVISION_MAX {
             return Err(Error::Damaged { bucket: "key", what: "an implausibly large revision" });
         }
@@ -71,8 +71,8 @@ impl Store {
             shared.set_compact(scheduled);
             compactor.schedule(scheduled, compact);
         }
-        let reader = Reader { shared, backend: rows, retired: Arc::default() };
-        Ok(Self { reader, compactor, quota_upkeep: Upkeep::default() })
+        let reader = Reader { shared, backend: backend_reader, retired: Arc::default() };
+        Ok(Self { reader, compactor, quota_maintenance: Maintenance::default() })
     }
 
     /// Prepares the store for being replaced by a snapshot; it must not be written any more. A
@@ -128,8 +128,8 @@ impl Store {
         if revision > self.revision() {
             return Err(Error::Future);
         }
-        // The mark is written before the first deletion, so it is committed with it or earlier.
-        put_compact_mark(backend, SCHEDULED_COMPACT_KEY, revision);
+        // This is written before the first deletion, so it is committed with it or earlier.
+        write_compact_rev(backend, SCHEDULED_COMPACT_KEY, revision);
         self.reader.shared.set_compact(revision);
         self.compactor.schedule(revision, compact);
         Ok(())
@@ -170,16 +170,19 @@ impl Store {
     }
 }
 
-pub(crate) fn put_compact_mark(backend: &mut Backend, name: &[u8], revision: i64) {
-    let mark = Rev::first_of(revision).to_key();
-    backend.put(Bucket::Meta, name, Bytes::copy_from_slice(&mark));
+pub(crate) fn write_compact_rev(backend: &mut Backend, name: &[u8], revision: i64) {
+    let value = Rev::first_of(revision).to_key();
+    backend.put(Bucket::Meta, name, Bytes::copy_from_slice(&value));
 }
 
-pub(crate) fn compact_mark(rows: &backend::Reader, name: &[u8]) -> Result<Option<i64>, Error> {
-    let Some(mark) = rows.get(Bucket::Meta, name)? else {
+pub(crate) fn read_compact_rev(
+    backend_reader: &backend::Reader,
+    name: &[u8],
+) -> Result<Option<i64>, Error> {
+    let Some(value) = backend_reader.get(Bucket::Meta, name)? else {
         return Ok(None);
     };
-    match Rev::from_key(&mark) {
+    match Rev::from_key(&value) {
         Some((rev, false)) => Ok(Some(rev.main)),
         _ => Err(Error::Damaged { bucket: "meta", what: "a compaction mark is not a revision" }),
     }

@@ -55,13 +55,13 @@ impl Member {
     }
 
     /// The cost of a range that returns this many records.
-    fn range(&self, args: &RangeArgs<'_>, expected_rows: usize) -> Cost {
+    fn range(&self, args: &RangeArgs<'_>, expected_records: usize) -> Cost {
         let reader = self.store.reader();
-        let mut rows = 0;
+        let mut records = 0;
         let cost = measure(|| {
-            reader.range(args, |_| rows += 1).expect("a range");
+            reader.range(args, |_| records += 1).expect("a range");
         });
-        assert_eq!(rows, expected_rows, "{args:?}");
+        assert_eq!(records, expected_records, "{args:?}");
         cost
     }
 }
@@ -89,14 +89,14 @@ fn a_range_skips_deleted_keys() {
     for member in &mut members {
         member.put(&key(7), b"");
     }
-    for (args, rows) in [
+    for (args, records) in [
         (RangeArgs { limit: 1, ..all() }, 1),
         (RangeArgs { limit: 1, sort_order: SortOrder::Descend, ..all() }, 1),
         (RangeArgs { limit: 1, sort_target: SortTarget::Create, ..all() }, 1),
         (RangeArgs { keys_only: true, ..all() }, 3),
     ] {
         assert_similar_steps(members.each_ref().map(|member| {
-            member.range(&RangeArgs { revision: member.store.revision() - 1, ..args }, rows)
+            member.range(&RangeArgs { revision: member.store.revision() - 1, ..args }, records)
         }));
     }
     assert!(members.iter().all(|member| member.store.reader().is_short(&all())));
@@ -129,7 +129,7 @@ fn a_sort_takes_one_pass_and_the_memory_that_its_limit_needs() {
 }
 
 #[test]
-fn a_sort_by_value_without_a_limit_decodes_each_row_once() {
+fn a_sort_by_value_without_a_limit_decodes_each_record_once() {
     let args = RangeArgs { sort_target: SortTarget::Value, ..all() };
     assert_eq!(Member::with(SIZES[0]).range(&args, SIZES[0]).decoded, SIZES[0]);
 }

@@ -7,7 +7,8 @@ use api::wire::Encode;
 use backend::{Backend, Bucket, Row};
 use bytes::Bytes;
 
-use crate::index::{Cursor, Found, Index, Span};
+use crate::index::{Cursor, Index, KeyState, Span};
+use crate::rev::LATEST_REVISION;
 use crate::shared::WALK_KEYS;
 use crate::view::{View, decode};
 use crate::{Error, Event, EventBatch, EventKind, RangeArgs, RangeResult, Reader, Rev};
@@ -20,7 +21,7 @@ pub struct WriteTxn<'a> {
     backend: &'a mut Backend,
     want_prev: bool,
     /// The revision before this transaction.
-    before: i64,
+    base_revision: i64,
     events: Vec<Event>,
     /// The `KeyValue`s of the keys that are being deleted. It is a field so that its memory is
     /// reused.
@@ -51,7 +52,7 @@ pub struct DeleteRange {
 pub(crate) struct Tombstone {
     rev: Rev,
     /// Its last state.
-    found: Found,
+    last_state: KeyState,
     /// Where the key and the `KeyValue` of its event are in the buffer of their chunk.
     key: Range<usize>,
     kv: Range<usize>,
@@ -71,8 +72,8 @@ pub struct KeyMeta {
 
 impl<'a> WriteTxn<'a> {
     pub(crate) fn new(reader: &'a Reader, backend: &'a mut Backend, want_prev: bool) -> Self {
-        let before = reader.current_revision();
-        Self { reader, backend, want_prev, before, events: Vec::new(), encoded: Vec::new() }
+        let base_revision = reader.current_revision();
+        Self { reader, backend, want_prev, base_revision, events: Vec::new(), encoded: Vec::new() }
     }
 
     /// Continues the revision of a [`Deletion`](crate::Deletion), which has these events so far. It
@@ -84,7 +85,14 @@ impl<'a> WriteTxn<'a> {
         revision: i64,
         events: Vec<Event>,
     ) -> Self {
-        Self { reader, backend, want_prev, before: revision - 1, events, encoded: Vec::new() }
+        Self {
+            reader,
+            backend,
+            want_prev,
+            base_revision: revision - 1,
+            events,
+            encoded: Vec::new(),
+        }
     }
 
     pub(crate) fn suspend(mut self) -> Vec<Event> {
@@ -95,7 +103,7 @@ impl<'a> WriteTxn<'a> {
     /// one.
     #[must_use]
     pub fn revision(&self) -> i64 {
-        self.before + i64::from(!self.events.is_empty())
+        self.base_revision + i64::from(!self.events.is_empty())
     }
 
     /// Sets a key. `prev_kv` says whether to return the previous key-value pair.
@@ -111,30 +119,30 @@ impl<'a> WriteTxn<'a> {
         prev_kv: bool,
     ) -> Result<Put, Error> {
         let rev = self.next_rev();
-        let index = || self.reader.shared.index.write().put(key, rev, lease != 0);
+        let insert = || self.reader.shared.index.write().put(key, rev, lease != 0);
         let quotas = &self.reader.shared.quotas;
-        let found =
-            if quotas.has_rules() { quotas.on_put(key, value, rev, index) } else { index() };
-        let prev = match &found {
-            Some(found) if prev_kv || self.want_prev || found.leased => {
-                Some(self.view().row(found.modified)?)
+        let prev_state =
+            if quotas.has_rules() { quotas.on_put(key, value, rev, insert) } else { insert() };
+        let prev = match &prev_state {
+            Some(prev_state) if prev_kv || self.want_prev || prev_state.leased => {
+                Some(self.view().record(prev_state.modified)?)
             }
             _ => None,
         };
-        let prev_lease = lease_of(found.as_ref(), prev.as_ref())?;
+        let prev_lease = lease_of(prev_state.as_ref(), prev.as_ref())?;
         let kv = KeyValueRef {
             key,
-            create_revision: found.map_or(rev.main, |found| found.created),
+            create_revision: prev_state.map_or(rev.main, |prev_state| prev_state.created),
             mod_revision: rev.main,
-            version: found.map_or(1, |found| found.version.saturating_add(1)),
+            version: prev_state.map_or(1, |prev_state| prev_state.version.saturating_add(1)),
             value,
             lease,
         };
         let kv = Bytes::from(kv.encode_to_vec());
         self.backend.put(Bucket::Key, &rev.to_key(), kv.clone());
-        let asked = if prev_kv { prev.clone() } else { None };
+        let requested_prev_kv = if prev_kv { prev.clone() } else { None };
         self.events.push(Event { kind: EventKind::Put, kv, prev_kv: prev });
-        Ok(Put { prev_lease, prev_kv: asked })
+        Ok(Put { prev_lease, prev_kv: requested_prev_kv })
     }
 
     /// Deletes a key or a range (see [`RangeArgs::range_end`]). `prev_kv` says whether to return
@@ -156,9 +164,9 @@ impl<'a> WriteTxn<'a> {
         let mut changes = Vec::new();
         while !cursor.is_done() {
             let is_first = deleted.count == 0;
-            self.delete_chunk(&mut changes, prev_kv, &mut deleted, |index, rev, note| {
+            self.delete_chunk(&mut changes, prev_kv, &mut deleted, |index, rev, on_deleted| {
                 assert!(!index.is_doomed(&span), "the keys are not doomed");
-                index.delete(&span, &mut cursor, rev, WALK_KEYS, note);
+                index.delete(&span, &mut cursor, rev, WALK_KEYS, on_deleted);
             })?;
             if is_first && !cursor.is_done() {
                 self.reserve(&span, cursor.clone());
@@ -175,23 +183,25 @@ impl<'a> WriteTxn<'a> {
         changes: &mut Vec<Tombstone>,
         prev_kv: bool,
         deleted: &mut DeleteRange,
-        delete: impl FnOnce(&mut Index, Rev, &mut dyn FnMut(&[u8], Found, Rev)),
+        delete: impl FnOnce(&mut Index, Rev, &mut dyn FnMut(&[u8], KeyState, Rev)),
     ) -> Result<(), Error> {
         self.encoded.clear();
         let first = self.next_rev();
         let encoded = &mut self.encoded;
-        delete(&mut self.reader.shared.index.write(), first, &mut |key, found, rev| {
+        delete(&mut self.reader.shared.index.write(), first, &mut |key, state, rev| {
             let start = encoded.len();
             KeyValueRef::deleted(key, rev.main).encode(encoded);
-            let row_end = start + KeyValueRef::tombstone(key).encoded_len();
-            let key = row_end - key.len()..row_end;
+            let record_end = start + KeyValueRef::tombstone(key).encoded_len();
+            let key = record_end - key.len()..record_end;
             let kv = start..encoded.len();
-            changes.push(Tombstone { rev, found, key, kv, prev_kv: None });
+            changes.push(Tombstone { rev, last_state: state, key, kv, prev_kv: None });
         });
         let quotas = &self.reader.shared.quotas;
         if quotas.has_rules() {
-            let rows = changes.iter().map(|it| (&self.encoded[it.key.clone()], it.found.modified));
-            quotas.on_delete(rows);
+            let records = changes.iter().map(|tombstone| {
+                (&self.encoded[tombstone.key.clone()], tombstone.last_state.modified)
+            });
+            quotas.on_delete(records);
         }
         self.fetch_prev(changes, prev_kv)?;
         self.write_deletes(changes, prev_kv, deleted)
@@ -220,18 +230,18 @@ impl<'a> WriteTxn<'a> {
     /// # Errors
     /// If the backend fails.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.view().row_at(key, i64::MAX)
+        self.view().record_at(key, LATEST_REVISION)
     }
 
     /// The metadata of a key, including the changes of this transaction. Reads only the index, no
     /// record.
     #[must_use]
     pub fn meta(&self, key: &[u8]) -> Option<KeyMeta> {
-        let found = self.reader.shared.index.read().get(key, i64::MAX)?;
+        let state = self.reader.shared.index.read().get(key, LATEST_REVISION)?;
         Some(KeyMeta {
-            create_revision: found.created,
-            mod_revision: found.modified.main,
-            version: found.version,
+            create_revision: state.created,
+            mod_revision: state.modified.main,
+            version: state.version,
         })
     }
 
@@ -243,13 +253,13 @@ impl<'a> WriteTxn<'a> {
         if events.is_empty() {
             return None;
         }
-        let revision = self.before + 1;
+        let revision = self.base_revision + 1;
         self.reader.shared.set_current(revision);
         Some(EventBatch { revision, events: events.into(), with_prev: self.want_prev })
     }
 
     fn next_rev(&self) -> Rev {
-        Rev { main: self.before + 1, sub: position(self.events.len()) }
+        Rev { main: self.base_revision + 1, sub: position(self.events.len()) }
     }
 
     fn view(&self) -> View<'_> {
@@ -258,14 +268,15 @@ impl<'a> WriteTxn<'a> {
             backend: &self.reader.backend,
             current: self.revision(),
             compact: self.reader.compact_revision(),
-            is_over: None,
+            is_cancelled: None,
         }
     }
 
     /// Reserves capacity for the deletion of the rest of `span`. Growing step by step would take as
     /// long as the deletion itself.
     fn reserve(&mut self, span: &Span<'_>, mut rest: Cursor) {
-        let keys = self.reader.shared.index.read().count(span, &mut rest, i64::MAX, usize::MAX);
+        let keys =
+            self.reader.shared.index.read().count(span, &mut rest, LATEST_REVISION, usize::MAX);
         self.events.reserve(keys);
         self.backend.write().reserve(Bucket::Key, keys);
     }
@@ -273,19 +284,24 @@ impl<'a> WriteTxn<'a> {
     /// Reads the previous key-value pairs that the caller or a watcher wants, and those that have a
     /// lease.
     fn fetch_prev(&self, changes: &mut [Tombstone], prev_kv: bool) -> Result<(), Error> {
-        let all = prev_kv || self.want_prev;
-        let mut wanted: Vec<_> = changes.iter_mut().filter(|it| all || it.found.leased).collect();
-        let keys: Vec<_> =
-            wanted.iter().map(|it| (Bucket::Key, it.found.modified.to_key())).collect();
+        let fetch_all = prev_kv || self.want_prev;
+        let mut to_fetch: Vec<_> = changes
+            .iter_mut()
+            .filter(|tombstone| fetch_all || tombstone.last_state.leased)
+            .collect();
+        let keys: Vec<_> = to_fetch
+            .iter()
+            .map(|tombstone| (Bucket::Key, tombstone.last_state.modified.to_key()))
+            .collect();
         if keys.is_empty() {
             return Ok(());
         }
-        self.reader.backend.get_many(&keys, |position, row| {
-            wanted[position].prev_kv = row.map(|row| row.to_owned());
+        self.reader.backend.get_many(&keys, |position, record| {
+            to_fetch[position].prev_kv = record.map(|record| record.to_owned());
             ControlFlow::Continue(())
         })?;
-        let found = wanted.iter().all(|it| it.prev_kv.is_some());
-        assert!(found, "a key of the index has no row in the backend");
+        let are_all_found = to_fetch.iter().all(|tombstone| tombstone.prev_kv.is_some());
+        assert!(are_all_found, "a key of the index has no row in the backend");
         Ok(())
     }
 
@@ -300,15 +316,15 @@ impl<'a> WriteTxn<'a> {
         let encoded = Bytes::copy_from_slice(&self.encoded);
         let mut writer = self.backend.write();
         deleted.count += changes.len();
-        for Tombstone { rev, found, key, kv, prev_kv } in changes.drain(..) {
+        for Tombstone { rev, last_state: state, key, kv, prev_kv } in changes.drain(..) {
             // The stored tombstone is the event's `KeyValue` without the revision, which follows
             // the key.
-            let row = encoded.slice(kv.start..key.end);
-            writer.put_ascending(Bucket::Key, &rev.to_tombstone_key(), row);
-            if found.leased {
+            let record = encoded.slice(kv.start..key.end);
+            writer.put_ascending(Bucket::Key, &rev.to_tombstone_key(), record);
+            if state.leased {
                 deleted
                     .leased
-                    .push((encoded.slice(key), lease_of(Some(&found), prev_kv.as_ref())?));
+                    .push((encoded.slice(key), lease_of(Some(&state), prev_kv.as_ref())?));
             }
             if wants_prev_kvs {
                 deleted.prev_kvs.extend(prev_kv.clone());
@@ -324,8 +340,8 @@ impl<'a> WriteTxn<'a> {
 
 impl Drop for WriteTxn<'_> {
     fn drop(&mut self) {
-        let lost = !self.events.is_empty() && !std::thread::panicking();
-        assert!(!lost, "a transaction with changes was not finished");
+        let is_unfinished = !self.events.is_empty() && !std::thread::panicking();
+        assert!(!is_unfinished, "a transaction with changes was not finished");
     }
 }
 
@@ -334,9 +350,9 @@ fn position(len: usize) -> i64 {
 }
 
 /// The lease of a replaced record. The record was read if the index marks it as leased.
-fn lease_of(found: Option<&Found>, row: Option<&Bytes>) -> Result<i64, Error> {
-    match (found, row) {
-        (Some(found), Some(row)) if found.leased => Ok(decode(row)?.lease),
+fn lease_of(state: Option<&KeyState>, record: Option<&Bytes>) -> Result<i64, Error> {
+    match (state, record) {
+        (Some(state), Some(record)) if state.leased => Ok(decode(record)?.lease),
         _ => Ok(0),
     }
 }

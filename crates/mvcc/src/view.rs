@@ -8,7 +8,7 @@ use api::wire::Encode;
 use backend::{Bucket, Row};
 use bytes::Bytes;
 
-use crate::index::{Cursor, Found, Span};
+use crate::index::{Cursor, KeyState, Span};
 use crate::range::{RangeArgs, RangeChunk, RangeResult, SortTarget};
 use crate::rev::REV_KEY_BYTES;
 use crate::shared::{Shared, WALK_KEYS};
@@ -18,7 +18,7 @@ use crate::{Error, Rev};
 /// The most keys that a short range visits in the index.
 const SHORT_KEYS_MAX: usize = 1024;
 /// The most records that a short range reads from the backend.
-const SHORT_ROWS_MAX: usize = 128;
+const SHORT_RECORDS_MAX: usize = 128;
 
 /// What a read sees: the shared index and the backend, at one revision.
 #[derive(Clone, Copy)]
@@ -31,29 +31,30 @@ pub(crate) struct View<'a> {
     /// compaction removes that revision.
     pub(crate) compact: i64,
     /// Returns whether the range was cancelled. It is never called while a lock is held.
-    pub(crate) is_over: Option<&'a dyn Fn() -> bool>,
+    pub(crate) is_cancelled: Option<&'a dyn Fn() -> bool>,
 }
 
 impl View<'_> {
     /// The revision to read at, and the keys; `None` if the range is empty.
     fn resolve<'a>(&self, args: &RangeArgs<'a>) -> Result<(i64, Option<Span<'a>>), Error> {
-        let at = args.revision_at(self.current, self.compact)?;
-        Ok((at, Span::new(args.key, args.range_end)))
+        let at_rev = args.revision_at(self.current, self.compact)?;
+        Ok((at_rev, Span::new(args.key, args.range_end)))
     }
 
     /// Whether a range has few keys to count, and few records to read. A range that fails also
     /// counts as short.
     pub(crate) fn is_short(&self, args: &RangeArgs<'_>) -> bool {
-        let Ok((at, Some(span))) = self.resolve(args) else { return true };
+        let Ok((at_rev, Some(span))) = self.resolve(args) else { return true };
         if span.single().is_some() {
             return true;
         }
         let mut cursor = Cursor::default();
         let mut keys = 0;
-        self.shared.index.read().walk(&span, &mut cursor, at, SHORT_KEYS_MAX, |_, _| keys += 1);
-        let rows =
+        self.shared.index.read().walk(&span, &mut cursor, at_rev, SHORT_KEYS_MAX, |_, _| keys += 1);
+        let records =
             if args.sort_target == SortTarget::Value { keys } else { args.limit().min(keys) };
-        cursor.is_done() && (args.count_only || args.is_from_index() || rows <= SHORT_ROWS_MAX)
+        cursor.is_done()
+            && (args.count_only || args.is_from_index() || records <= SHORT_RECORDS_MAX)
     }
 
     /// Reads a range and passes each record to `sink`.
@@ -63,23 +64,23 @@ impl View<'_> {
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeResult, Error> {
         let mut result = RangeResult { revision: self.current, count: 0, more: false };
-        let (at, Some(span)) = self.resolve(args)? else { return Ok(result) };
+        let (at_rev, Some(span)) = self.resolve(args)? else { return Ok(result) };
         if let Some(key) = span.single() {
             // The index lock is released here: apply must not wait while the record is read and
             // sent.
-            let found = self.shared.index.read().get(key, at);
-            if let Some(found) = found {
+            let state = self.shared.index.read().get(key, at_rev);
+            if let Some(state) = state {
                 result.count = 1;
-                if !args.count_only && args.passes(&found) {
-                    self.send_one(args, key, &found, sink)?;
+                if !args.count_only && args.passes_filters(&state) {
+                    self.send_one(args, key, &state, sink)?;
                 }
             }
         } else if args.count_only {
-            result.count = self.count(&span, Cursor::default(), at);
+            result.count = self.count(&span, Cursor::default(), at_rev);
         } else if args.sort_target == SortTarget::Key {
-            self.range_in_key_order(args, &span, at, &mut result, sink)?;
+            self.range_in_key_order(args, &span, at_rev, &mut result, sink)?;
         } else {
-            self.range_sorted(args, &span, at, &mut result, sink)?;
+            self.range_sorted(args, &span, at_rev, &mut result, sink)?;
         }
         Ok(result)
     }
@@ -90,60 +91,60 @@ impl View<'_> {
         args: &RangeArgs<'_>,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeChunk, Error> {
-        let (at, span) = self.resolve(args)?;
+        let (at_rev, span) = self.resolve(args)?;
         let mut chunk = RangeChunk { revision: self.current, rows: 0, next: None };
         let Some(span) = span else { return Ok(chunk) };
         let mut cursor = Cursor::default();
-        let mut rows = Rows::default();
+        let mut pending = PendingRecords::default();
         let mut sorter = Sorter::new(args);
         let limit = args.limit();
         while !cursor.is_done() && chunk.next.is_none() {
             let keys_max = WALK_KEYS.min((limit - chunk.rows).saturating_add(1));
             let index = self.shared.index.read();
-            index.walk(&span, &mut cursor, at, keys_max, |key, found| {
+            index.walk(&span, &mut cursor, at_rev, keys_max, |key, state| {
                 if chunk.rows < limit {
                     chunk.rows += 1;
                     if args.in_key_order() {
-                        rows.push(args, key, &found);
+                        pending.push(args, key, &state);
                     } else {
-                        sorter.push(key, &found);
+                        sorter.push(key, &state);
                     }
                 } else if chunk.next.is_none() {
                     chunk.next = Some(key.to_vec());
                 }
             });
             drop(index);
-            rows.send(args, self.backend, sink)?;
-            sorter.settle(self.backend)?;
+            pending.send(args, self.backend, sink)?;
+            sorter.flush(self.backend)?;
         }
         self.send_sorted(args, sorter, sink)?;
         Ok(chunk)
     }
 
-    /// Reads the record of a key at revision `at`, which the caller has checked.
-    pub(crate) fn row_at(&self, key: &[u8], at: i64) -> Result<Option<Bytes>, Error> {
-        let Some(found) = self.shared.index.read().get(key, at) else {
+    /// Reads the record of a key at revision `at_rev`, which the caller has checked.
+    pub(crate) fn record_at(&self, key: &[u8], at_rev: i64) -> Result<Option<Bytes>, Error> {
+        let Some(state) = self.shared.index.read().get(key, at_rev) else {
             return Ok(None);
         };
-        self.row(found.modified).map(Some)
+        self.record(state.modified).map(Some)
     }
 
     /// Reads a record that is in the index.
-    pub(crate) fn row(&self, rev: Rev) -> Result<Bytes, Error> {
-        let row = self.backend.get(Bucket::Key, &rev.to_key())?;
-        Ok(row.unwrap_or_else(|| missing(rev)))
+    pub(crate) fn record(&self, rev: Rev) -> Result<Bytes, Error> {
+        let record = self.backend.get(Bucket::Key, &rev.to_key())?;
+        Ok(record.unwrap_or_else(|| missing_record(rev)))
     }
 
     /// Whether the range was cancelled.
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over.is_some_and(|is_over| is_over())
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.is_cancelled.is_some_and(|is_cancelled| is_cancelled())
     }
 
-    /// Counts the keys of `span` from `cursor` on that exist at revision `at`.
-    fn count(&self, span: &Span<'_>, mut cursor: Cursor, at: i64) -> i64 {
+    /// Counts the keys of `span` from `cursor` on that exist at revision `at_rev`.
+    fn count(&self, span: &Span<'_>, mut cursor: Cursor, at_rev: i64) -> i64 {
         let mut count = 0;
-        while !cursor.is_done() && !self.is_over() {
-            count += self.shared.index.read().count(span, &mut cursor, at, WALK_KEYS);
+        while !cursor.is_done() && !self.is_cancelled() {
+            count += self.shared.index.read().count(span, &mut cursor, at_rev, WALK_KEYS);
         }
         i64::try_from(count).expect("there are fewer than 2^63 keys")
     }
@@ -154,31 +155,31 @@ impl View<'_> {
         &self,
         args: &RangeArgs<'_>,
         span: &Span<'_>,
-        at: i64,
+        at_rev: i64,
         result: &mut RangeResult,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
         let mut cursor = if args.in_key_order() { Cursor::default() } else { Cursor::backward() };
-        let mut rows = Rows::default();
-        let mut left = args.limit();
-        while !cursor.is_done() && !result.more && !self.is_over() {
+        let mut pending = PendingRecords::default();
+        let mut remaining = args.limit();
+        while !cursor.is_done() && !result.more && !self.is_cancelled() {
             let index = self.shared.index.read();
-            index.walk(span, &mut cursor, at, WALK_KEYS, |key, found| {
+            index.walk(span, &mut cursor, at_rev, WALK_KEYS, |key, state| {
                 result.count += 1;
-                if !args.passes(&found) {
+                if !args.passes_filters(&state) {
                     return;
                 }
-                if left == 0 {
+                if remaining == 0 {
                     result.more = true;
                     return;
                 }
-                left -= 1;
-                rows.push(args, key, &found);
+                remaining -= 1;
+                pending.push(args, key, &state);
             });
             drop(index);
-            rows.send(args, self.backend, sink)?;
+            pending.send(args, self.backend, sink)?;
         }
-        result.count += self.count(span, cursor, at);
+        result.count += self.count(span, cursor, at_rev);
         Ok(())
     }
 
@@ -187,23 +188,23 @@ impl View<'_> {
         &self,
         args: &RangeArgs<'_>,
         span: &Span<'_>,
-        at: i64,
+        at_rev: i64,
         result: &mut RangeResult,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
         let mut sorter = Sorter::new(args);
         let fetch_limit = args.fetch_limit();
         let mut cursor = Cursor::default();
-        while !cursor.is_done() && sorter.pushed() < fetch_limit && !self.is_over() {
-            self.shared.index.read().walk(span, &mut cursor, at, WALK_KEYS, |key, found| {
+        while !cursor.is_done() && sorter.pushed() < fetch_limit && !self.is_cancelled() {
+            self.shared.index.read().walk(span, &mut cursor, at_rev, WALK_KEYS, |key, state| {
                 result.count += 1;
-                if sorter.pushed() < fetch_limit && args.passes(&found) {
-                    sorter.push(key, &found);
+                if sorter.pushed() < fetch_limit && args.passes_filters(&state) {
+                    sorter.push(key, &state);
                 }
             });
-            sorter.settle(self.backend)?;
+            sorter.flush(self.backend)?;
         }
-        result.count += self.count(span, cursor, at);
+        result.count += self.count(span, cursor, at_rev);
         result.more = sorter.pushed() > args.limit();
         self.send_sorted(args, sorter, sink)
     }
@@ -214,20 +215,20 @@ impl View<'_> {
         sorter: Sorter<'_>,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
-        let mut rows = Rows::default();
-        for chunk in sorter.finish().chunks(WALK_KEYS).take_while(|_| !self.is_over()) {
+        let mut pending = PendingRecords::default();
+        for chunk in sorter.finish().chunks(WALK_KEYS).take_while(|_| !self.is_cancelled()) {
             for item in chunk {
                 if args.is_from_index() {
-                    sink(Row::Made(&item.row));
+                    sink(Row::Made(&item.record));
                 } else if args.sort_target == SortTarget::Value {
                     // The record may point into the memory map, so a receiver that keeps it must
                     // copy it.
-                    send_row(args, Row::Made(&item.row), sink)?;
+                    send_record(args, Row::Made(&item.record), sink)?;
                 } else {
-                    rows.keys.push((Bucket::Key, item.modified.to_key()));
+                    pending.keys.push((Bucket::Key, item.modified.to_key()));
                 }
             }
-            rows.send(args, self.backend, sink)?;
+            pending.send(args, self.backend, sink)?;
         }
         Ok(())
     }
@@ -236,39 +237,40 @@ impl View<'_> {
         &self,
         args: &RangeArgs<'_>,
         key: &[u8],
-        found: &Found,
+        state: &KeyState,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
         if args.is_from_index() {
-            sink(Row::Made(&index_row(key, found)));
+            sink(Row::Made(&encode_index_kv(key, state)));
             return Ok(());
         }
-        let mut sent = Ok(());
-        let keys = [(Bucket::Key, found.modified.to_key())];
-        self.backend.get_many(&keys, |_, row| {
-            sent = send_row(args, row.unwrap_or_else(|| missing(found.modified)), sink);
+        let mut result = Ok(());
+        let keys = [(Bucket::Key, state.modified.to_key())];
+        self.backend.get_many(&keys, |_, record| {
+            result =
+                send_record(args, record.unwrap_or_else(|| missing_record(state.modified)), sink);
             ControlFlow::Continue(())
         })?;
-        sent
+        result
     }
 }
 
 /// The records found while the index lock was held, to be read and sent after its release.
 #[derive(Default)]
-struct Rows {
+struct PendingRecords {
     keys: Vec<(Bucket, [u8; REV_KEY_BYTES])>,
     /// Records that are built from the index, one after the other; `ends` has the end of each.
-    made: Vec<u8>,
+    encoded: Vec<u8>,
     ends: Vec<usize>,
 }
 
-impl Rows {
-    fn push(&mut self, args: &RangeArgs<'_>, key: &[u8], found: &Found) {
+impl PendingRecords {
+    fn push(&mut self, args: &RangeArgs<'_>, key: &[u8], state: &KeyState) {
         if args.is_from_index() {
-            index_kv(key, found).encode(&mut self.made);
-            self.ends.push(self.made.len());
+            index_kv(key, state).encode(&mut self.encoded);
+            self.ends.push(self.encoded.len());
         } else {
-            self.keys.push((Bucket::Key, found.modified.to_key()));
+            self.keys.push((Bucket::Key, state.modified.to_key()));
         }
     }
 
@@ -278,61 +280,62 @@ impl Rows {
         backend: &backend::Reader,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
-        let mut sent = Ok(());
+        let mut result = Ok(());
         let mut start = 0;
         for &end in &self.ends {
-            sink(Row::Made(&self.made[start..end]));
+            sink(Row::Made(&self.encoded[start..end]));
             start = end;
         }
         if !self.keys.is_empty() {
-            backend.get_many(&self.keys, |position, row| {
-                let row = row.unwrap_or_else(|| missing(rev_of(&self.keys[position].1)));
-                sent = send_row(args, row, sink);
-                if sent.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            backend.get_many(&self.keys, |position, record| {
+                let record =
+                    record.unwrap_or_else(|| missing_record(rev_of(&self.keys[position].1)));
+                result = send_record(args, record, sink);
+                if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
         }
         self.ends.clear();
-        self.made.clear();
+        self.encoded.clear();
         self.keys.clear();
-        sent
+        result
     }
 }
 
 /// Sends a record that was read from the backend. The value is left out if only keys are wanted,
 /// which happens here when the sort was by value.
-fn send_row(
+fn send_record(
     args: &RangeArgs<'_>,
-    row: Row<'_>,
+    record: Row<'_>,
     sink: &mut dyn FnMut(Row<'_>),
 ) -> Result<(), Error> {
     if args.keys_only {
-        let kv = KeyValueRef { value: b"", ..decode(&row)? };
+        let kv = KeyValueRef { value: b"", ..decode(&record)? };
         sink(Row::Made(&kv.encode_to_vec()));
     } else {
-        sink(row);
+        sink(record);
     }
     Ok(())
 }
 
-fn index_kv<'a>(key: &'a [u8], found: &Found) -> KeyValueRef<'a> {
+fn index_kv<'a>(key: &'a [u8], state: &KeyState) -> KeyValueRef<'a> {
     KeyValueRef {
         key,
-        create_revision: found.created,
-        mod_revision: found.modified.main,
-        version: found.version,
+        create_revision: state.created,
+        mod_revision: state.modified.main,
+        version: state.version,
         value: b"",
         lease: 0,
     }
 }
 
-pub(crate) fn index_row(key: &[u8], found: &Found) -> Bytes {
-    index_kv(key, found).encode_to_vec().into()
+pub(crate) fn encode_index_kv(key: &[u8], state: &KeyState) -> Bytes {
+    index_kv(key, state).encode_to_vec().into()
 }
 
-pub(crate) fn decode(row: &[u8]) -> Result<KeyValueRef<'_>, Error> {
+pub(crate) fn decode(record: &[u8]) -> Result<KeyValueRef<'_>, Error> {
     #[cfg(test)]
     crate::meter::count(|cost| cost.decoded += 1);
-    KeyValueRef::decode(row)
+    KeyValueRef::decode(record)
         .map_err(|_| Error::Damaged { bucket: "key", what: "a value is not a KeyValue" })
 }
 
@@ -342,6 +345,6 @@ pub(crate) fn rev_of(key: &[u8; REV_KEY_BYTES]) -> Rev {
 
 /// Panics because the index has a revision that the backend lacks: continuing would return wrong
 /// results.
-pub(crate) fn missing<T>(rev: Rev) -> T {
+pub(crate) fn missing_record<T>(rev: Rev) -> T {
     panic!("range failed to find revision {}/{} in bucket key", rev.main, rev.sub)
 }

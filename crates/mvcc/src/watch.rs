@@ -9,10 +9,9 @@
 //! of its records. Stalled watchers are behind too, but wait because their stream has too many
 //! unacknowledged responses. No event is kept in memory for a watcher that is not synced.
 //!
-//! For flow control, each stream has a window (*allowance*) of unacknowledged responses. Beyond it,
-//! the stream borrows from a shared memory pool (the *reserve*), and its watchers stall only when
-//! it can borrow no more. The RPC layer keeps the responses in an [`Outbox`], which also decides
-//! when they are acknowledged.
+//! For flow control, each stream has a window of unacknowledged responses. Beyond it, the stream
+//! borrows from a shared memory pool, and its watchers stall only when it can borrow no more. The
+//! RPC layer keeps the responses in an [`Outbox`], which also decides when they are acknowledged.
 //!
 //! The hub's revision is that of the last batch from apply. Watchers catch up to this revision and
 //! not to the store's, which may be newer. The header of a response with events names the revision
@@ -26,10 +25,10 @@ mod interval;
 mod outbox;
 mod pass;
 mod permissions;
+mod pool;
 mod progress;
-mod reserve;
+mod shared_scan;
 mod stream;
-mod sweep;
 mod sync_state;
 #[cfg(test)]
 mod tests;
@@ -219,7 +218,7 @@ pub enum Kind {
     },
 }
 
-/// Why a watcher was not created. The messages are etcd's, for `cancel_reason`.
+/// Why a create request was rejected. The messages are etcd's, for `cancel_reason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The start revision is negative.
@@ -269,8 +268,8 @@ pub struct Stats {
 
 /// Releases the memory of a queue that was long while its client paused.
 fn shrink<T>(queue: &mut VecDeque<T>) {
-    const KEPT: usize = 256;
-    if queue.capacity() > 4 * queue.len().max(KEPT) {
+    const CAPACITY_MIN: usize = 256;
+    if queue.capacity() > 4 * queue.len().max(CAPACITY_MIN) {
         queue.shrink_to(2 * queue.len());
     }
 }

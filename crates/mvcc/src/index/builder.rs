@@ -1,7 +1,7 @@
 //! Builds an index from sorted keys, a whole leaf at a time.
 
 use super::leaf::Leaf;
-use super::tree::Tally;
+use super::tree::LiveCount;
 use super::{Index, KeyHistory};
 
 /// An index that is being built.
@@ -10,18 +10,18 @@ pub(crate) struct Builder {
     index: Index,
     /// The keys of the next leaf, whose prefix is not known yet.
     open: Leaf,
-    tally: Tally,
+    live_count: LiveCount,
 }
 
 impl Builder {
     /// Adds a key that is above all others. `fill` gets its history, which is empty.
     pub(crate) fn push(&mut self, key: &[u8], fill: impl FnOnce(&mut KeyHistory)) {
         let Index { histories, packed, .. } = &mut self.index;
-        let tally = histories.change(b"", packed, |history| {
+        let live_count = histories.change(b"", packed, |history| {
             fill(history);
-            Tally { live: usize::from(history.is_live()), since: history.created_or_deleted() }
+            LiveCount { live: usize::from(history.is_live()), since: history.liveness_changed_at() }
         });
-        self.tally = self.tally.plus(tally);
+        self.live_count = self.live_count.plus(live_count);
         self.open.push([key, b""], packed);
         if self.open.is_full() {
             self.close_leaf();
@@ -37,14 +37,14 @@ impl Builder {
         if self.open.len() == 0 {
             return;
         }
-        let leaf = self.open.part(0..self.open.len());
-        let tally = std::mem::take(&mut self.tally);
-        self.index.tree.change(&leaf.key(0), |last, last_tally| {
+        let leaf = self.open.slice(0..self.open.len());
+        let live_count = std::mem::take(&mut self.live_count);
+        self.index.tree.change(&leaf.key(0), |last, last_count| {
             if last.len() > 0 {
-                return Some((leaf, tally));
+                return Some((leaf, live_count));
             }
             *last = leaf;
-            *last_tally = tally;
+            *last_count = live_count;
             None
         });
         self.open.clear();

@@ -4,10 +4,11 @@ use known_bugs::known_bug;
 
 use super::varint;
 use crate::Rev;
+use crate::rev::LATEST_REVISION;
 
 /// What a change did to its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub(crate) enum ChangeKind {
     Put,
     /// A put with a lease. The lease ID is only in the record, so a change that replaces this one
     /// has to read the record.
@@ -20,12 +21,12 @@ pub(crate) enum Mark {
 pub(crate) struct Change {
     main: i64,
     sub: u32,
-    mark: Mark,
+    kind: ChangeKind,
 }
 
 /// The state of a key at some revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct KeyState {
     /// The revision of the record.
     pub(crate) modified: Rev,
     /// The main revision that created the key.
@@ -71,41 +72,42 @@ pub(crate) struct KeyHistory {
 const _: () = assert!(size_of::<Change>() == 16);
 
 impl Change {
-    pub(crate) fn new(rev: Rev, mark: Mark) -> Self {
+    pub(crate) fn new(rev: Rev, kind: ChangeKind) -> Self {
         let sub = u32::try_from(rev.sub).expect("a transaction has fewer than 2^32 changes");
-        Self { main: rev.main, sub, mark }
+        Self { main: rev.main, sub, kind }
     }
 
     pub(crate) fn rev(self) -> Rev {
         Rev { main: self.main, sub: i64::from(self.sub) }
     }
 
-    /// Appends two varints: the delta from the main revision `after`, and the sub revision with the
-    /// mark.
+    /// Appends two varints: the delta from the main revision `base`, and the sub revision with the
+    /// kind.
     #[inline]
-    pub(crate) fn pack(self, after: i64, out: &mut Vec<u8>) {
-        varint::put(out, (self.main - after).cast_unsigned());
-        varint::put(out, (u64::from(self.sub) << 2) | self.mark as u64);
+    pub(crate) fn pack(self, base: i64, out: &mut Vec<u8>) {
+        varint::put(out, (self.main - base).cast_unsigned());
+        varint::put(out, (u64::from(self.sub) << 2) | self.kind as u64);
     }
 
     /// Decodes what [`Change::pack`] has written from the front of `bytes`.
     #[inline]
-    pub(crate) fn unpack(after: i64, bytes: &mut &[u8]) -> Self {
-        let main = after + varint::take(bytes).cast_signed();
+    pub(crate) fn unpack(base: i64, bytes: &mut &[u8]) -> Self {
+        let main = base + varint::take(bytes).cast_signed();
         let rest = varint::take(bytes);
-        let mark = [Mark::Put, Mark::PutLeased, Mark::Tombstone][rest as usize & 3];
-        Self { main, sub: (rest >> 2) as u32, mark }
+        let kind =
+            [ChangeKind::Put, ChangeKind::PutLeased, ChangeKind::Tombstone][rest as usize & 3];
+        Self { main, sub: (rest >> 2) as u32, kind }
     }
 
     pub(super) fn is_tombstone(self) -> bool {
         #[cfg(test)]
         crate::meter::step();
-        self.mark == Mark::Tombstone
+        self.kind == ChangeKind::Tombstone
     }
 
-    pub(super) fn found(self, created: i64, version: i64) -> Found {
-        let leased = self.mark == Mark::PutLeased;
-        Found { modified: self.rev(), created, version, leased }
+    pub(super) fn to_state(self, created: i64, version: i64) -> KeyState {
+        let leased = self.kind == ChangeKind::PutLeased;
+        KeyState { modified: self.rev(), created, version, leased }
     }
 }
 
@@ -161,15 +163,15 @@ impl KeyHistory {
 
     /// The main revision since which the key has existed, or not existed. If the put that created
     /// the key is compacted, this is the oldest one that remains.
-    pub(super) fn created_or_deleted(&self) -> i64 {
+    pub(super) fn liveness_changed_at(&self) -> i64 {
         self.changes.get(self.live_start()).or(self.changes.last()).map_or(0, |change| change.main)
     }
 
     /// Adds the latest change; returns the state of the key that it replaces.
-    pub(super) fn push(&mut self, change: Change) -> Option<Found> {
-        let replaced = self.get(i64::MAX);
+    pub(super) fn push(&mut self, change: Change) -> Option<KeyState> {
+        let previous = self.get(LATEST_REVISION);
         self.append(change);
-        replaced
+        previous
     }
 
     #[inline]
@@ -184,24 +186,24 @@ impl KeyHistory {
         }
     }
 
-    /// The state of the key at main revision `at`; `None` if it does not exist then.
-    pub(super) fn get(&self, at: i64) -> Option<Found> {
+    /// The state of the key at main revision `at_rev`; `None` if it does not exist then.
+    pub(super) fn get(&self, at_rev: i64) -> Option<KeyState> {
         let position = match self.changes.last() {
-            Some(last) if last.main <= at => self.changes.len() - 1,
-            _ => self.changes.partition_point(|change| change.main <= at).checked_sub(1)?,
+            Some(last) if last.main <= at_rev => self.changes.len() - 1,
+            _ => self.changes.partition_point(|change| change.main <= at_rev).checked_sub(1)?,
         };
         let change = self.changes[position];
         if change.is_tombstone() {
             return None;
         }
         let Origin { created, version } = self.origin_at(position);
-        Some(change.found(created, version))
+        Some(change.to_state(created, version))
     }
 
     /// The origin of the put at `position`.
     fn origin_at(&self, position: usize) -> Origin {
-        let earlier = self.starts.partition_point(|start| *start <= position);
-        let start = self.starts[..earlier].last().copied().unwrap_or(0);
+        let generation = self.starts.partition_point(|start| *start <= position);
+        let start = self.starts[..generation].last().copied().unwrap_or(0);
         let puts = i64::try_from(position - start).expect("a vector is shorter than 2^63");
         let first = match self.origin {
             Some(origin) if start == 0 => origin,
@@ -210,22 +212,22 @@ impl KeyHistory {
         Origin { version: first.version.saturating_add(puts), ..first }
     }
 
-    /// Removes all revisions up to `at` except the newest. The newest goes too if it is a tombstone
-    /// below `at`; a tombstone at `at` stays for watchers that start there.
-    pub(super) fn compact(&mut self, at: i64, removed: &mut impl FnMut(Rev)) -> Compacted {
-        let after = self.changes.partition_point(|change| change.main <= at);
+    /// Removes all revisions up to `at_rev` except the newest. The newest goes too if it is a
+    /// tombstone below `at_rev`; a tombstone at `at_rev` stays for watchers that start there.
+    pub(super) fn compact(&mut self, at_rev: i64, on_removed: &mut impl FnMut(Rev)) -> Compacted {
+        let after = self.changes.partition_point(|change| change.main <= at_rev);
         let Some(newest) = after.checked_sub(1) else {
             return Compacted { kept: false, empty: false };
         };
         let change = self.changes[newest];
-        let mut kept = !change.is_tombstone() || change.main == at;
+        let mut is_kept = !change.is_tombstone() || change.main == at_rev;
         if known_bug!("compaction-drops-tombstone") {
-            kept = !change.is_tombstone();
+            is_kept = !change.is_tombstone();
         }
-        let first = if kept { newest } else { after };
+        let first = if is_kept { newest } else { after };
         self.origin = (!change.is_tombstone()).then(|| self.origin_at(newest));
         for change in self.changes.drain(..first) {
-            removed(change.rev());
+            on_removed(change.rev());
         }
         self.starts.retain_mut(|start| {
             *start = start.saturating_sub(first);
@@ -235,6 +237,6 @@ impl KeyHistory {
             self.changes.shrink_to_fit();
             self.starts.shrink_to_fit();
         }
-        Compacted { kept, empty: self.changes.is_empty() }
+        Compacted { kept: is_kept, empty: self.changes.is_empty() }
     }
 }

@@ -48,22 +48,22 @@ impl Leaf {
         &self.bytes[..self.start(0)]
     }
 
-    /// The key at position `at` without the prefix, and its history.
+    /// The key at position `pos` without the prefix, and its history.
     #[inline]
-    pub(super) fn record(&self, at: usize) -> (&[u8], &[u8]) {
+    pub(super) fn record(&self, pos: usize) -> (&[u8], &[u8]) {
         #[cfg(test)]
         crate::meter::step();
-        let record = &self.bytes[self.start(at)..self.start(at + 1)];
+        let record = &self.bytes[self.start(pos)..self.start(pos + 1)];
         let (history, suffix) = record[1..].split_at(usize::from(record[0]));
         (suffix, history)
     }
 
-    pub(super) fn key(&self, at: usize) -> Vec<u8> {
-        [self.prefix(), self.record(at).0].concat()
+    pub(super) fn key(&self, pos: usize) -> Vec<u8> {
+        [self.prefix(), self.record(pos).0].concat()
     }
 
-    pub(super) fn history(&self, at: usize) -> &[u8] {
-        self.record(at).1
+    pub(super) fn history(&self, pos: usize) -> &[u8] {
+        self.record(pos).1
     }
 
     /// Binary search: `Ok` with the position of `key`, or `Err` with its insertion point.
@@ -86,55 +86,55 @@ impl Leaf {
 
     /// How many keys of the leaf are less than `key`.
     pub(super) fn keys_before(&self, key: &[u8]) -> usize {
-        self.search(key).unwrap_or_else(|at| at)
+        self.search(key).unwrap_or_else(|pos| pos)
     }
 
     /// Whether `key` can be inserted without making the other records much longer. They grow if the
     /// key does not share the leaf's prefix.
-    pub(super) fn suits(&self, key: &[u8]) -> bool {
-        (self.start(0) - shared_len(self.prefix(), key)) * self.len() <= BYTES_MAX
+    pub(super) fn accepts_cheaply(&self, key: &[u8]) -> bool {
+        (self.start(0) - common_prefix_len(self.prefix(), key)) * self.len() <= BYTES_MAX
     }
 
     /// Inserts a key at the position that [`Leaf::search`] has returned.
-    pub(super) fn insert(&mut self, at: usize, key: &[u8], history: &[u8]) {
+    pub(super) fn insert(&mut self, pos: usize, key: &[u8], history: &[u8]) {
         if !key.starts_with(self.prefix()) {
-            *self = self.copy(0..self.len(), &key[..shared_len(self.prefix(), key)]);
+            *self = self.copy(0..self.len(), &key[..common_prefix_len(self.prefix(), key)]);
         }
-        let start = self.start(at);
+        let start = self.start(pos);
         let suffix = &key[self.start(0)..];
-        let record = self.resize(start..start, 1 + history.len() + suffix.len(), at);
+        let record = self.resize(start..start, 1 + history.len() + suffix.len(), pos);
         record[0] = length_byte(history);
         record[1..=history.len()].copy_from_slice(history);
         record[1 + history.len()..].copy_from_slice(suffix);
         if self.starts.len() == self.starts.capacity() {
             self.starts.reserve_exact(GROWTH_KEYS);
         }
-        self.starts.insert(at, offset(start));
+        self.starts.insert(pos, offset(start));
     }
 
-    pub(super) fn set_history(&mut self, at: usize, history: &[u8]) {
-        let start = self.start(at);
-        let before = std::mem::replace(&mut self.bytes[start], length_byte(history));
-        let place = start + 1..start + 1 + usize::from(before);
-        self.resize(place, history.len(), at + 1).copy_from_slice(history);
+    pub(super) fn set_history(&mut self, pos: usize, history: &[u8]) {
+        let start = self.start(pos);
+        let old_len = std::mem::replace(&mut self.bytes[start], length_byte(history));
+        let range = start + 1..start + 1 + usize::from(old_len);
+        self.resize(range, history.len(), pos + 1).copy_from_slice(history);
     }
 
-    /// Replaces the records from position `at` on by those of `records`, which has the same keys
+    /// Replaces the records from position `pos` on by those of `records`, which has the same keys
     /// without this leaf's prefix. Unlike [`Leaf::set_history`] for each of them, this moves the
     /// later records only once.
-    pub(super) fn replace(&mut self, at: usize, records: &Self) {
-        let start = self.start(at);
-        let end = at + records.len();
+    pub(super) fn replace(&mut self, pos: usize, records: &Self) {
+        let start = self.start(pos);
+        let end = pos + records.len();
         self.resize(start..self.start(end), records.bytes.len(), end)
             .copy_from_slice(&records.bytes);
-        for (old, new) in self.starts[at..end].iter_mut().zip(&records.starts) {
+        for (old, new) in self.starts[pos..end].iter_mut().zip(&records.starts) {
             *old = offset(start) + new;
         }
     }
 
-    pub(super) fn remove(&mut self, at: usize) {
-        self.resize(self.start(at)..self.start(at + 1), 0, at + 1);
-        self.starts.remove(at);
+    pub(super) fn remove(&mut self, pos: usize) {
+        self.resize(self.start(pos)..self.start(pos + 1), 0, pos + 1);
+        self.starts.remove(pos);
     }
 
     /// Appends a key that is above all others. `suffix` has the parts of the key after the prefix.
@@ -155,17 +155,17 @@ impl Leaf {
     }
 
     /// A tightly allocated leaf with the keys in `range`, which must not be empty.
-    pub(super) fn part(&self, range: Range<usize>) -> Self {
+    pub(super) fn slice(&self, range: Range<usize>) -> Self {
         let first = self.key(range.start);
-        let shared = shared_len(self.record(range.start).0, self.record(range.end - 1).0);
+        let shared = common_prefix_len(self.record(range.start).0, self.record(range.end - 1).0);
         self.copy(range, &first[..self.start(0) + shared])
     }
 
     /// Appends the keys of `next`, which are above those of this leaf.
     pub(super) fn append(&mut self, next: &Self) {
-        let mut both = self.copy(0..self.len(), b"");
-        both.extend(next, 0..next.len());
-        *self = both.part(0..both.len());
+        let mut merged = self.copy(0..self.len(), b"");
+        merged.extend(next, 0..next.len());
+        *self = merged.slice(0..merged.len());
     }
 
     /// Frees the memory of removed keys and revisions.
@@ -183,14 +183,16 @@ impl Leaf {
     }
 
     #[inline]
-    fn start(&self, at: usize) -> usize {
-        self.starts.get(at).map_or(self.bytes.len(), |start| *start as usize)
+    fn start(&self, pos: usize) -> usize {
+        self.starts.get(pos).map_or(self.bytes.len(), |start| *start as usize)
     }
 
     /// A leaf with the keys at these positions, which all begin with `prefix`.
     fn copy(&self, range: Range<usize>, prefix: &[u8]) -> Self {
-        let whole = self.start(range.end) - self.start(range.start) + range.len() * self.start(0);
-        let mut bytes = Vec::with_capacity(prefix.len() + whole - range.len() * prefix.len());
+        let uncompressed_bytes =
+            self.start(range.end) - self.start(range.start) + range.len() * self.start(0);
+        let mut bytes =
+            Vec::with_capacity(prefix.len() + uncompressed_bytes - range.len() * prefix.len());
         bytes.extend_from_slice(prefix);
         let mut leaf = Self { bytes, starts: Vec::with_capacity(range.len()) };
         leaf.extend(self, range);
@@ -199,39 +201,39 @@ impl Leaf {
 
     /// Appends keys of `other`, which all begin with this leaf's prefix.
     fn extend(&mut self, other: &Self, range: Range<usize>) {
-        let gained = other.prefix().get(self.start(0)..).unwrap_or_default();
-        let lost = self.start(0).saturating_sub(other.start(0));
-        for (suffix, history) in range.map(|at| other.record(at)) {
-            self.push([gained, &suffix[lost..]], history);
+        let extra_prefix = other.prefix().get(self.start(0)..).unwrap_or_default();
+        let skipped_len = self.start(0).saturating_sub(other.start(0));
+        for (suffix, history) in range.map(|pos| other.record(pos)) {
+            self.push([extra_prefix, &suffix[skipped_len..]], history);
         }
     }
 
-    /// Makes `place` `len` bytes long and returns it. This moves the records from position `moved`
-    /// on.
-    fn resize(&mut self, place: Range<usize>, len: usize, moved: usize) -> &mut [u8] {
-        if len != place.len() {
-            let before = self.bytes.len();
-            let after = self.bytes.len() - place.len() + len;
-            if after > self.bytes.capacity() {
-                self.bytes.reserve_exact(after.next_multiple_of(GROWTH_BYTES) - before);
+    /// Makes `range` `len` bytes long and returns it. This moves the records from position
+    /// `first_moved` on.
+    fn resize(&mut self, range: Range<usize>, len: usize, first_moved: usize) -> &mut [u8] {
+        if len != range.len() {
+            let old_len = self.bytes.len();
+            let new_len = self.bytes.len() - range.len() + len;
+            if new_len > self.bytes.capacity() {
+                self.bytes.reserve_exact(new_len.next_multiple_of(GROWTH_BYTES) - old_len);
             }
-            self.bytes.resize(before.max(after), 0);
+            self.bytes.resize(old_len.max(new_len), 0);
             #[cfg(test)]
-            crate::meter::count(|cost| cost.moved_bytes += before - place.end);
-            self.bytes.copy_within(place.end..before, place.start + len);
-            self.bytes.truncate(after);
-            let distance = offset(after).wrapping_sub(offset(before));
-            for start in &mut self.starts[moved..] {
-                *start = start.wrapping_add(distance);
+            crate::meter::count(|cost| cost.moved_bytes += old_len - range.end);
+            self.bytes.copy_within(range.end..old_len, range.start + len);
+            self.bytes.truncate(new_len);
+            let shift = offset(new_len).wrapping_sub(offset(old_len));
+            for start in &mut self.starts[first_moved..] {
+                *start = start.wrapping_add(shift);
             }
         }
-        &mut self.bytes[place.start..place.start + len]
+        &mut self.bytes[range.start..range.start + len]
     }
 }
 
 /// The length of the common prefix of two keys.
 #[inline]
-pub(crate) fn shared_len(a: &[u8], b: &[u8]) -> usize {
+pub(crate) fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     let mut len = 0;
     let end = a.len().min(b.len());
     while let (Some(a), Some(b)) = (a[len..].first_chunk(), b[len..].first_chunk()) {

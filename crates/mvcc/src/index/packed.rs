@@ -10,11 +10,12 @@
 
 use std::collections::BTreeMap;
 
-use super::history::{Change, Compacted, Found, KeyHistory, Mark, Origin};
+use super::history::{Change, ChangeKind, Compacted, KeyHistory, KeyState, Origin};
 use super::varint;
 use crate::Rev;
+use crate::rev::LATEST_REVISION;
 
-const WHOLE: u8 = 0;
+const COMPLETE: u8 = 0;
 const PARTIAL: u8 = 1;
 const LONG: u8 = 2;
 
@@ -43,20 +44,20 @@ struct Changes<'a> {
 }
 
 impl Histories {
-    /// The state of a key at main revision `at`; `None` if it does not exist then.
+    /// The state of a key at main revision `at_rev`; `None` if it does not exist then.
     #[inline]
-    pub(super) fn get(&self, packed: &[u8], at: i64) -> Option<Found> {
+    pub(super) fn get(&self, packed: &[u8], at_rev: i64) -> Option<KeyState> {
         let (mut origin, changes) = match Packed::parse(packed) {
             Packed::Short(origin, changes) => (origin, changes),
-            Packed::Long(id) => return self.long[&id].get(at),
+            Packed::Long(id) => return self.long[&id].get(at_rev),
         };
-        let mut found = None;
-        for change in changes.take_while(|change| change.rev().main <= at) {
+        let mut state = None;
+        for change in changes.take_while(|change| change.rev().main <= at_rev) {
             let Origin { created, version } = origin.unwrap_or(Origin::of(change));
-            found = (!change.is_tombstone()).then(|| change.found(created, version));
-            origin = found.map(|_| Origin { created, version: version.saturating_add(1) });
+            state = (!change.is_tombstone()).then(|| change.to_state(created, version));
+            origin = state.map(|_| Origin { created, version: version.saturating_add(1) });
         }
-        found
+        state
     }
 
     /// Adds the latest change to `packed`, which is empty for a new key. Writes the result to
@@ -66,19 +67,24 @@ impl Histories {
         packed: &[u8],
         change: Change,
         out: &mut Vec<u8>,
-    ) -> Option<Found> {
-        let Some(found) = self.get(packed, i64::MAX) else {
+    ) -> Option<KeyState> {
+        let Some(state) = self.get(packed, LATEST_REVISION) else {
             return self.change(packed, out, |history| history.push(change));
         };
-        self.replace(packed, found.modified, change, out);
-        Some(found)
+        self.replace(packed, state.modified, change, out);
+        Some(state)
     }
 
     /// Like [`Histories::push`] for a tombstone, if the key exists.
-    pub(super) fn delete(&mut self, packed: &[u8], rev: Rev, out: &mut Vec<u8>) -> Option<Found> {
-        let found = self.get(packed, i64::MAX)?;
-        self.replace(packed, found.modified, Change::new(rev, Mark::Tombstone), out);
-        Some(found)
+    pub(super) fn delete(
+        &mut self,
+        packed: &[u8],
+        rev: Rev,
+        out: &mut Vec<u8>,
+    ) -> Option<KeyState> {
+        let state = self.get(packed, LATEST_REVISION)?;
+        self.replace(packed, state.modified, Change::new(rev, ChangeKind::Tombstone), out);
+        Some(state)
     }
 
     /// Adds a change after the put at revision `last`. A history that stays short is not unpacked.
@@ -103,11 +109,11 @@ impl Histories {
     pub(super) fn compact(
         &mut self,
         packed: &[u8],
-        at: i64,
-        removed: &mut impl FnMut(Rev),
+        at_rev: i64,
+        on_removed: &mut impl FnMut(Rev),
         out: &mut Vec<u8>,
     ) -> Compacted {
-        self.change(packed, out, |history| history.compact(at, removed))
+        self.change(packed, out, |history| history.compact(at_rev, on_removed))
     }
 
     /// Unpacks a history, calls `change` with it, and packs it into `out`.
@@ -156,7 +162,7 @@ fn pack(history: &KeyHistory, out: &mut Vec<u8>) -> bool {
         return false;
     }
     match history.compacted_origin() {
-        None => out.push(WHOLE),
+        None => out.push(COMPLETE),
         Some(origin) => {
             out.push(PARTIAL);
             origin.pack(out);

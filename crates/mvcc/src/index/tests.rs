@@ -51,11 +51,11 @@ struct Both {
 impl Both {
     fn put(&mut self, key: Vec<u8>, rev: Rev) {
         let replaced = self.index.put(&key, rev, true);
-        let change = Change::new(rev, Mark::PutLeased);
+        let change = Change::new(rev, ChangeKind::PutLeased);
         assert_eq!(replaced, self.model.entry(key).or_default().push(change));
     }
 
-    fn expected(&self, span: &Span<'_>, at: i64) -> Vec<(Vec<u8>, Found)> {
+    fn expected(&self, span: &Span<'_>, at: i64) -> Vec<(Vec<u8>, KeyState)> {
         let keys = self.model.range(span.from.to_vec()..).take_while(|(key, _)| match span.end {
             End::Single => *key == span.from,
             End::Before(end) => key.as_slice() < end,
@@ -66,14 +66,14 @@ impl Both {
 
     fn check(&self, span: &Span<'_>, at: i64) {
         let mut expected = self.expected(span, at);
-        assert!(expected.iter().all(|(key, found)| self.index.get(key, at) == Some(*found)));
+        assert!(expected.iter().all(|(key, state)| self.index.get(key, at) == Some(*state)));
         for start in [Cursor::default(), Cursor::backward()] {
             let mut cursor = start.clone();
             let mut seen = Vec::new();
             while !cursor.is_done() {
                 let before = seen.len();
                 self.index
-                    .walk(span, &mut cursor, at, 50, |key, found| seen.push((key.to_vec(), found)));
+                    .walk(span, &mut cursor, at, 50, |key, state| seen.push((key.to_vec(), state)));
                 assert!(seen.len() - before <= 50);
             }
             assert_eq!(seen, expected);
@@ -91,9 +91,12 @@ impl Both {
         let mut expected = self.expected(span, i64::MAX).into_iter();
         let mut cursor = Cursor::default();
         while !cursor.is_done() {
-            self.index.delete(span, &mut cursor, rev, 70, |key, found, rev| {
-                assert_eq!(Some((key.to_vec(), found)), expected.next());
-                self.model.get_mut(key).expect("a key").push(Change::new(rev, Mark::Tombstone));
+            self.index.delete(span, &mut cursor, rev, 70, |key, state, rev| {
+                assert_eq!(Some((key.to_vec(), state)), expected.next());
+                self.model
+                    .get_mut(key)
+                    .expect("a key")
+                    .push(Change::new(rev, ChangeKind::Tombstone));
             });
         }
         assert_eq!(expected.next(), None);
@@ -187,8 +190,8 @@ fn a_long_history_knows_the_generation_of_each_put() {
     let mut state = None;
     for main in 0..300 {
         let is_deleted = state.is_some() && scramble(main as u64).is_multiple_of(5);
-        let mark = if is_deleted { Mark::Tombstone } else { Mark::Put };
-        history.push(Change::new(Rev::first_of(main), mark));
+        let kind = if is_deleted { ChangeKind::Tombstone } else { ChangeKind::Put };
+        history.push(Change::new(Rev::first_of(main), kind));
         let (created, version) = state.unwrap_or((main, 0));
         state = (!is_deleted).then_some((created, version + 1));
         expected.push(state);
@@ -240,9 +243,9 @@ fn a_count_looks_only_into_the_leaves_that_have_gained_or_lost_a_key_since_its_r
         assert_eq!(count(&both.index, &span, Cursor::default(), 3 * KEYS, 1), (14_998, 1));
         both.check(&span, KEYS / 2);
         let mut parts = 0;
-        let route = Route { from: Some(&from), end: Bound::Unbounded, is_backward: false };
-        let is_current = |tally: Tally| tally.since <= 3 * KEYS;
-        both.index.tree.parts(route, is_current, |_| {
+        let scan_range = ScanRange { from: Some(&from), end: Bound::Unbounded, is_backward: false };
+        let is_current = |live_count: LiveCount| live_count.since <= 3 * KEYS;
+        both.index.tree.parts(scan_range, is_current, |_| {
             parts += 1;
             ControlFlow::Continue(())
         });

@@ -3,7 +3,7 @@
 
 use std::ops::{Bound, ControlFlow, Range};
 
-use super::leaf::{Leaf, shared_len};
+use super::leaf::{Leaf, common_prefix_len};
 
 /// A branch is split beyond this many children, and two are merged if they have half as many
 /// together.
@@ -11,7 +11,7 @@ const CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 32 };
 
 /// The live key count of a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct LiveCount {
     /// The number of live keys at the current revision.
     pub(super) live: usize,
     /// No key was created or deleted after this main revision, so `live` holds from here on.
@@ -30,12 +30,12 @@ struct Node {
     /// The lower bound of this node's keys. It is ignored in a first child, which holds all keys
     /// before the second.
     from: Box<[u8]>,
-    tally: Tally,
-    below: Below,
+    live_count: LiveCount,
+    kind: NodeKind,
 }
 
 #[derive(Debug)]
-enum Below {
+enum NodeKind {
     Leaf(Leaf),
     /// The children of a branch are all leaves, or all branches.
     Branch(Vec<Node>),
@@ -43,7 +43,7 @@ enum Below {
 
 /// A range of keys, and the direction in which it is visited.
 #[derive(Clone, Copy)]
-pub(super) struct Route<'a> {
+pub(super) struct ScanRange<'a> {
     /// The lower bound; `None` if unbounded.
     pub(super) from: Option<&'a [u8]>,
     pub(super) end: Bound<&'a [u8]>,
@@ -55,25 +55,25 @@ pub(super) enum Part<'a> {
     /// The key count of a subtree that was not visited.
     Counted(usize),
     /// A non-empty range of positions in a leaf, with the live key count of the whole leaf.
-    Leaf(&'a Leaf, Range<usize>, Tally),
+    Leaf(&'a Leaf, Range<usize>, LiveCount),
 }
 
-impl Tally {
+impl LiveCount {
     /// The sum of two counts.
     pub(super) fn plus(self, other: Self) -> Self {
         Self { live: self.live + other.live, since: self.since.max(other.since) }
     }
 
-    /// Whether the tally proves that no key exists at revision `at`.
-    pub(super) fn is_empty_at(self, at: i64) -> bool {
-        self.live == 0 && self.since <= at
+    /// Whether the count proves that no key exists at revision `at_rev`.
+    pub(super) fn is_empty_at(self, at_rev: i64) -> bool {
+        self.live == 0 && self.since <= at_rev
     }
 }
 
-impl Route<'_> {
+impl ScanRange<'_> {
     fn positions_in(&self, leaf: &Leaf) -> Range<usize> {
         let end = match self.end {
-            Bound::Included(last) => leaf.search(last).map_or_else(|at| at, |at| at + 1),
+            Bound::Included(last) => leaf.search(last).map_or_else(|pos| pos, |pos| pos + 1),
             Bound::Excluded(end) => leaf.keys_before(end),
             Bound::Unbounded => leaf.len(),
         };
@@ -92,41 +92,43 @@ impl Tree {
         self.leaves
     }
 
-    pub(super) fn tally(&self) -> Tally {
-        self.root.tally
+    pub(super) fn live_count(&self) -> LiveCount {
+        self.root.live_count
     }
 
     /// The leaf in which `key` belongs.
     pub(super) fn leaf_of(&self, key: &[u8]) -> &Leaf {
         let mut node = &self.root;
         loop {
-            match &node.below {
-                Below::Leaf(leaf) => return leaf,
-                Below::Branch(children) => node = &children[position(children, key)],
+            match &node.kind {
+                NodeKind::Leaf(leaf) => return leaf,
+                NodeKind::Branch(children) => node = &children[position(children, key)],
             }
         }
     }
 
-    /// Visits the keys of `route` in parts. A node that lies within the route is only counted if
-    /// its tally `suffices`.
+    /// Visits the keys of `scan_range` in parts. A node that lies within the range is only counted,
+    /// and not visited, if `can_use_count` returns true for its live count.
     pub(super) fn parts<'a>(
         &'a self,
-        route: Route<'_>,
-        suffices: impl Fn(Tally) -> bool,
+        scan_range: ScanRange<'_>,
+        can_use_count: impl Fn(LiveCount) -> bool,
         mut visit: impl FnMut(Part<'a>) -> ControlFlow<()>,
     ) {
-        let _ = self.root.parts(route, &suffices, &mut visit);
+        let _ = self.root.parts(scan_range, &can_use_count, &mut visit);
     }
 
-    /// Calls `edit` with the leaf in which `key` belongs. `edit` keeps the tally up to date, and
+    /// Calls `edit` with the leaf in which `key` belongs. `edit` keeps the count up to date, and
     /// may return a new right sibling.
     pub(super) fn change(
         &mut self,
         key: &[u8],
-        edit: impl FnOnce(&mut Leaf, &mut Tally) -> Option<(Leaf, Tally)>,
+        edit: impl FnOnce(&mut Leaf, &mut LiveCount) -> Option<(Leaf, LiveCount)>,
     ) {
         let leaves = &mut self.leaves;
-        let next = self.root.change(key, |leaf, tally| edit(leaf, tally).inspect(|_| *leaves += 1));
+        let next = self
+            .root
+            .change(key, |leaf, live_count| edit(leaf, live_count).inspect(|_| *leaves += 1));
         if let Some(next) = next {
             self.root = Node::branch(vec![std::mem::take(&mut self.root), next]);
         }
@@ -136,7 +138,7 @@ impl Tree {
     /// before it.
     pub(super) fn merge(&mut self, key: &[u8]) {
         self.root.merge(key, &mut self.leaves);
-        while let Below::Branch(children) = &mut self.root.below
+        while let NodeKind::Branch(children) = &mut self.root.kind
             && children.len() == 1
         {
             self.root = children.remove(0);
@@ -146,48 +148,52 @@ impl Tree {
 
 impl Default for Node {
     fn default() -> Self {
-        Self { from: Box::default(), tally: Tally::default(), below: Below::Leaf(Leaf::default()) }
+        Self {
+            from: Box::default(),
+            live_count: LiveCount::default(),
+            kind: NodeKind::Leaf(Leaf::default()),
+        }
     }
 }
 
 impl Node {
     fn branch(mut children: Vec<Self>) -> Self {
         let from = std::mem::take(&mut children[0].from);
-        Self { from, tally: sum(&children), below: Below::Branch(children) }
+        Self { from, live_count: sum(&children), kind: NodeKind::Branch(children) }
     }
 
-    /// `route` has only the bounds that lie in this node.
+    /// `scan_range` has only the bounds that lie in this node.
     fn parts<'a>(
         &'a self,
-        route: Route<'_>,
-        suffices: &impl Fn(Tally) -> bool,
+        scan_range: ScanRange<'_>,
+        can_use_count: &impl Fn(LiveCount) -> bool,
         visit: &mut impl FnMut(Part<'a>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         #[cfg(test)]
         crate::meter::step();
-        let Route { from, end, is_backward } = route;
-        if from.is_none() && end == Bound::Unbounded && suffices(self.tally) {
-            return visit(Part::Counted(self.tally.live));
+        let ScanRange { from, end, is_backward } = scan_range;
+        if from.is_none() && end == Bound::Unbounded && can_use_count(self.live_count) {
+            return visit(Part::Counted(self.live_count.live));
         }
-        let children = match &self.below {
-            Below::Leaf(leaf) => {
-                let range = route.positions_in(leaf);
+        let children = match &self.kind {
+            NodeKind::Leaf(leaf) => {
+                let range = scan_range.positions_in(leaf);
                 if range.is_empty() {
                     return ControlFlow::Continue(());
                 }
-                return visit(Part::Leaf(leaf, range, self.tally));
+                return visit(Part::Leaf(leaf, range, self.live_count));
             }
-            Below::Branch(children) => children,
+            NodeKind::Branch(children) => children,
         };
         let first = from.map_or(0, |from| position(children, from));
         let last = match end {
             Bound::Included(end) | Bound::Excluded(end) => position(children, end),
             Bound::Unbounded => children.len() - 1,
         };
-        in_direction(first..last + 1, is_backward).try_for_each(|number| {
-            let from = if number == first { from } else { None };
-            let end = if number == last { end } else { Bound::Unbounded };
-            children[number].parts(Route { from, end, is_backward }, suffices, visit)
+        in_direction(first..last + 1, is_backward).try_for_each(|index| {
+            let from = if index == first { from } else { None };
+            let end = if index == last { end } else { Bound::Unbounded };
+            children[index].parts(ScanRange { from, end, is_backward }, can_use_count, visit)
         })
     }
 
@@ -195,68 +201,74 @@ impl Node {
     fn change(
         &mut self,
         key: &[u8],
-        edit: impl FnOnce(&mut Leaf, &mut Tally) -> Option<(Leaf, Tally)>,
+        edit: impl FnOnce(&mut Leaf, &mut LiveCount) -> Option<(Leaf, LiveCount)>,
     ) -> Option<Self> {
-        let children = match &mut self.below {
-            Below::Leaf(leaf) => {
-                let (next, tally) = edit(leaf, &mut self.tally)?;
+        let children = match &mut self.kind {
+            NodeKind::Leaf(leaf) => {
+                let (next, live_count) = edit(leaf, &mut self.live_count)?;
                 return Some(Self {
                     from: separator(leaf, &next),
-                    tally,
-                    below: Below::Leaf(next),
+                    live_count,
+                    kind: NodeKind::Leaf(next),
                 });
             }
-            Below::Branch(children) => children,
+            NodeKind::Branch(children) => children,
         };
-        let at = position(children, key);
-        let child = &mut children[at];
-        self.tally.live -= child.tally.live;
+        let pos = position(children, key);
+        let child = &mut children[pos];
+        self.live_count.live -= child.live_count.live;
         let next = child.change(key, edit);
-        self.tally = self.tally.plus(child.tally);
-        children.insert(at + 1, next?);
-        let next = (children.len() > CHILDREN_MAX).then(|| {
+        self.live_count = self.live_count.plus(child.live_count);
+        children.insert(pos + 1, next?);
+        let next = if children.len() > CHILDREN_MAX {
             let half = children.split_off(children.len() / 2);
             children.shrink_to_fit();
-            Self::branch(half)
-        });
-        self.tally = sum(children);
+            Some(Self::branch(half))
+        } else {
+            None
+        };
+        self.live_count = sum(children);
         next
     }
 
     /// Does [`Tree::merge`] on each level below this node, from the bottom up.
     fn merge(&mut self, key: &[u8], leaves: &mut usize) {
-        let Below::Branch(children) = &mut self.below else { return };
-        let at = position(children, key);
-        children[at].merge(key, leaves);
-        let (before, rest) = children.split_at_mut(at);
+        let NodeKind::Branch(children) = &mut self.kind else { return };
+        let pos = position(children, key);
+        children[pos].merge(key, leaves);
+        let (before, rest) = children.split_at_mut(pos);
         let child = &mut rest[0];
-        if child.is_empty() || before.last_mut().is_some_and(|previous| previous.take_over(child)) {
-            *leaves -= usize::from(matches!(child.below, Below::Leaf(_)));
-            children.remove(at);
+        if child.is_empty()
+            || before.last_mut().is_some_and(|previous| previous.merge_sibling(child))
+        {
+            *leaves -= usize::from(matches!(child.kind, NodeKind::Leaf(_)));
+            children.remove(pos);
         }
     }
 
     fn is_empty(&self) -> bool {
-        match &self.below {
-            Below::Leaf(leaf) => leaf.len() == 0,
-            Below::Branch(children) => children.is_empty(),
+        match &self.kind {
+            NodeKind::Leaf(leaf) => leaf.len() == 0,
+            NodeKind::Branch(children) => children.is_empty(),
         }
     }
 
     /// Merges the next sibling into this node if its keys fit with capacity to spare. Returns
     /// whether it did.
-    fn take_over(&mut self, next: &mut Self) -> bool {
-        match (&mut self.below, &mut next.below) {
-            (Below::Leaf(leaf), Below::Leaf(more)) if leaf.fits_with(more) => leaf.append(more),
-            (Below::Branch(children), Below::Branch(more))
-                if children.len() + more.len() <= CHILDREN_MAX / 2 =>
+    fn merge_sibling(&mut self, next: &mut Self) -> bool {
+        match (&mut self.kind, &mut next.kind) {
+            (NodeKind::Leaf(leaf), NodeKind::Leaf(sibling)) if leaf.fits_with(sibling) => {
+                leaf.append(sibling)
+            }
+            (NodeKind::Branch(children), NodeKind::Branch(sibling))
+                if children.len() + sibling.len() <= CHILDREN_MAX / 2 =>
             {
-                more[0].from = std::mem::take(&mut next.from);
-                children.append(more);
+                sibling[0].from = std::mem::take(&mut next.from);
+                children.append(sibling);
             }
             _ => return false,
         }
-        self.tally = self.tally.plus(next.tally);
+        self.live_count = self.live_count.plus(next.live_count);
         true
     }
 }
@@ -274,14 +286,14 @@ fn position(children: &[Node], key: &[u8]) -> usize {
     children[1..].partition_point(|child| *child.from <= *key)
 }
 
-fn sum(nodes: &[Node]) -> Tally {
-    nodes.iter().fold(Tally::default(), |sum, node| sum.plus(node.tally))
+fn sum(nodes: &[Node]) -> LiveCount {
+    nodes.iter().fold(LiveCount::default(), |sum, node| sum.plus(node.live_count))
 }
 
 /// The shortest key that is above all keys of `before`, and not above those of `after`.
 fn separator(before: &Leaf, after: &Leaf) -> Box<[u8]> {
     let first = after.key(0);
-    first[..=shared_len(&before.key(before.len() - 1), &first)].into()
+    first[..=common_prefix_len(&before.key(before.len() - 1), &first)].into()
 }
 
 #[cfg(test)]
@@ -289,13 +301,13 @@ impl Tree {
     /// The memory of all nodes and leaves.
     pub(super) fn heap_bytes(&self) -> usize {
         fn of(node: &Node) -> usize {
-            let below = match &node.below {
-                Below::Leaf(leaf) => leaf.heap_bytes(),
-                Below::Branch(children) => {
+            let kind = match &node.kind {
+                NodeKind::Leaf(leaf) => leaf.heap_bytes(),
+                NodeKind::Branch(children) => {
                     children.capacity() * size_of::<Node>() + children.iter().map(of).sum::<usize>()
                 }
             };
-            node.from.len() + below
+            node.from.len() + kind
         }
         of(&self.root)
     }

@@ -6,22 +6,22 @@ use std::time::Duration;
 use known_bugs::known_bug;
 use rustc_hash::FxHashMap;
 
-use super::claims::{Line, Lines};
+use super::reservations::{WaitQueue, WaitQueues};
 use super::rules::{Limits, Scope};
-use super::written::{Expiries, step_start};
+use super::write_rate::{Expiries, step_start};
 use crate::Rev;
 
 /// Which puts a prefix admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Level {
-    Open,
+enum AdmissionLevel {
+    AcceptAll,
     /// It has reached a limit. Keys that exist can still be changed, because Kubernetes updates a
     /// pod in order to delete it.
     UpdatesOnly,
     /// Updates have grown the stored bytes by a further 10 %.
     NoGrowth,
     /// Updates have exceeded the write limit by 10 %.
-    Closed,
+    RejectAll,
 }
 
 /// What a prefix uses.
@@ -53,7 +53,7 @@ impl Usage {
 #[derive(Debug, Default)]
 pub(super) struct Totals {
     /// The number of accounts that reject some puts.
-    pub(super) refusing: usize,
+    pub(super) full_accounts: usize,
     /// The accounts that have reached a limit, for logging.
     pub(super) reached: Vec<Usage>,
 }
@@ -65,12 +65,12 @@ pub(super) struct Account {
     pub(super) is_child: bool,
     /// The number of such accounts below this one, if its rule has a `*`.
     pub(super) children: usize,
-    pub(super) line: Arc<Line>,
+    pub(super) queue: Arc<WaitQueue>,
     pub(super) expiries: Expiries,
-    level: Level,
+    level: AdmissionLevel,
     /// The size of each current record. The index does not have it, and reading a replaced record
     /// would cost more than the put.
-    sizes: FxHashMap<RowId, u32>,
+    sizes: FxHashMap<PackedRev, u32>,
     /// The hard limit on growth while the byte limit is reached. It is based on the usage at that
     /// time, so that a quota far below the usage still leaves a margin. See also
     /// [`Account::base_margin_on_limit`].
@@ -81,11 +81,19 @@ pub(super) struct Account {
 
 /// A revision in twelve bytes.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct RowId(u32, u32, u32);
+struct PackedRev {
+    main_high: u32,
+    sub: u32,
+    main_low: u32,
+}
 
-impl From<Rev> for RowId {
+impl From<Rev> for PackedRev {
     fn from(rev: Rev) -> Self {
-        Self((rev.main >> 32) as u32, rev.sub as u32, rev.main as u32)
+        Self {
+            main_high: (rev.main >> u32::BITS) as u32,
+            sub: rev.sub as u32,
+            main_low: rev.main as u32,
+        }
     }
 }
 
@@ -94,14 +102,19 @@ pub(super) fn with_margin(amount: u64) -> u64 {
 }
 
 impl Account {
-    pub(super) fn new(scope: Scope, limits: Limits, is_child: bool, lines: &mut Lines) -> Self {
+    pub(super) fn new(
+        scope: Scope,
+        limits: Limits,
+        is_child: bool,
+        queues: &mut WaitQueues,
+    ) -> Self {
         Self {
-            line: lines.of(&scope.prefix),
+            queue: queues.of(&scope.prefix),
             usage: Usage { scope, limits, bytes: 0, keys: 0, written: 0, refused: 0 },
             is_child,
             children: 0,
             expiries: Expiries::default(),
-            level: Level::Open,
+            level: AdmissionLevel::AcceptAll,
             sizes: FxHashMap::default(),
             ceiling: None,
             is_logged: false,
@@ -115,10 +128,10 @@ impl Account {
     /// Whether it admits a put of this size. `current` finds the record that the put would replace.
     pub(super) fn admits(&self, size: u32, current: impl FnOnce() -> Option<Rev>) -> bool {
         match self.level {
-            Level::Open => true,
-            Level::UpdatesOnly => current().is_some(),
-            Level::NoGrowth => current().and_then(|rev| self.size_of(rev)) >= Some(size),
-            Level::Closed => false,
+            AdmissionLevel::AcceptAll => true,
+            AdmissionLevel::UpdatesOnly => current().is_some(),
+            AdmissionLevel::NoGrowth => current().and_then(|rev| self.size_of(rev)) >= Some(size),
+            AdmissionLevel::RejectAll => false,
         }
     }
 
@@ -130,7 +143,7 @@ impl Account {
     /// Whether it rejects new keys.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        self.level != Level::Open
+        self.level != AdmissionLevel::AcceptAll
     }
 
     pub(super) fn is_unused(&self) -> bool {
@@ -138,13 +151,13 @@ impl Account {
     }
 
     pub(super) fn set_limits(&mut self, limits: Limits) {
-        let before = std::mem::replace(&mut self.usage.limits, limits);
-        self.is_logged &= before == limits;
+        let old_limits = std::mem::replace(&mut self.usage.limits, limits);
+        self.is_logged &= old_limits == limits;
         // A stricter rule must give a full tenant no new headroom.
-        if limits.bytes.is_none() || limits.bytes > before.bytes || before.is_report_only {
-            self.renew_margin();
+        if limits.bytes.is_none() || limits.bytes > old_limits.bytes || old_limits.is_report_only {
+            self.reset_margin();
         }
-        if let Some((old, new)) = before.period().zip(limits.period()) {
+        if let (Some(old), Some(new)) = (old_limits.period(), limits.period()) {
             self.expiries.change_period(old, new);
         } else {
             self.usage.written = 0;
@@ -152,7 +165,7 @@ impl Account {
         }
     }
 
-    pub(super) fn renew_margin(&mut self) {
+    pub(super) fn reset_margin(&mut self) {
         self.ceiling = None;
     }
 
@@ -172,7 +185,7 @@ impl Account {
     /// Counts a put that was made up to `lag` ago as written, unless it may be older than the
     /// period.
     #[inline]
-    pub(super) fn count_write(&mut self, size: u32, lag: Duration) {
+    pub(super) fn record_write(&mut self, size: u32, lag: Duration) {
         if self.usage.limits.written.is_some_and(|(_, period)| lag < period) {
             self.usage.written += u64::from(size);
         }
@@ -180,11 +193,11 @@ impl Account {
 
     /// Timestamps the puts since the last call, which was at `since`, and drops those that are
     /// older than the period.
-    pub(super) fn age(&mut self, since: Duration, lag: Duration, now: Duration) {
+    pub(super) fn advance_window(&mut self, since: Duration, lag: Duration, now: Duration) {
         let Some(period) = self.usage.limits.period() else { return };
-        let fresh = self.usage.written - self.expiries.bytes;
-        if fresh > 0 {
-            self.expiries.add(step_start((since + period).saturating_sub(lag), period), fresh);
+        let new_bytes = self.usage.written - self.expiries.bytes;
+        if new_bytes > 0 {
+            self.expiries.add(step_start((since + period).saturating_sub(lag), period), new_bytes);
         }
         self.expiries.expire(now);
         self.usage.written = self.expiries.bytes;
@@ -233,16 +246,16 @@ impl Account {
             is_enforced = true;
         }
         let level = if !is_reached || !is_enforced {
-            Level::Open
+            AdmissionLevel::AcceptAll
         } else if limits.written.is_some_and(|(limit, _)| written >= with_margin(limit)) {
-            Level::Closed
+            AdmissionLevel::RejectAll
         } else if bytes >= ceiling {
-            Level::NoGrowth
+            AdmissionLevel::NoGrowth
         } else {
-            Level::UpdatesOnly
+            AdmissionLevel::UpdatesOnly
         };
-        totals.refusing += usize::from(level != Level::Open);
-        totals.refusing -= usize::from(self.level != Level::Open);
+        totals.full_accounts += usize::from(level != AdmissionLevel::AcceptAll);
+        totals.full_accounts -= usize::from(self.level != AdmissionLevel::AcceptAll);
         self.level = level;
         if is_reached && !self.is_logged {
             totals.reached.push(self.usage.clone());

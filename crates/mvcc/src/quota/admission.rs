@@ -16,8 +16,8 @@ use known_bugs::known_bug;
 use pb::request_op::Request;
 
 use super::account::{Account, with_margin};
-use super::claims::{Claim, Load, Place};
 use super::ledger::Ledger;
+use super::reservations::{Claim, Place, Reservation};
 use super::size;
 use crate::{Reader, Rev};
 
@@ -37,7 +37,7 @@ pub struct Sharing {
 /// The admission result of a write that is not rejected.
 #[derive(Debug)]
 pub enum Verdict {
-    /// It may be proposed. It holds a reservation if an enforced quota applies.
+    /// It is admitted, and may be proposed. It holds a reservation if an enforced quota applies.
     Go(Option<Claim>),
     /// It is queued, and must be checked again when it [is due](Place::is_due).
     Wait(Place),
@@ -47,7 +47,7 @@ pub enum Verdict {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
     #[default]
-    Keeps,
+    NoGrowth,
     Grows,
     Creates,
 }
@@ -57,7 +57,7 @@ enum Effect {
 struct Demand<'a> {
     /// One of the keys.
     key: &'a [u8],
-    load: Load,
+    load: Reservation,
     effect: Effect,
     /// The present sizes of the records that `ignore_value` stores again: their sum, and the
     /// largest.
@@ -68,20 +68,20 @@ struct Demand<'a> {
 /// The puts of a transaction, in all branches and at any depth.
 #[must_use]
 pub fn puts(request: &pb::TxnRequest) -> Vec<PutRequestRef<'_>> {
-    let mut found = Vec::new();
+    let mut all_puts = Vec::new();
     for op in request.success.iter().chain(&request.failure) {
         match &op.request {
-            Some(Request::RequestPut(put)) => found.push(PutRequestRef::from(put)),
-            Some(Request::RequestTxn(nested)) => found.extend(puts(nested)),
+            Some(Request::RequestPut(put)) => all_puts.push(PutRequestRef::from(put)),
+            Some(Request::RequestTxn(nested)) => all_puts.extend(puts(nested)),
             _ => {}
         }
     }
-    found
+    all_puts
 }
 
 impl Reader {
-    /// Decides whether to admit a request that may make these puts. `place` is its queue position,
-    /// if it has waited. `check_write` checks the user's permission for a key.
+    /// Decides whether to admit a request that may make these puts. `queue_position` is its queue
+    /// position, if it has waited. `check_write` checks the user's permission for a key.
     ///
     /// # Errors
     /// If a quota does not admit one of the puts: the first error of `check_write`, or else
@@ -90,40 +90,40 @@ impl Reader {
     pub fn admit(
         &self,
         puts: &[PutRequestRef<'_>],
-        place: Option<Place>,
+        queue_position: Option<Place>,
         sharing: Sharing,
         mut check_write: impl FnMut(&[u8]) -> Result<(), Error>,
     ) -> Result<Verdict, Error> {
         if let Err(error) = puts.iter().try_for_each(|put| check_write(put.key)) {
             // Apply will reject it. It must neither delay the tenant, nor learn whether the
             // tenant's keys exist.
-            let fits = puts.iter().all(|put| self.admits(put.key, put.value));
-            return if fits { Ok(Verdict::Go(None)) } else { Err(error) };
+            let is_admitted = puts.iter().all(|put| self.admits(put.key, put.value));
+            return if is_admitted { Ok(Verdict::Go(None)) } else { Err(error) };
         }
         // A large transaction that will be rejected must not hold the accounting lock exclusively.
         if puts.len() > 1
             && self.has_full_prefix()
             && let Some(put) = puts.iter().find(|put| !self.admits(put.key, put.value))
         {
-            return Err(self.shared.quotas.ledger.write().refuse(put.key));
+            return Err(self.shared.quotas.ledger.write().reject(put.key));
         }
         let mut ledger = self.shared.quotas.ledger.write();
         if let [put] = puts
             && !put.ignore_value
-            && place.is_none()
+            && queue_position.is_none()
         {
             match ledger.find(put.key) {
                 None => return Ok(Verdict::Go(None)),
                 // Far from the limits it does not matter whether the key exists, which only the
                 // index could tell.
                 Some((account, None)) if has_ample_headroom(account, sharing) => {
-                    let claim = Claim::of_put(&account.line, size(put.key, put.value));
-                    return Ok(Verdict::Go(Some(claim)));
+                    let reservation = Claim::of_put(&account.queue, size(put.key, put.value));
+                    return Ok(Verdict::Go(Some(reservation)));
                 }
                 Some(_) => {}
             }
         }
-        self.check_puts(&mut ledger, puts, place, sharing)
+        self.check_puts(&mut ledger, puts, queue_position, sharing)
     }
 
     #[inline(never)]
@@ -131,38 +131,45 @@ impl Reader {
         &self,
         ledger: &mut Ledger,
         puts: &[PutRequestRef<'_>],
-        place: Option<Place>,
+        queue_position: Option<Place>,
         sharing: Sharing,
     ) -> Result<Verdict, Error> {
         // No other write is checked until this one has its new queue position.
-        let number = place.map(Place::into_number);
-        let demands = match demands(ledger, puts, |key| self.current_row(key)) {
+        let sequence = queue_position.map(Place::into_sequence);
+        let demands = match demands(ledger, puts, |key| self.current_rev(key)) {
             Ok(demands) => demands,
-            Err(key) => return Err(ledger.refuse(key)),
+            Err(key) => return Err(ledger.reject(key)),
         };
-        let mut loads = Vec::new();
+        let mut reservations = Vec::new();
         for demand in demands.into_values() {
-            let newcomer = ledger.new_child(demand.key);
-            let account = newcomer.as_ref().or_else(|| ledger.account(demand.key));
+            let new_account = ledger.new_child(demand.key);
+            let account = new_account.as_ref().or_else(|| ledger.account(demand.key));
             let account = account.expect("the key is under a quota");
-            if copies_too_much(account, &demand) {
-                return Err(ledger.refuse(demand.key));
+            if exceeds_write_limit_by_copies(account, &demand) {
+                return Err(ledger.reject(demand.key));
             }
-            let line = Arc::clone(&account.line);
-            let claimed = line.load();
-            let is_next = number.map_or(!line.has_places(), |number| line.is_next(number));
+            let queue = Arc::clone(&account.queue);
+            let reserved = queue.load();
+            let is_next = sequence.map_or(!queue.has_waiters(), |sequence| queue.is_next(sequence));
             // The write that crosses a limit succeeds, but may copy only one value with
             // `ignore_value`.
-            let copies = claimed.copies + demand.load.copies.saturating_sub(1);
-            let fits = claimed.puts == 0
-                || has_headroom(account, Load { copies, ..claimed }, demand.effect, sharing);
+            let copies = reserved.copies + demand.load.copies.saturating_sub(1);
+            let fits = reserved.puts == 0
+                || has_headroom(
+                    account,
+                    Reservation { copies, ..reserved },
+                    demand.effect,
+                    sharing,
+                );
             if !(is_next && fits) {
-                let number = number.unwrap_or_else(|| ledger.lines.next_number());
-                return Ok(Verdict::Wait(Place::new(line, number, is_next.then_some(claimed))));
+                let sequence = sequence.unwrap_or_else(|| ledger.queues.next_sequence());
+                return Ok(Verdict::Wait(Place::new(queue, sequence, is_next.then_some(reserved))));
             }
-            loads.push((line, demand.load));
+            reservations.push((queue, demand.load));
         }
-        Ok(Verdict::Go((!loads.is_empty()).then(|| Claim::of(loads))))
+        let reservation =
+            if reservations.is_empty() { None } else { Some(Claim::of(reservations)) };
+        Ok(Verdict::Go(reservation))
     }
 
     /// Decides whether to admit a LeaseGrant, which belongs to no prefix but takes space.
@@ -174,8 +181,8 @@ impl Reader {
         let ranges = users.writable_ranges(user);
         let Some((first, _)) = ranges.first() else { return Ok(()) };
         let mut ledger = self.shared.quotas.ledger.write();
-        let is_shut_out = ranges.iter().all(|(from, end)| is_full(&ledger, from, end));
-        if is_shut_out { Err(ledger.refuse(first)) } else { Ok(()) }
+        let are_all_full = ranges.iter().all(|(from, end)| is_full(&ledger, from, end));
+        if are_all_full { Err(ledger.reject(first)) } else { Ok(()) }
     }
 }
 
@@ -189,18 +196,21 @@ fn demands<'a>(
     for &PutRequestRef { key, value, ignore_value, .. } in puts {
         let Some((owner, new_child)) = ledger.find(key) else { continue };
         let account = new_child.is_none().then_some(owner);
-        let sent = size(key, value);
-        if account.is_some_and(|account| !account.admits(sent, || current(key))) {
+        let put_size = size(key, value);
+        if account.is_some_and(|account| !account.admits(put_size, || current(key))) {
             return Err(key);
         }
         if owner.usage.limits.is_report_only {
             continue;
         }
-        let row = current(key);
-        let stored = account.zip(row).and_then(|(account, row)| account.size_of(row)).unwrap_or(0);
+        let current_rev = current(key);
+        let stored_size = account
+            .zip(current_rev)
+            .and_then(|(account, current_rev)| account.size_of(current_rev))
+            .unwrap_or(0);
         let prefix = new_child.unwrap_or(&key[..owner.prefix().len()]);
         let demand = demands.entry(prefix).or_insert(Demand { key, ..Demand::default() });
-        demand.load.bytes += u64::from(sent);
+        demand.load.bytes += u64::from(put_size);
         demand.load.puts += 1;
         let mut copies_value = ignore_value;
         if known_bug!("ignore-value-under-reserved") {
@@ -208,11 +218,11 @@ fn demands<'a>(
         }
         if copies_value {
             demand.load.copies += 1;
-            demand.copied += u64::from(stored);
-            demand.copied_max = demand.copied_max.max(stored.into());
-        } else if row.is_none() {
+            demand.copied += u64::from(stored_size);
+            demand.copied_max = demand.copied_max.max(stored_size.into());
+        } else if current_rev.is_none() {
             demand.effect = Effect::Creates;
-        } else if sent > stored {
+        } else if put_size > stored_size {
             demand.effect = demand.effect.max(Effect::Grows);
         }
     }
@@ -221,7 +231,7 @@ fn demands<'a>(
 
 /// Whether the values that a request stores again would use up `written=` even without the largest
 /// of them.
-fn copies_too_much(account: &Account, demand: &Demand<'_>) -> bool {
+fn exceeds_write_limit_by_copies(account: &Account, demand: &Demand<'_>) -> bool {
     let written = account.usage.written + demand.copied - demand.copied_max;
     account.usage.limits.written.is_some_and(|(limit, _)| written >= with_margin(limit))
 }
@@ -229,35 +239,43 @@ fn copies_too_much(account: &Account, demand: &Demand<'_>) -> bool {
 /// Whether the account admits any put now.
 #[inline]
 fn has_ample_headroom(account: &Account, sharing: Sharing) -> bool {
-    !account.line.has_places()
+    !account.queue.has_waiters()
         && !account.is_full()
-        && has_headroom(account, account.line.load(), Effect::Creates, sharing)
+        && has_headroom(account, account.queue.load(), Effect::Creates, sharing)
 }
 
-/// Whether the account would still admit a write with this effect if each member added `claimed`.
+/// Whether the account would still admit a write with this effect if each member added `reserved`.
 #[inline]
-fn has_headroom(account: &Account, claimed: Load, effect: Effect, sharing: Sharing) -> bool {
+fn has_headroom(
+    account: &Account,
+    reserved: Reservation,
+    effect: Effect,
+    sharing: Sharing,
+) -> bool {
     let Sharing { members, request_bytes_max } = sharing;
     let usage = &account.usage;
-    let fits = |claimed: u64, used: u64, end: u64| {
-        claimed.saturating_mul(members) < end.saturating_sub(used)
+    let fits = |reserved: u64, used: u64, ceiling: u64| {
+        reserved.saturating_mul(members) < ceiling.saturating_sub(used)
     };
     let fits_bytes = |limit: u64| match effect {
-        Effect::Creates => fits(claimed.bytes, usage.bytes, limit),
+        Effect::Creates => fits(reserved.bytes, usage.bytes, limit),
         Effect::Grows => {
-            fits(claimed.bytes, usage.bytes, account.ceiling.unwrap_or(with_margin(limit)))
+            fits(reserved.bytes, usage.bytes, account.ceiling.unwrap_or(with_margin(limit)))
         }
-        Effect::Keeps => claimed.bytes < request_bytes_max || fits(claimed.bytes, 0, limit),
+        Effect::NoGrowth => reserved.bytes < request_bytes_max || fits(reserved.bytes, 0, limit),
     };
     let fits_keys = |limit: u64| match effect {
-        Effect::Creates => fits(claimed.puts, usage.keys, limit),
-        Effect::Grows | Effect::Keeps => claimed.puts < UPDATES_MIN || fits(claimed.puts, 0, limit),
+        Effect::Creates => fits(reserved.puts, usage.keys, limit),
+        Effect::Grows | Effect::NoGrowth => {
+            reserved.puts < UPDATES_MIN || fits(reserved.puts, 0, limit)
+        }
     };
     let fits_written = |limit: u64| {
         // A put through any member can enlarge a value before it is stored again.
-        let bytes = claimed.copies.saturating_mul(request_bytes_max).saturating_add(claimed.bytes);
-        let end = if effect == Effect::Creates { limit } else { with_margin(limit) };
-        fits(bytes, usage.written, end)
+        let bytes =
+            reserved.copies.saturating_mul(request_bytes_max).saturating_add(reserved.bytes);
+        let ceiling = if effect == Effect::Creates { limit } else { with_margin(limit) };
+        fits(bytes, usage.written, ceiling)
     };
     if known_bug!("quota-not-reserved") {
         return true;
@@ -301,7 +319,7 @@ mod tests {
     use crate::quota::Rules;
 
     #[test]
-    fn a_transaction_gives_the_ledger_up_before_it_reaches_the_put_that_is_refused() {
+    fn a_transaction_releases_the_ledger_lock_before_it_reaches_the_rejected_put() {
         let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
         let (mut backend, _committer) = opened.expect("a backend");
         let (mut store, _) = Store::restore(&mut backend).expect("a store");

@@ -6,8 +6,8 @@ use known_bugs::known_bug;
 
 use super::Report;
 use super::account::{Account, Totals};
-use super::claims::Lines;
 use super::prefix_map::PrefixMap;
+use super::reservations::WaitQueues;
 use super::rules::{Rules, Scope};
 use crate::Rev;
 
@@ -25,7 +25,7 @@ pub(super) struct Ledger {
     parents: PrefixMap,
     pub(super) totals: Totals,
     pub(super) is_counting: bool,
-    pub(super) lines: Lines,
+    pub(super) queues: WaitQueues,
     /// The maximum age of the puts being applied; `None` if unknown.
     pub(super) lag: Option<Duration>,
     /// The puts up to this revision have counted as written in the member's last run.
@@ -34,25 +34,25 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn set_rules(&mut self, rules: &Rules) {
-        let Self { tenants, parents, totals, lines, .. } = self;
-        let mut adopt = |account: &mut Account, limits: Option<_>| {
+        let Self { tenants, parents, totals, queues, .. } = self;
+        let mut apply_limits = |account: &mut Account, limits: Option<_>| {
             // An account that is dropped has no limits, so it leaves the totals.
             account.set_limits(limits.unwrap_or_default());
             account.update_level_near_limit(totals);
             limits.is_some() && !account.is_unused()
         };
-        parents.retain(|account| adopt(account, rules.get(&account.usage.scope)));
+        parents.retain(|account| apply_limits(account, rules.get(&account.usage.scope)));
         tenants.retain(|account| {
-            let own = rules.get(&account.usage.scope);
+            let explicit = rules.get(&account.usage.scope);
             let inherited = parents.get(account.prefix()).map(|parent| parent.usage.limits);
-            account.is_child = own.is_none();
-            adopt(account, own.or(inherited))
+            account.is_child = explicit.is_none();
+            apply_limits(account, explicit.or(inherited))
         });
         tenants.reserve(rules.len());
         for (scope, limits) in rules.iter() {
             let accounts = if scope.is_per_child { &mut *parents } else { &mut *tenants };
             if accounts.get(&scope.prefix).is_none() {
-                accounts.insert(Account::new(scope.clone(), *limits, false, lines));
+                accounts.insert(Account::new(scope.clone(), *limits, false, queues));
             }
         }
         self.rules = rules.clone();
@@ -75,24 +75,24 @@ impl Ledger {
     #[inline]
     pub(super) fn put(&mut self, key: &[u8], size: u32, rev: Rev, replaced: Option<Rev>) {
         let lag = if rev.main > self.counted_revision { self.lag } else { None };
-        self.book(key, replaced, |account| {
+        self.update_account(key, replaced, |account| {
             account.add(rev, size);
             if let Some(lag) = lag {
-                account.count_write(size, lag);
+                account.record_write(size, lag);
             }
         });
     }
 
     /// Counts a record that a pass over the stored keys has found. A put may have counted it
     /// already.
-    pub(super) fn count_stored(&mut self, key: &[u8], size: u32, rev: Rev) {
+    pub(super) fn account_stored(&mut self, key: &[u8], size: u32, rev: Rev) {
         let mut replaced = Some(rev);
         if known_bug!("quota-counts-key-twice") {
             replaced = None;
         }
-        self.book(key, replaced, |account| {
+        self.update_account(key, replaced, |account| {
             account.add(rev, size);
-            account.renew_margin();
+            account.reset_margin();
         });
     }
 
@@ -107,14 +107,14 @@ impl Ledger {
     }
 
     /// Removes the record `replaced`, and lets `add` change the key's account.
-    pub(super) fn book(
+    pub(super) fn update_account(
         &mut self,
         key: &[u8],
         replaced: Option<Rev>,
         add: impl FnOnce(&mut Account),
     ) {
         let account = match self.tenants.position(key).or_else(|| self.open_child(key)) {
-            Some(at) => Some(self.tenants.at(at)),
+            Some(pos) => Some(self.tenants.at(pos)),
             None => self.parents.get_mut(key),
         };
         let Some(account) = account else { return };
@@ -133,12 +133,12 @@ impl Ledger {
 
     pub(super) fn delete(&mut self, key: &[u8], rev: Rev) {
         match self.tenants.position(key) {
-            Some(at) if self.tenants.at(at).remove(rev) => {
-                let account = self.tenants.at(at);
+            Some(pos) if self.tenants.at(pos).remove(rev) => {
+                let account = self.tenants.at(pos);
                 account.shrink();
                 account.update_level(&mut self.totals);
                 if account.is_unused() {
-                    self.tenants.remove(at);
+                    self.tenants.remove(pos);
                     self.parents.get_mut(key).expect("a child has a parent").children -= 1;
                 }
             }
@@ -181,7 +181,7 @@ impl Ledger {
         let (parent, prefix) = self.find(key)?;
         let limits = parent.usage.limits;
         let scope = Scope { prefix: prefix?.into(), is_per_child: false };
-        Some(Account::new(scope, limits, true, &mut self.lines))
+        Some(Account::new(scope, limits, true, &mut self.queues))
     }
 
     #[inline(never)]
@@ -192,21 +192,21 @@ impl Ledger {
     }
 
     /// Counts a request that is rejected because of this key, and returns its error.
-    pub(super) fn refuse(&mut self, key: &[u8]) -> api::Error {
+    pub(super) fn reject(&mut self, key: &[u8]) -> api::Error {
         if let Some(account) = self.tenants.get_mut(key).or_else(|| self.parents.get_mut(key)) {
             account.usage.refused += 1;
         }
         api::Error::NoSpace
     }
 
-    /// See [`Account::age`].
-    pub(super) fn age(&mut self, since: Duration, now: Duration) {
+    /// See [`Account::advance_window`].
+    pub(super) fn advance_window(&mut self, since: Duration, now: Duration) {
         let lag = self.lag.unwrap_or_default();
         let tenants = self.tenants.accounts().len();
         for accounts in [&mut self.tenants, &mut self.parents] {
             accounts.retain(|account| {
                 if account.usage.written > 0 {
-                    account.age(since, lag, now);
+                    account.advance_window(since, lag, now);
                     account.update_level(&mut self.totals);
                 }
                 !account.is_unused()

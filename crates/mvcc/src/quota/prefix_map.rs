@@ -4,10 +4,10 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::account::Account;
-use crate::index::shared_len;
+use crate::index::common_prefix_len;
 
 /// The minimum number of hints per account.
-const HINTS: usize = 16;
+const HINTS_PER_ACCOUNT: usize = 16;
 
 /// A set of accounts with non-overlapping prefixes.
 #[derive(Debug, Default)]
@@ -16,7 +16,7 @@ pub(super) struct PrefixMap {
     #[expect(clippy::vec_box, reason = "each new child moves the accounts after it")]
     accounts: Vec<Box<Account>>,
     /// The number of leading bytes that all prefixes have in common, or fewer.
-    common: usize,
+    common_len: usize,
     /// The next eight bytes of each prefix.
     heads: Vec<u64>,
     /// A cache of the last position found, indexed by a hash of the key's [`head`]. Apply looks up
@@ -24,10 +24,10 @@ pub(super) struct PrefixMap {
     hints: Vec<AtomicU32>,
 }
 
-/// The eight bytes after `common`, padded with zeros. Their order agrees with that of the keys.
+/// The eight bytes after `common_len`, padded with zeros. Their order agrees with that of the keys.
 #[inline]
-fn head(key: &[u8], common: usize) -> u64 {
-    let rest = key.get(common..).unwrap_or_default();
+fn head(key: &[u8], common_len: usize) -> u64 {
+    let rest = key.get(common_len..).unwrap_or_default();
     if rest.len() < 8
         && let Some(last) = key.last_chunk()
     {
@@ -52,39 +52,39 @@ impl PrefixMap {
     /// The position of the account whose prefix `key` begins with.
     #[inline]
     pub(super) fn position(&self, key: &[u8]) -> Option<usize> {
-        let wanted = head(key, self.common);
-        let hash = wanted.swap_bytes().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
+        let key_head = head(key, self.common_len);
+        let hash = key_head.swap_bytes().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
         let hint = self.hints.get(hash as usize & self.hints.len().wrapping_sub(1))?;
-        let at = hint.load(Ordering::Relaxed) as usize;
+        let pos = hint.load(Ordering::Relaxed) as usize;
         // A hint may be outdated, but only one account can match.
-        if self.accounts.get(at).is_some_and(|account| key.starts_with(account.prefix())) {
-            return Some(at);
+        if self.accounts.get(pos).is_some_and(|account| key.starts_with(account.prefix())) {
+            return Some(pos);
         }
-        self.search(key, wanted).inspect(|at| hint.store(*at as u32, Ordering::Relaxed))
+        self.search(key, key_head).inspect(|pos| hint.store(*pos as u32, Ordering::Relaxed))
     }
 
     #[inline(never)]
-    fn search(&self, key: &[u8], wanted: u64) -> Option<usize> {
-        let is_match = |at: &usize| key.starts_with(self.accounts[*at].prefix());
-        let last = self.heads.partition_point(|head| *head <= wanted).checked_sub(1)?;
+    fn search(&self, key: &[u8], key_head: u64) -> Option<usize> {
+        let is_match = |pos: &usize| key.starts_with(self.accounts[*pos].prefix());
+        let last = self.heads.partition_point(|head| *head <= key_head).checked_sub(1)?;
         if is_match(&last) {
             return Some(last);
         }
-        if self.heads[last] != wanted {
+        if self.heads[last] != key_head {
             return None;
         }
-        let first = self.heads[..last].partition_point(|head| *head < wanted);
-        let before = self.accounts[first..last].partition_point(|it| it.prefix() <= key);
-        (first + before).checked_sub(1).filter(is_match)
+        let first = self.heads[..last].partition_point(|head| *head < key_head);
+        let offset = self.accounts[first..last].partition_point(|other| other.prefix() <= key);
+        (first + offset).checked_sub(1).filter(is_match)
     }
 
     #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Option<&Account> {
-        self.position(key).map(|at| &*self.accounts[at])
+        self.position(key).map(|pos| &*self.accounts[pos])
     }
 
     pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Account> {
-        self.position(key).map(|at| &mut *self.accounts[at])
+        self.position(key).map(|pos| &mut *self.accounts[pos])
     }
 
     pub(super) fn reserve(&mut self, accounts: usize) {
@@ -93,18 +93,20 @@ impl PrefixMap {
 
     /// Returns the position of the account.
     pub(super) fn insert(&mut self, account: Account) -> usize {
-        let at = self.accounts.partition_point(|it| it.prefix() < account.prefix());
-        self.heads.insert(at, head(account.prefix(), self.common));
-        self.accounts.insert(at, Box::new(account));
-        self.hints
-            .resize_with((HINTS * self.accounts.len()).next_power_of_two(), AtomicU32::default);
+        let pos = self.accounts.partition_point(|other| other.prefix() < account.prefix());
+        self.heads.insert(pos, head(account.prefix(), self.common_len));
+        self.accounts.insert(pos, Box::new(account));
+        self.hints.resize_with(
+            (HINTS_PER_ACCOUNT * self.accounts.len()).next_power_of_two(),
+            AtomicU32::default,
+        );
         let last = self.accounts.len() - 1;
-        let common = shared_len(self.accounts[0].prefix(), self.accounts[last].prefix());
-        if common != self.common {
-            self.common = common;
+        let common_len = common_prefix_len(self.accounts[0].prefix(), self.accounts[last].prefix());
+        if common_len != self.common_len {
+            self.common_len = common_len;
             self.rebuild_heads();
         }
-        at
+        pos
     }
 
     pub(super) fn remove(&mut self, position: usize) {
@@ -121,6 +123,7 @@ impl PrefixMap {
     }
 
     fn rebuild_heads(&mut self) {
-        self.heads = self.accounts.iter().map(|it| head(it.prefix(), self.common)).collect();
+        self.heads =
+            self.accounts.iter().map(|other| head(other.prefix(), self.common_len)).collect();
     }
 }

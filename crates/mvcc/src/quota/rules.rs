@@ -2,7 +2,7 @@
 //! `/tenants/* bytes=1GiB keys=100000 written=50MiB/1m report-only`.
 
 mod list;
-mod marks;
+mod typos;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -71,8 +71,8 @@ pub enum RulesError {
 }
 
 impl RulesError {
-    fn word(rule: &str, word: &str, why: &'static str) -> Self {
-        Self::Word { rule: excerpt(rule), word: excerpt(word), why }
+    fn word(rule: &str, token: &str, reason: &'static str) -> Self {
+        Self::Word { rule: excerpt(rule), word: excerpt(token), why: reason }
     }
 
     fn overlap(outer: &Scope, inner: &Scope) -> Self {
@@ -88,8 +88,8 @@ fn excerpt(text: &str) -> String {
     }
 }
 
-fn escape(mark: char) -> String {
-    mark.to_string().bytes().map(|byte| format!(r"\x{byte:02x}")).collect()
+fn escape(character: char) -> String {
+    character.to_string().bytes().map(|byte| format!(r"\x{byte:02x}")).collect()
 }
 
 impl Rules {
@@ -172,48 +172,48 @@ fn check_overlaps<'a>(mut scopes: impl Iterator<Item = &'a Scope>) -> Result<(),
 }
 
 fn rule_warning(rule: &str) -> Option<String> {
-    let shown = excerpt(rule);
+    let quoted = excerpt(rule);
     if rule.len() > USUAL_RULE_BYTES_MAX {
         let bytes = rule.len();
         return Some(format!(
-            "the rule {shown:?} has {bytes} bytes; check that the keys really have such a long prefix"
+            "the rule {quoted:?} has {bytes} bytes; check that the keys really have such a long prefix"
         ));
     }
-    let (mark, why) = marks::in_prefix(rule.split_whitespace().next()?)?;
+    let (character, reason) = typos::in_prefix(rule.split_whitespace().next()?)?;
     Some(format!(
-        "the prefix of the rule {shown:?} is taken literally, but looks like a typo: {mark:?} {why}. If the keys really have it, write {} in its place to silence this warning",
-        escape(mark)
+        "the prefix of the rule {quoted:?} is taken literally, but looks like a typo: {character:?} {reason}. If the keys really have it, write {} in its place to silence this warning",
+        escape(character)
     ))
 }
 
 fn parse_rule(rule: &str) -> Result<(Scope, Limits), RulesError> {
-    let wrong = |word: &str, why| RulesError::word(rule, word, why);
-    let mut words = rule.split_whitespace();
-    let first = words.next().unwrap_or_default();
+    let invalid = |token: &str, reason| RulesError::word(rule, token, reason);
+    let mut tokens = rule.split_whitespace();
+    let first = tokens.next().unwrap_or_default();
     if is_limit(first) {
-        return Err(wrong(first, "stands where the prefix should"));
+        return Err(invalid(first, "stands where the prefix should"));
     }
-    let scope = Scope::parse(first).map_err(|why| wrong(first, why))?;
+    let scope = Scope::parse(first).map_err(|reason| invalid(first, reason))?;
     let mut limits = Limits::default();
-    for word in words {
-        if word.starts_with(['#', ';']) || word == "//" {
-            let why = "begins a comment after a rule; put it on a line of its own, after a #";
-            return Err(wrong(word, why));
+    for token in tokens {
+        if token.starts_with(['#', ';']) || token == "//" {
+            let reason = "begins a comment after a rule; put it on a line of its own, after a #";
+            return Err(invalid(token, reason));
         }
-        if let Some((mark, why)) = marks::in_word(word) {
-            return Err(wrong(&mark.to_string(), why));
+        if let Some((character, reason)) = typos::in_token(token) {
+            return Err(invalid(&character.to_string(), reason));
         }
-        limits.add(word).map_err(|why| wrong(word, why))?;
+        limits.add(token).map_err(|reason| invalid(token, reason))?;
     }
     if limits.bytes.is_none() && limits.keys.is_none() && limits.written.is_none() {
-        let why = r"has no limit; each prefix needs its own on the same line, a shell needs quotes around the rules, and a comma in a prefix is written as \x2c";
-        return Err(wrong(first, why));
+        let reason = r"has no limit; each prefix needs its own on the same line, a shell needs quotes around the rules, and a comma in a prefix is written as \x2c";
+        return Err(invalid(first, reason));
     }
     Ok((scope, limits))
 }
 
-fn is_limit(word: &str) -> bool {
-    Limits::default().add(word).is_ok()
+fn is_limit(token: &str) -> bool {
+    Limits::default().add(token).is_ok()
 }
 
 impl Limits {
@@ -223,8 +223,8 @@ impl Limits {
         self.written.map(|(_, period)| period)
     }
 
-    fn add(&mut self, word: &str) -> Result<(), &'static str> {
-        let is_repeated = match word.split_once('=') {
+    fn add(&mut self, token: &str) -> Result<(), &'static str> {
+        let is_repeated = match token.split_once('=') {
             Some(("bytes", text)) => self.bytes.replace(parse_bytes(text)?).is_some(),
             Some(("keys", text)) => {
                 let keys = text.parse().ok().filter(|keys| *keys > 0);
@@ -236,7 +236,7 @@ impl Limits {
                 let (bytes, period) = text.split_once('/').unwrap_or((text, ""));
                 self.written.replace((parse_bytes(bytes)?, parse_period(period)?)).is_some()
             }
-            None if word == "report-only" => std::mem::replace(&mut self.is_report_only, true),
+            None if token == "report-only" => std::mem::replace(&mut self.is_report_only, true),
             _ => {
                 return Err(
                     r"is none of bytes=, keys=, written= and report-only; a limit has no spaces, a space in a prefix is written as \x20, and a further rule needs a comma before it",
@@ -259,9 +259,9 @@ fn parse_bytes(text: &str) -> Result<u64, &'static str> {
 
 /// Whether the point in a size would be useless as a decimal point, as in `1.000MB` and `1.500B`.
 fn may_group_thousands(size: &str) -> bool {
-    let Some((whole, rest)) = size.split_once('.') else { return false };
+    let Some((integer_part, rest)) = size.split_once('.') else { return false };
     let unit = rest.trim_start_matches(|c: char| c.is_ascii_digit());
-    let is_group = rest.len() - unit.len() == 3 && (1..=3).contains(&whole.len());
+    let is_group = rest.len() - unit.len() == 3 && (1..=3).contains(&integer_part.len());
     is_group && (rest.starts_with("000") || unit.eq_ignore_ascii_case("b"))
 }
 
@@ -274,20 +274,20 @@ fn parse_period(text: &str) -> Result<Duration, &'static str> {
 impl fmt::Display for Limits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let written = |(bytes, period)| format!("written={bytes}/{}", gotext::std_duration(period));
-        let words = [
+        let tokens = [
             self.bytes.map(|bytes| format!("bytes={bytes}")),
             self.keys.map(|keys| format!("keys={keys}")),
             self.written.map(written),
             self.is_report_only.then(|| "report-only".to_owned()),
         ];
-        f.write_str(&words.into_iter().flatten().collect::<Vec<_>>().join(" "))
+        f.write_str(&tokens.into_iter().flatten().collect::<Vec<_>>().join(" "))
     }
 }
 
 impl Scope {
-    fn parse(word: &str) -> Result<Self, &'static str> {
-        let is_per_child = word.ends_with('*');
-        let text = word.strip_suffix('*').unwrap_or(word);
+    fn parse(token: &str) -> Result<Self, &'static str> {
+        let is_per_child = token.ends_with('*');
+        let text = token.strip_suffix('*').unwrap_or(token);
         if text.contains('*') {
             return Err("may have a * only at its end");
         }

@@ -1,20 +1,21 @@
-//! Sorts a batch of [`Row`]s by key. Comparing whole keys would take most of the startup time, so
-//! they are sorted by eight-byte digits, most significant first.
+//! Sorts a batch of [`IndexEntry`]s by key. Comparing whole keys would take most of the startup
+//! time, so they are sorted by eight-byte digits, most significant first.
 
-use super::run::{Row, Run};
-use crate::index::shared_len;
+use super::run::{IndexEntry, Run};
+use crate::index::common_prefix_len;
 
 /// Records in revision order.
 #[derive(Default)]
 pub(super) struct Batch {
-    /// For each record: the length of its packed `Row` in one byte, the key, and the packed `Row`.
+    /// For each record: the length of its packed `IndexEntry` in one byte, the key, and the packed
+    /// `IndexEntry`.
     records: Vec<u8>,
-    places: Vec<Place>,
+    key_refs: Vec<KeyRef>,
 }
 
 /// The position of a record's key in the batch's buffer.
 #[derive(Clone, Copy)]
-struct Place {
+struct KeyRef {
     /// The part of the key by which the record is being sorted.
     digit: u64,
     start: u32,
@@ -23,27 +24,27 @@ struct Place {
 
 impl Batch {
     #[inline]
-    pub(super) fn push(&mut self, key: &[u8], row: Row) {
+    pub(super) fn push(&mut self, key: &[u8], entry: IndexEntry) {
         self.records.push(0);
         let start = self.records.len();
         self.records.extend_from_slice(key);
-        row.pack(&mut self.records);
+        entry.pack(&mut self.records);
         self.records[start - 1] = (self.records.len() - start - key.len()) as u8;
-        let narrow = |len| u32::try_from(len).expect("batches and keys are shorter than 2 GiB");
-        self.places.push(Place { digit: 0, start: narrow(start), len: narrow(key.len()) });
+        let to_u32 = |len| u32::try_from(len).expect("batches and keys are shorter than 2 GiB");
+        self.key_refs.push(KeyRef { digit: 0, start: to_u32(start), len: to_u32(key.len()) });
     }
 
     /// The memory used by the records.
     pub(super) fn bytes(&self) -> usize {
-        self.records.len() + size_of_val(self.places.as_slice())
+        self.records.len() + size_of_val(self.key_refs.as_slice())
     }
 
     /// Empties the batch, and returns its records sorted by key, then by revision.
     pub(super) fn take_sorted(&mut self) -> Run {
         self.sort();
-        let run = Run::new(self.places.drain(..).map(|place| {
-            let start = place.start as usize;
-            let len = place.len as usize;
+        let run = Run::new(self.key_refs.drain(..).map(|key_ref| {
+            let start = key_ref.start as usize;
+            let len = key_ref.len as usize;
             (&self.records[start..start + len + usize::from(self.records[start - 1])], len)
         }));
         self.records.clear();
@@ -53,29 +54,29 @@ impl Batch {
     fn sort(&mut self) {
         // The ranges still to be sorted, each with the length of its keys' common prefix. An
         // explicit stack avoids deep recursion on long keys, which clients control.
-        let mut pending = vec![(0, self.places.len(), 0)];
+        let mut pending = vec![(0, self.key_refs.len(), 0)];
         while let Some((start, end, from)) = pending.pop() {
-            let range = &mut self.places[start..end];
-            let Some(agreed) = agreed(&self.records, range, from) else {
-                range.sort_unstable_by_key(|place| place.start);
+            let range = &mut self.key_refs[start..end];
+            let Some(prefix_len) = range_prefix_len(&self.records, range, from) else {
+                range.sort_unstable_by_key(|key_ref| key_ref.start);
                 continue;
             };
-            for place in range.iter_mut() {
-                place.digit = eight_bytes(place.key(&self.records), agreed);
+            for key_ref in range.iter_mut() {
+                key_ref.digit = sort_digit(key_ref.key(&self.records), prefix_len);
             }
-            range.sort_unstable_by_key(|place| place.digit);
-            let mut at = start;
-            for same in range.chunk_by(|a, b| a.digit == b.digit) {
-                if same.len() > 1 {
-                    pending.push((at, at + same.len(), agreed));
+            range.sort_unstable_by_key(|key_ref| key_ref.digit);
+            let mut group_start = start;
+            for group in range.chunk_by(|a, b| a.digit == b.digit) {
+                if group.len() > 1 {
+                    pending.push((group_start, group_start + group.len(), prefix_len));
                 }
-                at += same.len();
+                group_start += group.len();
             }
         }
     }
 }
 
-impl Place {
+impl KeyRef {
     #[inline]
     fn key(self, records: &[u8]) -> &[u8] {
         &records[self.start as usize..][..self.len as usize]
@@ -84,21 +85,21 @@ impl Place {
 
 /// The length of the common prefix of the keys in `range`, which is known to be at least `from`.
 /// `None` if all keys are equal.
-fn agreed(records: &[u8], range: &[Place], from: usize) -> Option<usize> {
+fn range_prefix_len(records: &[u8], range: &[KeyRef], from: usize) -> Option<usize> {
     let first = &range.first()?.key(records)[from..];
-    let mut agreed = first.len();
-    let mut same = true;
-    for place in range {
-        let key = &place.key(records)[from..];
-        agreed = shared_len(&first[..agreed], key);
-        same &= agreed == first.len() && agreed == key.len();
+    let mut prefix_len = first.len();
+    let mut are_all_equal = true;
+    for key_ref in range {
+        let key = &key_ref.key(records)[from..];
+        prefix_len = common_prefix_len(&first[..prefix_len], key);
+        are_all_equal &= prefix_len == first.len() && prefix_len == key.len();
     }
-    (!same).then_some(from + agreed)
+    (!are_all_equal).then_some(from + prefix_len)
 }
 
 /// Packs the next seven bytes of `key`, plus the remaining length capped at 8, into a `u64` that
 /// sorts in the same order as the keys, as far as it goes.
-fn eight_bytes(key: &[u8], from: usize) -> u64 {
+fn sort_digit(key: &[u8], from: usize) -> u64 {
     let rest = key.get(from..).unwrap_or_default();
     if let Some(bytes) = rest.first_chunk() {
         return (u64::from_be_bytes(*bytes) & !0xff) | 8;

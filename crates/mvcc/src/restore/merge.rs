@@ -6,14 +6,14 @@
 
 use std::hint::select_unpredictable;
 
-use super::run::{Row, Run};
-use crate::index::shared_len;
+use super::run::{IndexEntry, Run};
+use crate::index::common_prefix_len;
 
 /// Keys are coded in columns of this many bytes.
 const COLUMN_BYTES: usize = 4;
 /// The code of a key that equals the one it refers to, and that of a run without further records.
-const SAME: u64 = 0;
-const ENDED: u64 = u64::MAX;
+const EQUAL_CODE: u64 = 0;
+const EXHAUSTED_CODE: u64 = u64::MAX;
 
 /// The records of several runs in key order. Records of the same key come in the order of their
 /// runs.
@@ -21,13 +21,13 @@ pub(super) struct Merge {
     runs: Vec<Run>,
     /// The loser of each match, coded against the winner of that match. Node `n` is the parent of
     /// `2n` and `2n + 1`, and run `r` is node `runs.len() + r`.
-    losers: Vec<Player>,
+    losers: Vec<Candidate>,
     /// The run with the next record, coded against the previous record.
-    winner: Player,
+    winner: Candidate,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Player {
+struct Candidate {
     code: u64,
     run: usize,
 }
@@ -35,23 +35,23 @@ struct Player {
 impl Merge {
     /// Begins to merge at least one run.
     pub(super) fn new(runs: Vec<Run>) -> Self {
-        let losers = vec![Player::default(); runs.len()];
-        let mut merge = Self { runs, losers, winner: Player::default() };
-        merge.winner = merge.play_below(1);
+        let losers = vec![Candidate::default(); runs.len()];
+        let mut merge = Self { runs, losers, winner: Candidate::default() };
+        merge.winner = merge.build_subtree(1);
         merge
     }
 
     /// The next record, with its key.
-    pub(super) fn peek(&self) -> Option<(&[u8], Row)> {
+    pub(super) fn peek(&self) -> Option<(&[u8], IndexEntry)> {
         let run = &self.runs[self.winner.run];
-        Some((&run.key, run.row?))
+        Some((&run.key, run.entry?))
     }
 
     /// Takes all records of the next key.
-    pub(super) fn take_key(&mut self) -> impl Iterator<Item = Row> {
+    pub(super) fn take_key(&mut self) -> impl Iterator<Item = IndexEntry> {
         let mut is_first = true;
         std::iter::from_fn(move || {
-            if std::mem::take(&mut is_first) || self.winner.code == SAME {
+            if std::mem::take(&mut is_first) || self.winner.code == EQUAL_CODE {
                 self.take()
             } else {
                 None
@@ -59,53 +59,56 @@ impl Merge {
         })
     }
 
-    fn take(&mut self) -> Option<Row> {
-        let row = self.runs[self.winner.run].row?;
+    fn take(&mut self) -> Option<IndexEntry> {
+        let entry = self.runs[self.winner.run].entry?;
         let mut winner = self.advance(self.winner.run);
         let mut node = (self.runs.len() + winner.run) / 2;
         while node > 0 {
-            (winner, self.losers[node]) = self.play(winner, self.losers[node]);
+            (winner, self.losers[node]) = self.compare(winner, self.losers[node]);
             node /= 2;
         }
         self.winner = winner;
-        Some(row)
+        Some(entry)
     }
 
     /// Plays the first match at `node` and at all nodes below it; returns the winner.
-    fn play_below(&mut self, node: usize) -> Player {
+    fn build_subtree(&mut self, node: usize) -> Candidate {
         if let Some(run) = node.checked_sub(self.runs.len()) {
             return self.advance(run);
         }
-        let left = self.play_below(2 * node);
-        let right = self.play_below(2 * node + 1);
-        let (winner, loser) = self.play(left, right);
+        let left = self.build_subtree(2 * node);
+        let right = self.build_subtree(2 * node + 1);
+        let (winner, loser) = self.compare(left, right);
         self.losers[node] = loser;
         winner
     }
 
-    fn advance(&mut self, run: usize) -> Player {
+    fn advance(&mut self, run: usize) -> Candidate {
         let shared = self.runs[run].advance();
-        Player { code: shared.map_or(ENDED, |shared| code(&self.runs[run].key, shared)), run }
+        Candidate {
+            code: shared.map_or(EXHAUSTED_CODE, |shared| code(&self.runs[run].key, shared)),
+            run,
+        }
     }
 
     /// Returns the winner and the loser. If their codes differ, the loser's code is also valid
     /// relative to the winner.
     #[inline]
-    fn play(&self, a: Player, b: Player) -> (Player, Player) {
-        if a.code == b.code && a.code != ENDED {
-            return self.play_by_keys(a, b);
+    fn compare(&self, a: Candidate, b: Candidate) -> (Candidate, Candidate) {
+        if a.code == b.code && a.code != EXHAUSTED_CODE {
+            return self.compare_keys(a, b);
         }
-        let is_a = a.code < b.code;
-        (select_unpredictable(is_a, a, b), select_unpredictable(is_a, b, a))
+        let a_wins = a.code < b.code;
+        (select_unpredictable(a_wins, a, b), select_unpredictable(a_wins, b, a))
     }
 
     #[cold]
-    fn play_by_keys(&self, a: Player, b: Player) -> (Player, Player) {
-        let key = |player: Player| self.runs[player.run].key.as_slice();
-        let shared = shared_len(key(a), key(b));
-        let is_a = (key(a).get(shared), a.run) < (key(b).get(shared), b.run);
-        let (winner, loser) = if is_a { (a, b) } else { (b, a) };
-        (winner, Player { code: code(key(loser), shared), ..loser })
+    fn compare_keys(&self, a: Candidate, b: Candidate) -> (Candidate, Candidate) {
+        let key = |candidate: Candidate| self.runs[candidate.run].key.as_slice();
+        let shared = common_prefix_len(key(a), key(b));
+        let a_wins = (key(a).get(shared), a.run) < (key(b).get(shared), b.run);
+        let (winner, loser) = if a_wins { (a, b) } else { (b, a) };
+        (winner, Candidate { code: code(key(loser), shared), ..loser })
     }
 }
 
@@ -115,7 +118,7 @@ impl Merge {
 #[inline]
 fn code(key: &[u8], shared: usize) -> u64 {
     if shared == key.len() {
-        return SAME;
+        return EQUAL_CODE;
     }
     let column = shared / COLUMN_BYTES;
     let rest = &key[column * COLUMN_BYTES..];
@@ -133,25 +136,25 @@ mod tests {
 
     use super::*;
     use crate::Rev;
-    use crate::index::{Change, Mark, Origin};
+    use crate::index::{Change, ChangeKind, Origin};
     use crate::restore::batch::Batch;
 
     proptest! {
         #[test]
-        fn rows_come_in_key_order_and_then_in_revision_order(
+        fn records_come_in_key_order_and_then_in_revision_order(
             batches in vec(vec(vec(prop_oneof![5 => Just(0_u8), 1 => Just(255)], 0..14), 0..20), 1..9),
         ) {
-            let mut expected = BTreeMap::<_, Vec<Row>>::new();
+            let mut expected = BTreeMap::<_, Vec<IndexEntry>>::new();
             let mut batch = Batch::default();
             let mut runs = Vec::new();
             let mut main = 0;
             for keys in batches {
                 for key in keys {
                     main += 1;
-                    let change = Change::new(Rev::first_of(main), Mark::PutLeased);
-                    let row = Row { change, origin: Origin::of(change), lease: -main };
-                    batch.push(&key, row);
-                    expected.entry(key).or_default().push(row);
+                    let change = Change::new(Rev::first_of(main), ChangeKind::PutLeased);
+                    let entry = IndexEntry { change, origin: Origin::of(change), lease: -main };
+                    batch.push(&key, entry);
+                    expected.entry(key).or_default().push(entry);
                 }
                 runs.push(batch.take_sorted());
             }

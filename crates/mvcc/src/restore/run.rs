@@ -1,23 +1,23 @@
 //! A run: records in key order, packed about as tightly as in the index.
 //!
 //! ```text
-//! row   bytes shared with the previous key | length of the rest | the rest | change | origin | lease
+//! entry bytes shared with the previous key | length of the rest | the rest | change | origin | lease
 //! ```
 
-use crate::index::{Change, Origin, shared_len, varint};
+use crate::index::{Change, Origin, common_prefix_len, varint};
 
 /// A run is stored in blocks of about this size, each of which is freed as soon as it is read.
 const BLOCK_BYTES: usize = 16 << 10;
 
 /// What the index needs of a record, besides its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct IndexEntry {
     pub(super) change: Change,
     pub(super) origin: Origin,
     pub(super) lease: i64,
 }
 
-impl Row {
+impl IndexEntry {
     #[inline]
     pub(super) fn pack(self, out: &mut Vec<u8>) {
         self.change.pack(0, out);
@@ -36,12 +36,12 @@ impl Row {
 /// Sorted records that are read once.
 pub(super) struct Run {
     /// The current record and its key; `None` before the first record and after the last.
-    pub(super) row: Option<Row>,
+    pub(super) entry: Option<IndexEntry>,
     pub(super) key: Vec<u8>,
     block: Vec<u8>,
     /// How many bytes of `block` were read.
-    read: usize,
-    later_blocks: std::vec::IntoIter<Vec<u8>>,
+    offset: usize,
+    remaining_blocks: std::vec::IntoIter<Vec<u8>>,
 }
 
 impl Run {
@@ -52,7 +52,7 @@ impl Run {
         let mut previous: &[u8] = b"";
         for (record, key_len) in sorted {
             let key = &record[..key_len];
-            let shared = shared_len(previous, key);
+            let shared = common_prefix_len(previous, key);
             varint::put(&mut block, shared as u64);
             varint::put(&mut block, (key.len() - shared) as u64);
             block.extend_from_slice(&record[shared..]);
@@ -65,26 +65,26 @@ impl Run {
         }
         block.shrink_to_fit();
         blocks.push(block);
-        let later_blocks = blocks.into_iter();
-        Self { row: None, key: Vec::new(), block: Vec::new(), read: 0, later_blocks }
+        let remaining_blocks = blocks.into_iter();
+        Self { entry: None, key: Vec::new(), block: Vec::new(), offset: 0, remaining_blocks }
     }
 
     /// Goes to the next record. Returns how many leading bytes its key shares with the previous
     /// one; `None` at the end.
     pub(super) fn advance(&mut self) -> Option<usize> {
-        self.row = None;
-        while self.read == self.block.len() {
-            self.block = self.later_blocks.next()?;
-            self.read = 0;
+        self.entry = None;
+        while self.offset == self.block.len() {
+            self.block = self.remaining_blocks.next()?;
+            self.offset = 0;
         }
-        let mut bytes = &self.block[self.read..];
+        let mut bytes = &self.block[self.offset..];
         let shared = varint::take(&mut bytes) as usize;
         let len = varint::take(&mut bytes) as usize;
         let (rest, mut bytes) = bytes.split_at(len);
         self.key.truncate(shared);
         self.key.extend_from_slice(rest);
-        self.row = Some(Row::unpack(&mut bytes));
-        self.read = self.block.len() - bytes.len();
+        self.entry = Some(IndexEntry::unpack(&mut bytes));
+        self.offset = self.block.len() - bytes.len();
         Some(shared)
     }
 }

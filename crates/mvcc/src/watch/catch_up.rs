@@ -1,9 +1,9 @@
 //! Syncs unsynced watchers from the store, one pass at a time.
 //!
-//! Most of them catch up in a [sweep](super::sweep). Those that a sweep cannot serve wait in the
-//! *queue*: watchers whose stream was full, and those of a record with very many watchers. The
-//! queue serves some of them at a time, and returns a watcher to a sweep when a pass finds no event
-//! for it.
+//! Most of them catch up in a [shared scan](super::shared_scan). Those that a scan cannot serve
+//! wait in the *queue*: watchers whose stream was full, and those of a record with very many
+//! watchers. The queue serves some of them at a time, and returns a watcher to a scan when a pass
+//! finds no event for it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use super::group::Group;
 use super::pass::{Pass, ScanResult, WATCHERS_MAX, WatcherEvents};
-use super::sweep::{LANES, NEAR_REVISIONS};
+use super::shared_scan::{RECENT_REVISIONS, TIERS};
 use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
 use crate::{Error, Event};
 
-/// The lanes, the near end of the queue and the whole queue are the groups that are served
+/// The tiers, the recent end of the queue and the whole queue are the groups that are served
 /// round-robin, one pass each.
-const NEAR_GROUP: usize = LANES;
-const QUEUE_GROUP: usize = LANES + 1;
-const GROUPS: usize = LANES + 2;
+const RECENT_GROUP: usize = TIERS;
+const QUEUE_GROUP: usize = TIERS + 1;
+const GROUPS: usize = TIERS + 2;
 
 impl Hub {
     /// Syncs some of the unsynced watchers. Call it as long as [`Hub::has_work`] returns true, and
@@ -40,22 +40,24 @@ impl Hub {
         result
     }
 
-    /// Makes one pass, for the next lane or part of the queue that has watchers.
+    /// Makes one pass, for the next tier or part of the queue that has watchers.
     fn serve_next_group(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
         let reader = self.reader.clone();
         let _guard = reader.shared.enter();
         let compact = reader.compact_revision();
         self.resume_next_stream();
         self.cancel_all_compacted(compact, out);
-        let near = (self.revision - NEAR_REVISIONS, 0);
+        let recent = (self.revision - RECENT_REVISIONS, 0);
         for _ in 0..GROUPS {
             self.group = (self.group + 1) % GROUPS;
             match self.group {
-                NEAR_GROUP if self.queue.last().is_some_and(|last| *last >= near) => {
-                    return self.serve_queue(Bound::Included(near), compact, out).map(drop);
+                RECENT_GROUP if self.queue.last().is_some_and(|last| *last >= recent) => {
+                    return self.serve_queue(Bound::Included(recent), compact, out).map(drop);
                 }
                 QUEUE_GROUP if !self.queue.is_empty() => return self.continue_round(compact, out),
-                lane if self.lanes.is_ready(lane) => return self.sweep(lane, now, compact, out),
+                tier if self.tiers.is_ready(tier) => {
+                    return self.advance_scan(tier, now, compact, out);
+                }
                 _ => {}
             }
         }
@@ -65,14 +67,14 @@ impl Hub {
     /// Cancels all watchers that wait for a compacted revision. There is no limit for one pass,
     /// because these watchers can never catch up.
     fn cancel_all_compacted(&mut self, compact: i64, out: &mut Vec<Response>) {
-        while let Some(watcher) = self.lanes.first_below(compact) {
-            self.leave(watcher);
+        while let Some(watcher) = self.tiers.first_below(compact) {
+            self.detach(watcher);
             self.enqueue(watcher);
         }
         while let Some(&(min_revision, watcher)) = self.queue.first()
             && min_revision < compact
         {
-            self.leave(watcher);
+            self.detach(watcher);
             if self.is_full(self.watchers[watcher].stream) {
                 self.stall(watcher);
             } else {
@@ -103,58 +105,59 @@ impl Hub {
         out: &mut Vec<Response>,
     ) -> Result<Option<(i64, WatcherKey)>, Error> {
         let next = self.queue.range((after, Bound::Unbounded)).take(WATCHERS_MAX).copied();
-        let (full, mut chosen): (Vec<_>, Vec<_>) =
+        let (full, mut selected): (Vec<_>, Vec<_>) =
             next.partition(|(_, watcher)| self.is_full(self.watchers[*watcher].stream));
         for (_, watcher) in full {
-            self.leave(watcher);
+            self.detach(watcher);
             self.stall(watcher);
         }
-        let Some(&(first, furthest)) = chosen.first() else { return Ok(None) };
+        let Some(&(first, slowest)) = selected.first() else { return Ok(None) };
         let mut group = Group::default();
-        for (_, watcher) in &chosen {
+        for (_, watcher) in &selected {
             group.add(&self.watchers[*watcher].keys, *watcher);
         }
-        let fragment = chosen.iter().all(|(_, watcher)| self.watchers[*watcher].fragment);
-        let walked = Pass::new(self, compact, &group, fragment).walk(first);
-        let Some(ScanResult { end, events, shares, .. }) = self.accept(walked, furthest, out)?
+        let fragment = selected.iter().all(|(_, watcher)| self.watchers[*watcher].fragment);
+        let scanned = Pass::new(self, compact, &group, fragment).walk(first);
+        let Some(ScanResult { end, events, watcher_events, .. }) =
+            self.check_scan_result(scanned, slowest, out)?
         else {
             return Ok(None);
         };
-        let served = self.deliver(&events, shares, end, out);
-        chosen.retain(|(min_revision, _)| *min_revision < end);
-        chosen.retain(|(_, watcher)| self.watchers[*watcher].state == SyncState::Queued);
-        for place in &chosen {
-            let (_, watcher) = *place;
-            self.leave(watcher);
+        let served = self.deliver(&events, watcher_events, end, out);
+        selected.retain(|(min_revision, _)| *min_revision < end);
+        selected.retain(|(_, watcher)| self.watchers[*watcher].state == SyncState::Queued);
+        for entry in &selected {
+            let (_, watcher) = *entry;
+            self.detach(watcher);
             self.watchers[watcher].min_revision = end;
-            if end <= self.revision && served.binary_search(place).is_ok() {
+            if end <= self.revision && served.binary_search(entry).is_ok() {
                 self.enqueue(watcher);
             } else {
-                self.go_on(watcher);
+                self.sync_or_join_scan(watcher);
             }
         }
-        Ok(chosen.last().copied())
+        Ok(selected.last().copied())
     }
 
-    /// The result of a pass, if it is usable. If the pass hit corruption, the watcher that was
-    /// `furthest` behind is cancelled.
-    pub(super) fn accept(
+    /// The result of a pass, if it is usable. If the pass hit corruption, the `slowest` watcher
+    /// is cancelled.
+    pub(super) fn check_scan_result(
         &mut self,
-        walked: Result<ScanResult, Error>,
-        furthest: WatcherKey,
+        scanned: Result<ScanResult, Error>,
+        slowest: WatcherKey,
         out: &mut Vec<Response>,
     ) -> Result<Option<ScanResult>, Error> {
-        let findings = walked.inspect_err(|damage| {
-            self.reader.note(damage);
-            self.end_watcher(furthest, Kind::Damaged, out);
+        let result = scanned.inspect_err(|error| {
+            self.reader.record_error(error);
+            self.cancel_watcher(slowest, Kind::Damaged, out);
         })?;
         #[cfg(test)]
         {
-            self.steps.rows += findings.rows;
+            self.steps.records += result.records;
         }
         // The events of a retired store may lack their previous values. The watchers catch up from
         // the next store.
-        Ok((!self.reader.is_retired()).then_some(findings))
+        Ok((!self.reader.is_retired()).then_some(result))
     }
 
     /// Sends the events of a pass that has read all revisions below `end`, and stalls the watchers
@@ -163,22 +166,23 @@ impl Hub {
     pub(super) fn deliver(
         &mut self,
         events: &[Event],
-        mut shares: Vec<WatcherEvents>,
+        mut watcher_events: Vec<WatcherEvents>,
         end: i64,
         out: &mut Vec<Response>,
     ) -> Vec<(i64, WatcherKey)> {
-        shares.sort_by_key(|share| (self.watchers[share.watcher].min_revision, share.watcher));
+        watcher_events
+            .sort_by_key(|entry| (self.watchers[entry.watcher].min_revision, entry.watcher));
         let mut slices: BTreeMap<Vec<usize>, Arc<Vec<Event>>> = BTreeMap::new();
         let mut served = Vec::new();
-        for WatcherEvents { watcher, first, numbers } in shares {
+        for WatcherEvents { watcher, first, event_indexes } in watcher_events {
             if self.is_full(self.watchers[watcher].stream) {
-                self.leave(watcher);
+                self.detach(watcher);
                 self.watchers[watcher].min_revision = first;
                 self.stall(watcher);
                 continue;
             }
-            let slice = slices.entry(numbers).or_insert_with_key(|numbers| {
-                Arc::new(numbers.iter().map(|number| events[*number].clone()).collect())
+            let slice = slices.entry(event_indexes).or_insert_with_key(|event_indexes| {
+                Arc::new(event_indexes.iter().map(|index| events[*index].clone()).collect())
             });
             // DIFF(etcd): etcd reports its current revision even if more events follow. Clients
             // that resume after the header's revision would lose those.

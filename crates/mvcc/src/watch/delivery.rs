@@ -23,12 +23,12 @@ impl Hub {
         }
         self.revision = batch.revision;
         if let [event] = &batch.events[..] {
-            let mut found = std::mem::take(&mut self.found);
-            self.synced.find(event.key(), &mut found);
-            for watcher in found.drain(..) {
+            let mut matched = std::mem::take(&mut self.matched);
+            self.synced.find(event.key(), &mut matched);
+            for watcher in matched.drain(..) {
                 self.send_new(watcher, batch, &batch.events, out);
             }
-            self.found = found;
+            self.matched = matched;
         } else {
             self.notify_many(batch, out);
         }
@@ -37,29 +37,30 @@ impl Hub {
 
     /// Delivers a batch of several events. Each watcher gets its events in one response.
     fn notify_many(&mut self, batch: &EventBatch, out: &mut Vec<Response>) {
-        let mut found = std::mem::take(&mut self.found);
+        let mut matched = std::mem::take(&mut self.matched);
         let mut hits = std::mem::take(&mut self.hits);
-        for (number, event) in batch.events.iter().enumerate() {
-            self.synced.find(event.key(), &mut found);
-            hits.extend(found.drain(..).map(|watcher| (watcher, number)));
+        for (index, event) in batch.events.iter().enumerate() {
+            self.synced.find(event.key(), &mut matched);
+            hits.extend(matched.drain(..).map(|watcher| (watcher, index)));
         }
         hits.sort_unstable();
         // Watchers of the same keys get the same events, so they share one slice.
         let mut slices: BTreeMap<Vec<usize>, Arc<Vec<Event>>> = BTreeMap::new();
-        for own in hits.chunk_by(|a, b| a.0 == b.0) {
-            if own.len() == batch.events.len() {
-                self.send_new(own[0].0, batch, &batch.events, out);
+        for watcher_hits in hits.chunk_by(|(a, _), (b, _)| a == b) {
+            let (watcher, _) = watcher_hits[0];
+            if watcher_hits.len() == batch.events.len() {
+                self.send_new(watcher, batch, &batch.events, out);
                 continue;
             }
-            let numbers: Vec<usize> = own.iter().map(|(_, number)| *number).collect();
-            let events = slices.entry(numbers).or_insert_with_key(|numbers| {
-                Arc::new(numbers.iter().map(|number| batch.events[*number].clone()).collect())
+            let event_indexes: Vec<usize> = watcher_hits.iter().map(|(_, index)| *index).collect();
+            let events = slices.entry(event_indexes).or_insert_with_key(|event_indexes| {
+                Arc::new(event_indexes.iter().map(|index| batch.events[*index].clone()).collect())
             });
-            self.send_new(own[0].0, batch, &Arc::clone(events), out);
+            self.send_new(watcher, batch, &Arc::clone(events), out);
         }
         hits.clear();
         self.hits = hits;
-        self.found = found;
+        self.matched = matched;
     }
 
     /// Sends a synced watcher its events of `batch`, unless it starts at a later revision or
@@ -79,23 +80,27 @@ impl Hub {
         if starts_later {
             return;
         }
-        let dropped = events.iter().filter(|event| watcher.drops(event.kind)).count();
-        if dropped < events.len() {
-            let is_full = self.streams[watcher.stream].is_full(&self.options, &self.reserve);
+        let filtered = events.iter().filter(|event| watcher.filters_out(event.kind)).count();
+        if filtered < events.len() {
+            let is_full = self.streams[watcher.stream].is_full(&self.options, &self.pool);
             if is_full || (watcher.prev_kv && !batch.with_prev) {
                 watcher.min_revision = batch.revision;
                 if known_bug!("slow-watcher-skips-event") {
                     watcher.min_revision += 1;
                 }
-                self.leave(key);
+                self.detach(key);
                 self.enqueue(key);
                 return;
             }
-            let events = if dropped == 0 {
+            let events = if filtered == 0 {
                 Arc::clone(events)
             } else {
                 Arc::new(
-                    events.iter().filter(|event| !watcher.drops(event.kind)).cloned().collect(),
+                    events
+                        .iter()
+                        .filter(|event| !watcher.filters_out(event.kind))
+                        .cloned()
+                        .collect(),
                 )
             };
             self.respond_events(key, batch.revision, events, out);
@@ -131,13 +136,13 @@ impl Hub {
         let stream = &mut self.streams[stream];
         let mut response =
             Response { stream: stream.id, watch_id, revision, kind, is_ack_urgent: false };
-        self.pending_events += stream.count(&response, &self.options, &mut self.reserve);
-        response.is_ack_urgent = !stream.has_allowance(&self.options, &self.reserve);
+        self.pending_events += stream.record_response(&response, &self.options, &mut self.pool);
+        response.is_ack_urgent = !stream.has_window(&self.options, &self.pool);
         out.push(response);
     }
 
     /// Whether a stream gets no more events.
     pub(super) fn is_full(&self, stream: StreamKey) -> bool {
-        self.streams[stream].is_full(&self.options, &self.reserve)
+        self.streams[stream].is_full(&self.options, &self.pool)
     }
 }

@@ -54,11 +54,11 @@ impl Group {
         moved
     }
 
-    /// Appends the watchers of `key` to `found`.
-    pub(crate) fn find(&self, key: &[u8], found: &mut Vec<usize>) {
+    /// Appends the watchers of `key` to `matched`.
+    pub(crate) fn find(&self, key: &[u8], matched: &mut Vec<usize>) {
         if let Some(watchers) = self.singles.get(key) {
-            found.extend_from_slice(watchers);
+            matched.extend_from_slice(watchers);
         }
-        self.ranges.stab(key, |watchers| found.extend_from_slice(watchers));
+        self.ranges.stab(key, |watchers| matched.extend_from_slice(watchers));
     }
 }

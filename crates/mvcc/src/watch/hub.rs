@@ -7,10 +7,10 @@ use slab::Slab;
 
 use super::group::{Group, Keys};
 use super::interval::End;
+use super::pool::MemoryPool;
 use super::progress::Progress;
-use super::reserve::Reserve;
+use super::shared_scan::LagTiers;
 use super::stream::{Stream, StreamKey};
-use super::sweep::Lanes;
 use super::watcher::{SyncState, Watcher, WatcherKey};
 use super::{Command, Create, Kind, NO_WATCHER, Options, Refusal};
 use super::{Response, Stats, StreamId, WantPrev};
@@ -22,7 +22,7 @@ pub struct Hub {
     pub(super) options: Options,
     pub(super) reader: Reader,
     pub(super) users: auth::Reader,
-    pub(super) reserve: Reserve,
+    pub(super) pool: MemoryPool,
     want_prev: WantPrev,
     /// All events up to this revision have been sent, except to watchers that are behind.
     pub(super) revision: i64,
@@ -31,8 +31,8 @@ pub struct Hub {
     pub(super) stream_keys: BTreeMap<StreamId, StreamKey>,
     /// The synced watchers.
     pub(super) synced: Group,
-    /// The sweeps, with the watchers that catch up in them.
-    pub(super) lanes: Lanes,
+    /// The scans, with the watchers that catch up in them.
+    pub(super) tiers: LagTiers,
     /// The other watchers that are behind and not stalled, ordered by the first revision that they
     /// lack.
     pub(super) queue: BTreeSet<(i64, WatcherKey)>,
@@ -40,7 +40,7 @@ pub struct Hub {
     /// which that round ends.
     pub(super) cursor: (i64, WatcherKey),
     pub(super) round_end: i64,
-    /// The lane or part of the queue that was served last.
+    /// The tier or part of the queue that was served last.
     pub(super) group: usize,
     /// The streams that have drained and still have stalled watchers, and the last one whose
     /// watchers have resumed.
@@ -53,7 +53,7 @@ pub struct Hub {
     pub(super) progress: Progress,
     /// Buffers of [`Hub::notify`], kept so that it allocates nothing: the watchers of one event,
     /// and pairs of a watcher and the number of an event.
-    pub(super) found: Vec<WatcherKey>,
+    pub(super) matched: Vec<WatcherKey>,
     pub(super) hits: Vec<(WatcherKey, usize)>,
     #[cfg(test)]
     pub(super) steps: super::tests::Steps,
@@ -65,7 +65,7 @@ impl Hub {
     pub fn new(options: Options, reader: Reader) -> Self {
         let revision = reader.written_revision();
         Self {
-            reserve: Reserve::new(options.reserve_bytes),
+            pool: MemoryPool::new(options.reserve_bytes),
             options,
             reader,
             users: auth::Reader::default(),
@@ -75,7 +75,7 @@ impl Hub {
             streams: Slab::new(),
             stream_keys: BTreeMap::new(),
             synced: Group::default(),
-            lanes: Lanes::default(),
+            tiers: LagTiers::default(),
             queue: BTreeSet::new(),
             cursor: (0, 0),
             round_end: 0,
@@ -85,7 +85,7 @@ impl Hub {
             stalled: 0,
             pending_events: 0,
             progress: Progress::default(),
-            found: Vec::new(),
+            matched: Vec::new(),
             hits: Vec::new(),
             #[cfg(test)]
             steps: super::tests::Steps::default(),
@@ -104,15 +104,15 @@ impl Hub {
         Stats {
             streams: self.streams.len(),
             watchers: self.watchers.len(),
-            slow_watchers: self.lanes.watchers() + self.queue.len() + self.stalled,
+            slow_watchers: self.tiers.watchers() + self.queue.len() + self.stalled,
             pending_events: self.pending_events,
         }
     }
 
-    /// The bytes that streams have borrowed from the reserve.
+    /// The bytes that streams have borrowed from the memory pool.
     #[must_use]
     pub fn borrowed_bytes(&self) -> usize {
-        self.reserve.bytes()
+        self.pool.bytes()
     }
 
     /// The first keys of some watchers, from the position `from` on, and the position of the next
@@ -149,9 +149,11 @@ impl Hub {
                 self.respond(stream, watch_id, current, Kind::Created, out);
                 let watcher = self.add_watcher(stream, watch_id, keys, current, create);
                 // The permission may have changed since the RPC layer checked it.
-                self.end_unless_permitted(watcher, out);
+                self.cancel_unless_permitted(watcher, out);
             }
-            Err(refusal) => self.respond(stream, NO_WATCHER, current, Kind::Refused(refusal), out),
+            Err(rejection) => {
+                self.respond(stream, NO_WATCHER, current, Kind::Refused(rejection), out)
+            }
         }
     }
 
@@ -180,8 +182,8 @@ impl Hub {
         };
         let stream = &mut self.streams[stream];
         match create.watch_id {
-            0 => Ok((stream.take_watch_id(), keys)),
-            taken if stream.watchers.contains_key(&taken) => Err(Refusal::DuplicateId),
+            0 => Ok((stream.allocate_watch_id(), keys)),
+            duplicate if stream.watchers.contains_key(&duplicate) => Err(Refusal::DuplicateId),
             watch_id => Ok((watch_id, keys)),
         }
     }
@@ -220,7 +222,7 @@ impl Hub {
         });
         self.streams[stream].add_watcher(watcher, &self.watchers[watcher]);
         if create.progress_notify {
-            self.begin_notifications(watcher);
+            self.start_notifications(watcher);
         }
         if create.prev_kv {
             self.want_prev.add();
@@ -228,7 +230,7 @@ impl Hub {
         if min_revision > self.revision {
             self.join_synced(watcher);
         } else {
-            self.join_sweep(watcher, true);
+            self.join_scan(watcher, true);
         }
         watcher
     }
@@ -238,19 +240,24 @@ impl Hub {
             return;
         };
         if let Some(&watcher) = self.streams[stream].watchers.get(&watch_id) {
-            self.end_watcher(watcher, Kind::Canceled, out);
+            self.cancel_watcher(watcher, Kind::Canceled, out);
             self.respond_to_progress(out);
         }
     }
 
     /// Removes a watcher, and tells its client why.
-    pub(super) fn end_watcher(&mut self, key: WatcherKey, why: Kind, out: &mut Vec<Response>) {
+    pub(super) fn cancel_watcher(
+        &mut self,
+        key: WatcherKey,
+        reason: Kind,
+        out: &mut Vec<Response>,
+    ) {
         let Watcher { stream, watch_id, .. } = self.watchers[key];
         self.streams[stream].watchers.remove(&watch_id);
         self.remove_watcher(key);
-        self.recall_progress(stream);
+        self.retry_progress(stream);
         let current = self.reader.current_revision();
-        self.respond(stream, watch_id, current, why, out);
+        self.respond(stream, watch_id, current, reason, out);
     }
 
     fn close(&mut self, stream: StreamId) {
@@ -262,13 +269,13 @@ impl Hub {
         }
         self.resuming.remove(&key);
         let mut stream = self.streams.remove(key);
-        self.pending_events -= stream.acknowledge(u32::MAX, &mut self.reserve);
+        self.pending_events -= stream.acknowledge(u32::MAX, &mut self.pool);
         self.progress.remove_stream(key);
     }
 
     pub(super) fn remove_watcher(&mut self, key: WatcherKey) {
-        self.leave(key);
-        self.end_notifications(key);
+        self.detach(key);
+        self.stop_notifications(key);
         if self.watchers.remove(key).prev_kv {
             self.want_prev.remove();
         }
@@ -279,12 +286,12 @@ impl Hub {
             return;
         };
         let stream = &mut self.streams[key];
-        self.pending_events -= stream.acknowledge(responses, &mut self.reserve);
+        self.pending_events -= stream.acknowledge(responses, &mut self.pool);
         // The watchers resume only when the stream has drained, not after each acknowledgement.
         // Otherwise the watchers of a slow stream would switch between stalled and behind all the
         // time.
         let mut may_resume =
-            !stream.stalled.is_empty() && stream.is_drained(&self.options, &self.reserve);
+            !stream.stalled.is_empty() && stream.is_drained(&self.options, &self.pool);
         if known_bug!("slow-watcher-starves") {
             may_resume = false;
         }

@@ -28,7 +28,7 @@ struct Node<T> {
     end: End,
     value: T,
     /// The node with the greatest end in the subtree of this node, including itself.
-    greatest: usize,
+    max_end_node: usize,
     height: u8,
     left: Option<usize>,
     right: Option<usize>,
@@ -47,7 +47,7 @@ impl<T> Default for IntervalMap<T> {
 }
 
 impl End {
-    fn is_behind(&self, key: &[u8]) -> bool {
+    fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => key < &**end,
             Self::Unbounded => true,
@@ -58,32 +58,32 @@ impl End {
 impl<T: Default> IntervalMap<T> {
     /// The value of an interval. A new interval is inserted with a default value.
     pub(crate) fn entry(&mut self, start: &[u8], end: &End) -> &mut T {
-        let at = match self.find(start, end) {
-            Some(at) => at,
+        let index = match self.find(start, end) {
+            Some(index) => index,
             None => {
                 let node = self.new_node(start, end);
                 self.root = Some(self.insert(self.root, node));
                 node
             }
         };
-        &mut self.nodes[at].value
+        &mut self.nodes[index].value
     }
 
     /// The value of an interval.
     pub(crate) fn get_mut(&mut self, start: &[u8], end: &End) -> Option<&mut T> {
-        let at = self.find(start, end)?;
-        Some(&mut self.nodes[at].value)
+        let index = self.find(start, end)?;
+        Some(&mut self.nodes[index].value)
     }
 
     /// Removes an interval if it is there.
     pub(crate) fn remove(&mut self, start: &[u8], end: &End) {
-        if let Some(at) = self.find(start, end) {
-            self.root = self.delete(self.root, at);
-            let node = &mut self.nodes[at];
+        if let Some(index) = self.find(start, end) {
+            self.root = self.delete(self.root, index);
+            let node = &mut self.nodes[index];
             node.start = Box::default();
             node.value = T::default();
             node.end = End::Unbounded;
-            self.free.push(at);
+            self.free.push(index);
         }
     }
 
@@ -92,16 +92,16 @@ impl<T: Default> IntervalMap<T> {
         self.stab_below(self.root, key, &mut visit);
     }
 
-    fn stab_below(&self, at: Option<usize>, key: &[u8], visit: &mut impl FnMut(&T)) {
-        let Some(node) = at.map(|at| &self.nodes[at]) else {
+    fn stab_below(&self, index: Option<usize>, key: &[u8], visit: &mut impl FnMut(&T)) {
+        let Some(node) = index.map(|index| &self.nodes[index]) else {
             return;
         };
-        if !self.nodes[node.greatest].end.is_behind(key) {
+        if !self.nodes[node.max_end_node].end.is_after(key) {
             return;
         }
         self.stab_below(node.left, key, visit);
         if *node.start <= *key {
-            if node.end.is_behind(key) {
+            if node.end.is_after(key) {
                 visit(&node.value);
             }
             self.stab_below(node.right, key, visit);
@@ -109,34 +109,34 @@ impl<T: Default> IntervalMap<T> {
     }
 
     fn find(&self, start: &[u8], end: &End) -> Option<usize> {
-        let mut at = self.root;
-        while let Some(node) = at.map(|at| &self.nodes[at]) {
-            at = match (start, end).cmp(&(&*node.start, &node.end)) {
+        let mut index = self.root;
+        while let Some(node) = index.map(|index| &self.nodes[index]) {
+            index = match (start, end).cmp(&(&*node.start, &node.end)) {
                 Ordering::Less => node.left,
                 Ordering::Greater => node.right,
-                Ordering::Equal => return at,
+                Ordering::Equal => return index,
             };
         }
         None
     }
 
     fn new_node(&mut self, start: &[u8], end: &End) -> usize {
-        let at = self.free.pop().unwrap_or(self.nodes.len());
+        let index = self.free.pop().unwrap_or(self.nodes.len());
         let node = Node {
             start: start.into(),
             end: end.clone(),
             value: T::default(),
-            greatest: at,
+            max_end_node: index,
             height: 1,
             left: None,
             right: None,
         };
-        if at == self.nodes.len() {
+        if index == self.nodes.len() {
             self.nodes.push(node);
         } else {
-            self.nodes[at] = node;
+            self.nodes[index] = node;
         }
-        at
+        index
     }
 
     fn order(&self, a: usize, b: usize) -> Ordering {
@@ -145,112 +145,112 @@ impl<T: Default> IntervalMap<T> {
         (&a.start, &a.end).cmp(&(&b.start, &b.end))
     }
 
-    /// Inserts `node` into the subtree `at`; returns the new root of the subtree.
-    fn insert(&mut self, at: Option<usize>, node: usize) -> usize {
-        let Some(top) = at else {
+    /// Inserts `node` into the subtree `index`; returns the new root of the subtree.
+    fn insert(&mut self, index: Option<usize>, node: usize) -> usize {
+        let Some(root) = index else {
             return node;
         };
-        if self.order(node, top).is_lt() {
-            self.nodes[top].left = Some(self.insert(self.nodes[top].left, node));
+        if self.order(node, root).is_lt() {
+            self.nodes[root].left = Some(self.insert(self.nodes[root].left, node));
         } else {
-            self.nodes[top].right = Some(self.insert(self.nodes[top].right, node));
+            self.nodes[root].right = Some(self.insert(self.nodes[root].right, node));
         }
-        self.balance(top)
+        self.balance(root)
     }
 
-    /// Removes `node` from the subtree `at`; returns the new root of the subtree.
-    fn delete(&mut self, at: Option<usize>, node: usize) -> Option<usize> {
-        let top = at?;
-        match self.order(node, top) {
-            Ordering::Less => self.nodes[top].left = self.delete(self.nodes[top].left, node),
-            Ordering::Greater => self.nodes[top].right = self.delete(self.nodes[top].right, node),
+    /// Removes `node` from the subtree `index`; returns the new root of the subtree.
+    fn delete(&mut self, index: Option<usize>, node: usize) -> Option<usize> {
+        let root = index?;
+        match self.order(node, root) {
+            Ordering::Less => self.nodes[root].left = self.delete(self.nodes[root].left, node),
+            Ordering::Greater => self.nodes[root].right = self.delete(self.nodes[root].right, node),
             Ordering::Equal => {
-                let left = self.nodes[top].left;
-                let right = self.nodes[top].right;
+                let left = self.nodes[root].left;
+                let right = self.nodes[root].right;
                 let (Some(_), Some(right)) = (left, right) else {
                     return left.or(right);
                 };
-                let (rest, least) = self.take_least(right);
-                self.nodes[least].left = left;
-                self.nodes[least].right = rest;
-                return Some(self.balance(least));
+                let (rest, min) = self.remove_min(right);
+                self.nodes[min].left = left;
+                self.nodes[min].right = rest;
+                return Some(self.balance(min));
             }
         }
-        Some(self.balance(top))
+        Some(self.balance(root))
     }
 
-    /// Removes the least node from the subtree `top`; returns the new root of the subtree, and the
+    /// Removes the least node from the subtree `root`; returns the new root of the subtree, and the
     /// node.
-    fn take_least(&mut self, top: usize) -> (Option<usize>, usize) {
-        let Some(left) = self.nodes[top].left else {
-            return (self.nodes[top].right, top);
+    fn remove_min(&mut self, root: usize) -> (Option<usize>, usize) {
+        let Some(left) = self.nodes[root].left else {
+            return (self.nodes[root].right, root);
         };
-        let (rest, least) = self.take_least(left);
-        self.nodes[top].left = rest;
-        (Some(self.balance(top)), least)
+        let (rest, min) = self.remove_min(left);
+        self.nodes[root].left = rest;
+        (Some(self.balance(root)), min)
     }
 
-    fn height(&self, at: Option<usize>) -> u8 {
-        at.map_or(0, |at| self.nodes[at].height)
+    fn height(&self, index: Option<usize>) -> u8 {
+        index.map_or(0, |index| self.nodes[index].height)
     }
 
-    fn child(&self, at: usize, side: Side) -> Option<usize> {
+    fn child(&self, index: usize, side: Side) -> Option<usize> {
         match side {
-            Side::Left => self.nodes[at].left,
-            Side::Right => self.nodes[at].right,
+            Side::Left => self.nodes[index].left,
+            Side::Right => self.nodes[index].right,
         }
     }
 
-    fn set_child(&mut self, at: usize, side: Side, child: Option<usize>) {
+    fn set_child(&mut self, index: usize, side: Side, child: Option<usize>) {
         match side {
-            Side::Left => self.nodes[at].left = child,
-            Side::Right => self.nodes[at].right = child,
+            Side::Left => self.nodes[index].left = child,
+            Side::Right => self.nodes[index].right = child,
         }
     }
 
-    /// Restores the balance at `top`, whose subtrees differ in height by no more than two. Returns
+    /// Restores the balance at `root`, whose subtrees differ in height by no more than two. Returns
     /// the new root of the subtree.
-    fn balance(&mut self, top: usize) -> usize {
-        let left = self.height(self.nodes[top].left);
-        let right = self.height(self.nodes[top].right);
+    fn balance(&mut self, root: usize) -> usize {
+        let left = self.height(self.nodes[root].left);
+        let right = self.height(self.nodes[root].right);
         let (heavy, light) = match (left, right) {
             _ if left > right + 1 => (Side::Left, Side::Right),
             _ if right > left + 1 => (Side::Right, Side::Left),
             _ => {
-                self.update(top);
-                return top;
+                self.update(root);
+                return root;
             }
         };
-        let child = self.child(top, heavy).expect("the heavy side is not empty");
+        let child = self.child(root, heavy).expect("the heavy side is not empty");
         if self.height(self.child(child, light)) > self.height(self.child(child, heavy)) {
-            let raised = self.rotate(child, light, heavy);
-            self.set_child(top, heavy, Some(raised));
+            let rotated = self.rotate(child, light, heavy);
+            self.set_child(root, heavy, Some(rotated));
         }
-        self.rotate(top, heavy, light)
+        self.rotate(root, heavy, light)
     }
 
-    /// Rotates the child on side `up` above `top`; returns the child.
-    fn rotate(&mut self, top: usize, up: Side, other: Side) -> usize {
-        let child = self.child(top, up).expect("a rotation raises a child");
-        self.set_child(top, up, self.child(child, other));
-        self.update(top);
-        self.set_child(child, other, Some(top));
+    /// Rotates the child on side `up` above `root`; returns the child.
+    fn rotate(&mut self, root: usize, up: Side, other: Side) -> usize {
+        let child = self.child(root, up).expect("a rotation raises a child");
+        self.set_child(root, up, self.child(child, other));
+        self.update(root);
+        self.set_child(child, other, Some(root));
         self.update(child);
         child
     }
 
-    fn update(&mut self, at: usize) {
-        let left = self.nodes[at].left;
-        let right = self.nodes[at].right;
-        let mut greatest = at;
+    fn update(&mut self, index: usize) {
+        let left = self.nodes[index].left;
+        let right = self.nodes[index].right;
+        let mut max_end_node = index;
         for child in [left, right].into_iter().flatten() {
-            let candidate = self.nodes[child].greatest;
-            if self.nodes[candidate].end > self.nodes[greatest].end {
-                greatest = candidate;
+            let candidate = self.nodes[child].max_end_node;
+            if self.nodes[candidate].end > self.nodes[max_end_node].end {
+                max_end_node = candidate;
             }
         }
-        self.nodes[at].greatest = greatest;
-        self.nodes[at].height = 1 + self.height(left).max(self.height(right));
+        self.nodes[index].max_end_node = max_end_node;
+        self.nodes[index].height = 1 + self.height(left).max(self.height(right));
     }
 }
 
@@ -273,23 +273,23 @@ mod tests {
 
     impl<T: Default> IntervalMap<T> {
         /// Checks order, balance and greatest ends. Returns the height and the number of nodes.
-        fn check(&self, at: Option<usize>) -> (u8, usize) {
-            let Some(at) = at else {
+        fn check(&self, index: Option<usize>) -> (u8, usize) {
+            let Some(index) = index else {
                 return (0, 0);
             };
-            let node = &self.nodes[at];
+            let node = &self.nodes[index];
             let (left, left_len) = self.check(node.left);
             let (right, right_len) = self.check(node.right);
             assert!(left.abs_diff(right) <= 1);
             assert_eq!(node.height, 1 + left.max(right));
-            assert!(node.left.is_none_or(|left| self.order(left, at).is_lt()));
-            assert!(node.right.is_none_or(|right| self.order(right, at).is_gt()));
-            let below = [Some(at), node.left, node.right].into_iter().flatten();
-            let ends = below.map(|child| match child == at {
+            assert!(node.left.is_none_or(|left| self.order(left, index).is_lt()));
+            assert!(node.right.is_none_or(|right| self.order(right, index).is_gt()));
+            let below = [Some(index), node.left, node.right].into_iter().flatten();
+            let ends = below.map(|child| match child == index {
                 true => &node.end,
-                false => &self.nodes[self.nodes[child].greatest].end,
+                false => &self.nodes[self.nodes[child].max_end_node].end,
             });
-            assert_eq!(ends.max(), Some(&self.nodes[node.greatest].end));
+            assert_eq!(ends.max(), Some(&self.nodes[node.max_end_node].end));
             (node.height, 1 + left_len + right_len)
         }
     }
@@ -317,7 +317,7 @@ mod tests {
                 map.stab(&key, |number| hits.push(*number));
                 let expected: Vec<u32> = list
                     .iter()
-                    .filter(|((start, end), _)| **start <= *key && end.is_behind(&key))
+                    .filter(|((start, end), _)| **start <= *key && end.is_after(&key))
                     .map(|(_, number)| *number)
                     .collect();
                 prop_assert_eq!(hits, expected);

@@ -11,8 +11,8 @@ const WATCH_BACKLOG_MAX: usize = 10_000;
 
 /// Acknowledgements wake the hub once they cover this many responses or bytes of events, which is
 /// an eighth of a stream's default window. An urgent one wakes it at once.
-const HELD_RESPONSES_MAX: usize = 128;
-const HELD_BYTES_MAX: usize = 128 << 10;
+const DELAYED_RESPONSES_MAX: usize = 128;
+const DELAYED_BYTES_MAX: usize = 128 << 10;
 
 /// With more unsent bytes than this on all watch streams of a connection, only those without unsent
 /// bytes get responses. So streams that the client does not read do not block others. Other RPCs do
@@ -86,7 +86,7 @@ impl Outbox {
     pub fn offer(&mut self, response: &Response, unsent: Unsent) -> bool {
         let is_due = self.waiting.is_empty() && unsent.has_room();
         if is_due {
-            self.count(response);
+            self.record_sent(response);
         } else {
             self.waiting.push_back(response.clone());
         }
@@ -102,12 +102,12 @@ impl Outbox {
         }
         let response = self.waiting.pop_front()?;
         super::shrink(&mut self.waiting);
-        self.count(&response);
+        self.record_sent(&response);
         Some(response)
     }
 
     #[inline]
-    fn count(&mut self, response: &Response) {
+    fn record_sent(&mut self, response: &Response) {
         self.sent += 1;
         self.sent_bytes += response.bytes();
         self.is_ack_urgent |= response.is_ack_urgent;
@@ -134,8 +134,8 @@ pub struct Commands {
     /// If false, `unsent` has only acknowledgements that can wait for the next tick.
     is_due: bool,
     /// The responses and bytes that the delayed acknowledgements cover.
-    held_responses: usize,
-    held_bytes: usize,
+    delayed_responses: usize,
+    delayed_bytes: usize,
 }
 
 impl Commands {
@@ -147,10 +147,10 @@ impl Commands {
 
     fn acknowledge(&mut self, stream: StreamId, responses: u32, bytes: usize) {
         self.unsent.push(Command::Ack { stream, responses });
-        self.held_responses += responses as usize;
-        self.held_bytes += bytes;
-        self.is_due |=
-            self.held_responses >= HELD_RESPONSES_MAX || self.held_bytes >= HELD_BYTES_MAX;
+        self.delayed_responses += responses as usize;
+        self.delayed_bytes += bytes;
+        self.is_due |= self.delayed_responses >= DELAYED_RESPONSES_MAX
+            || self.delayed_bytes >= DELAYED_BYTES_MAX;
     }
 
     /// Schedules the delayed acknowledgements for submission. Call it regularly unless
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
     use crate::watch::Kind;
 
-    const ROOM: Unsent = Unsent { stream: Unsent::STREAM_MAX, connection: UNSENT_SHARED_MAX };
+    const EMPTY: Unsent = Unsent { stream: Unsent::STREAM_MAX, connection: UNSENT_SHARED_MAX };
 
     fn progress(revision: i64) -> Response {
         Response { stream: 1, watch_id: 0, revision, kind: Kind::Progress, is_ack_urgent: false }
@@ -213,22 +213,22 @@ mod tests {
     }
 
     #[test]
-    fn responses_wait_in_order_and_unacknowledged_while_there_is_no_room() {
-        let full_stream = Unsent { stream: ROOM.stream + 1, ..ROOM };
-        let crowded = Unsent { stream: 1, connection: ROOM.connection + 1 };
+    fn responses_wait_in_order_and_unacknowledged_while_there_is_no_space() {
+        let full_stream = Unsent { stream: EMPTY.stream + 1, ..EMPTY };
+        let crowded = Unsent { stream: 1, connection: EMPTY.connection + 1 };
         let full_connection = Unsent { stream: 0, connection: UNSENT_TOTAL_MAX + 1 };
         for full in [full_stream, crowded, full_connection] {
             let mut outbox = Outbox::new(1);
             let mut commands = Commands::default();
-            assert!(outbox.offer(&progress(1), ROOM));
+            assert!(outbox.offer(&progress(1), EMPTY));
             assert!(!outbox.offer(&progress(2), full));
-            assert!(!outbox.offer(&progress(3), ROOM));
+            assert!(!outbox.offer(&progress(3), EMPTY));
             assert!(outbox.pop(full).is_none());
             assert!(!outbox.acknowledge(full, &mut commands));
             assert!(commands.is_empty());
-            let revisions = std::iter::from_fn(|| Some(outbox.pop(ROOM)?.revision));
+            let revisions = std::iter::from_fn(|| Some(outbox.pop(EMPTY)?.revision));
             assert_eq!(revisions.collect::<Vec<_>>(), [2, 3]);
-            assert!(outbox.acknowledge(ROOM, &mut commands));
+            assert!(outbox.acknowledge(EMPTY, &mut commands));
             assert_eq!(acknowledged(&mut commands), 3);
         }
     }
@@ -238,13 +238,13 @@ mod tests {
         let causes: [fn(&mut Commands); 5] = [
             |commands| {
                 let mut outbox = Outbox::new(2);
-                assert!(outbox.offer(&Response { is_ack_urgent: true, ..progress(1) }, ROOM));
-                outbox.acknowledge(ROOM, commands);
+                assert!(outbox.offer(&Response { is_ack_urgent: true, ..progress(1) }, EMPTY));
+                outbox.acknowledge(EMPTY, commands);
             },
             Commands::tick,
             |commands| commands.push(Command::Progress { stream: 1 }),
-            |commands| commands.acknowledge(2, HELD_RESPONSES_MAX as u32, 0),
-            |commands| commands.acknowledge(2, 1, HELD_BYTES_MAX),
+            |commands| commands.acknowledge(2, DELAYED_RESPONSES_MAX as u32, 0),
+            |commands| commands.acknowledge(2, 1, DELAYED_BYTES_MAX),
         ];
         for cause in causes {
             let mut commands = Commands::default();

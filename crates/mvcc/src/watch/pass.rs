@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 use super::Hub;
 use super::group::Group;
 use super::watcher::WatcherKey;
-use crate::hash::parse;
+use crate::hash::parse_revision_key;
 use crate::view::{View, decode};
 use crate::{Error, Event, EventKind, Rev};
 
@@ -22,7 +22,7 @@ pub(super) const WATCHERS_MAX: usize = 512;
 /// The number of revisions in one response.
 const REVISIONS_MAX: usize = 1000;
 /// The number of records read in one pass. A revision that was begun is always finished.
-pub(super) const ROWS_MAX: usize = 4096;
+pub(super) const RECORDS_MAX: usize = 4096;
 /// The number of bytes of events collected in one pass if all of its watchers allow fragments.
 const FRAGMENTED_BYTES_MAX: usize = 16 << 20;
 /// The most bytes that the encoding of an event adds to its records.
@@ -34,13 +34,13 @@ pub(super) struct ScanResult {
     /// The first revision that was not read, which is the one after the hub's revision unless a
     /// limit was reached.
     pub(super) end: i64,
-    pub(super) rows: usize,
+    pub(super) records: usize,
     /// The events of all watchers.
     pub(super) events: Vec<Event>,
     /// One for each watcher that has events.
-    pub(super) shares: Vec<WatcherEvents>,
+    pub(super) watcher_events: Vec<WatcherEvents>,
     /// The watchers of a record of revision `end`, if they are too many for one pass.
-    pub(super) crowd: Vec<WatcherKey>,
+    pub(super) overflow_watchers: Vec<WatcherKey>,
 }
 
 /// The events of one watcher.
@@ -49,7 +49,7 @@ pub(super) struct WatcherEvents {
     /// The revision of the first one.
     pub(super) first: i64,
     /// Their positions in [`ScanResult::events`].
-    pub(super) numbers: Vec<usize>,
+    pub(super) event_indexes: Vec<usize>,
 }
 
 pub(super) struct Pass<'a> {
@@ -58,17 +58,17 @@ pub(super) struct Pass<'a> {
     compact: i64,
     group: &'a Group,
     /// The watchers of the record being read.
-    found: Vec<WatcherKey>,
-    findings: ScanResult,
-    /// The position of each watcher in [`ScanResult::shares`].
-    places: FxHashMap<WatcherKey, usize>,
+    matched: Vec<WatcherKey>,
+    result: ScanResult,
+    /// The position of each watcher in [`ScanResult::watcher_events`].
+    watcher_indexes: FxHashMap<WatcherKey, usize>,
     /// The revision being read.
-    main: i64,
+    revision: i64,
     revisions: usize,
     /// The encoded size of the events, and its limit. Only a single revision may exceed that.
     bytes: usize,
     bytes_max: usize,
-    /// The number of events before `main`.
+    /// The number of events before `revision`.
     earlier_events: usize,
 }
 
@@ -78,20 +78,20 @@ impl<'a> Pass<'a> {
     pub(super) fn new(hub: &'a Hub, compact: i64, group: &'a Group, fragment: bool) -> Self {
         // DIFF(etcd): etcd puts up to 1,000 revisions of any size into a response, which clients
         // with gRPC's default limit cannot receive.
-        let wanted_bytes =
+        let desired_bytes =
             if fragment { FRAGMENTED_BYTES_MAX } else { hub.options.response_bytes_max };
         Self {
             hub,
             view: hub.reader.view(),
             compact,
             group,
-            found: Vec::new(),
-            findings: ScanResult::default(),
-            places: FxHashMap::default(),
-            main: 0,
+            matched: Vec::new(),
+            result: ScanResult::default(),
+            watcher_indexes: FxHashMap::default(),
+            revision: 0,
             revisions: 0,
             bytes: 0,
-            bytes_max: hub.reserve.affordable(wanted_bytes, &hub.options),
+            bytes_max: hub.pool.read_budget(desired_bytes, &hub.options),
             earlier_events: 0,
         }
     }
@@ -100,55 +100,55 @@ impl<'a> Pass<'a> {
     pub(super) fn walk(mut self, first: i64) -> Result<ScanResult, Error> {
         // A scan begins by copying all uncommitted records of its range, so the range is no longer
         // than a pass can read.
-        let mut end = (self.hub.revision + 1).min(first.saturating_add(ROWS_MAX as i64));
+        let mut end = (self.hub.revision + 1).min(first.saturating_add(RECORDS_MAX as i64));
         let from = Rev::first_of(first).to_key();
         let to = Rev::first_of(end).to_key();
-        let mut looked = Ok(());
+        let mut status = Ok(());
         self.view.backend.scan(Bucket::Key, &from, &to, 0, |key, value| {
             match self.visit(key, value) {
                 Ok(None) => return ControlFlow::Continue(()),
-                Ok(Some(enough)) => end = enough,
-                Err(error) => looked = Err(error),
+                Ok(Some(stop_revision)) => end = stop_revision,
+                Err(error) => status = Err(error),
             }
             ControlFlow::Break(())
         })?;
-        looked.map(|()| ScanResult { end, ..self.findings })
+        status.map(|()| ScanResult { end, ..self.result })
     }
 
     /// Handles a record. If a limit was reached, the record's revision is left out and returned.
     fn visit(&mut self, key: &[u8], value: &[u8]) -> Result<Option<i64>, Error> {
-        let (rev, tombstone) = parse(key)?;
-        if rev.main != self.main {
-            self.revisions += usize::from(self.findings.events.len() > self.earlier_events);
+        let (rev, tombstone) = parse_revision_key(key)?;
+        if rev.main != self.revision {
+            self.revisions += usize::from(self.result.events.len() > self.earlier_events);
             // Stop early if one more revision of the average size would have to be read twice.
             let expected = self.bytes + self.bytes / self.revisions.max(1);
-            let full = self.findings.rows >= ROWS_MAX
+            let is_full = self.result.records >= RECORDS_MAX
                 || expected > self.bytes_max
                 || self.revisions >= REVISIONS_MAX
-                || self.findings.shares.len() > WATCHERS_MAX;
-            if full {
+                || self.result.watcher_events.len() > WATCHERS_MAX;
+            if is_full {
                 return Ok(Some(rev.main));
             }
-            self.main = rev.main;
-            self.earlier_events = self.findings.events.len();
+            self.revision = rev.main;
+            self.earlier_events = self.result.events.len();
         }
-        self.findings.rows += 1;
+        self.result.records += 1;
         if known_bug!("watch-skips-compacted-tombstone") && tombstone && rev.main == self.compact {
             return Ok(None);
         }
         let kv = decode(value)?;
         let kind = if tombstone { EventKind::Delete } else { EventKind::Put };
-        self.group.find(kv.key, &mut self.found);
-        if self.found.len() > WATCHERS_MAX {
-            self.findings.crowd = std::mem::take(&mut self.found);
+        self.group.find(kv.key, &mut self.matched);
+        if self.matched.len() > WATCHERS_MAX {
+            self.result.overflow_watchers = std::mem::take(&mut self.matched);
             self.drop_last_revision();
             return Ok(Some(rev.main));
         }
-        if let Some(wants_prev) = self.share_next_event(kind) {
+        if let Some(wants_prev) = self.assign_next_event(kind) {
             let event = self.event(rev, kind, &kv, value, wants_prev)?;
             let prev_bytes = event.prev_kv.as_ref().map_or(0, Bytes::len);
             self.bytes += EVENT_BYTES + event.kv.len() + prev_bytes;
-            self.findings.events.push(event);
+            self.result.events.push(event);
             if self.bytes > self.bytes_max && self.earlier_events > 0 {
                 self.drop_last_revision();
                 return Ok(Some(rev.main));
@@ -157,31 +157,36 @@ impl<'a> Pass<'a> {
         Ok(None)
     }
 
-    /// Assigns the next event to the watchers in `found` that want it. Returns whether one of them
-    /// wants the previous key-value pair, or `None` if none wants the event.
-    fn share_next_event(&mut self, kind: EventKind) -> Option<bool> {
-        let ScanResult { events, shares, .. } = &mut self.findings;
+    /// Assigns the next event to the watchers in `matched` that want it. Returns whether one of
+    /// them wants the previous key-value pair, or `None` if none wants the event.
+    fn assign_next_event(&mut self, kind: EventKind) -> Option<bool> {
+        let ScanResult { events, watcher_events, .. } = &mut self.result;
         let mut wants_prev = None;
-        for key in self.found.drain(..) {
+        for key in self.matched.drain(..) {
             let watcher = &self.hub.watchers[key];
-            if self.main < watcher.min_revision || watcher.drops(kind) {
+            if self.revision < watcher.min_revision || watcher.filters_out(kind) {
                 continue;
             }
-            let place = *self.places.entry(key).or_insert_with(|| {
-                shares.push(WatcherEvents { watcher: key, first: self.main, numbers: Vec::new() });
-                shares.len() - 1
+            let index = *self.watcher_indexes.entry(key).or_insert_with(|| {
+                watcher_events.push(WatcherEvents {
+                    watcher: key,
+                    first: self.revision,
+                    event_indexes: Vec::new(),
+                });
+                watcher_events.len() - 1
             });
-            shares[place].numbers.push(events.len());
+            watcher_events[index].event_indexes.push(events.len());
             *wants_prev.get_or_insert(false) |= watcher.prev_kv;
         }
         wants_prev
     }
 
     fn drop_last_revision(&mut self) {
-        self.findings.events.truncate(self.earlier_events);
-        self.findings.shares.retain_mut(|WatcherEvents { numbers, .. }| {
-            numbers.truncate(numbers.partition_point(|number| *number < self.earlier_events));
-            !numbers.is_empty()
+        self.result.events.truncate(self.earlier_events);
+        self.result.watcher_events.retain_mut(|WatcherEvents { event_indexes, .. }| {
+            event_indexes
+                .truncate(event_indexes.partition_point(|index| *index < self.earlier_events));
+            !event_indexes.is_empty()
         });
     }
 
@@ -195,7 +200,7 @@ impl<'a> Pass<'a> {
     ) -> Result<Event, Error> {
         let created = kind == EventKind::Put && kv.create_revision == kv.mod_revision;
         let prev_kv = if wants_prev && !created && rev.main > self.compact {
-            self.view.row_at(kv.key, rev.main - 1)?
+            self.view.record_at(kv.key, rev.main - 1)?
         } else {
             None
         };

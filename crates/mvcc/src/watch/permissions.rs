@@ -26,12 +26,12 @@ impl Hub {
         if has_changed && users.is_enabled() {
             let watchers: Vec<WatcherKey> = self.watchers.iter().map(|(key, _)| key).collect();
             for watcher in watchers {
-                self.end_unless_permitted(watcher, out);
+                self.cancel_unless_permitted(watcher, out);
             }
         }
     }
 
-    pub(super) fn end_unless_permitted(&mut self, key: WatcherKey, out: &mut Vec<Response>) {
+    pub(super) fn cancel_unless_permitted(&mut self, key: WatcherKey, out: &mut Vec<Response>) {
         let watcher = &self.watchers[key];
         let Some(user) = &watcher.user else { return };
         if watcher.state == SyncState::Compacted {
@@ -45,6 +45,6 @@ impl Hub {
         // The age of the user's token does not matter: a watch outlives its token.
         let checks = self.users.checks(user, self.users.revision());
         let Err(error) = checks.keys(Access::Read, first, range_end) else { return };
-        self.end_watcher(key, Kind::Denied(error), out);
+        self.cancel_watcher(key, Kind::Denied(error), out);
     }
 }

@@ -24,8 +24,8 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// Streams with pending progress requests. Each event looks at all of them, so a stream with an
-    /// unsynced watcher is excluded until [`Hub::recall_progress`].
-    asking: BTreeSet<StreamKey>,
+    /// unsynced watcher is excluded until [`Hub::retry_progress`].
+    requesting: BTreeSet<StreamKey>,
     /// When the next progress notifications are due, for each stream whose watchers get some.
     deadlines: BTreeSet<(Duration, StreamKey)>,
     /// Streams that were created since the last tick, or have got their first watcher with progress
@@ -40,8 +40,8 @@ impl Progress {
     pub(super) fn next_interval(&self, options: &Options) -> Duration {
         let interval = options.progress_notify_interval.max(INTERVAL_MIN);
         let tenth = u64::try_from((interval / 10).as_nanos()).unwrap_or(u64::MAX).max(1);
-        let spread = FxBuildHasher.hash_one((options.seed, self.streams_added)) % tenth;
-        interval.saturating_add(Duration::from_nanos(spread))
+        let jitter = FxBuildHasher.hash_one((options.seed, self.streams_added)) % tenth;
+        interval.saturating_add(Duration::from_nanos(jitter))
     }
 
     pub(super) fn add_stream(&mut self, stream: StreamKey) {
@@ -51,7 +51,7 @@ impl Progress {
 
     /// Removes a stream that has no watchers left.
     pub(super) fn remove_stream(&mut self, stream: StreamKey) {
-        self.asking.remove(&stream);
+        self.requesting.remove(&stream);
         self.unscheduled.remove(&stream);
     }
 }
@@ -59,7 +59,7 @@ impl Progress {
 impl Hub {
     /// Sends the progress notifications that are due. [`Hub::sync`] does this, too.
     pub fn tick(&mut self, now: Duration, out: &mut Vec<Response>) {
-        self.lanes.end_pauses(now);
+        self.tiers.expire_delays(now);
         while let Some(stream) = self.progress.unscheduled.pop_first() {
             self.set_deadline(stream, self.streams[stream].next_deadline(now));
         }
@@ -82,7 +82,7 @@ impl Hub {
     }
 
     /// Lets a new watcher get progress notifications.
-    pub(super) fn begin_notifications(&mut self, key: WatcherKey) {
+    pub(super) fn start_notifications(&mut self, key: WatcherKey) {
         let Watcher { stream, watch_id, .. } = self.watchers[key];
         let notified = &mut self.streams[stream].notified;
         if notified.is_empty() {
@@ -92,7 +92,7 @@ impl Hub {
     }
 
     /// Ends the progress notifications of a watcher, if it gets any.
-    pub(super) fn end_notifications(&mut self, key: WatcherKey) {
+    pub(super) fn stop_notifications(&mut self, key: WatcherKey) {
         let watcher = &self.watchers[key];
         let stream = &mut self.streams[watcher.stream];
         stream.notified.remove(&watcher.watch_id);
@@ -115,8 +115,8 @@ impl Hub {
         if !self.progress.unscheduled.is_empty() || self.needs_users() {
             return WAIT_MIN;
         }
-        let notices = self.progress.deadlines.first().map(|(due, _)| *due);
-        let next = notices.into_iter().chain(self.lanes.next_pause_end()).min();
+        let next_notification = self.progress.deadlines.first().map(|(due, _)| *due);
+        let next = next_notification.into_iter().chain(self.tiers.next_delay_end()).min();
         next.map_or(WAIT_MAX, |due| due.saturating_sub(now).clamp(WAIT_MIN, WAIT_MAX))
     }
 
@@ -141,27 +141,27 @@ impl Hub {
             return;
         };
         let current = self.reader.current_revision();
-        let asking = &mut self.streams[stream];
+        let state = &mut self.streams[stream];
         // DIFF(etcd): etcd drops a request while a watcher of the stream is behind, and the client
         // waits until it retries. Here, such requests share one response, which follows when all
         // watchers have caught up.
-        if asking.is_synced() || asking.progress_requests == 0 {
-            asking.progress_requests = asking.progress_requests.saturating_add(1);
+        if state.is_synced() || state.progress_requests == 0 {
+            state.progress_requests = state.progress_requests.saturating_add(1);
         }
         // If the hub's revision is older than the store's, the response waits until the hub has
         // caught up, too.
-        asking.progress_revision = asking.progress_revision.max(current);
-        self.progress.asking.insert(stream);
+        state.progress_revision = state.progress_revision.max(current);
+        self.progress.requesting.insert(stream);
         self.respond_to_progress(out);
     }
 
     /// Resumes a stream's progress requests if none of its watchers is behind any more. Call it
     /// whenever a watcher becomes synced or ends. Waiting for the next event instead would not do,
     /// since a watcher can catch up without any.
-    pub(super) fn recall_progress(&mut self, key: StreamKey) {
+    pub(super) fn retry_progress(&mut self, key: StreamKey) {
         let stream = &self.streams[key];
         if stream.progress_requests > 0 && stream.is_synced() {
-            self.progress.asking.insert(key);
+            self.progress.requesting.insert(key);
         }
     }
 
@@ -178,10 +178,10 @@ impl Hub {
 
     /// Responds to the progress requests of all streams that are up to date.
     pub(super) fn respond_to_progress(&mut self, out: &mut Vec<Response>) {
-        if self.progress.asking.is_empty() {
+        if self.progress.requesting.is_empty() {
             return;
         }
-        for stream in std::mem::take(&mut self.progress.asking) {
+        for stream in std::mem::take(&mut self.progress.requesting) {
             #[cfg(test)]
             {
                 self.steps.streams += 1;
@@ -189,7 +189,7 @@ impl Hub {
             if self.respond_to_stream_progress(stream, out) {
                 self.streams[stream].progress_requests = 0;
             } else {
-                self.recall_progress(stream);
+                self.retry_progress(stream);
             }
         }
     }
@@ -197,17 +197,17 @@ impl Hub {
     /// Responds to the progress requests of a stream. Returns false if some have to wait. Requests
     /// are dropped if the stream has no watchers or if one of them starts at a later revision.
     fn respond_to_stream_progress(&mut self, stream: StreamKey, out: &mut Vec<Response>) -> bool {
-        let asking = &self.streams[stream];
+        let state = &self.streams[stream];
         // The minimum revision of the response.
-        let revision = asking.progress_revision.max(self.revision);
+        let revision = state.progress_revision.max(self.revision);
         // The watchers are inspected only if one was created with a revision that is still to come.
-        let starts_later = asking.start_revision_max > revision
+        let starts_later = state.start_revision_max > revision
             && self.active_watchers(stream).any(|watcher| watcher.start_revision > revision);
-        if asking.compacted == asking.watchers.len() || starts_later {
+        if state.compacted == state.watchers.len() || starts_later {
             return true;
         }
-        let mut is_up_to_date = asking.is_synced()
-            && (asking.min_revision_max <= self.revision + 1
+        let mut is_up_to_date = state.is_synced()
+            && (state.min_revision_max <= self.revision + 1
                 || self
                     .active_watchers(stream)
                     .all(|watcher| watcher.is_up_to_date(self.revision)));

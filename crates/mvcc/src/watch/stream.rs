@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::reserve::{Loans, Reserve};
+use super::pool::{MemoryPool, Reservations};
 use super::watcher::{Watcher, WatcherKey};
 use super::{Kind, Options, Response, StreamId};
 
@@ -43,13 +43,20 @@ pub(super) struct Stream {
 /// The responses to a stream that the RPC layer has not acknowledged.
 #[derive(Debug, Default)]
 struct Unacknowledged {
-    /// The number of events of each response, and their size in bytes, oldest first.
-    sizes: VecDeque<(usize, usize)>,
+    /// Oldest first.
+    sizes: VecDeque<ResponseSize>,
     /// Invariant: the sum of the sizes in bytes.
     bytes: usize,
     /// The number of the oldest one; responses are numbered from 0.
     first: u64,
-    loans: Loans,
+    reservations: Reservations,
+}
+
+/// The number of events in a response, and their size.
+#[derive(Debug)]
+struct ResponseSize {
+    events: usize,
+    bytes: usize,
 }
 
 impl Stream {
@@ -85,7 +92,7 @@ impl Stream {
     }
 
     /// Chooses an ID for a new watcher.
-    pub(super) fn take_watch_id(&mut self) -> i64 {
+    pub(super) fn allocate_watch_id(&mut self) -> i64 {
         while self.watchers.contains_key(&self.next_watch_id) {
             self.next_watch_id = self.next_watch_id.wrapping_add(1);
         }
@@ -98,10 +105,10 @@ impl Stream {
     /// the stream's beginning.
     pub(super) fn next_deadline(&self, now: Duration) -> Duration {
         let last = self.progress_deadline.unwrap_or(now);
-        let Some(late) = now.checked_sub(last) else { return last };
-        let passed = late.as_nanos() % self.progress_interval.as_nanos();
-        let passed = Duration::from_nanos(u64::try_from(passed).unwrap_or(u64::MAX));
-        now + (self.progress_interval - passed)
+        let Some(overdue) = now.checked_sub(last) else { return last };
+        let elapsed = overdue.as_nanos() % self.progress_interval.as_nanos();
+        let elapsed = Duration::from_nanos(u64::try_from(elapsed).unwrap_or(u64::MAX));
+        now + (self.progress_interval - elapsed)
     }
 
     fn responses_max(&self, options: &Options) -> usize {
@@ -109,62 +116,62 @@ impl Stream {
     }
 
     /// Whether the stream gets events without borrowing.
-    pub(super) fn has_allowance(&self, options: &Options, reserve: &Reserve) -> bool {
+    pub(super) fn has_window(&self, options: &Options, pool: &MemoryPool) -> bool {
         self.unacknowledged.sizes.len() < self.responses_max(options)
-            && self.unacknowledged.bytes < reserve.allowance(options)
+            && self.unacknowledged.bytes < pool.window_bytes(options)
     }
 
     /// Whether the stream gets no more events.
-    pub(super) fn is_full(&self, options: &Options, reserve: &Reserve) -> bool {
-        !self.has_allowance(options, reserve)
-            && !reserve.has_capacity(&self.unacknowledged.loans, self.watchers.len(), 1)
+    pub(super) fn is_full(&self, options: &Options, pool: &MemoryPool) -> bool {
+        !self.has_window(options, pool)
+            && !pool.has_capacity(&self.unacknowledged.reservations, self.watchers.len(), 1)
     }
 
     /// Whether enough was acknowledged for stalled watchers to resume: half of the stream's window,
     /// or of what it may borrow.
-    pub(super) fn is_drained(&self, options: &Options, reserve: &Reserve) -> bool {
+    pub(super) fn is_drained(&self, options: &Options, pool: &MemoryPool) -> bool {
         self.unacknowledged.sizes.len() <= self.responses_max(options) / 2
-            && self.unacknowledged.bytes <= reserve.allowance(options) / 2
-            || reserve.has_capacity(&self.unacknowledged.loans, self.watchers.len(), 2)
+            && self.unacknowledged.bytes <= pool.window_bytes(options) / 2
+            || pool.has_capacity(&self.unacknowledged.reservations, self.watchers.len(), 2)
     }
 
     /// Counts a new response. Returns the number of its events.
-    pub(super) fn count(
+    pub(super) fn record_response(
         &mut self,
         response: &Response,
         options: &Options,
-        reserve: &mut Reserve,
+        pool: &mut MemoryPool,
     ) -> usize {
         let events =
             if let Kind::Events { events, .. } = &response.kind { events.len() } else { 0 };
         // Other responses are sent even to a full stream, so they could exhaust the shared memory
         // pool.
-        let borrows = matches!(response.kind, Kind::Events { .. } | Kind::Progress)
-            && !self.has_allowance(options, reserve);
-        let Unacknowledged { sizes, bytes, first, loans } = &mut self.unacknowledged;
-        if borrows {
-            reserve.lend(loans, *first + sizes.len() as u64, response);
+        let uses_pool = matches!(response.kind, Kind::Events { .. } | Kind::Progress)
+            && !self.has_window(options, pool);
+        let Unacknowledged { sizes, bytes, first, reservations } = &mut self.unacknowledged;
+        if uses_pool {
+            pool.reserve(reservations, *first + sizes.len() as u64, response);
         }
         let size = response.bytes();
-        sizes.push_back((events, size));
+        sizes.push_back(ResponseSize { events, bytes: size });
         *bytes += size;
-        reserve.unacknowledged_bytes += size;
+        pool.unacknowledged_bytes += size;
         events
     }
 
     /// Removes the oldest `responses` responses. Returns the number of their events.
-    pub(super) fn acknowledge(&mut self, responses: u32, reserve: &mut Reserve) -> usize {
-        let Unacknowledged { sizes, bytes, first, loans } = &mut self.unacknowledged;
+    pub(super) fn acknowledge(&mut self, responses: u32, pool: &mut MemoryPool) -> usize {
+        let Unacknowledged { sizes, bytes, first, reservations } = &mut self.unacknowledged;
         let count = sizes.len().min(responses as usize);
         let mut all_events = 0;
-        for (events, size) in sizes.drain(..count) {
+        for ResponseSize { events, bytes: size } in sizes.drain(..count) {
             all_events += events;
             *bytes -= size;
-            reserve.unacknowledged_bytes -= size;
+            pool.unacknowledged_bytes -= size;
         }
         super::shrink(sizes);
         *first += count as u64;
-        reserve.take_back(loans, *first);
+        pool.release(reservations, *first);
         all_events
     }
 }

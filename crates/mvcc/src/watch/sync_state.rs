@@ -29,20 +29,20 @@ impl Hub {
         // A synced watcher is up to date with `old_revision`, even if it received no events, so a
         // compaction at or below that revision must not cancel it.
         let old_revision = std::mem::replace(&mut self.revision, revision);
-        let late: Vec<WatcherKey> = self
+        let unsynced: Vec<WatcherKey> = self
             .watchers
             .iter()
             .filter(|(_, watcher)| watcher.is_synced() && watcher.min_revision <= revision)
             .map(|(key, _)| key)
             .collect();
-        for key in late {
-            self.leave(key);
+        for key in unsynced {
+            self.detach(key);
             let watcher = &mut self.watchers[key];
             watcher.min_revision = watcher.min_revision.max(old_revision + 1);
             if known_bug!("watcher-rewinds-after-snapshot") {
                 watcher.min_revision = watcher.start_revision.max(1);
             }
-            self.go_on(key);
+            self.sync_or_join_scan(key);
         }
     }
 
@@ -61,7 +61,7 @@ impl Hub {
     #[must_use]
     pub fn has_work(&self) -> bool {
         let is_due =
-            !self.queue.is_empty() || !self.resuming.is_empty() || self.lanes.is_any_ready();
+            !self.queue.is_empty() || !self.resuming.is_empty() || self.tiers.is_any_ready();
         is_due && !self.reader.is_retired() && !self.needs_users()
     }
 
@@ -71,16 +71,16 @@ impl Hub {
         watcher.state = SyncState::Synced(self.synced.add(&watcher.keys, key));
         let stream = watcher.stream;
         self.streams[stream].synced += 1;
-        self.recall_progress(stream);
+        self.retry_progress(stream);
     }
 
     /// Removes a watcher from the collection for its current state. The caller must give it a new
     /// state, or remove it.
-    pub(super) fn leave(&mut self, key: WatcherKey) {
+    pub(super) fn detach(&mut self, key: WatcherKey) {
         #[cfg(test)]
         self.steps.count_watcher();
         let watcher = &self.watchers[key];
-        let place = (watcher.min_revision, key);
+        let entry = (watcher.min_revision, key);
         match watcher.state {
             SyncState::Synced(position) => {
                 self.streams[watcher.stream].synced -= 1;
@@ -88,22 +88,22 @@ impl Hub {
                     self.watchers[moved].state = SyncState::Synced(position);
                 }
             }
-            SyncState::Swept(sweep, position) => self.leave_sweep(key, sweep, position),
-            SyncState::Queued => drop(self.queue.remove(&place)),
+            SyncState::Scanning(scan, position) => self.leave_scan(key, scan, position),
+            SyncState::Queued => drop(self.queue.remove(&entry)),
             SyncState::Stalled => {
-                self.streams[watcher.stream].stalled.remove(&place);
+                self.streams[watcher.stream].stalled.remove(&entry);
                 self.stalled -= 1;
             }
             SyncState::Compacted => self.streams[watcher.stream].compacted -= 1,
         }
     }
 
-    /// Puts a watcher that is not new into a sweep, or among the synced ones if it lacks nothing.
-    pub(super) fn go_on(&mut self, key: WatcherKey) {
+    /// Puts a watcher that is not new into a scan, or among the synced ones if it lacks nothing.
+    pub(super) fn sync_or_join_scan(&mut self, key: WatcherKey) {
         if self.watchers[key].min_revision > self.revision {
             self.join_synced(key);
         } else {
-            self.join_sweep(key, false);
+            self.join_scan(key, false);
         }
     }
 
@@ -139,13 +139,13 @@ impl Hub {
         let stream = &mut self.streams[key];
         let later = stream.stalled.range((Bound::Excluded(stream.resumed), Bound::Unbounded));
         let earlier = stream.stalled.range(..=stream.resumed);
-        let places: Vec<_> = later.chain(earlier).take(RESUMED_MAX).copied().collect();
-        if places.len() == stream.stalled.len() {
+        let entries: Vec<_> = later.chain(earlier).take(RESUMED_MAX).copied().collect();
+        if entries.len() == stream.stalled.len() {
             self.resuming.remove(&key);
         }
-        for place @ (_, watcher) in places {
-            self.streams[key].resumed = place;
-            self.leave(watcher);
+        for entry @ (_, watcher) in entries {
+            self.streams[key].resumed = entry;
+            self.detach(watcher);
             self.enqueue(watcher);
         }
     }
@@ -162,8 +162,8 @@ impl Hub {
         let stream = watcher.stream;
         let watch_id = watcher.watch_id;
         self.streams[stream].compacted += 1;
-        self.end_notifications(key);
-        self.recall_progress(stream);
+        self.stop_notifications(key);
+        self.retry_progress(stream);
         self.respond(stream, watch_id, 0, Kind::Compacted { compact_revision }, out);
     }
 }

@@ -19,7 +19,7 @@ use crate::Store;
 #[derive(Debug, Default)]
 pub(super) struct Steps {
     /// The records that it has read.
-    pub(super) rows: usize,
+    pub(super) records: usize,
     /// How often it has tried to respond to the progress requests of a stream.
     pub(super) streams: usize,
     /// How often it has moved or inspected a watcher.
@@ -39,7 +39,7 @@ struct World {
     now: Duration,
     out: Vec<Response>,
     /// The revisions of the events that each watcher has received, by its ID.
-    heard: BTreeMap<i64, Vec<i64>>,
+    received: BTreeMap<i64, Vec<i64>>,
     /// The watchers that a compaction has canceled.
     compacted: Vec<i64>,
 }
@@ -51,13 +51,13 @@ impl World {
         let (mut backend, _) = Backend::open(MemDisk::new(), Path::new("db"), sizes).expect("well");
         let (store, _) = Store::restore(&mut backend).expect("well");
         let hub = Hub::new(options, store.reader());
-        let (heard, compacted) = Default::default();
-        Self { backend, store, hub, now: Duration::ZERO, out: Vec::new(), heard, compacted }
+        let (received, compacted) = Default::default();
+        Self { backend, store, hub, now: Duration::ZERO, out: Vec::new(), received, compacted }
     }
 
-    fn with_other_rows(rows: usize) -> Self {
+    fn with_other_records(records: usize) -> Self {
         let mut world = Self::new(Options::default());
-        world.put_others(rows);
+        world.put_others(records);
         world
     }
 
@@ -103,9 +103,12 @@ impl World {
         for Response { stream, watch_id, kind, .. } in std::mem::take(&mut self.out) {
             match kind {
                 Kind::Events { events, .. } => {
-                    let rows =
+                    let records =
                         events.iter().map(|event| KeyValueRef::decode(&event.kv).expect("well"));
-                    self.heard.entry(watch_id).or_default().extend(rows.map(|kv| kv.mod_revision));
+                    self.received
+                        .entry(watch_id)
+                        .or_default()
+                        .extend(records.map(|kv| kv.mod_revision));
                 }
                 Kind::Compacted { .. } => self.compacted.push(watch_id),
                 _ => {}
@@ -136,14 +139,18 @@ impl World {
     }
 
     /// How many calls of `sync` it takes until a watcher has an event. `between` runs before each.
-    fn syncs_until_heard(&mut self, id: i64, mut between: impl FnMut(&mut Self, usize)) -> usize {
-        let is_heard = |syncs: &usize| {
+    fn syncs_until_received(
+        &mut self,
+        id: i64,
+        mut between: impl FnMut(&mut Self, usize),
+    ) -> usize {
+        let is_received = |syncs: &usize| {
             between(self, *syncs);
             self.sync();
             self.read();
-            self.heard.contains_key(&id)
+            self.received.contains_key(&id)
         };
-        (1..200).find(is_heard).expect("the watcher starves")
+        (1..200).find(is_received).expect("the watcher starves")
     }
 }
 
@@ -160,10 +167,10 @@ fn assert_linear(size: usize, steps: impl Fn(usize) -> usize) {
 }
 
 #[test]
-fn watchers_that_resume_one_after_the_other_share_the_rows() {
+fn watchers_that_resume_one_after_the_other_share_the_records() {
     for spread in [0, 7] {
         assert_linear(200, |watchers| {
-            let mut world = World::with_other_rows(10 * watchers);
+            let mut world = World::with_other_records(10 * watchers);
             let revision = world.put((1..=watchers).map(key), 1);
             for id in 1..=watchers {
                 let start = 2 + (id * 61 % watchers * spread) as i64;
@@ -175,14 +182,14 @@ fn watchers_that_resume_one_after_the_other_share_the_rows() {
                 }
             }
             world.settle();
-            assert!((1..=watchers).all(|id| world.heard[&(id as i64)] == [revision]));
-            world.hub.steps.rows + world.hub.steps.watchers.get()
+            assert!((1..=watchers).all(|id| world.received[&(id as i64)] == [revision]));
+            world.hub.steps.records + world.hub.steps.watchers.get()
         });
     }
 }
 
 #[test]
-fn watchers_that_fall_behind_together_read_each_row_once() {
+fn watchers_that_fall_behind_together_read_each_record_once() {
     const WATCHERS: usize = 3000;
     let mut world = World::new(Options::default());
     (1..=WATCHERS).for_each(|id| world.watch(1, id, &key(id), 0));
@@ -194,8 +201,8 @@ fn watchers_that_fall_behind_together_read_each_row_once() {
     }
     world.hub.skip_to_store();
     world.settle();
-    assert_eq!(world.heard.values().flatten().count(), 3 * WATCHERS);
-    assert_eq!(world.hub.steps.rows, 3 * WATCHERS);
+    assert_eq!(world.received.values().flatten().count(), 3 * WATCHERS);
+    assert_eq!(world.hub.steps.records, 3 * WATCHERS);
 }
 
 #[test]
@@ -211,7 +218,7 @@ fn a_large_event_for_the_watchers_of_one_stream_moves_each_a_few_times() {
                 world.put([key(0)], 10_000);
             }
             world.settle();
-            assert!((1..=watchers).all(|id| world.heard[&(id as i64)] == [2]));
+            assert!((1..=watchers).all(|id| world.received[&(id as i64)] == [2]));
             world.hub.steps.watchers.get()
         });
     }
@@ -219,8 +226,8 @@ fn a_large_event_for_the_watchers_of_one_stream_moves_each_a_few_times() {
 
 #[test]
 fn a_watcher_that_is_a_little_behind_does_not_wait_for_those_far_behind() {
-    let mut world = World::with_other_rows(20_000);
-    // One sweep has a watcher with many events, one has a quiet watcher, and the queue has many
+    let mut world = World::with_other_records(20_000);
+    // One scan has a watcher with many events, one has a quiet watcher, and the queue has many
     // watchers of one key.
     (3..600).for_each(|id| world.watch(id as u64, id, "other", 2));
     world.watch(1, 2, "quiet", 18_000);
@@ -228,17 +235,17 @@ fn a_watcher_that_is_a_little_behind_does_not_wait_for_those_far_behind() {
     world.sync();
     let revision = world.put([key(1)], 1);
     world.watch(1, 1, &key(1), revision - 10);
-    assert!(world.syncs_until_heard(1, |_, _| {}) <= 4);
+    assert!(world.syncs_until_received(1, |_, _| {}) <= 4);
 }
 
 #[test]
-fn neither_newcomers_nor_writes_starve_a_watcher() {
-    let mut world = World::with_other_rows(10_000);
+fn neither_new_watchers_nor_writes_starve_a_watcher() {
+    let mut world = World::with_other_records(10_000);
     world.put([key(1)], 1);
     world.watch(1, 2, "quiet", 2);
     world.sync();
     world.watch(1, 1, &key(1), 2);
-    let syncs = world.syncs_until_heard(1, |world, syncs| {
+    let syncs = world.syncs_until_received(1, |world, syncs| {
         world.now += Duration::from_millis(20);
         world.watch(1, 2 + syncs, "quiet", 2);
         world.put_others(4200);
@@ -249,7 +256,7 @@ fn neither_newcomers_nor_writes_starve_a_watcher() {
 #[test]
 fn a_progress_request_does_not_inspect_the_watchers() {
     for watchers in [100, 1000] {
-        let mut world = World::with_other_rows(1);
+        let mut world = World::with_other_records(1);
         (1..=watchers).for_each(|id| world.watch(1, id, &key(id), 0));
         world.read();
         world.command(Command::Progress { stream: 1 });
@@ -259,9 +266,9 @@ fn a_progress_request_does_not_inspect_the_watchers() {
 }
 
 #[test]
-fn progress_requests_that_wait_for_watchers_cost_events_nothing_and_share_an_answer() {
+fn progress_requests_that_wait_for_watchers_cost_events_nothing_and_share_a_response() {
     const STREAMS: u64 = 1000;
-    let mut world = World::with_other_rows(1);
+    let mut world = World::with_other_records(1);
     (0..STREAMS).for_each(|stream| world.watch(stream, 1, "quiet", 2));
     world.read();
     for stream in (0..STREAMS).cycle().take(10 * STREAMS as usize) {
@@ -274,9 +281,10 @@ fn progress_requests_that_wait_for_watchers_cost_events_nothing_and_share_an_ans
     while world.hub.has_work() {
         world.sync();
     }
-    let is_answer =
-        |it: &Response| matches!(it, Response { revision: 102, kind: Kind::Progress, .. });
-    assert!(world.out.iter().all(is_answer));
+    let is_response = |message: &Response| {
+        matches!(message, Response { revision: 102, kind: Kind::Progress, .. })
+    };
+    assert!(world.out.iter().all(is_response));
     world.out.sort_by_key(|response| response.stream);
     assert!(world.out.iter().map(|response| response.stream).eq(0..STREAMS));
 }
@@ -361,13 +369,13 @@ proptest! {
         for (id, (watched, start)) in (1..).zip(watchers) {
             let all = changes.get(&watched).into_iter().flatten().copied();
             let expected: Vec<i64> = all.filter(|revision| *revision >= start).collect();
-            let heard = world.heard.remove(&id).unwrap_or_default();
+            let received = world.received.remove(&id).unwrap_or_default();
             let is_compacted = world.compacted.contains(&id);
             prop_assert!(!is_compacted || start < world.store.compact_revision());
             if is_compacted || canceled.contains(&id) {
-                prop_assert!(expected.starts_with(&heard));
+                prop_assert!(expected.starts_with(&received));
             } else {
-                prop_assert_eq!(heard, expected);
+                prop_assert_eq!(received, expected);
             }
         }
     }

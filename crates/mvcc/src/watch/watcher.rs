@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::group::Keys;
+use super::shared_scan::ScanKey;
 use super::stream::StreamKey;
-use super::sweep::SweepKey;
 use crate::EventKind;
 
 /// The key of a watcher in [`Hub::watchers`](super::Hub). It is used again after the watcher was
@@ -19,7 +19,7 @@ pub(super) struct Watcher {
     pub(super) keys: Keys,
     pub(super) user: Option<Arc<str>>,
     pub(super) start_revision: i64,
-    /// The first revision that was not sent to it. In a sweep, the sweep's position counts if that
+    /// The first revision that was not sent to it. In a scan, the scan's position counts if that
     /// is higher.
     pub(super) min_revision: i64,
     pub(super) no_put: bool,
@@ -37,8 +37,8 @@ pub(super) struct Watcher {
 pub(super) enum SyncState {
     /// In the group of synced watchers, at this position.
     Synced(usize),
-    /// Behind, in this sweep, and at this position of its group.
-    Swept(SweepKey, usize),
+    /// Behind, in this scan, and at this position of its group.
+    Scanning(ScanKey, usize),
     /// Behind, in the queue.
     Queued,
     Stalled,
@@ -48,7 +48,7 @@ pub(super) enum SyncState {
 
 impl Watcher {
     /// Whether the watcher's filters drop events of this kind.
-    pub(super) fn drops(&self, kind: EventKind) -> bool {
+    pub(super) fn filters_out(&self, kind: EventKind) -> bool {
         match kind {
             EventKind::Put => self.no_put,
             EventKind::Delete => self.no_delete,

@@ -56,20 +56,20 @@ fn transactions_do_not_wait_for_readers() {
     let all = RangeArgs { key: b"\0", range_end: b"\0", ..RangeArgs::default() };
     for args in [RangeArgs { range_end: b"", key: b"k\0", ..all }, all] {
         let reader = member.store.reader();
-        let (has_begun, begun) = mpsc::channel();
+        let (has_started, started) = mpsc::channel();
         let (has_written, written) = mpsc::channel();
         thread::scope(|scope| {
             scope.spawn(move || {
                 let mut is_first = true;
                 let read = reader.range(&args, |_| {
                     if std::mem::take(&mut is_first) {
-                        has_begun.send(()).expect("the writer waits");
+                        has_started.send(()).expect("the writer waits");
                         written.recv_timeout(Duration::from_secs(60)).expect("it has written");
                     }
                 });
                 read.expect("the newest revision");
             });
-            begun.recv().expect("a row");
+            started.recv().expect("a row");
             write(&mut member, 1);
             has_written.send(()).expect("the reader waits");
         });
@@ -100,22 +100,22 @@ fn read(reader: &Reader, done: &AtomicBool, number: u64) -> u64 {
         last = current;
         let revision = if reads % 4 == 0 { current - 3 } else { 0 };
         let args = RangeArgs { key: b"k", range_end: b"l", revision, ..RangeArgs::default() };
-        let mut rows: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
-        let result = reader.range(&args, |row| {
-            let kv = KeyValueRef::decode(&row).expect("a row");
-            rows.push((kv.key.to_vec(), kv.value.to_vec()));
+        let mut records: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
+        let result = reader.range(&args, |record| {
+            let kv = KeyValueRef::decode(&record).expect("a row");
+            records.push((kv.key.to_vec(), kv.value.to_vec()));
         });
         match result {
             Ok(result) => {
-                assert_eq!(result.count, i64::try_from(rows.len()).expect("few"));
-                match rows.first() {
+                assert_eq!(result.count, i64::try_from(records.len()).expect("few"));
+                match records.first() {
                     Some((key, first)) => {
                         assert_eq!(key, b"k\0");
-                        assert!(rows.iter().all(|(_, value)| value == first), "one transaction");
+                        assert!(records.iter().all(|(_, value)| value == first), "one transaction");
                     }
                     None => assert_eq!(revision, 1, "before the first transaction is nothing"),
                 }
-                let keys: Vec<_> = rows.iter().map(|(key, _)| key).collect();
+                let keys: Vec<_> = records.iter().map(|(key, _)| key).collect();
                 assert!(keys.is_sorted());
             }
             Err(Error::Compacted) => assert!(revision > 0, "the current revision can be read"),

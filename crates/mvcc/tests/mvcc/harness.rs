@@ -56,15 +56,15 @@ impl Member {
         &self,
         args: &RangeArgs<'_>,
     ) -> Result<(RangeResult, Vec<Vec<u8>>), mvcc::Error> {
-        let mut rows = Vec::new();
-        let result = self.store.reader().range(args, |row| rows.push(row.to_vec()))?;
-        Ok((result, rows))
+        let mut records = Vec::new();
+        let result = self.store.reader().range(args, |record| records.push(record.to_vec()))?;
+        Ok((result, records))
     }
 }
 
 /// `key=value c<create> m<mod> v<version> [l<lease>]`, without fields that are zero.
-pub(crate) fn show_row(row: &[u8]) -> String {
-    let kv = KeyValueRef::decode(row).expect("rows are messages");
+pub(crate) fn format_record(record: &[u8]) -> String {
+    let kv = KeyValueRef::decode(record).expect("rows are messages");
     let mut text = show_bytes(kv.key);
     if !kv.value.is_empty() {
         text += &format!("={}", show_bytes(kv.value));
@@ -85,10 +85,10 @@ pub(crate) fn show_event(event: &Event, prev_kv: bool) -> String {
         EventKind::Delete => "delete",
     };
     let prev = match &event.prev_kv {
-        Some(prev) if prev_kv => format!(" (before: {})", show_row(prev)),
+        Some(prev) if prev_kv => format!(" (before: {})", format_record(prev)),
         _ => String::new(),
     };
-    format!("{kind} {}{prev}", show_row(&event.kv))
+    format!("{kind} {}{prev}", format_record(&event.kv))
 }
 
 pub(crate) fn show_bytes(bytes: &[u8]) -> String {

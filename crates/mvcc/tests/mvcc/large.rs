@@ -11,9 +11,9 @@ use crate::harness::Member;
 /// Makes the pages of a mapped record unreadable, except for those at its ends. Reading one then
 /// kills the test.
 #[expect(unsafe_code, reason = "only the processor can tell which pages of a map are read")]
-fn forbid_inside(row: &[u8]) {
+fn forbid_inside(record: &[u8]) {
     let page = rustix::param::page_size();
-    let inside = &row[64..row.len() - 16];
+    let inside = &record[64..record.len() - 16];
     let inside = &inside[inside.as_ptr().align_offset(page)..];
     let start = inside.as_ptr().cast_mut().cast();
     let len = inside.len() / page * page;
@@ -42,9 +42,9 @@ fn a_restart_reads_no_page_inside_a_long_value() {
     let (mut backend, mut committer) = open();
     OsDisk.remove(&path).expect("the file exists");
     let file = committer.view();
-    let mut rows = file.cursor(Bucket::Key.name()).expect("a page").expect("a bucket");
-    while let Some(row) = rows.next().expect("a row") {
-        forbid_inside(row.value);
+    let mut records = file.cursor(Bucket::Key.name()).expect("a page").expect("a bucket");
+    while let Some(record) = records.next().expect("a row") {
+        forbid_inside(record.value);
     }
 
     let (_, leases) = Store::restore(&mut backend).expect("a store");
@@ -69,7 +69,7 @@ fn member_with(keys: usize) -> Member {
 }
 
 #[test]
-fn a_large_index_is_freed_before_its_successor_is_built_and_gives_no_wrong_answers() {
+fn a_large_index_is_freed_before_its_successor_is_built_and_gives_no_wrong_results() {
     let all = RangeArgs { key: b"\0", range_end: b"\0", keys_only: true, ..RangeArgs::default() };
     let mut small = member_with(10);
     small.store.retire();
@@ -92,7 +92,7 @@ fn a_large_index_is_freed_before_its_successor_is_built_and_gives_no_wrong_answe
 /// A commit holds the pages from which it removes records in memory, with the records that stay on
 /// them.
 #[test]
-fn a_compaction_commits_few_large_rows_at_a_time() {
+fn a_compaction_commits_few_large_records_at_a_time() {
     const VALUE_BYTES: usize = 256 << 10;
     const KEPT: usize = 48;
     let mut member = Member::open(MemDisk::new());
@@ -115,9 +115,9 @@ fn a_compaction_commits_few_large_rows_at_a_time() {
                 break;
             }
         }
-        let rows = member.backend.pending();
-        assert!(rows <= REWRITTEN_BYTES_MAX / VALUE_BYTES + 1, "{rows} rows in one commit");
-        removed += rows;
+        let records = member.backend.pending();
+        assert!(records <= REWRITTEN_BYTES_MAX / VALUE_BYTES + 1, "{records} rows in one commit");
+        removed += records;
         let done = member.committer.commit(batch).expect("a commit");
         member.backend.handle_committed(done);
         committing = member.backend.freeze();
@@ -135,7 +135,7 @@ fn a_sort_by_value_copies_no_values() {
     }
     assert!(txn.finish().is_some());
     member.commit();
-    let places = |sort_target| {
+    let addresses = |sort_target| {
         let args = RangeArgs {
             key: b"a",
             range_end: b"z",
@@ -143,12 +143,16 @@ fn a_sort_by_value_copies_no_values() {
             sort_target,
             ..RangeArgs::default()
         };
-        let mut places = Vec::new();
-        member.store.reader().range(&args, |row| places.push(row.as_ptr())).expect("a range");
-        places
+        let mut addresses = Vec::new();
+        member
+            .store
+            .reader()
+            .range(&args, |record| addresses.push(record.as_ptr()))
+            .expect("a range");
+        addresses
     };
-    let mut in_the_file = places(SortTarget::Key);
+    let mut in_the_file = addresses(SortTarget::Key);
     in_the_file.reverse();
     assert_eq!(in_the_file.len(), 10);
-    assert_eq!(places(SortTarget::Value), in_the_file);
+    assert_eq!(addresses(SortTarget::Value), in_the_file);
 }

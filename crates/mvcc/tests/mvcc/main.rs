@@ -1,7 +1,8 @@
 //! Tests of the store and the hub with a real backend on an in-memory disk.
 
+mod cancellation;
 mod concurrent;
-mod damage;
+mod corruption;
 mod harness;
 mod large;
 mod model;
@@ -10,6 +11,5 @@ mod quotas;
 mod script;
 mod sorted;
 mod store;
-mod until;
 mod watch;
 mod watch_limits;

@@ -41,7 +41,7 @@ impl Row {
         }
     }
 
-    pub(crate) fn row_key(&self) -> Vec<u8> {
+    pub(crate) fn record_key(&self) -> Vec<u8> {
         if self.tombstone {
             self.rev.to_tombstone_key().to_vec()
         } else {
@@ -65,21 +65,21 @@ impl Model {
 
     /// The newest record of each key up to `at`, including tombstones.
     pub(crate) fn newest(&self, at: i64) -> BTreeMap<&[u8], &Row> {
-        let rows = self.rows.iter().filter(|row| row.rev.main <= at);
-        rows.map(|row| (row.key.as_slice(), row)).collect()
+        let records = self.rows.iter().filter(|record| record.rev.main <= at);
+        records.map(|record| (record.key.as_slice(), record)).collect()
     }
 
     /// The keys that exist at `at`.
     pub(crate) fn living(&self, at: i64) -> BTreeMap<&[u8], &Row> {
         let mut newest = self.newest(at);
-        newest.retain(|_, row| !row.tombstone);
+        newest.retain(|_, record| !record.tombstone);
         newest
     }
 
     pub(crate) fn put(&mut self, rev: Rev, key: &[u8], value: &[u8], lease: i64) {
         let living = self.living(i64::MAX);
         let before = living.get(key).copied();
-        let row = Row {
+        let record = Row {
             rev,
             tombstone: false,
             key: key.to_vec(),
@@ -88,21 +88,21 @@ impl Model {
             version: before.map_or(1, |before| before.version + 1),
             lease,
         };
-        self.rows.push(row);
+        self.rows.push(record);
     }
 
     /// Returns the records that were deleted.
     pub(crate) fn delete(&mut self, mut rev: Rev, key: &[u8], range_end: &[u8]) -> Vec<Row> {
         let living = self.living(i64::MAX);
-        let living = living.values().filter(|row| contains(key, range_end, &row.key));
-        let gone: Vec<Row> = living.copied().cloned().collect();
-        for row in &gone {
+        let living = living.values().filter(|record| contains(key, range_end, &record.key));
+        let removed: Vec<Row> = living.copied().cloned().collect();
+        for record in &removed {
             let value = Vec::new();
             let lease = 0;
-            self.rows.push(Row { rev, tombstone: true, value, lease, ..row.clone() });
+            self.rows.push(Row { rev, tombstone: true, value, lease, ..record.clone() });
             rev.sub += 1;
         }
-        gone
+        removed
     }
 
     /// The count, whether there are more records, and the records; `None` if the revision cannot be
@@ -113,9 +113,9 @@ impl Model {
             return None;
         }
         let living = self.living(at);
-        let inside = |row: &&Row| contains(args.key, args.range_end, &row.key);
-        let mut rows: Vec<&Row> = living.into_values().filter(inside).collect();
-        let count = rows.len() as i64;
+        let inside = |record: &&Row| contains(args.key, args.range_end, &record.key);
+        let mut records: Vec<&Row> = living.into_values().filter(inside).collect();
+        let count = records.len() as i64;
         if args.count_only {
             return Some((count, false, Vec::new()));
         }
@@ -129,13 +129,13 @@ impl Model {
         let default_order = args.sort_order == SortOrder::None
             || (args.sort_target, args.sort_order) == (SortTarget::Key, SortOrder::Ascend);
         if bounds == [0; 4] && default_order {
-            rows.truncate(limit.saturating_add(1));
+            records.truncate(limit.saturating_add(1));
         }
         let [min_mod, max_mod, min_create, max_create] = bounds;
-        rows.retain(|row| max_mod == 0 || row.rev.main <= max_mod);
-        rows.retain(|row| min_mod == 0 || row.rev.main >= min_mod);
-        rows.retain(|row| max_create == 0 || row.created <= max_create);
-        rows.retain(|row| min_create == 0 || row.created >= min_create);
+        records.retain(|record| max_mod == 0 || record.rev.main <= max_mod);
+        records.retain(|record| min_mod == 0 || record.rev.main >= min_mod);
+        records.retain(|record| max_create == 0 || record.created <= max_create);
+        records.retain(|record| min_create == 0 || record.created >= min_create);
         let compare = |a: &&Row, b: &&Row| match args.sort_target {
             SortTarget::Key => a.key.cmp(&b.key),
             SortTarget::Version => a.version.cmp(&b.version),
@@ -145,26 +145,29 @@ impl Model {
         };
         // Records that compare equal stay in key order in both directions.
         match args.sort_order {
-            SortOrder::Descend => rows.sort_by(|a, b| compare(b, a)),
-            SortOrder::None | SortOrder::Ascend => rows.sort_by(compare),
+            SortOrder::Descend => records.sort_by(|a, b| compare(b, a)),
+            SortOrder::None | SortOrder::Ascend => records.sort_by(compare),
         }
-        let more = rows.len() > limit;
-        rows.truncate(limit);
-        let show = |row: &Row| {
-            let mut kv = row.kv();
+        let more = records.len() > limit;
+        records.truncate(limit);
+        let show = |record: &Row| {
+            let mut kv = record.kv();
             if args.keys_only {
                 kv.value = b"";
                 kv.lease = if args.sort_target == SortTarget::Value { kv.lease } else { 0 };
             }
             kv.encode_to_vec()
         };
-        Some((count, more, rows.into_iter().map(show).collect()))
+        Some((count, more, records.into_iter().map(show).collect()))
     }
 
     /// The revisions up to `at` that a compaction to `at` keeps.
     pub(crate) fn kept(&self, at: i64) -> BTreeSet<Rev> {
         let newest = self.newest(at).into_values();
-        newest.filter(|row| !row.tombstone || row.rev.main == at).map(|row| row.rev).collect()
+        newest
+            .filter(|record| !record.tombstone || record.rev.main == at)
+            .map(|record| record.rev)
+            .collect()
     }
 
     /// HashKV at `at` on a member that was compacted to `compact`. If `keep` is empty, the hash
@@ -173,14 +176,14 @@ impl Model {
         let mut bytes = b"key".to_vec();
         let there = self.kept(compact);
         let keep = if keep.is_empty() { &there } else { keep };
-        for row in self.rows.iter().filter(|row| row.rev.main <= at) {
-            let main = row.rev.main;
-            let compacted = main <= compact && !keep.contains(&row.rev);
-            if compacted || (main == compact && row.tombstone) {
+        for record in self.rows.iter().filter(|record| record.rev.main <= at) {
+            let main = record.rev.main;
+            let compacted = main <= compact && !keep.contains(&record.rev);
+            if compacted || (main == compact && record.tombstone) {
                 continue;
             }
-            bytes.extend(row.row_key());
-            bytes.extend(row.kv().encode_to_vec());
+            bytes.extend(record.record_key());
+            bytes.extend(record.kv().encode_to_vec());
         }
         crc32c::crc32c(&bytes)
     }

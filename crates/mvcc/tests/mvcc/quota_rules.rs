@@ -243,7 +243,7 @@ fn each_spelling_means_what_was_typed() {
 }
 
 #[test]
-fn each_refusal_names_the_cause_and_shows_a_rule() {
+fn each_rejection_names_the_cause_and_shows_a_rule() {
     for (cause, texts) in REFUSALS {
         for text in *texts {
             let error = read(text).expect_err(text).to_string();
@@ -286,9 +286,9 @@ fn the_escape_that_a_warning_advises_silences_it_and_keeps_the_meaning() {
         assert!(Rules::warnings(&typed).concat().contains(&escaped), "{typed}");
         let advised = typed.replacen(mark, &escaped, 1);
         assert!(Rules::warnings(&advised).is_empty(), "{advised}");
-        let plain = format!("{} bytes=1", show_prefix(prefix.as_bytes()));
+        let canonical = format!("{} bytes=1", show_prefix(prefix.as_bytes()));
         for rule in [typed, advised] {
-            assert_eq!(meaning(&rule), Ok(checksum(&[&plain])), "{rule}");
+            assert_eq!(meaning(&rule), Ok(checksum(&[&canonical])), "{rule}");
         }
     }
 }
@@ -336,7 +336,7 @@ proptest! {
     })]
 
     #[test]
-    fn a_list_means_its_rules_and_any_slip_in_one_is_reported(
+    fn a_list_parses_to_its_rules_and_any_typo_is_reported(
         drawn in vec(
             (select(PREFIX_FORMS), "[a-z0-9]{0,4}", select(LIMIT_FORMS), 1000..1_000_000_u32),
             1..5,

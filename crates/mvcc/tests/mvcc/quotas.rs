@@ -104,18 +104,18 @@ fn a_quota_below_what_is_stored_leaves_the_margin_and_can_be_lifted() {
 }
 
 #[test]
-fn a_read_error_in_the_first_count_gives_a_full_prefix_no_new_room() {
+fn a_read_error_in_the_first_count_gives_a_full_prefix_no_new_space() {
     let mut member = with_rules("");
     (0..20).for_each(|number| put(&mut member, &format!("a/{number}"), 1000));
     member.commit();
     let mut member = member.restart();
     let file = member.disk.open(Path::new("db"), Open::ReadWrite).expect("the file");
-    let mut sound = vec![0; usize::try_from(member.backend.size()).expect("a small file")];
-    file.read_exact_at(&mut sound, 0).expect("a read");
-    file.write_all_at(&vec![0; sound.len()], 0).expect("a write");
+    let mut intact = vec![0; usize::try_from(member.backend.size()).expect("a small file")];
+    file.read_exact_at(&mut intact, 0).expect("a read");
+    file.write_all_at(&vec![0; intact.len()], 0).expect("a write");
     member.store.set_quotas(&rules("a/ bytes=1000"), START);
     assert!(member.store.reader().quotas().expect("quotas").is_counting);
-    file.write_all_at(&sound, 0).expect("a write");
+    file.write_all_at(&intact, 0).expect("a write");
     set_rules(&mut member, "a/ bytes=1000");
     assert_eq!(admits(&member, ["a/1", "a/new"]), [false, false]);
     // A rule that is added later gets its margin.
@@ -125,7 +125,7 @@ fn a_read_error_in_the_first_count_gives_a_full_prefix_no_new_room() {
 }
 
 #[test]
-fn a_restored_store_gives_a_full_prefix_no_new_room_even_before_its_first_tick() {
+fn a_restored_store_gives_a_full_prefix_no_new_space_even_before_its_first_tick() {
     for text in ["a/ bytes=1000", "* bytes=1000", "a/* bytes=1000"] {
         let mut member = with_rules(text);
         put(&mut member, "a/deleted", 500);
@@ -160,7 +160,7 @@ fn written_bytes_count_for_a_period_even_if_they_are_deleted() {
 }
 
 #[test]
-fn a_changed_rule_gives_a_full_tenant_no_new_room() {
+fn a_changed_rule_gives_a_full_tenant_no_new_space() {
     for (text, seconds) in [
         ("a/ written=1000/16s", 16),
         ("a/ written=1000/32s", 32),
@@ -208,7 +208,7 @@ fn written_bytes_count_once_after_a_restart_whatever_the_file_has() {
     const MINUTE: Duration = Duration::from_secs(60);
     let text = "t/* written=1MB/16m";
     let written = |member: &Member| -> u64 {
-        member.store.reader().quotas().expect("quotas").usages.iter().map(|it| it.written).sum()
+        member.store.reader().quotas().expect("quotas").usages.iter().map(|item| item.written).sum()
     };
     // Of three puts, the file has the first `committed`, and the checkpoint the first `saved`. The
     // WAL has all.
@@ -224,12 +224,12 @@ fn written_bytes_count_once_after_a_restart_whatever_the_file_has() {
                 record = before.store.save_written(START, 100 * MINUTE).expect("a record");
             }
         }
-        for (pause, is_damaged, expected) in [(10, false, 300), (16, false, 0), (10, true, 0)] {
+        for (pause, is_corrupted, expected) in [(10, false, 300), (16, false, 0), (10, true, 0)] {
             let mut member = before.restart();
             set_rules(&mut member, text);
-            let record = &record[usize::from(is_damaged)..];
-            let is_sound = member.store.resume_written(record, START, (100 + pause) * MINUTE);
-            assert_eq!(is_sound, !is_damaged);
+            let record = &record[usize::from(is_corrupted)..];
+            let is_intact = member.store.resume_written(record, START, (100 + pause) * MINUTE);
+            assert_eq!(is_intact, !is_corrupted);
             (committed..3).for_each(|_| put(&mut member, "t/a/1", 100));
             member.store.count_writes(true);
             for (minutes, expected) in [(5, expected), (6, 0)] {
@@ -268,7 +268,7 @@ fn the_children_of_one_rule_take_no_accounts_from_another() {
 }
 
 #[test]
-fn writes_before_and_behind_a_count_are_counted_once() {
+fn writes_on_both_sides_of_a_usage_scan_are_counted_once() {
     let mut member = with_rules("");
     // A step ends at its limit of keys, or at that of bytes.
     for size in [10, 20_000] {
@@ -319,7 +319,7 @@ proptest! {
 }
 
 #[test]
-fn mistakes_in_rules_are_named() {
+fn mistakes_in_rules_are_reported() {
     for (one, other) in [
         ("/a", "/a"),
         ("/t1", "/t10"),
@@ -355,7 +355,7 @@ fn mistakes_in_rules_are_named() {
 }
 
 #[test]
-fn a_census_names_the_folder_that_grew_before_the_largest() {
+fn a_prefix_scan_ranks_the_growing_prefix_before_the_largest() {
     let mut member = with_rules("");
     (0..300).for_each(|number| put(&mut member, &format!("/r/old/{number}"), 1000));
     let mut census = Census::new(member.store.revision(), 50_000);
@@ -364,6 +364,6 @@ fn a_census_names_the_folder_that_grew_before_the_largest() {
     put(&mut member, "small", 10);
     let found = (0..100).find_map(|_| census.step(&member.store).expect("a step")).expect("an end");
     let found: Vec<_> =
-        found.iter().map(|it| (&it.prefix[..], it.keys, it.new_bytes > 0)).collect();
+        found.iter().map(|item| (&item.prefix[..], item.keys, item.new_bytes > 0)).collect();
     assert_eq!(found, [(&b"/r/events/"[..], 100, true), (b"", 1, true), (b"/r/old/", 300, false)]);
 }

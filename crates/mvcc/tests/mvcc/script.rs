@@ -12,13 +12,13 @@ use mvcc::watch::{Command, Create, Hub, Kind, Options, Response};
 use mvcc::{CompactionProgress, EventBatch, RangeArgs, Rev, SortOrder, SortTarget, WriteTxn};
 use platform::MemDisk;
 
-use crate::harness::{Member, show_bytes, show_event, show_row};
+use crate::harness::{Member, format_record, show_bytes, show_event};
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the scripts are files, and UPDATE rewrites them")]
 fn scripts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
-    let entries = fs::read_dir(folder).expect("the folder is there");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
+    let entries = fs::read_dir(dir).expect("the folder is there");
     let mut files: Vec<_> = entries.map(|entry| entry.expect("it is read").path()).collect();
     files.sort();
     assert!(files.len() >= 4);
@@ -40,15 +40,15 @@ fn run(script: &str) -> String {
     for block in script.trim_end().split("\n\n") {
         let commands = block.split_once("\n----").map_or(block, |(commands, _)| commands);
         let _ = writeln!(after, "{commands}");
-        let mut said = String::new();
+        let mut output = String::new();
         let lines: Vec<&str> = commands.lines().filter(|line| !line.starts_with('#')).collect();
         let mut lines = VecDeque::from(lines);
         let quiet = lines.is_empty();
         while let Some(line) = lines.pop_front() {
-            world.run(line, &mut lines, &mut said);
+            world.run(line, &mut lines, &mut output);
         }
         if !quiet {
-            let _ = writeln!(after, "----\n{}", if said.is_empty() { "ok\n" } else { &said });
+            let _ = writeln!(after, "----\n{}", if output.is_empty() { "ok\n" } else { &output });
         } else {
             after.push('\n');
         }
@@ -105,51 +105,51 @@ impl World {
         Self { member, hub, held: None, out: Vec::new(), now: Duration::ZERO }
     }
 
-    fn run(&mut self, line: &str, rest: &mut VecDeque<&str>, said: &mut String) {
+    fn run(&mut self, line: &str, rest: &mut VecDeque<&str>, output: &mut String) {
         let words = Words::new(line);
         match words.plain[0] {
-            "put" | "delete" => self.txn([line].into(), said),
-            "txn" => self.txn(std::mem::take(rest).into(), said),
-            "range" => self.range(&words, said),
-            "chunks" => self.chunks(&words, said),
+            "put" | "delete" => self.txn([line].into(), output),
+            "txn" => self.txn(std::mem::take(rest).into(), output),
+            "range" => self.range(&words, output),
+            "chunks" => self.chunks(&words, output),
             "compact" => {
                 let member = &mut self.member;
                 let revision = words.plain[1].parse().expect("a revision");
                 if let Err(error) = member.store.compact(&mut member.backend, revision) {
-                    let _ = writeln!(said, "{error}");
+                    let _ = writeln!(output, "{error}");
                 }
             }
-            "step" | "finish" => self.compaction(&words, said),
+            "step" | "finish" => self.compaction(&words, output),
             "commit" => self.member.commit(),
-            "restart" => self.restart(said),
-            "rows" => self.rows(said),
+            "restart" => self.restart(output),
+            "rows" => self.rows(output),
             "hash" => {
                 let revision = words.plain[1].parse().expect("a revision");
                 let _ = match self.member.store.reader().hash_kv(revision) {
-                    Ok((hash, current)) => writeln!(said, "{hash:?} current {current}"),
-                    Err(error) => writeln!(said, "{error}"),
+                    Ok((hash, current)) => writeln!(output, "{hash:?} current {current}"),
+                    Err(error) => writeln!(output, "{error}"),
                 };
             }
             "revision" => {
                 let store = &self.member.store;
                 let current = store.revision();
                 let compact = store.compact_revision();
-                let _ = writeln!(said, "current {current} compact {compact}");
+                let _ = writeln!(output, "current {current} compact {compact}");
             }
-            _ => self.watch(&words, said),
+            _ => self.watch(&words, output),
         }
-        self.say_responses(said);
+        self.say_responses(output);
     }
 
-    fn txn(&mut self, lines: Vec<&str>, said: &mut String) {
+    fn txn(&mut self, lines: Vec<&str>, output: &mut String) {
         let want_prev = self.hub.want_prev().get();
         let member = &mut self.member;
         let mut txn = member.store.begin(&mut member.backend, want_prev);
         for line in lines {
-            operation(&mut txn, &Words::new(line), said);
+            operation(&mut txn, &Words::new(line), output);
         }
         if let Some(batch) = txn.finish() {
-            let _ = writeln!(said, "revision {}", batch.revision);
+            let _ = writeln!(output, "revision {}", batch.revision);
             match &mut self.held {
                 Some(held) => held.push(batch),
                 None => self.hub.notify(&batch, &mut self.out),
@@ -157,28 +157,28 @@ impl World {
         }
     }
 
-    fn range(&mut self, words: &Words<'_>, said: &mut String) {
+    fn range(&mut self, words: &Words<'_>, output: &mut String) {
         let key = words.key(1);
         let end = words.key(2);
-        let mut rows = String::new();
-        let result = self.member.store.reader().range(&range_args(words, &key, &end), |row| {
-            let _ = writeln!(rows, "  {}", show_row(&row));
+        let mut records = String::new();
+        let result = self.member.store.reader().range(&range_args(words, &key, &end), |record| {
+            let _ = writeln!(records, "  {}", format_record(&record));
         });
-        say_range(result, &rows, said);
+        say_range(result, &records, output);
     }
 
-    fn chunks(&mut self, words: &Words<'_>, said: &mut String) {
+    fn chunks(&mut self, words: &Words<'_>, output: &mut String) {
         let mut key = words.key(1);
         let end = words.key(2);
         let reader = self.member.store.reader();
         let mut args = range_args(words, b"", &end);
         loop {
             let from = std::mem::take(&mut key);
-            let chunk = reader.range_chunk(&RangeArgs { key: &from, ..args }, |row| {
-                let _ = writeln!(said, "  {}", show_row(&row));
+            let chunk = reader.range_chunk(&RangeArgs { key: &from, ..args }, |record| {
+                let _ = writeln!(output, "  {}", format_record(&record));
             });
-            let Ok(chunk) = chunk.map_err(|error| writeln!(said, "{error}")) else { return };
-            let _ = writeln!(said, "chunk of {} at {}", chunk.rows, chunk.revision);
+            let Ok(chunk) = chunk.map_err(|error| writeln!(output, "{error}")) else { return };
+            let _ = writeln!(output, "chunk of {} at {}", chunk.rows, chunk.revision);
             let Some(next) = chunk.next else { return };
             key = next;
             if args.revision == 0 {
@@ -187,42 +187,42 @@ impl World {
         }
     }
 
-    fn compaction(&mut self, words: &Words<'_>, said: &mut String) {
+    fn compaction(&mut self, words: &Words<'_>, output: &mut String) {
         let member = &mut self.member;
         if words.plain[0] == "step" {
             let limit = usize::try_from(words.number("limit")).expect("a size");
             let step = member.store.compaction_step(&mut member.backend, limit);
-            let _ = writeln!(said, "{:?}", step.expect("the backend is well"));
+            let _ = writeln!(output, "{:?}", step.expect("the backend is well"));
             return;
         }
         for progress in member.compact_all(1000) {
             if let CompactionProgress::Finished { revision, hash, .. } = progress {
-                let _ = writeln!(said, "finished {revision}, {hash:?}");
+                let _ = writeln!(output, "finished {revision}, {hash:?}");
             }
         }
     }
 
-    fn restart(&mut self, said: &mut String) {
+    fn restart(&mut self, output: &mut String) {
         let member = self.member.restart();
         self.hub = Hub::new(hub_options(), member.store.reader());
         for (key, lease) in &member.leases {
-            let _ = writeln!(said, "{} has lease {lease}", show_bytes(key));
+            let _ = writeln!(output, "{} has lease {lease}", show_bytes(key));
         }
         self.member = member;
     }
 
-    fn rows(&mut self, said: &mut String) {
+    fn rows(&mut self, output: &mut String) {
         let reader = self.member.backend.reader();
         let scanned = reader.scan(Bucket::Key, b"", b"", 0, |key, value| {
             let (rev, tombstone) = Rev::from_key(key).expect("a revision");
             let mark = if tombstone { "t" } else { "" };
-            let _ = writeln!(said, "{}/{}{mark} {}", rev.main, rev.sub, show_row(value));
+            let _ = writeln!(output, "{}/{}{mark} {}", rev.main, rev.sub, format_record(value));
             std::ops::ControlFlow::Continue(())
         });
         scanned.expect("the backend is well");
     }
 
-    fn watch(&mut self, words: &Words<'_>, said: &mut String) {
+    fn watch(&mut self, words: &Words<'_>, output: &mut String) {
         let stream = words.number("s").cast_unsigned();
         let watch_id = words.number("id");
         let command = match words.plain[0] {
@@ -269,7 +269,7 @@ impl World {
                 return self.hub.tick(self.now, &mut self.out);
             }
             "stats" => {
-                let _ = writeln!(said, "{:?}", self.hub.stats());
+                let _ = writeln!(output, "{:?}", self.hub.stats());
                 return;
             }
             unknown => panic!("no command {unknown}"),
@@ -277,24 +277,24 @@ impl World {
         self.hub.command(command, &mut self.out);
     }
 
-    fn say_responses(&mut self, said: &mut String) {
+    fn say_responses(&mut self, output: &mut String) {
         for Response { stream, watch_id, revision, kind, .. } in self.out.drain(..) {
-            let _ = write!(said, "stream {stream} watch {watch_id} header {revision}: ");
+            let _ = write!(output, "stream {stream} watch {watch_id} header {revision}: ");
             let _ = match kind {
-                Kind::Created => writeln!(said, "created"),
-                Kind::Refused(refusal) => writeln!(said, "created and canceled: {refusal}"),
-                Kind::Canceled => writeln!(said, "canceled"),
+                Kind::Created => writeln!(output, "created"),
+                Kind::Refused(rejection) => writeln!(output, "created and canceled: {rejection}"),
+                Kind::Canceled => writeln!(output, "canceled"),
                 Kind::Compacted { compact_revision } => {
-                    writeln!(said, "canceled, compacted at {compact_revision}")
+                    writeln!(output, "canceled, compacted at {compact_revision}")
                 }
-                Kind::Denied(error) => writeln!(said, "canceled: {error}"),
-                Kind::Damaged => writeln!(said, "damaged"),
-                Kind::Progress => writeln!(said, "progress"),
+                Kind::Denied(error) => writeln!(output, "canceled: {error}"),
+                Kind::Damaged => writeln!(output, "damaged"),
+                Kind::Progress => writeln!(output, "progress"),
                 Kind::Events { events, prev_kv, fragment } => {
                     let fragment = if fragment { ", may be split" } else { "" };
-                    let _ = writeln!(said, "events{fragment}");
+                    let _ = writeln!(output, "events{fragment}");
                     for event in &events[..] {
-                        let _ = writeln!(said, "  {}", show_event(event, prev_kv));
+                        let _ = writeln!(output, "  {}", show_event(event, prev_kv));
                     }
                     Ok(())
                 }
@@ -303,7 +303,7 @@ impl World {
     }
 }
 
-fn operation(txn: &mut WriteTxn<'_>, words: &Words<'_>, said: &mut String) {
+fn operation(txn: &mut WriteTxn<'_>, words: &Words<'_>, output: &mut String) {
     let first = words.key(1);
     let second = words.key(2);
     match words.plain[0] {
@@ -311,48 +311,48 @@ fn operation(txn: &mut WriteTxn<'_>, words: &Words<'_>, said: &mut String) {
             let put = txn.put(&first, &second, words.number("lease"), words.flag("prev"));
             let put = put.expect("the backend is well");
             if put.prev_lease != 0 {
-                let _ = writeln!(said, "had lease {}", put.prev_lease);
+                let _ = writeln!(output, "had lease {}", put.prev_lease);
             }
             if let Some(prev) = put.prev_kv {
-                let _ = writeln!(said, "before: {}", show_row(&prev));
+                let _ = writeln!(output, "before: {}", format_record(&prev));
             }
         }
         "delete" => {
             let deleted = txn.delete_range(&first, &second, words.flag("prev"));
             let deleted = deleted.expect("the backend is well");
-            let _ = writeln!(said, "deleted {}", deleted.count);
+            let _ = writeln!(output, "deleted {}", deleted.count);
             for (key, lease) in &deleted.leased {
-                let _ = writeln!(said, "{} had lease {lease}", show_bytes(key));
+                let _ = writeln!(output, "{} had lease {lease}", show_bytes(key));
             }
             for prev in &deleted.prev_kvs {
-                let _ = writeln!(said, "before: {}", show_row(prev));
+                let _ = writeln!(output, "before: {}", format_record(prev));
             }
         }
         "get" => {
-            let row = txn.get(&first).expect("the backend is well");
-            let row = row.map_or_else(|| "nothing".into(), |row| show_row(&row));
-            let _ = writeln!(said, "{row}, {:?}", txn.meta(&first));
+            let record = txn.get(&first).expect("the backend is well");
+            let record = record.map_or_else(|| "nothing".into(), |record| format_record(&record));
+            let _ = writeln!(output, "{record}, {:?}", txn.meta(&first));
         }
         "range" => {
-            let mut rows = String::new();
-            let result = txn.range(&range_args(words, &first, &second), |row| {
-                let _ = writeln!(rows, "  {}", show_row(&row));
+            let mut records = String::new();
+            let result = txn.range(&range_args(words, &first, &second), |record| {
+                let _ = writeln!(records, "  {}", format_record(&record));
             });
-            say_range(result, &rows, said);
+            say_range(result, &records, output);
         }
         unknown => panic!("no operation {unknown}"),
     }
 }
 
-fn say_range(result: Result<mvcc::RangeResult, mvcc::Error>, rows: &str, said: &mut String) {
+fn say_range(result: Result<mvcc::RangeResult, mvcc::Error>, records: &str, output: &mut String) {
     let _ = match result {
         Ok(result) => {
             let more = if result.more { ", more" } else { "" };
-            write!(said, "count {} at {}{more}\n{rows}", result.count, result.revision)
+            write!(output, "count {} at {}{more}\n{records}", result.count, result.revision)
         }
         Err(error) => {
-            assert_eq!(rows, "");
-            writeln!(said, "{error}")
+            assert_eq!(records, "");
+            writeln!(output, "{error}")
         }
     };
 }

@@ -82,9 +82,9 @@ fn long_ranges_match_the_model_in_all_orders() {
                 // 600 keys exist at the end.
                 for limit in [0, 1, 100, 256, 600] {
                     let args = RangeArgs { sort_target, sort_order, limit, ..range };
-                    let (result, rows) = member.range(&args).expect("a range");
-                    let answer = Some((result.count, result.more, rows));
-                    assert!(answer == model.range(&args), "{args:?}");
+                    let (result, records) = member.range(&args).expect("a range");
+                    let response = Some((result.count, result.more, records));
+                    assert!(response == model.range(&args), "{args:?}");
                 }
             }
         }
@@ -103,12 +103,13 @@ fn a_chunk_is_sorted_within_itself() {
     for sort_target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
         for sort_order in [SortOrder::None, SortOrder::Descend] {
             let args = RangeArgs { key: b"k", sort_target, sort_order, ..RangeArgs::default() };
-            let mut rows = Vec::new();
+            let mut records = Vec::new();
             let first = RangeArgs { range_end: b"l", limit: 300, ..args };
-            let chunk = member.store.reader().range_chunk(&first, |row| rows.push(row.to_vec()));
+            let chunk =
+                member.store.reader().range_chunk(&first, |record| records.push(record.to_vec()));
             assert_eq!(chunk.expect("a chunk").next, Some(key(300)));
             let expected = model.range(&RangeArgs { range_end: &key(300), ..args });
-            assert!(expected == Some((300, false, rows)), "{args:?}");
+            assert!(expected == Some((300, false, records)), "{args:?}");
         }
     }
 }

@@ -11,7 +11,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::harness::{Member, show_row};
+use crate::harness::{Member, format_record};
 use crate::model::Model;
 
 #[derive(Clone, Debug)]
@@ -164,22 +164,25 @@ impl Pair {
                     let put = txn.put(key, value, *lease, true).expect("well");
                     let living = model.living(i64::MAX);
                     let prev = living.get(key.as_slice()).copied().cloned();
-                    let expected = prev.as_ref().map(|row| row.kv().encode_to_vec());
-                    assert_eq!(put.prev_kv.map(|row| row.to_vec()), expected);
-                    assert_eq!(put.prev_lease, prev.map_or(0, |row| row.lease));
+                    let expected = prev.as_ref().map(|record| record.kv().encode_to_vec());
+                    assert_eq!(put.prev_kv.map(|record| record.to_vec()), expected);
+                    assert_eq!(put.prev_lease, prev.map_or(0, |record| record.lease));
                     model.put(rev, key, value, *lease);
                 }
                 Op::Delete(key, end) => {
                     let deleted = txn.delete_range(key, end, true).expect("well");
-                    let gone = model.delete(rev, key, end);
-                    let keys: Vec<_> =
-                        gone.iter().map(|row| (row.key.clone().into(), row.lease)).collect();
+                    let removed = model.delete(rev, key, end);
+                    let keys: Vec<_> = removed
+                        .iter()
+                        .map(|record| (record.key.clone().into(), record.lease))
+                        .collect();
                     assert_eq!(deleted.count, keys.len());
                     let leased: Vec<_> =
                         keys.into_iter().filter(|(_, lease)| *lease != 0).collect();
                     assert_eq!(deleted.leased, leased);
-                    let rows: Vec<_> = gone.iter().map(|row| row.kv().encode_to_vec()).collect();
-                    assert_eq!(deleted.prev_kvs, rows);
+                    let records: Vec<_> =
+                        removed.iter().map(|record| record.kv().encode_to_vec()).collect();
+                    assert_eq!(deleted.prev_kvs, records);
                 }
             }
         }
@@ -189,13 +192,13 @@ impl Pair {
         });
         let changes = &model.rows[before..];
         assert_eq!(events.len(), changes.len());
-        for (event, row) in events.iter().zip(changes) {
-            let kv = match row.tombstone {
-                true => KeyValueRef::deleted(&row.key, main),
-                false => row.kv(),
+        for (event, record) in events.iter().zip(changes) {
+            let kv = match record.tombstone {
+                true => KeyValueRef::deleted(&record.key, main),
+                false => record.kv(),
             };
             assert_eq!(event.kv, kv.encode_to_vec());
-            assert_eq!(event.key(), row.key);
+            assert_eq!(event.key(), record.key);
         }
         if !changes.is_empty() {
             model.current = main;
@@ -237,30 +240,32 @@ impl Pair {
             self.hashes.drain(..surplus);
         }
         if self.compactions.is_empty() {
-            self.check_rows(revision, &kept);
+            self.check_records(revision, &kept);
         }
     }
 
     /// Checks the records in the backend after a compaction.
-    fn check_rows(&self, revision: i64, kept: &std::collections::BTreeSet<Rev>) {
-        let mut rows = Vec::new();
+    fn check_records(&self, revision: i64, kept: &std::collections::BTreeSet<Rev>) {
+        let mut records = Vec::new();
         let reader = self.member.backend.reader();
         let scanned = reader.scan(Bucket::Key, b"", b"", 0, |key, value| {
-            rows.push((key.to_vec(), show_row(value)));
+            records.push((key.to_vec(), format_record(value)));
             ControlFlow::Continue(())
         });
         scanned.expect("well");
         let stays = |rev: &Rev| rev.main > revision || kept.contains(rev);
-        let expected = self.model.rows.iter().filter(|row| stays(&row.rev));
-        let expected: Vec<_> =
-            expected.map(|row| (row.row_key(), show_row(&row.kv().encode_to_vec()))).collect();
-        assert_eq!(rows, expected);
+        let expected = self.model.rows.iter().filter(|record| stays(&record.rev));
+        let expected: Vec<_> = expected
+            .map(|record| (record.record_key(), format_record(&record.kv().encode_to_vec())))
+            .collect();
+        assert_eq!(records, expected);
     }
 
     fn check_leases(&self) {
         let living = self.model.living(self.model.current);
-        let leased = living.values().filter(|row| row.lease != 0);
-        let expected: Vec<_> = leased.map(|row| (row.key.clone().into(), row.lease)).collect();
+        let leased = living.values().filter(|record| record.lease != 0);
+        let expected: Vec<_> =
+            leased.map(|record| (record.key.clone().into(), record.lease)).collect();
         assert_eq!(self.member.leases, expected);
     }
 
@@ -281,9 +286,9 @@ impl Pair {
         };
         let expected = self.model.range(&args);
         match self.member.range(&args) {
-            Ok((result, rows)) => {
+            Ok((result, records)) => {
                 assert_eq!(result.revision, self.model.current);
-                assert_eq!(Some((result.count, result.more, rows)), expected, "{args:?}");
+                assert_eq!(Some((result.count, result.more, records)), expected, "{args:?}");
             }
             Err(error) => {
                 assert!(expected.is_none(), "{args:?}: {error}");
@@ -295,50 +300,53 @@ impl Pair {
 
     /// A stream of chunks must return the same records as a single range.
     fn chunks(&self, args: &RangeArgs<'_>) {
-        let whole = RangeArgs {
+        let full_range = RangeArgs {
             key: args.key,
             range_end: args.range_end,
             revision: args.revision,
             keys_only: args.keys_only,
             ..RangeArgs::default()
         };
-        let Some((_, _, expected)) = self.model.range(&whole) else {
+        let Some((_, _, expected)) = self.model.range(&full_range) else {
             return;
         };
         let limit = args.limit.max(1);
-        let mut rows = Vec::new();
+        let mut records = Vec::new();
         let mut next = Some(args.key.to_vec());
         while let Some(key) = next {
-            let part = RangeArgs { key: &key, limit, ..whole };
-            let before = rows.len();
-            let chunk =
-                self.member.store.reader().range_chunk(&part, |row| rows.push(row.to_vec()));
+            let part = RangeArgs { key: &key, limit, ..full_range };
+            let before = records.len();
+            let chunk = self
+                .member
+                .store
+                .reader()
+                .range_chunk(&part, |record| records.push(record.to_vec()));
             let chunk = chunk.expect("the whole can be read");
-            assert_eq!(chunk.rows, rows.len() - before);
+            assert_eq!(chunk.rows, records.len() - before);
             assert!(chunk.next.is_none() || chunk.rows as i64 == limit);
             next = chunk.next;
         }
-        assert_eq!(rows, expected);
+        assert_eq!(records, expected);
     }
 
     /// The model is the one that [`Self::finished`] checks the compactions against.
     fn check_hash_of_compaction(&self) {
         let Model { current, compact, .. } = self.model;
-        let said = self.member.store.reader().hash_of_compaction_without_keys().expect("a hash");
+        let actual = self.member.store.reader().hash_of_compaction_without_keys().expect("a hash");
         let expected = self.model.hash(current, compact, &self.model.kept(current));
         let has_keys = !self.model.living(current).is_empty();
-        assert_eq!(said.map(|it| it.hash), (!has_keys).then_some(expected));
+        assert_eq!(actual.map(|result| result.hash), (!has_keys).then_some(expected));
     }
 
     fn hash(&self, revision: i64) {
         self.check_hash_of_compaction();
-        let said = self.member.store.reader().hash_kv(revision);
+        let actual = self.member.store.reader().hash_kv(revision);
         let cached = self.hashes.iter().find(|hash| hash.revision == revision);
         if let Some(cached) = cached {
-            assert_eq!(said.expect("it is cached").0, *cached);
+            assert_eq!(actual.expect("it is cached").0, *cached);
             return;
         }
-        match said {
+        match actual {
             Err(Error::Compacted) => assert!(revision > 0 && revision < self.model.compact),
             Err(Error::Future) => assert!(revision > self.model.current),
             Err(error) => panic!("{error}"),
@@ -346,7 +354,7 @@ impl Pair {
                 assert_eq!(current, self.model.current);
                 let at = if revision == 0 { current } else { revision };
                 let living = self.model.living(at);
-                let keep = living.values().map(|row| row.rev).collect();
+                let keep = living.values().map(|record| record.rev).collect();
                 if !living.is_empty() || self.compactions.is_empty() {
                     assert_eq!(hash.hash, self.model.hash(at, self.model.compact, &keep));
                 }

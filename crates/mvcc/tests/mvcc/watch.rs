@@ -84,7 +84,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// A watcher, and what it has received.
-struct Heard {
+struct Received {
     watch: Watch,
     start: i64,
     /// The last revision received.
@@ -98,7 +98,7 @@ struct World {
     model: Model,
     hub: Hub,
     waiting: VecDeque<EventBatch>,
-    watchers: BTreeMap<(u64, i64), Heard>,
+    watchers: BTreeMap<(u64, i64), Received>,
     options: Options,
     /// The number of events and bytes of each unacknowledged response, by stream.
     outstanding: BTreeMap<u64, VecDeque<(usize, usize)>>,
@@ -109,7 +109,7 @@ struct World {
     asked: BTreeMap<u64, i64>,
     out: Vec<Response>,
     now: Duration,
-    events_heard: usize,
+    events_received: usize,
 }
 
 impl World {
@@ -128,7 +128,7 @@ impl World {
             asked: BTreeMap::new(),
             out: Vec::new(),
             now: Duration::ZERO,
-            events_heard: 0,
+            events_received: 0,
         }
     }
 
@@ -237,14 +237,14 @@ impl World {
         match created.kind {
             Kind::Created => {
                 let start = if start == 0 { self.model.current + 1 } else { start };
-                let heard = Heard {
+                let received = Received {
                     watch: watch.clone(),
                     start,
                     revision: start - 1,
                     events: Vec::new(),
                     compacted: false,
                 };
-                let before = self.watchers.insert((watch.stream, created.watch_id), heard);
+                let before = self.watchers.insert((watch.stream, created.watch_id), received);
                 assert!(before.is_none());
             }
             Kind::Refused(_) => {
@@ -277,8 +277,10 @@ impl World {
         self.hear_all();
         // A request may be dropped if its stream has no watcher, or one that starts later.
         self.asked.retain(|stream, revision| {
-            let all = self.watchers.iter().filter(|((of, _), it)| of == stream && !it.compacted);
-            let starts = all.map(|(_, it)| if it.watch.back.is_some() { it.start } else { 0 });
+            let all =
+                self.watchers.iter().filter(|((of, _), entry)| of == stream && !entry.compacted);
+            let starts =
+                all.map(|(_, entry)| if entry.watch.back.is_some() { entry.start } else { 0 });
             starts.max().is_some_and(|start| start <= *revision)
         });
         let pending = self.outstanding.values().flatten().map(|(events, _)| events).sum::<usize>();
@@ -332,43 +334,43 @@ impl World {
         let id = (response.stream, response.watch_id);
         match &response.kind {
             Kind::Events { events, prev_kv, .. } => {
-                let heard = self.watchers.get_mut(&id).expect("it was created");
-                assert!(!events.is_empty() && !heard.compacted);
-                assert_eq!(*prev_kv, heard.watch.flags[0]);
-                let mut last = heard.revision;
+                let received = self.watchers.get_mut(&id).expect("it was created");
+                assert!(!events.is_empty() && !received.compacted);
+                assert_eq!(*prev_kv, received.watch.flags[0]);
+                let mut last = received.revision;
                 for event in &events[..] {
                     let revision = KeyValueRef::decode(&event.kv).expect("a row").mod_revision;
-                    assert!(revision > heard.revision, "no revision comes in two responses");
+                    assert!(revision > received.revision, "no revision comes in two responses");
                     assert!(revision >= last && revision <= response.revision);
                     last = revision;
                     check_prev(&self.model, event, *prev_kv, revision);
-                    heard.events.push(show_event(event, false));
+                    received.events.push(show_event(event, false));
                 }
-                heard.revision = last;
-                check_complete(&self.model, heard, response.revision);
-                self.events_heard += events.len();
+                received.revision = last;
+                check_complete(&self.model, received, response.revision);
+                self.events_received += events.len();
             }
             Kind::Progress if response.watch_id == -1 => {
-                let asked = self.asked.remove(&response.stream);
-                assert!(asked.is_none_or(|revision| revision <= response.revision));
+                let requested = self.asked.remove(&response.stream);
+                assert!(requested.is_none_or(|revision| revision <= response.revision));
                 let all = self.watchers.iter().filter(|((of, _), _)| *of == response.stream);
-                for (_, heard) in all.filter(|(_, heard)| !heard.compacted) {
-                    assert!(heard.start <= response.revision + 1);
-                    check_complete(&self.model, heard, response.revision);
+                for (_, received) in all.filter(|(_, received)| !received.compacted) {
+                    assert!(received.start <= response.revision + 1);
+                    check_complete(&self.model, received, response.revision);
                 }
             }
             Kind::Progress => {
-                let heard = &self.watchers[&id];
-                assert!(heard.watch.flags[3] && !heard.compacted);
-                check_complete(&self.model, heard, response.revision);
+                let received = &self.watchers[&id];
+                assert!(received.watch.flags[3] && !received.compacted);
+                check_complete(&self.model, received, response.revision);
             }
             Kind::Compacted { compact_revision } => {
                 assert_eq!(*compact_revision, self.model.compact);
-                let heard = self.watchers.get_mut(&id).expect("it was created");
-                assert!(!heard.compacted);
-                heard.compacted = true;
-                let all = own_events(&self.model, heard, i64::MAX);
-                assert!(all.starts_with(&heard.events), "what it heard has no gap");
+                let received = self.watchers.get_mut(&id).expect("it was created");
+                assert!(!received.compacted);
+                received.compacted = true;
+                let all = own_events(&self.model, received, i64::MAX);
+                assert!(all.starts_with(&received.events), "what it heard has no gap");
             }
             _ => unreachable!("others were looked at before"),
         }
@@ -392,49 +394,49 @@ impl World {
         }
         assert!(self.asked.is_empty(), "progress requests without an answer: {:?}", self.asked);
         assert!(self.outstanding.values().flatten().count() > 0 || self.hub.borrowed_bytes() == 0);
-        for heard in self.watchers.values().filter(|heard| !heard.compacted) {
-            check_complete(&self.model, heard, self.model.current);
+        for received in self.watchers.values().filter(|received| !received.compacted) {
+            check_complete(&self.model, received, self.model.current);
         }
     }
 }
 
 /// The events up to `until` that a watcher should receive.
-fn own_events(model: &Model, heard: &Heard, until: i64) -> Vec<String> {
-    let [_, no_put, no_delete, _] = heard.watch.flags;
-    let watch = &heard.watch;
-    let own = model.rows.iter().filter(|row| {
-        let dropped = if row.tombstone { no_delete } else { no_put };
-        let revisions = heard.start..=until;
-        revisions.contains(&row.rev.main)
+fn own_events(model: &Model, received: &Received, until: i64) -> Vec<String> {
+    let [_, no_put, no_delete, _] = received.watch.flags;
+    let watch = &received.watch;
+    let matching = model.rows.iter().filter(|record| {
+        let dropped = if record.tombstone { no_delete } else { no_put };
+        let revisions = received.start..=until;
+        revisions.contains(&record.rev.main)
             && !dropped
-            && contains(&watch.key, &watch.range_end, &row.key)
+            && contains(&watch.key, &watch.range_end, &record.key)
     });
-    own.map(|row| show_event(&event(row), false)).collect()
+    matching.map(|record| show_event(&event(record), false)).collect()
 }
 
-fn event(row: &Row) -> Event {
-    let (kind, kv) = match row.tombstone {
-        true => (EventKind::Delete, KeyValueRef::deleted(&row.key, row.rev.main)),
-        false => (EventKind::Put, row.kv()),
+fn event(record: &Row) -> Event {
+    let (kind, kv) = match record.tombstone {
+        true => (EventKind::Delete, KeyValueRef::deleted(&record.key, record.rev.main)),
+        false => (EventKind::Put, record.kv()),
     };
     Event { kind, kv: kv.encode_to_vec().into(), prev_kv: None }
 }
 
-fn check_complete(model: &Model, heard: &Heard, until: i64) {
-    let expected = own_events(model, heard, until);
-    let below = heard.events.len().min(expected.len());
-    assert_eq!(heard.events[..below], expected, "{:?} until {until}", heard.watch);
+fn check_complete(model: &Model, received: &Received, until: i64) {
+    let expected = own_events(model, received, until);
+    let below = received.events.len().min(expected.len());
+    assert_eq!(received.events[..below], expected, "{:?} until {until}", received.watch);
     // The hub may already have sent later events.
-    let all = own_events(model, heard, i64::MAX);
-    assert!(all.starts_with(&heard.events));
+    let all = own_events(model, received, i64::MAX);
+    assert!(all.starts_with(&received.events));
 }
 
-fn check_prev(model: &Model, event: &Event, wanted: bool, revision: i64) {
+fn check_prev(model: &Model, event: &Event, expected: bool, revision: i64) {
     let living = model.living(revision - 1);
-    let before = living.get(event.key()).map(|row| row.kv().encode_to_vec());
+    let before = living.get(event.key()).map(|record| record.kv().encode_to_vec());
     match &event.prev_kv {
         Some(prev) => assert_eq!(Some(prev.to_vec()), before),
-        None => assert!(!wanted || before.is_none() || revision - 1 < model.compact),
+        None => assert!(!expected || before.is_none() || revision - 1 < model.compact),
     }
 }
 
@@ -445,7 +447,7 @@ fn each_watcher_hears_of_its_events(
     outstanding_bytes_max: usize,
     reserve_bytes: usize,
 ) {
-    let events_heard = Cell::new(0);
+    let events_received = Cell::new(0);
     let mut runner = TestRunner::new(ProptestConfig::with_cases(200));
     let checked = runner.run(&vec(step(), 1..200), |steps| {
         let mut world = World::new(Options {
@@ -462,32 +464,32 @@ fn each_watcher_hears_of_its_events(
             world.run(step);
         }
         world.settle();
-        events_heard.set(events_heard.get() + world.events_heard);
+        events_received.set(events_received.get() + world.events_received);
         Ok(())
     });
     if let Err(error) = checked {
         panic!("{error}");
     }
-    let events_heard = events_heard.get();
-    assert!(events_heard > 4_000, "too little happened: {events_heard} events");
+    let events_received = events_received.get();
+    assert!(events_received > 4_000, "too little happened: {events_received} events");
 }
 
 #[test]
-fn with_few_responses_on_their_way() {
+fn with_few_responses_in_flight() {
     each_watcher_hears_of_its_events(6, 0, 1 << 20, 0);
 }
 
 #[test]
-fn with_few_responses_for_each_watcher_on_their_way() {
+fn with_few_responses_for_each_watcher_in_flight() {
     each_watcher_hears_of_its_events(1, 2, 1 << 20, 0);
 }
 
 #[test]
-fn with_few_bytes_on_their_way() {
+fn with_few_bytes_in_flight() {
     each_watcher_hears_of_its_events(1000, 0, 60, 0);
 }
 
 #[test]
-fn with_a_small_reserve() {
+fn with_a_small_memory_pool() {
     each_watcher_hears_of_its_events(2, 0, 60, 4000);
 }

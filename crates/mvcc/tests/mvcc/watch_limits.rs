@@ -72,8 +72,8 @@ impl World {
 
     fn change_users(&mut self, op: OpRef<'_>) {
         let backend = &mut self.member.backend;
-        let answer = self.users.apply(op, (1, 1), backend, &mut Vec::new(), &mut Vec::new());
-        answer.expect("a request").expect("a change");
+        let response = self.users.apply(op, (1, 1), backend, &mut Vec::new(), &mut Vec::new());
+        response.expect("a request").expect("a change");
     }
 
     fn pass_users(&mut self) {
@@ -130,7 +130,7 @@ fn is_denied(responses: &[Response], stream: u64) -> bool {
 }
 
 #[test]
-fn responses_are_cut_between_revisions_and_name_how_far_they_reach() {
+fn responses_are_split_between_revisions_and_report_their_last_revision() {
     let small: &[usize] = &[100_000];
     let history = [small, &[10], &[300_000; 3], small, small, &[450_000], small, &[10, 10]];
     for (prev_kv, is_live) in [(false, false), (true, false), (false, true), (true, true)] {
@@ -162,7 +162,7 @@ fn responses_are_cut_between_revisions_and_name_how_far_they_reach() {
 }
 
 #[test]
-fn a_response_that_is_cut_after_many_small_revisions_names_how_far_it_reaches() {
+fn a_response_split_after_many_small_revisions_reports_its_last_revision() {
     let mut world = World::new(0);
     (0..2500).for_each(|_| world.put("k", &[1]));
     world.watch(Create { start_revision: 1, ..of_prefix(1, "k") });
@@ -197,7 +197,7 @@ fn a_paused_watcher_survives_the_compaction_that_it_survives_in_etcd() {
 }
 
 #[test]
-fn paused_streams_share_their_events_and_fall_behind_when_the_reserve_is_used_up() {
+fn paused_streams_share_their_events_and_fall_behind_when_the_memory_pool_is_used_up() {
     const STREAMS: u64 = 1000;
     let mut world = World::new(8 * MIB);
     (0..STREAMS).for_each(|stream| world.watch(of_prefix(stream, "k")));
@@ -227,8 +227,8 @@ fn paused_streams_with_events_of_their_own_hold_little_each_and_miss_nothing() {
                 world.hub.sync(Duration::ZERO, &mut world.out).expect("a sound store");
             }
         }
-        let held: usize = world.out.iter().map(Response::bytes).sum();
-        assert!(held < 4 * MIB + STREAMS as usize * (48 << 10), "{held}");
+        let buffered_bytes: usize = world.out.iter().map(Response::bytes).sum();
+        assert!(buffered_bytes < 4 * MIB + STREAMS as usize * (48 << 10), "{buffered_bytes}");
         let responses = world.read_all();
         for stream in 0..STREAMS {
             assert!(revisions_of(&responses, stream).into_iter().eq(2..=REVISIONS + 1));
@@ -237,7 +237,7 @@ fn paused_streams_with_events_of_their_own_hold_little_each_and_miss_nothing() {
 }
 
 #[test]
-fn a_stream_that_never_reads_leaves_some_of_the_reserve_to_others() {
+fn a_stream_that_never_reads_leaves_some_of_the_memory_pool_to_others() {
     let mut world = World::new(8 * MIB);
     world.watch(of_prefix(1, "a"));
     world.watch(of_prefix(2, "b"));
@@ -251,7 +251,7 @@ fn a_stream_that_never_reads_leaves_some_of_the_reserve_to_others() {
 }
 
 #[test]
-fn a_watcher_ends_however_its_user_loses_the_permission() {
+fn a_watcher_is_cancelled_however_its_user_loses_the_permission() {
     let name = || "ann".to_owned();
     let user = pb::AuthUserDeleteRequest { name: name() }.encode_to_vec();
     let role = pb::AuthRoleDeleteRequest { role: name() }.encode_to_vec();
@@ -304,7 +304,7 @@ fn no_watcher_catches_up_before_the_hub_knows_a_change_of_users() {
 }
 
 #[test]
-fn the_hub_wakes_only_for_progress_notices() {
+fn the_hub_wakes_only_for_progress_notifications() {
     const HOUR: Duration = Duration::from_secs(3600);
     let progress_notify_interval = Duration::from_secs(10);
     let mut world = World::with_options(Options { progress_notify_interval, ..Options::default() });

@@ -31,29 +31,29 @@ fn is_disabled_rule(comment: &str) -> bool {
 }
 
 fn check_line(line: &str) -> Result<(), RulesError> {
-    let mut before = "";
+    let mut previous = "";
     let mut is_in_comment = false;
     for entry in entries(line) {
         if let Some(comment) = comment_of(entry) {
             // A comment that stands between commas like any other entry ends at the next one.
             let is_entry =
-                !before.is_empty() && (is_disabled_rule(comment) || entry.starts_with('#'));
+                !previous.is_empty() && (is_disabled_rule(comment) || entry.starts_with('#'));
             is_in_comment |= !is_entry;
-        } else if is_in_comment && may_be_prose(entry) {
+        } else if is_in_comment && may_continue_comment(entry) {
             return Err(RulesError::word(line, entry, COMMA_IN_COMMENT));
-        } else if let Some(number) = split_number(before, entry) {
-            return Err(RulesError::word(&format!("{before},{entry}"), &number, COMMA_IN_NUMBER));
+        } else if let Some(number) = split_number(previous, entry) {
+            return Err(RulesError::word(&format!("{previous},{entry}"), &number, COMMA_IN_NUMBER));
         } else {
             is_in_comment = false;
         }
-        before = entry;
+        previous = entry;
     }
     Ok(())
 }
 
 /// Whether the text after a comma may continue a comment. A machine-generated list has no space
 /// there.
-fn may_be_prose(entry: &str) -> bool {
+fn may_continue_comment(entry: &str) -> bool {
     entry.starts_with(char::is_whitespace) || parse_rule(entry).is_err()
 }
 
@@ -66,7 +66,7 @@ fn line_warning(line: &str, is_only_line: bool) -> Option<String> {
     for comment in entries(line).filter_map(comment_of) {
         // Shells and YAML can join lines, after which a comment swallows the rules below it.
         let may_be_joined = is_only_line && !is_disabled_rule(comment);
-        if comment.split(OTHER_LINE_ENDS).skip(usize::from(!may_be_joined)).any(has_amount) {
+        if comment.split(OTHER_LINE_ENDS).skip(usize::from(!may_be_joined)).any(has_limit_value) {
             return Some(format!("the comment {:?} {RULE_IN_COMMENT}", excerpt(comment)));
         }
     }
@@ -75,28 +75,29 @@ fn line_warning(line: &str, is_only_line: bool) -> Option<String> {
     has_rule.then(|| format!("the comment {:?} {RULE_AFTER_COMMENT}", excerpt(comment)))
 }
 
-fn has_amount(text: &str) -> bool {
-    text.split_whitespace().any(|word| word.contains('=') && is_limit(word))
+fn has_limit_value(text: &str) -> bool {
+    text.split_whitespace().any(|token| token.contains('=') && is_limit(token))
 }
 
 /// The limit, such as `keys=1,000`, in which the comma between these entries may be a thousands
 /// separator.
-fn split_number(before: &str, after: &str) -> Option<String> {
+fn split_number(previous: &str, after: &str) -> Option<String> {
     let is_digit = |c: char| c.is_ascii_digit();
-    let last = before.split_whitespace().next_back().filter(|word| word.ends_with(is_digit))?;
+    let last = previous.split_whitespace().next_back().filter(|token| token.ends_with(is_digit))?;
     let (name, _) = last.split_once('=')?;
-    let mut words = after.split_whitespace();
-    let first = words.next().filter(|word| word.starts_with(is_digit))?;
+    let mut tokens = after.split_whitespace();
+    let first = tokens.next().filter(|token| token.starts_with(is_digit))?;
     let unit = first.trim_start_matches(|c: char| is_digit(c) || c == '.');
     let is_number = if unit.is_empty() {
-        let has_no_space = before.ends_with(last) && after.starts_with(first);
+        let has_no_space = previous.ends_with(last) && after.starts_with(first);
         (has_no_space || first.len() == 3) && first.matches('.').count() < 2
     } else {
         unit.starts_with(|c: char| !c.is_ascii() || "bkmgtpBKMGTP".contains(c))
             && unit.chars().all(char::is_alphabetic)
     };
     // One rule cannot have a limit twice, so these are two rules.
-    let is_repeated = words.any(|word| word.split_once('=').is_some_and(|(it, _)| it == name));
+    let is_repeated =
+        tokens.any(|token| token.split_once('=').is_some_and(|(other, _)| other == name));
     let is_split = name == "written" || first == "000" || (is_number && !is_repeated);
     is_split.then(|| format!("{last},{first}"))
 }

@@ -22,57 +22,60 @@ fn copy(key: &str) -> PutRequestRef<'_> {
     PutRequestRef { ignore_value: true, ..empty(key) }
 }
 
-fn judge(member: &Member, puts: &[PutRequestRef<'_>]) -> Result<Verdict, Error> {
+fn check_admission(member: &Member, puts: &[PutRequestRef<'_>]) -> Result<Verdict, Error> {
     member.store.reader().admit(puts, None, ALONE, |_| Ok(()))
 }
 
 #[track_caller]
-fn goes(verdict: Result<Verdict, Error>) -> Claim {
-    let Ok(Verdict::Go(Some(claim))) = verdict else { panic!("{verdict:?}") };
-    claim
+fn goes(outcome: Result<Verdict, Error>) -> Claim {
+    let Ok(Verdict::Go(Some(reservation))) = outcome else { panic!("{outcome:?}") };
+    reservation
 }
 
 #[track_caller]
-fn waits(verdict: Result<Verdict, Error>) -> Place {
-    let Ok(Verdict::Wait(place)) = verdict else { panic!("{verdict:?}") };
-    place
+fn waits(outcome: Result<Verdict, Error>) -> Place {
+    let Ok(Verdict::Wait(position)) = outcome else { panic!("{outcome:?}") };
+    position
 }
 
 #[test]
 fn writes_wait_in_order_for_those_that_may_fill_their_prefix() {
     let mut member = with_rules("t/* keys=1");
     let reader = member.store.reader();
-    let first = goes(judge(&member, &[empty("t/a/1")]));
-    let second = waits(judge(&member, &[empty("t/a/2")]));
-    let third = waits(judge(&member, &[empty("t/a/3")]));
-    goes(judge(&member, &[empty("t/b/1")]));
+    let first = goes(check_admission(&member, &[empty("t/a/1")]));
+    let second = waits(check_admission(&member, &[empty("t/a/2")]));
+    let third = waits(check_admission(&member, &[empty("t/a/3")]));
+    goes(check_admission(&member, &[empty("t/b/1")]));
     assert!(!second.is_due());
 
     // The first write has had no effect.
     drop(first);
     assert!(second.is_due() && !third.is_due());
-    waits(judge(&member, &[empty("t/a/4")]));
+    waits(check_admission(&member, &[empty("t/a/4")]));
     let second = goes(reader.admit(&[empty("t/a/2")], Some(second), ALONE, |_| Ok(())));
     put(&mut member, "t/a/2", 5);
     drop(second);
     assert!(third.is_due());
-    let verdict = reader.admit(&[empty("t/a/3")], Some(third), ALONE, |_| Ok(()));
-    assert_eq!(verdict.err(), Some(Error::NoSpace));
-    let _updates: Vec<_> = (0..100).map(|_| goes(judge(&member, &[empty("t/a/2")]))).collect();
+    let outcome = reader.admit(&[empty("t/a/3")], Some(third), ALONE, |_| Ok(()));
+    assert_eq!(outcome.err(), Some(Error::NoSpace));
+    let _updates: Vec<_> =
+        (0..100).map(|_| goes(check_admission(&member, &[empty("t/a/2")]))).collect();
 }
 
 #[test]
-fn only_a_write_without_room_holds_up_those_of_other_threads() {
+fn only_a_write_without_space_blocks_those_of_other_threads() {
     let member = with_rules("a/ keys=9");
-    let claims: Vec<_> = (0..9).map(|_| goes(judge(&member, &[empty("a/1")]))).collect();
-    let mut places: Vec<_> = (0..9).map(|_| waits(judge(&member, &[empty("a/1")]))).collect();
-    drop(claims);
+    let reservations: Vec<_> =
+        (0..9).map(|_| goes(check_admission(&member, &[empty("a/1")]))).collect();
+    let mut positions: Vec<_> =
+        (0..9).map(|_| waits(check_admission(&member, &[empty("a/1")]))).collect();
+    drop(reservations);
     let again =
-        |place| member.store.reader().admit(&[empty("a/1")], Some(place), ALONE, |_| Ok(()));
-    assert!(!places[1..].iter().any(Place::is_due));
-    goes(again(places.remove(0)));
+        |position| member.store.reader().admit(&[empty("a/1")], Some(position), ALONE, |_| Ok(()));
+    assert!(!positions[1..].iter().any(Place::is_due));
+    goes(again(positions.remove(0)));
     for moves in 1..9 {
-        let last = places.pop().expect("a place");
+        let last = positions.pop().expect("a place");
         assert_eq!((last.is_due(), last.moves()), (true, moves));
         goes(again(last));
     }
@@ -94,26 +97,27 @@ fn an_update_that_does_not_grow_is_admitted_while_another_is_applied() {
 }
 
 #[test]
-fn each_member_claims_only_its_share() {
+fn each_member_reserves_only_its_share() {
     let reader = with_rules("a/ keys=30").store.reader();
     let three = Sharing { members: 3, ..ALONE };
     let create = || reader.admit(&[empty("a/1")], None, three, |_| Ok(()));
-    let _claims: Vec<_> = (0..10).map(|_| goes(create())).collect();
+    let _reservations: Vec<_> = (0..10).map(|_| goes(create())).collect();
     waits(create());
 }
 
 #[test]
-fn a_value_that_is_stored_again_claims_what_it_may_have_become() {
+fn a_value_that_is_stored_again_reserves_what_it_may_have_become() {
     let mut member = with_rules("a/ written=2000/1h");
     put(&mut member, "a/1", 10);
-    let claims: Vec<_> = (0..3).map(|_| goes(judge(&member, &[copy("a/1")]))).collect();
-    waits(judge(&member, &[copy("a/1")]));
-    drop(claims);
+    let reservations: Vec<_> =
+        (0..3).map(|_| goes(check_admission(&member, &[copy("a/1")]))).collect();
+    waits(check_admission(&member, &[copy("a/1")]));
+    drop(reservations);
     for key in ["a/2", "a/3"] {
         put(&mut member, key, 900);
     }
-    goes(judge(&member, &[copy("a/1"), copy("a/2")]));
-    assert_eq!(judge(&member, &[copy("a/2"), copy("a/3")]).err(), Some(Error::NoSpace));
+    goes(check_admission(&member, &[copy("a/1"), copy("a/2")]));
+    assert_eq!(check_admission(&member, &[copy("a/2"), copy("a/3")]).err(), Some(Error::NoSpace));
 }
 
 #[test]
@@ -133,27 +137,27 @@ fn a_thousand_small_values_are_stored_again_in_one_round_trip_if_they_are_pinned
             reader.admit(&[put], None, sharing, |_| Ok(()))
         };
         let verdicts: Vec<_> = (0..1000).map(send).collect();
-        let sent = verdicts.iter().filter(|verdict| matches!(verdict, Ok(Verdict::Go(_))));
+        let sent = verdicts.iter().filter(|outcome| matches!(outcome, Ok(Verdict::Go(_))));
         assert_eq!(sent.count(), expected, "{key}");
     }
 }
 
 #[test]
-fn a_claim_in_doubt_lasts_until_a_later_probe_is_applied() {
+fn an_in_doubt_reservation_lasts_until_a_later_probe_is_applied() {
     let member = with_rules("a/ keys=1");
-    let mut doubts = Doubts::default();
-    doubts.on_probe(1);
-    doubts.add(goes(judge(&member, &[empty("a/1")])));
-    doubts.on_probe(2);
-    doubts.on_probe(3);
-    doubts.on_applied(1);
-    let place = waits(judge(&member, &[empty("a/2")]));
-    doubts.on_applied(3);
-    assert!(place.is_due() && doubts.is_empty());
+    let mut in_doubt = Doubts::default();
+    in_doubt.on_probe(1);
+    in_doubt.add(goes(check_admission(&member, &[empty("a/1")])));
+    in_doubt.on_probe(2);
+    in_doubt.on_probe(3);
+    in_doubt.on_applied(1);
+    let position = waits(check_admission(&member, &[empty("a/2")]));
+    in_doubt.on_applied(3);
+    assert!(position.is_due() && in_doubt.is_empty());
 }
 
 #[test]
-fn a_user_without_permission_claims_nothing() {
+fn a_user_without_permission_reserves_nothing() {
     let mut member = with_rules("a/ keys=1");
     let reader = member.store.reader();
     let stranger = || reader.admit(&[empty("a/2")], None, ALONE, |_| Err(Error::PermissionDenied));
@@ -184,8 +188,9 @@ fn only_a_user_whose_prefixes_are_all_full_gets_no_lease() {
     ];
     let mut users = auth::Store::restore(&mut member.backend).expect("no users");
     let mut change = |op: OpRef<'_>| {
-        let answer = users.apply(op, (1, 1), &mut member.backend, &mut Vec::new(), &mut Vec::new());
-        answer.expect("a request").expect("a change");
+        let response =
+            users.apply(op, (1, 1), &mut member.backend, &mut Vec::new(), &mut Vec::new());
+        response.expect("a request").expect("a change");
     };
     for (name, ranges, _) in &cases {
         let name = || (*name).to_owned();
@@ -205,7 +210,7 @@ fn only_a_user_whose_prefixes_are_all_full_gets_no_lease() {
     change(OpRef::AuthEnable(&[]));
     for (name, _, is_granted) in cases {
         let user = auth::Identity::new(name, users.reader().revision());
-        let answer = member.store.reader().admit_lease(users.reader(), &user);
-        assert_eq!(answer.is_ok(), is_granted, "{name}");
+        let response = member.store.reader().admit_lease(users.reader(), &user);
+        assert_eq!(response.is_ok(), is_granted, "{name}");
     }
 }

@@ -59,8 +59,8 @@ impl Author<'_> {
         self.puts_left -= 1;
         self.next_key += 1;
         let ignore_value = self.rng.below(4) < self.copies;
-        let most = if ignore_value { 0 } else { self.rng.pick(&[10, self.bytes_left]) };
-        let bytes = self.rng.below(most.min(self.bytes_left) + 1);
+        let max_bytes = if ignore_value { 0 } else { self.rng.pick(&[10, self.bytes_left]) };
+        let bytes = self.rng.below(max_bytes.min(self.bytes_left) + 1);
         self.bytes_left -= bytes;
         Request::RequestPut(pb::PutRequest {
             key: format!("{TENANT}{}", self.next_key % self.keys).into(),
@@ -215,14 +215,14 @@ impl World {
                 Some(depth) => author.txn(depth),
                 None => only(author.put()),
             };
-            self.judge(at, request, None);
+            self.check_admission(at, request, None);
         }
     }
 
     fn send_deletion(&mut self, at: usize) {
         let key = format!("{TENANT}{}", self.rng.pick(&["", "1", "2"])).into();
         let delete = pb::DeleteRangeRequest { key, ..Default::default() };
-        self.judge(at, only(Request::RequestDeleteRange(delete)), None);
+        self.check_admission(at, only(Request::RequestDeleteRange(delete)), None);
     }
 
     /// The neighbour has the same limits, and stays below the lowest of them.
@@ -232,29 +232,35 @@ impl World {
             let key = format!("{NEIGHBOUR}{}", self.rng.below(2)).into();
             let ignore_value = self.rng.below(4) == 0;
             let put = pb::PutRequest { key, ignore_value, ..Default::default() };
-            self.judge(at, only(Request::RequestPut(put)), None);
+            self.check_admission(at, only(Request::RequestPut(put)), None);
         }
     }
 
-    fn judge(&mut self, at: usize, request: pb::TxnRequest, place: Option<Place>) {
+    fn check_admission(
+        &mut self,
+        at: usize,
+        request: pb::TxnRequest,
+        queue_position: Option<Place>,
+    ) {
         let sharing =
             Sharing { members: self.sites.len() as u64, request_bytes_max: REQUEST_BYTES };
         let site = &mut self.sites[at];
         let puts = puts(&request);
         let is_neighbour = puts.iter().any(|put| put.key.starts_with(NEIGHBOUR.as_bytes()));
-        let verdict = site.member.store.reader().admit(&puts, place, sharing, |_| Ok(()));
-        match verdict {
-            Ok(Verdict::Go(claim)) => {
+        let outcome = site.member.store.reader().admit(&puts, queue_position, sharing, |_| Ok(()));
+        match outcome {
+            Ok(Verdict::Go(reservation)) => {
                 self.last_id += 1;
-                site.claims.extend(claim.map(|claim| (self.last_id, claim)));
+                site.claims.extend(reservation.map(|reservation| (self.last_id, reservation)));
                 // The queue of admission is fair among connections, so a write can overtake others.
                 let position = self.rng.below(site.proposed.len() as u64 + 1) as usize;
                 site.proposed.insert(position, (self.last_id, request));
             }
-            Ok(Verdict::Wait(place)) => {
-                let queue = site.held.entry(Arc::clone(place.prefix())).or_default();
-                let position = queue.partition_point(|(other, _)| other.number() < place.number());
-                queue.insert(position, (place, request));
+            Ok(Verdict::Wait(queue_position)) => {
+                let queue = site.held.entry(Arc::clone(queue_position.prefix())).or_default();
+                let position =
+                    queue.partition_point(|(other, _)| other.number() < queue_position.number());
+                queue.insert(position, (queue_position, request));
             }
             Err(error) => {
                 assert!(!is_neighbour, "seed {}: the neighbour gets {error}", self.seed);
@@ -266,9 +272,10 @@ impl World {
     fn resume(&mut self, at: usize) {
         loop {
             let mut queues = self.sites[at].held.values_mut();
-            let due = queues.find(|queue| queue.front().is_some_and(|(place, _)| place.is_due()));
-            let Some((place, request)) = due.and_then(VecDeque::pop_front) else { return };
-            self.judge(at, request, Some(place));
+            let due =
+                queues.find(|queue| queue.front().is_some_and(|(position, _)| position.is_due()));
+            let Some((position, request)) = due.and_then(VecDeque::pop_front) else { return };
+            self.check_admission(at, request, Some(position));
         }
     }
 
@@ -316,16 +323,16 @@ impl World {
             }
         }
         if copies.len() > 1 {
-            let most = self.copied.entry(at).or_default();
-            *most = copies.iter().sum::<u64>().max(*most);
+            let max_bytes = self.copied.entry(at).or_default();
+            *max_bytes = copies.iter().sum::<u64>().max(*max_bytes);
         }
         Some(changes)
     }
 
     /// The tenant's bytes and keys.
     fn usage(&self) -> (u64, u64) {
-        let own = self.stored.iter().filter(|(key, _)| key.starts_with(TENANT));
-        own.fold((0, 0), |(bytes, keys), (_, size)| (bytes + size, keys + 1))
+        let tenant_keys = self.stored.iter().filter(|(key, _)| key.starts_with(TENANT));
+        tenant_keys.fold((0, 0), |(bytes, keys), (_, size)| (bytes + size, keys + 1))
     }
 
     /// The formulas are those of the manual.
@@ -371,7 +378,9 @@ impl World {
     /// Times out the pending requests. Their writes stay in flight.
     fn time_out(&mut self, at: usize) {
         let site = &mut self.sites[at];
-        std::mem::take(&mut site.claims).into_values().for_each(|claim| site.doubts.add(claim));
+        std::mem::take(&mut site.claims)
+            .into_values()
+            .for_each(|reservation| site.doubts.add(reservation));
         self.probe(at);
     }
 
@@ -440,18 +449,22 @@ impl World {
 
     /// Ends the faults. Each round must let a write through, so none waits for ever.
     fn drain(&mut self) {
-        let held = |world: &Self| -> usize {
+        let outstanding = |world: &Self| -> usize {
             world.sites.iter().flat_map(|site| site.held.values()).map(VecDeque::len).sum()
         };
-        while held(self) > 0 {
-            let before = held(self);
+        while outstanding(self) > 0 {
+            let before = outstanding(self);
             for at in 0..self.sites.len() {
                 self.probe(at);
                 self.commit(at, usize::MAX);
                 self.apply(at, usize::MAX);
                 self.resume(at);
             }
-            assert!(held(self) < before, "seed {}: {before} writes wait for nothing", self.seed);
+            assert!(
+                outstanding(self) < before,
+                "seed {}: {before} writes wait for nothing",
+                self.seed
+            );
         }
         (0..self.sites.len()).for_each(|at| self.commit(at, usize::MAX));
     }

@@ -10,7 +10,7 @@ use platform::{Disk as _, File as _, MemDisk, Open};
 use crate::harness::Member;
 
 #[test]
-fn damaged_rows_are_refused() {
+fn corrupted_records_are_rejected() {
     let good = Rev { main: 5, sub: 0 }.to_key();
     let far = Rev { main: i64::MAX, sub: 0 }.to_key();
     let kv: &[u8] = b"\x0a\x01k\x10\x05\x18\x05\x20\x01";
@@ -34,7 +34,7 @@ fn damaged_rows_are_refused() {
 /// All writes would wait for a second pass over a large file. Such a pass would hit the pages that
 /// the test wipes after startup.
 #[test]
-fn the_first_commit_does_not_read_again_what_the_start_has_read() {
+fn the_first_commit_does_not_read_again_what_startup_has_read() {
     const PAGE_BYTES: usize = 4096;
     let put = |member: &mut Member, value: &[u8]| {
         let mut txn = member.store.begin(&mut member.backend, false);
@@ -55,7 +55,7 @@ fn the_first_commit_does_not_read_again_what_the_start_has_read() {
     let mut wiped = 0;
     for offset in (0..member.backend.size()).step_by(PAGE_BYTES) {
         file.read_exact_at(&mut page, offset).expect("a page");
-        if page.windows(100).any(|it| it == [b'a'; 100]) {
+        if page.windows(100).any(|window| window == [b'a'; 100]) {
             file.write_all_at(&[0; PAGE_BYTES], offset).expect("a page");
             wiped += 1;
         }
@@ -68,10 +68,20 @@ fn the_first_commit_does_not_read_again_what_the_start_has_read() {
 /// Extreme numbers in a record are accepted, and the store does not overflow when it continues from
 /// them.
 #[test]
-fn extreme_numbers_in_rows_are_accepted() {
+fn extreme_numbers_in_records_are_accepted() {
     let mut member = Member::open(MemDisk::new());
-    let most: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\x7f";
-    let kv = [b"\x0a\x01k\x10", most, b"\x18", most, b"\x20", most, b"\x30", most].concat();
+    let max_varint: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\x7f";
+    let kv = [
+        b"\x0a\x01k\x10",
+        max_varint,
+        b"\x18",
+        max_varint,
+        b"\x20",
+        max_varint,
+        b"\x30",
+        max_varint,
+    ]
+    .concat();
     for main in [2, 3] {
         let key = Rev { main, sub: 0 }.to_key();
         member.backend.put(Bucket::Key, &key, Bytes::copy_from_slice(&kv));

@@ -12,7 +12,7 @@ pub(crate) struct PendingDeletion {
     pub(crate) revision: i64,
     pub(crate) keys: Keys,
     /// How many of them have no tombstone yet.
-    pub(crate) left: usize,
+    pub(crate) remaining: usize,
 }
 
 /// The keys of a large deletion.
@@ -31,19 +31,20 @@ impl PendingDeletion {
 
     pub(crate) fn overlaps(&self, span: &Span<'_>) -> bool {
         match &self.keys {
-            Keys::Range(key, range_end) => Span::new(key, range_end)
-                .is_some_and(|own| own.reaches(span.from) && span.reaches(own.from)),
+            Keys::Range(key, range_end) => Span::new(key, range_end).is_some_and(|deleted| {
+                deleted.ends_after(span.from) && span.ends_after(deleted.from)
+            }),
             Keys::Set(keys) => keys
                 .range::<[u8], _>((Bound::Included(span.from), Bound::Unbounded))
                 .next()
-                .is_some_and(|first| span.reaches(first)),
+                .is_some_and(|first| span.ends_after(first)),
         }
     }
 }
 
 impl Span<'_> {
     /// Whether `key` lies in the span or before it.
-    fn reaches(&self, key: &[u8]) -> bool {
+    fn ends_after(&self, key: &[u8]) -> bool {
         match self.end {
             End::Single => key <= self.from,
             End::Before(end) => key < end,

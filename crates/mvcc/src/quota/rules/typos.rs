@@ -7,40 +7,40 @@
 use super::is_limit;
 
 /// A character, and what is wrong with it.
-pub(super) type Mark = (char, &'static str);
+pub(super) type Typo = (char, &'static str);
 
 const QUOTATION_MARKS: &str = "\"'`´‘’‚‛“”„‟«»‹›′″＂＇｀「」『』";
 /// Slashes, stars, dashes and other signs of the syntax, as word processors and input methods write
 /// them.
-const LOOK_ALIKES: &str = "／∕⁄＼＊∗⁎✱＃＝：；，…\u{2010}\u{2011}\u{2012}\u{2013}\u{2014}\u{2212}";
+const HOMOGLYPHS: &str = "／∕⁄＼＊∗⁎✱＃＝：；，…\u{2010}\u{2011}\u{2012}\u{2013}\u{2014}\u{2212}";
 const BULLETS: [char; 4] = ['•', '◦', '▪', '·'];
 /// Names that a person may put before the prefix, in lower case.
 const LABELS: [&str; 6] =
     ["prefix", "prefixes", "prefix-quotas", "etcd_prefix_quotas", "path", "rule"];
 
 /// The first suspicious character in the first word of a rule.
-pub(super) fn in_prefix(word: &str) -> Option<Mark> {
-    let checks: [fn(&str) -> Option<Mark>; 7] =
-        [in_word, label, joined_limit, placeholder, at_start, at_end, empty_name];
-    checks.into_iter().find_map(|check| check(word))
+pub(super) fn in_prefix(token: &str) -> Option<Typo> {
+    let checks: [fn(&str) -> Option<Typo>; 7] =
+        [in_token, label, joined_limit, placeholder, at_start, at_end, empty_segment];
+    checks.into_iter().find_map(|check| check(token))
 }
 
 /// The first character that is invalid anywhere in a rule.
-pub(super) fn in_word(word: &str) -> Option<Mark> {
-    word.char_indices().find_map(|(at, c)| {
-        let before = word[..at].chars().next_back().unwrap_or(' ');
-        let after = word[at + c.len_utf8()..].chars().next().unwrap_or(' ');
-        let why = match c {
+pub(super) fn in_token(token: &str) -> Option<Typo> {
+    token.char_indices().find_map(|(pos, c)| {
+        let previous = token[..pos].chars().next_back().unwrap_or(' ');
+        let after = token[pos + c.len_utf8()..].chars().next().unwrap_or(' ');
+        let reason = match c {
             // These are part of the spelling of some scripts, and of emoji.
-            '\u{200c}' | '\u{200d}' | '\u{fe0f}' if !before.is_ascii() => return None,
-            '’' if before.is_alphanumeric() && after.is_alphanumeric() => return None,
+            '\u{200c}' | '\u{200d}' | '\u{fe0f}' if !previous.is_ascii() => return None,
+            '’' if previous.is_alphanumeric() && after.is_alphanumeric() => return None,
             '\u{fffd}' => "stands for a byte of another encoding; save the text as UTF-8",
             _ if is_invisible(c) => "is an invisible character; remove it, or type the rule anew",
             _ if QUOTATION_MARKS.contains(c) => "is a quotation mark; remove it",
-            _ if LOOK_ALIKES.contains(c) => "only looks like a sign of ASCII; type that sign",
+            _ if HOMOGLYPHS.contains(c) => "only looks like a sign of ASCII; type that sign",
             _ => return None,
         };
-        Some((c, why))
+        Some((c, reason))
     })
 }
 
@@ -62,73 +62,73 @@ fn is_invisible(c: char) -> bool {
 
 /// Finds `prefix=/a/`, and a mistyped limit without a prefix. Keys like `env=prod/a` and `user:1`
 /// pass.
-fn label(word: &str) -> Option<Mark> {
-    let at = word.find(['=', ':', '/'])?;
-    let name = word[..at].trim_start_matches('-').to_ascii_lowercase();
-    let value = &word[at + 1..];
-    let is_known = LABELS.contains(&name.as_str());
-    let is_amount = matches!(name.trim_end_matches('s'), "byte" | "key" | "size" | "written")
+fn label(token: &str) -> Option<Typo> {
+    let pos = token.find(['=', ':', '/'])?;
+    let name = token[..pos].trim_start_matches('-').to_ascii_lowercase();
+    let value = &token[pos + 1..];
+    let is_label = LABELS.contains(&name.as_str());
+    let is_limit_value = matches!(name.trim_end_matches('s'), "byte" | "key" | "size" | "written")
         && value.starts_with(|c: char| c.is_ascii_digit());
-    let why = "follows a name, but a rule begins with the prefix itself; remove the name";
-    match word.as_bytes()[at] {
-        b'=' if is_known || value.starts_with('/') => Some(('=', why)),
-        b':' if is_known && value.starts_with('/') => Some((':', why)),
-        b'=' if is_amount => Some(('=', "belongs to a limit; begin the rule with its prefix")),
+    let reason = "follows a name, but a rule begins with the prefix itself; remove the name";
+    match token.as_bytes()[pos] {
+        b'=' if is_label || value.starts_with('/') => Some(('=', reason)),
+        b':' if is_label && value.starts_with('/') => Some((':', reason)),
+        b'=' if is_limit_value => Some(('=', "belongs to a limit; begin the rule with its prefix")),
         _ => None,
     }
 }
 
 /// Finds `/a/keys=1`.
-fn joined_limit(word: &str) -> Option<Mark> {
+fn joined_limit(token: &str) -> Option<Typo> {
     let names = [("bytes=", '='), ("keys=", '='), ("written=", '='), ("report-only", '-')];
-    names.into_iter().find_map(|(name, sign)| {
-        let why = "belongs to a limit; put a space between the prefix and the limit";
-        is_limit(&word[word.rfind(name)?..]).then_some((sign, why))
+    names.into_iter().find_map(|(name, symbol)| {
+        let reason = "belongs to a limit; put a space between the prefix and the limit";
+        is_limit(&token[token.rfind(name)?..]).then_some((symbol, reason))
     })
 }
 
 /// Finds `/t/{name}/`, `/t/<name>/`, `/t/:name/`, `/t/%i/`, and variables that no shell or template
 /// has replaced. Keys like `/t/:8080/` and `/t/%2F/` pass.
-fn placeholder(word: &str) -> Option<Mark> {
-    let why = "begins a placeholder or a variable; write its value, or end the prefix with * for each child";
+fn placeholder(token: &str) -> Option<Typo> {
+    let reason = "begins a placeholder or a variable; write its value, or end the prefix with * for each child";
     let is_name = |text: &[u8]| text.iter().all(|c| c.is_ascii_alphanumeric() || *c == b'_');
-    let mut names = word.trim_end_matches('*').split('/').enumerate();
+    let mut names = token.trim_end_matches('*').split('/').enumerate();
     names.find_map(|(depth, name)| match name.as_bytes() {
-        _ if name.contains("${") || name.contains("$(") => Some(('$', why)),
-        [b'$', b'A'..=b'Z', ..] => Some(('$', why)),
-        [b'{', .., b'}'] => Some(('{', why)),
-        [b'<', .., b'>'] => Some(('<', why)),
+        _ if name.contains("${") || name.contains("$(") => Some(('$', reason)),
+        [b'$', b'A'..=b'Z', ..] => Some(('$', reason)),
+        [b'{', .., b'}'] => Some(('{', reason)),
+        [b'<', .., b'>'] => Some(('<', reason)),
         [b':', b'a'..=b'z' | b'A'..=b'Z', rest @ ..] if depth > 0 && is_name(rest) => {
-            Some((':', why))
+            Some((':', reason))
         }
-        [b'%', b'a'..=b'z' | b'A'..=b'Z'] if depth > 0 => Some(('%', why)),
+        [b'%', b'a'..=b'z' | b'A'..=b'Z'] if depth > 0 => Some(('%', reason)),
         _ => None,
     })
 }
 
 /// Finds `-/a/`, `[/a/]`, `^a/`, and the comments `;/a/` and `///a/`.
-fn at_start(word: &str) -> Option<Mark> {
-    let why = "stands before the prefix like a bullet, a bracket or the sign of a comment; remove it, or begin a comment with #";
-    let first = word.chars().next()?;
-    let head = word.split('/').next().unwrap_or_default();
-    let is_sign = |c: char| c.is_ascii_punctuation() && !r"*.@\_~".contains(c);
-    let is_stray = (!head.is_empty() && head.chars().all(is_sign))
-        || word.starts_with("//")
-        || word.starts_with([';', '^'])
-        || word.starts_with(BULLETS)
-        || matches!(word.as_bytes(), [b'[', .., b']'] | [b'(', .., b')']);
-    is_stray.then_some((first, why))
+fn at_start(token: &str) -> Option<Typo> {
+    let reason = "stands before the prefix like a bullet, a bracket or the sign of a comment; remove it, or begin a comment with #";
+    let first = token.chars().next()?;
+    let head = token.split('/').next().unwrap_or_default();
+    let is_symbol = |c: char| c.is_ascii_punctuation() && !r"*.@\_~".contains(c);
+    let is_stray = (!head.is_empty() && head.chars().all(is_symbol))
+        || token.starts_with("//")
+        || token.starts_with([';', '^'])
+        || token.starts_with(BULLETS)
+        || matches!(token.as_bytes(), [b'[', .., b']'] | [b'(', .., b')']);
+    is_stray.then_some((first, reason))
 }
 
 /// Finds `/a/:`, `/a/=1GB`, and the patterns `/a/.*` and `/a/%`. Keys like `user:` and `/app:user:`
 /// pass.
-fn at_end(word: &str) -> Option<Mark> {
+fn at_end(token: &str) -> Option<Typo> {
     let separator = "stands between the prefix and its limits; put only a space there";
     let pattern = "belongs to a pattern, but a prefix covers all keys that begin with it; remove the pattern, or end the prefix with /* for each child";
-    if word.ends_with(';') {
+    if token.ends_with(';') {
         return Some((';', separator));
     }
-    let (parents, tail) = word.rsplit_once('/')?;
+    let (parents, tail) = token.rsplit_once('/')?;
     if tail.starts_with('=') {
         return Some(('=', separator));
     }
@@ -147,9 +147,9 @@ fn at_end(word: &str) -> Option<Mark> {
 }
 
 /// Finds `/a//`. URLs like `s3://b/` pass.
-fn empty_name(word: &str) -> Option<Mark> {
-    let why =
+fn empty_segment(token: &str) -> Option<Typo> {
+    let reason =
         "follows another slash, as if a variable between them were empty; write the missing name";
-    let is_found = word.match_indices("//").any(|(at, _)| !word[..at].ends_with(':'));
-    is_found.then_some(('/', why))
+    let has_empty_segment = token.match_indices("//").any(|(pos, _)| !token[..pos].ends_with(':'));
+    has_empty_segment.then_some(('/', reason))
 }

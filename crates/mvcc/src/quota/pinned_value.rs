@@ -34,7 +34,7 @@ impl Reader {
             return None;
         }
         let value = match self.get(key).ok()? {
-            Some(row) => Some(row.slice_ref(decode(&row).ok()?.value)),
+            Some(record) => Some(record.slice_ref(decode(&record).ok()?.value)),
             None => None,
         };
         Some(PinnedValue(value))
@@ -45,11 +45,11 @@ impl Reader {
     fn contended_size(&self, key: &[u8]) -> Option<u32> {
         let ledger = self.shared.quotas.ledger.read();
         let account = ledger.account(key)?;
-        let is_contended = account.line.load().puts > 0 || account.line.has_places();
+        let is_contended = account.queue.load().puts > 0 || account.queue.has_waiters();
         if account.usage.limits.written.is_none() || !is_contended {
             return None;
         }
-        self.current_row(key).map_or(Some(0), |row| account.size_of(row))
+        self.current_rev(key).map_or(Some(0), |rev| account.size_of(rev))
     }
 }
 
@@ -64,14 +64,14 @@ impl PinnedValue {
     #[must_use]
     pub fn wrap(&self, put: pb::PutRequest) -> pb::TxnRequest {
         pb::TxnRequest {
-            compare: vec![unchanged(put.key.clone(), self.0.clone())],
+            compare: vec![compare_unchanged(put.key.clone(), self.0.clone())],
             success: vec![pb::RequestOp { request: Some(Request::RequestPut(put)) }],
             failure: Vec::new(),
         }
     }
 }
 
-fn unchanged(key: Bytes, value: Option<Bytes>) -> pb::Compare {
+fn compare_unchanged(key: Bytes, value: Option<Bytes>) -> pb::Compare {
     let target = if value.is_some() { CompareTarget::Value } else { CompareTarget::Version };
     pb::Compare {
         result: CompareResult::Equal.into(),

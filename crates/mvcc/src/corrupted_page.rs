@@ -8,19 +8,19 @@ use crate::Rev;
 
 /// The revisions that a corrupted page may have held; `None` if it is in another bucket. The range
 /// ends at `i64::MAX` if no record follows.
-fn revisions(hole: &Hole) -> Option<RangeInclusive<i64>> {
-    if hole.bucket != [Bucket::Key.name()] {
+fn revisions(page: &Hole) -> Option<RangeInclusive<i64>> {
+    if page.bucket != [Bucket::Key.name()] {
         return None;
     }
-    let first = Rev::from_key(&hole.from).map_or(1, |(rev, _)| rev.main);
-    let next = hole.to.as_deref().and_then(Rev::from_key);
+    let first = Rev::from_key(&page.from).map_or(1, |(rev, _)| rev.main);
+    let next = page.to.as_deref().and_then(Rev::from_key);
     Some(first..=next.map_or(i64::MAX, |(rev, _)| rev.main.saturating_sub((rev.sub == 0).into())))
 }
 
 /// Describes the contents of a corrupted page for an operator.
 #[must_use]
-pub fn describe_hole(hole: &Hole) -> String {
-    match (revisions(hole).map(RangeInclusive::into_inner), hole.bucket.first()) {
+pub fn describe_hole(page: &Hole) -> String {
+    match (revisions(page).map(RangeInclusive::into_inner), page.bucket.first()) {
         (Some((first, i64::MAX)), _) => format!("the revisions from {first} on"),
         (Some((first, last)), _) if first == last => format!("revision {first}"),
         (Some((first, last)), _) => format!("the revisions {first} to {last}"),

@@ -10,7 +10,7 @@ use crate::{Error, Store};
 /// Directories with longer names count as part of their parents.
 const PREFIX_BYTES_MAX: usize = 256;
 /// The approximate storage overhead of a record, beyond its key and value.
-const ROW_OVERHEAD: u64 = 48;
+const RECORD_OVERHEAD: u64 = 48;
 
 /// The live keys under a prefix, excluding those under a longer prefix in the same list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Census {
     pub fn new(since: i64, bytes_min: u64) -> Self {
         let open = vec![PrefixSize::default()];
         let directories = Directories { since, bytes_min, open, large: Vec::new() };
-        Self { keys: LiveKeys::below(b""), directories }
+        Self { keys: LiveKeys::with_prefix(b""), directories }
     }
 
     /// Reads some more keys. The last step returns prefixes that cover all keys, with the most new
@@ -57,7 +57,7 @@ impl Census {
     /// # Errors
     /// If the backend fails or is corrupted.
     pub fn step(&mut self, store: &Store) -> Result<Option<Vec<PrefixSize>>, Error> {
-        self.keys.step(&store.reader, |_, row| self.directories.add(row))?;
+        self.keys.step(&store.reader, |_, kv| self.directories.add(kv))?;
         Ok(self.keys.is_done().then(|| self.directories.finish()))
     }
 }
@@ -67,15 +67,15 @@ impl Directories {
         self.open.last_mut().expect("the empty prefix stays open")
     }
 
-    fn add(&mut self, row: &KeyValueRef<'_>) {
-        self.close_before(row.key);
-        let unopened = self.innermost().prefix.len()..row.key.len().min(PREFIX_BYTES_MAX);
-        for slash in unopened.filter(|at| row.key[*at] == b'/') {
-            let prefix = row.key[..=slash].to_vec();
+    fn add(&mut self, kv: &KeyValueRef<'_>) {
+        self.close_before(kv.key);
+        let new_part = self.innermost().prefix.len()..kv.key.len().min(PREFIX_BYTES_MAX);
+        for slash in new_part.filter(|pos| kv.key[*pos] == b'/') {
+            let prefix = kv.key[..=slash].to_vec();
             self.open.push(PrefixSize { prefix, ..PrefixSize::default() });
         }
-        let bytes = (row.key.len() + row.value.len()) as u64 + ROW_OVERHEAD;
-        let is_new = row.create_revision > self.since;
+        let bytes = (kv.key.len() + kv.value.len()) as u64 + RECORD_OVERHEAD;
+        let is_new = kv.create_revision > self.since;
         let directory = self.innermost();
         directory.keys += 1;
         directory.bytes += bytes;
@@ -100,10 +100,10 @@ impl Directories {
 
     fn finish(&mut self) -> Vec<PrefixSize> {
         self.close_before(b"");
-        let mut found = std::mem::take(&mut self.large);
-        found.push(std::mem::take(self.innermost()));
-        found.retain(|directory| directory.keys > 0);
-        found.sort_by_key(|directory| Reverse((directory.new_bytes, directory.bytes)));
-        found
+        let mut prefixes = std::mem::take(&mut self.large);
+        prefixes.push(std::mem::take(self.innermost()));
+        prefixes.retain(|directory| directory.keys > 0);
+        prefixes.sort_by_key(|directory| Reverse((directory.new_bytes, directory.bytes)));
+        prefixes
     }
 }

@@ -41,15 +41,19 @@ fn ways() -> impl Iterator<Item = RangeArgs<'static>> {
 fn an_uncancelled_range_matches_a_plain_range() {
     let member = member();
     for args in ways() {
-        let mut rows = Vec::new();
+        let mut records = Vec::new();
         let until = AtomicBool::new(false);
-        let sink = |row: backend::Row<'_>| rows.push(row.to_vec());
+        let sink = |record: backend::Row<'_>| records.push(record.to_vec());
         let result = member
             .store
             .reader()
             .range_until(&args, || until.load(Ordering::Relaxed), sink)
             .expect("well");
-        assert_eq!((result.expect("wanted"), rows), member.range(&args).expect("well"), "{args:?}");
+        assert_eq!(
+            (result.expect("wanted"), records),
+            member.range(&args).expect("well"),
+            "{args:?}"
+        );
     }
 }
 
@@ -59,18 +63,18 @@ fn a_cancelled_range_stops_reading() {
     for args in ways() {
         for after in [0, 1, AT_ONCE, AT_ONCE + 1] {
             let until = AtomicBool::new(after == 0);
-            let mut rows = 0;
+            let mut records = 0;
             let result = member.store.reader().range_until(
                 &args,
                 || until.load(Ordering::Relaxed),
                 |_| {
-                    rows += 1;
-                    until.store(rows >= after, Ordering::Relaxed);
+                    records += 1;
+                    until.store(records >= after, Ordering::Relaxed);
                 },
             );
             assert_eq!(result.expect("well"), None, "{args:?}");
-            let most = after.next_multiple_of(AT_ONCE);
-            assert!(rows <= most, "{rows} of {args:?} after {after}");
+            let max_records = after.next_multiple_of(AT_ONCE);
+            assert!(records <= max_records, "{records} of {args:?} after {after}");
         }
     }
 }
@@ -91,7 +95,7 @@ fn a_cancelled_range_stops_counting_keys() {
 }
 
 #[test]
-fn a_range_is_short_if_it_counts_few_keys_and_reads_few_rows() {
+fn a_range_is_short_if_it_counts_few_keys_and_reads_few_records() {
     let reader = member().store.reader();
     let to = |range_end| RangeArgs { key: b"k00000", range_end, ..RangeArgs::default() };
     for (args, is_short) in [

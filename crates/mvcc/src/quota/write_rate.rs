@@ -62,7 +62,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(UNKNOWN)
 }
 
-fn take_number(rest: &mut &[u8]) -> Option<u64> {
+fn read_u64(rest: &mut &[u8]) -> Option<u64> {
     let (number, after) = rest.split_first_chunk::<8>()?;
     *rest = after;
     Some(u64::from_be_bytes(*number))
@@ -72,33 +72,33 @@ fn take_number(rest: &mut &[u8]) -> Option<u64> {
 /// up to date.
 fn load(
     ledger: &mut Ledger,
-    record: &[u8],
+    checkpoint: &[u8],
     now: Duration,
     unix_time: Duration,
 ) -> Option<(i64, Duration)> {
-    let (mut rest, checksum) = record.split_last_chunk::<4>()?;
+    let (mut rest, checksum) = checkpoint.split_last_chunk::<4>()?;
     if crc32c::crc32c(rest) != u32::from_be_bytes(*checksum) {
         return None;
     }
-    let pause = unix_time.saturating_sub(Duration::from_millis(take_number(&mut rest)?));
-    let revision = i64::try_from(take_number(&mut rest)?).ok()?;
-    let lag = Duration::from_millis(take_number(&mut rest)?).saturating_add(pause);
+    let downtime = unix_time.saturating_sub(Duration::from_millis(read_u64(&mut rest)?));
+    let revision = i64::try_from(read_u64(&mut rest)?).ok()?;
+    let lag = Duration::from_millis(read_u64(&mut rest)?).saturating_add(downtime);
     while !rest.is_empty() {
-        let length = usize::try_from(take_number(&mut rest)?).ok()?;
+        let length = usize::try_from(read_u64(&mut rest)?).ok()?;
         let (prefix, after) = rest.split_at_checked(length)?;
         rest = after;
-        for _ in 0..take_number(&mut rest)? {
-            let left = Duration::from_millis(take_number(&mut rest)?).saturating_sub(pause);
-            let bytes = take_number(&mut rest)?.min(STEP_BYTES_MAX);
-            if left.is_zero() {
+        for _ in 0..read_u64(&mut rest)? {
+            let remaining = Duration::from_millis(read_u64(&mut rest)?).saturating_sub(downtime);
+            let bytes = read_u64(&mut rest)?.min(STEP_BYTES_MAX);
+            if remaining.is_zero() {
                 continue;
             }
-            ledger.book(prefix, None, |account| {
+            ledger.update_account(prefix, None, |account| {
                 // The rules may have changed.
                 if let Some(period) = account.usage.limits.period()
                     && account.prefix() == prefix
                 {
-                    account.expiries.add(now + left.min(period), bytes);
+                    account.expiries.add(now + remaining.min(period), bytes);
                     account.usage.written += bytes;
                 }
             });
@@ -115,43 +115,48 @@ impl Store {
             return None;
         }
         let quotas = &self.reader.shared.quotas;
-        self.quota_upkeep.age(quotas, now);
+        self.quota_maintenance.advance_window(quotas, now);
         let ledger = quotas.ledger.read();
         let revision = self.revision().max(ledger.counted_revision).cast_unsigned();
-        let head = [millis(unix_time), revision, ledger.lag.map_or(UNKNOWN, millis)];
-        let mut record: Vec<u8> = head.map(u64::to_be_bytes).concat();
+        let header = [millis(unix_time), revision, ledger.lag.map_or(UNKNOWN, millis)];
+        let mut checkpoint: Vec<u8> = header.map(u64::to_be_bytes).concat();
         for account in ledger.accounts().filter(|account| account.expiries.bytes > 0) {
-            record.extend((account.prefix().len() as u64).to_be_bytes());
-            record.extend(account.prefix());
-            record.extend((account.expiries.ends.len() as u64).to_be_bytes());
+            checkpoint.extend((account.prefix().len() as u64).to_be_bytes());
+            checkpoint.extend(account.prefix());
+            checkpoint.extend((account.expiries.ends.len() as u64).to_be_bytes());
             for (end, bytes) in &account.expiries.ends {
-                record.extend(millis(end.saturating_sub(now)).to_be_bytes());
-                record.extend(bytes.to_be_bytes());
+                checkpoint.extend(millis(end.saturating_sub(now)).to_be_bytes());
+                checkpoint.extend(bytes.to_be_bytes());
             }
         }
-        let checksum = crc32c::crc32c(&record);
-        record.extend(checksum.to_be_bytes());
-        Some(record)
+        let checksum = crc32c::crc32c(&checkpoint);
+        checkpoint.extend(checksum.to_be_bytes());
+        Some(checkpoint)
     }
 
     /// Inherits the counters of the store that a snapshot has replaced, which has saved them with
     /// `now` on both clocks. The writes that only the snapshot has do not count, because their age
     /// is not known.
-    pub fn inherit_written(&mut self, record: &[u8], now: Duration) {
-        self.reader.shared.quotas.change(|ledger| load(ledger, record, now, now));
+    pub fn inherit_written(&mut self, checkpoint: &[u8], now: Duration) {
+        self.reader.shared.quotas.update(|ledger| load(ledger, checkpoint, now, now));
     }
 
     /// Continues from the checkpoint of the member's last run, once the quotas are set. The writes
     /// since then count as if they had been made when the checkpoint was saved. Returns false if
     /// the checkpoint is needed, but corrupted.
-    pub fn resume_written(&mut self, record: &[u8], now: Duration, unix_time: Duration) -> bool {
+    pub fn resume_written(
+        &mut self,
+        checkpoint: &[u8],
+        now: Duration,
+        unix_time: Duration,
+    ) -> bool {
         let quotas = &self.reader.shared.quotas;
         if !self.limits_writes() {
             return true;
         }
-        let loaded = quotas.change(|ledger| load(ledger, record, now, unix_time));
+        let loaded = quotas.update(|ledger| load(ledger, checkpoint, now, unix_time));
         let Some((revision, lag)) = loaded else { return false };
-        let is_recent = quotas.change(|ledger| {
+        let is_recent = quotas.update(|ledger| {
             ledger.lag = Some(lag);
             ledger.counted_revision = revision;
             ledger.rules.iter().any(|(_, limits)| limits.period() > Some(lag))
@@ -162,12 +167,15 @@ impl Store {
         // After a crash the database may have newer records than the checkpoint. Reads and the
         // scrub report corruption.
         let from = Rev::first_of(revision.saturating_add(1)).to_key();
-        let _ = self.reader.backend.scan(Bucket::Key, &from, b"", 0, |name, row| {
-            if let Some((_, false)) = Rev::from_key(name)
-                && let Ok(row) = decode(row)
+        let _ = self.reader.backend.scan(Bucket::Key, &from, b"", 0, |rev_key, record| {
+            if let Some((_, false)) = Rev::from_key(rev_key)
+                && let Ok(record) = decode(record)
             {
-                let size = size(row.key, row.value);
-                quotas.change(|ledger| ledger.book(row.key, None, |it| it.count_write(size, lag)));
+                let size = size(record.key, record.value);
+                quotas.update(|ledger| {
+                    ledger
+                        .update_account(record.key, None, |account| account.record_write(size, lag))
+                });
             }
             ControlFlow::Continue(())
         });

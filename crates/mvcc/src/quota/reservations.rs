@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 /// The sum of some puts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Load {
+pub(super) struct Reservation {
     /// The bytes of the keys and values in their requests.
     pub(super) bytes: u64,
     pub(super) puts: u64,
@@ -22,21 +22,21 @@ pub(super) struct Load {
 
 /// The reservations and the wait queue of one prefix.
 #[derive(Debug, Default)]
-pub(super) struct Line {
+pub(super) struct WaitQueue {
     prefix: Arc<[u8]>,
     bytes: AtomicU64,
     puts: AtomicU64,
     copies: AtomicU64,
-    places: AtomicU64,
+    waiters: AtomicU64,
     /// The sequence numbers of the writes that are blocked by reservations.
     blocked: Mutex<BTreeSet<u64>>,
     moves: AtomicU64,
 }
 
-impl Line {
+impl WaitQueue {
     #[inline]
-    pub(super) fn load(&self) -> Load {
-        Load {
+    pub(super) fn load(&self) -> Reservation {
+        Reservation {
             bytes: self.bytes.load(Relaxed),
             puts: self.puts.load(Relaxed),
             copies: self.copies.load(Relaxed),
@@ -44,21 +44,21 @@ impl Line {
     }
 
     #[inline]
-    pub(super) fn has_places(&self) -> bool {
-        self.places.load(Relaxed) > 0
+    pub(super) fn has_waiters(&self) -> bool {
+        self.waiters.load(Relaxed) > 0
     }
 
     /// Whether no write that is older than the one with this number waits for quota.
-    pub(super) fn is_next(&self, number: u64) -> bool {
-        self.blocked.lock().first().is_none_or(|first| *first >= number)
+    pub(super) fn is_next(&self, sequence: u64) -> bool {
+        self.blocked.lock().first().is_none_or(|first| *first >= sequence)
     }
 
     #[inline]
-    fn count(&self, load: Load, change: impl Fn(&AtomicU64, u64, Ordering) -> u64) {
-        change(&self.bytes, load.bytes, Relaxed);
-        change(&self.puts, load.puts, Relaxed);
-        if load.copies > 0 {
-            change(&self.copies, load.copies, Relaxed);
+    fn adjust(&self, amount: Reservation, change: impl Fn(&AtomicU64, u64, Ordering) -> u64) {
+        change(&self.bytes, amount.bytes, Relaxed);
+        change(&self.puts, amount.puts, Relaxed);
+        if amount.copies > 0 {
+            change(&self.copies, amount.copies, Relaxed);
         }
     }
 }
@@ -66,31 +66,31 @@ impl Line {
 /// One queue per prefix. It is separate from the account, because a child prefix can have
 /// reservations before its first key is created and after its last is deleted.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
-    by_prefix: BTreeMap<Arc<[u8]>, Weak<Line>>,
+pub(super) struct WaitQueues {
+    by_prefix: BTreeMap<Arc<[u8]>, Weak<WaitQueue>>,
     /// The map size at which unused queues are purged.
     purge_at: usize,
-    last_number: u64,
+    last_sequence: u64,
 }
 
-impl Lines {
-    pub(super) fn of(&mut self, prefix: &Arc<[u8]>) -> Arc<Line> {
-        if let Some(line) = self.by_prefix.get(prefix).and_then(Weak::upgrade) {
-            return line;
+impl WaitQueues {
+    pub(super) fn of(&mut self, prefix: &Arc<[u8]>) -> Arc<WaitQueue> {
+        if let Some(queue) = self.by_prefix.get(prefix).and_then(Weak::upgrade) {
+            return queue;
         }
         if self.by_prefix.len() >= self.purge_at {
-            self.by_prefix.retain(|_, line| line.strong_count() > 0);
+            self.by_prefix.retain(|_, queue| queue.strong_count() > 0);
             self.purge_at = 2 * self.by_prefix.len();
         }
-        let line = Arc::new(Line { prefix: Arc::clone(prefix), ..Line::default() });
-        self.by_prefix.insert(Arc::clone(prefix), Arc::downgrade(&line));
-        line
+        let queue = Arc::new(WaitQueue { prefix: Arc::clone(prefix), ..WaitQueue::default() });
+        self.by_prefix.insert(Arc::clone(prefix), Arc::downgrade(&queue));
+        queue
     }
 
     /// The sequence number of a write that begins to wait.
-    pub(super) fn next_number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
+    pub(super) fn next_sequence(&mut self) -> u64 {
+        self.last_sequence += 1;
+        self.last_sequence
     }
 }
 
@@ -103,28 +103,28 @@ pub struct Claim(Parts);
 /// for one.
 #[derive(Debug)]
 enum Parts {
-    Put(Arc<Line>, u32),
-    Several(Box<Several>),
+    Put(Arc<WaitQueue>, u32),
+    Multiple(Box<Multiple>),
 }
 
 #[derive(Debug)]
-struct Several(Vec<(Arc<Line>, Load)>);
+struct Multiple(Vec<(Arc<WaitQueue>, Reservation)>);
 
 #[inline]
-fn load_of_put(size: u32) -> Load {
-    Load { bytes: size.into(), puts: 1, copies: 0 }
+fn put_reservation(size: u32) -> Reservation {
+    Reservation { bytes: size.into(), puts: 1, copies: 0 }
 }
 
 impl Claim {
     #[inline]
-    pub(super) fn of_put(line: &Arc<Line>, size: u32) -> Self {
-        line.count(load_of_put(size), AtomicU64::fetch_add);
-        Self(Parts::Put(Arc::clone(line), size))
+    pub(super) fn of_put(queue: &Arc<WaitQueue>, size: u32) -> Self {
+        queue.adjust(put_reservation(size), AtomicU64::fetch_add);
+        Self(Parts::Put(Arc::clone(queue), size))
     }
 
-    pub(super) fn of(loads: Vec<(Arc<Line>, Load)>) -> Self {
-        loads.iter().for_each(|(line, load)| line.count(*load, AtomicU64::fetch_add));
-        Self(Parts::Several(Box::new(Several(loads))))
+    pub(super) fn of(amounts: Vec<(Arc<WaitQueue>, Reservation)>) -> Self {
+        amounts.iter().for_each(|(queue, amount)| queue.adjust(*amount, AtomicU64::fetch_add));
+        Self(Parts::Multiple(Box::new(Multiple(amounts))))
     }
 }
 
@@ -132,9 +132,12 @@ impl Drop for Claim {
     #[inline]
     fn drop(&mut self) {
         match &self.0 {
-            Parts::Put(line, size) => line.count(load_of_put(*size), AtomicU64::fetch_sub),
-            Parts::Several(loads) => {
-                loads.0.iter().for_each(|(line, load)| line.count(*load, AtomicU64::fetch_sub));
+            Parts::Put(queue, size) => queue.adjust(put_reservation(*size), AtomicU64::fetch_sub),
+            Parts::Multiple(amounts) => {
+                amounts
+                    .0
+                    .iter()
+                    .for_each(|(queue, amount)| queue.adjust(*amount, AtomicU64::fetch_sub));
             }
         }
     }
@@ -144,37 +147,41 @@ impl Drop for Claim {
 /// later writes do not overtake it.
 #[derive(Debug)]
 pub struct Place {
-    line: Arc<Line>,
+    queue: Arc<WaitQueue>,
     number: u64,
     /// The reservations that block it; `None` if it waits only for an older write.
-    obstacle: Option<Load>,
+    blocked_by: Option<Reservation>,
 }
 
 impl Place {
-    pub(super) fn new(line: Arc<Line>, number: u64, obstacle: Option<Load>) -> Self {
-        line.places.fetch_add(1, Relaxed);
-        if obstacle.is_some() {
-            line.blocked.lock().insert(number);
+    pub(super) fn new(
+        queue: Arc<WaitQueue>,
+        sequence: u64,
+        blocked_by: Option<Reservation>,
+    ) -> Self {
+        queue.waiters.fetch_add(1, Relaxed);
+        if blocked_by.is_some() {
+            queue.blocked.lock().insert(sequence);
         }
-        Self { line, number, obstacle }
+        Self { queue, number: sequence, blocked_by }
     }
 
     /// The prefix for which the write waits.
     #[must_use]
     pub fn prefix(&self) -> &Arc<[u8]> {
-        &self.line.prefix
+        &self.queue.prefix
     }
 
     /// Leaves the queue in order to be checked again.
-    pub(super) fn into_number(self) -> u64 {
-        self.line.moves.fetch_add(1, Relaxed);
+    pub(super) fn into_sequence(self) -> u64 {
+        self.queue.moves.fetch_add(1, Relaxed);
         self.number
     }
 
     /// How often writes that have waited for the prefix were checked again.
     #[must_use]
     pub fn moves(&self) -> u64 {
-        self.line.moves.load(Relaxed)
+        self.queue.moves.load(Relaxed)
     }
 
     /// The sequence number within the prefix's queue. A caller with several waiting writes checks
@@ -187,14 +194,14 @@ impl Place {
     /// Whether the write should be checked again.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.obstacle != Some(self.line.load()) && self.line.is_next(self.number)
+        self.blocked_by != Some(self.queue.load()) && self.queue.is_next(self.number)
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.line.blocked.lock().remove(&self.number);
-        self.line.places.fetch_sub(1, Relaxed);
+        self.queue.blocked.lock().remove(&self.number);
+        self.queue.waiters.fetch_sub(1, Relaxed);
     }
 }
 
@@ -206,34 +213,34 @@ impl Drop for Place {
 /// not applied before a later probe never will be.
 #[derive(Debug, Default)]
 pub struct Doubts {
-    unprobed: Vec<Claim>,
+    awaiting_probe: Vec<Claim>,
     /// The ID of each probe, with the reservations that were added since the probe before.
     probes: Vec<(u64, Vec<Claim>)>,
 }
 
 impl Doubts {
     /// Keeps a reservation until a later probe is applied.
-    pub fn add(&mut self, claim: Claim) {
-        self.unprobed.push(claim);
+    pub fn add(&mut self, reservation: Claim) {
+        self.awaiting_probe.push(reservation);
     }
 
     /// Whether there are no reservations. Otherwise a probe must be proposed from time to time,
     /// because probes can be lost.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.unprobed.is_empty() && self.probes.is_empty()
+        self.awaiting_probe.is_empty() && self.probes.is_empty()
     }
 
     /// Records that a probe is proposed under this ID.
     pub fn on_probe(&mut self, id: u64) {
-        self.probes.push((id, std::mem::take(&mut self.unprobed)));
+        self.probes.push((id, std::mem::take(&mut self.awaiting_probe)));
     }
 
     /// Records that the proposal with this ID is applied, which may be a probe.
     pub fn on_applied(&mut self, id: u64) {
-        let Some(at) = self.probes.iter().position(|(probe, _)| *probe == id) else { return };
-        self.probes.drain(..=at);
-        if self.probes.iter().all(|(_, claims)| claims.is_empty()) {
+        let Some(pos) = self.probes.iter().position(|(probe, _)| *probe == id) else { return };
+        self.probes.drain(..=pos);
+        if self.probes.iter().all(|(_, reservations)| reservations.is_empty()) {
             self.probes.clear();
         }
     }
