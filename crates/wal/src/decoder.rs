@@ -19,14 +19,14 @@ const WINDOW_BYTES: u64 = 1 << 20;
 /// Upper bound for the bytes of a record before its data: type, checksum, tag and length of the
 /// data.
 const RECORD_HEADER_MAX: u64 = 32;
-/// How many bytes after the end of the WAL are searched for records that prove a hole.
-const HOLE_BYTES_MAX: u64 = 1 << 20;
+/// How many bytes after the end of the WAL are searched for records that prove a gap.
+const GAP_SEARCH_BYTES_MAX: u64 = 1 << 20;
 /// How many consecutive records are examined in that search.
 const CHAIN_MAX: usize = 64;
 
 /// A segment to read.
 #[derive(Debug)]
-pub(crate) struct Source<'a, F> {
+pub(crate) struct SegmentSource<'a, F> {
     pub(crate) name: SegmentName,
     pub(crate) file: &'a F,
     pub(crate) len: u64,
@@ -46,9 +46,9 @@ pub(crate) enum Next<'a> {
 #[derive(Debug)]
 pub(crate) struct Decoder<'a, F> {
     dir: &'a Path,
-    sources: Vec<Source<'a, F>>,
+    sources: Vec<SegmentSource<'a, F>>,
     /// Position of the current segment in `sources`.
-    at: usize,
+    segment_index: usize,
     /// Where the next frame begins in the current segment.
     offset: u64,
     /// Where the frame of the record that was read last begins.
@@ -59,7 +59,7 @@ pub(crate) struct Decoder<'a, F> {
     is_chained: bool,
     /// Whether the metadata of the current segment has been read. A segment is renamed into place
     /// only after its header is fsynced, so a torn write cannot affect anything before this point.
-    is_head_read: bool,
+    is_header_read: bool,
     window: Vec<u8>,
     window_offset: u64,
 }
@@ -72,25 +72,31 @@ struct WindowRecord {
 }
 
 /// The frame at the cursor, or why no frame could be read.
-enum Found {
+enum FrameResult {
     Record(WindowRecord),
     End,
     /// A record that a crash may have left unfinished, with its type and its end if they can be
     /// determined.
-    Torn(Option<(RecordType, u64)>),
+    Torn(Option<TornRecord>),
+}
+
+#[derive(Clone, Copy)]
+struct TornRecord {
+    kind: RecordType,
+    end: u64,
 }
 
 impl<'a, F: File> Decoder<'a, F> {
-    pub(crate) fn new(dir: &'a Path, sources: Vec<Source<'a, F>>) -> Self {
+    pub(crate) fn new(dir: &'a Path, sources: Vec<SegmentSource<'a, F>>) -> Self {
         Self {
             dir,
             sources,
-            at: 0,
+            segment_index: 0,
             offset: 0,
             record_offset: 0,
             crc: 0,
             is_chained: false,
-            is_head_read: false,
+            is_header_read: false,
             window: Vec::new(),
             window_offset: 0,
         }
@@ -102,7 +108,7 @@ impl<'a, F: File> Decoder<'a, F> {
         self.offset = offset;
         self.crc = crc;
         self.is_chained = true;
-        self.is_head_read = true;
+        self.is_header_read = true;
     }
 
     /// The checksum of everything read.
@@ -117,7 +123,7 @@ impl<'a, F: File> Decoder<'a, F> {
 
     /// Returns an error about the record that was read last.
     pub(crate) fn error(&self, reason: Reason) -> Error {
-        let file = self.sources.get(self.at).map(|source| source.name.to_string());
+        let file = self.sources.get(self.segment_index).map(|source| source.name.to_string());
         Error::Corrupt { file: file.unwrap_or_default(), offset: self.record_offset, reason }
     }
 
@@ -125,38 +131,38 @@ impl<'a, F: File> Decoder<'a, F> {
     pub(crate) fn next(&mut self) -> Result<Next<'_>, Error> {
         loop {
             self.record_offset = self.offset;
-            let record = match self.find()? {
-                Found::Record(record) => record,
-                Found::Torn(record) => {
-                    self.expect_no_hole(record)?;
+            let record = match self.read_frame()? {
+                FrameResult::Record(record) => record,
+                FrameResult::Torn(record) => {
+                    self.check_no_synced_records_follow(record)?;
                     return Ok(Next::Torn);
                 }
-                Found::End if self.at + 1 < self.sources.len() => {
-                    self.at += 1;
+                FrameResult::End if self.segment_index + 1 < self.sources.len() => {
+                    self.segment_index += 1;
                     self.offset = 0;
                     self.window.clear();
-                    self.is_head_read = false;
+                    self.is_header_read = false;
                     continue;
                 }
-                Found::End if !self.is_head_read => return Err(self.error(Reason::Torn)),
-                Found::End => {
+                FrameResult::End if !self.is_header_read => return Err(self.error(Reason::Torn)),
+                FrameResult::End => {
                     self.expect_zero_sector()?;
-                    self.expect_no_hole(None)?;
+                    self.check_no_synced_records_follow(None)?;
                     return Ok(Next::End);
                 }
             };
             let number = record.number;
             let kind = RecordType::from_wire(number)
                 .ok_or_else(|| self.error(Reason::UnknownType(number)))?;
-            let is_in_place = match kind {
+            let is_valid_position = match kind {
                 RecordType::Crc => true,
                 RecordType::Metadata => self.record_offset > 0,
-                _ => self.is_head_read,
+                _ => self.is_header_read,
             };
-            if !is_in_place {
+            if !is_valid_position {
                 return Err(self.error(Reason::Head));
             }
-            self.is_head_read |= kind == RecordType::Metadata;
+            self.is_header_read |= kind == RecordType::Metadata;
             let was_chained = std::mem::replace(&mut self.is_chained, true);
             if kind != RecordType::Crc {
                 let data = self.window.get(record.data).unwrap_or_default();
@@ -170,29 +176,35 @@ impl<'a, F: File> Decoder<'a, F> {
     }
 
     /// Reads the frame at `offset`, checks its checksum and moves `offset` past it.
-    fn find(&mut self) -> Result<Found, Error> {
-        let Some(source) = self.sources.get(self.at) else { return Ok(Found::End) };
-        let left = source.len.saturating_sub(self.offset);
-        if left == 0 {
-            return Ok(Found::End);
+    fn read_frame(&mut self) -> Result<FrameResult, Error> {
+        let Some(source) = self.sources.get(self.segment_index) else {
+            return Ok(FrameResult::End);
+        };
+        let remaining = source.len.saturating_sub(self.offset);
+        if remaining == 0 {
+            return Ok(FrameResult::End);
         }
-        if left < FRAME_BYTES {
+        if remaining < FRAME_BYTES {
             let may_be_torn = self.may_be_torn();
-            return if may_be_torn { Ok(Found::Torn(None)) } else { Err(self.error(Reason::Torn)) };
+            return if may_be_torn {
+                Ok(FrameResult::Torn(None))
+            } else {
+                Err(self.error(Reason::Torn))
+            };
         }
         let start = self.fill(self.offset, FRAME_BYTES)?;
         let length = self.window.get(start..).and_then(|bytes| bytes.first_chunk::<8>());
         let length = *length.ok_or_else(|| self.error(Reason::Torn))?;
         if length == [0; 8] {
-            return Ok(Found::End);
+            return Ok(FrameResult::End);
         }
         let frame = Frame::decode(length);
-        let left = left - FRAME_BYTES;
-        if frame.body() > left {
-            let head = left.min(RECORD_HEADER_MAX);
-            let start = self.fill(self.offset + FRAME_BYTES, head)?;
-            let reason = Reason::TooLong { declared: frame.record, left };
-            return self.corrupted(frame, &(start..start + head as usize), reason);
+        let remaining = remaining - FRAME_BYTES;
+        if frame.body() > remaining {
+            let header = remaining.min(RECORD_HEADER_MAX);
+            let start = self.fill(self.offset + FRAME_BYTES, header)?;
+            let reason = Reason::TooLong { declared: frame.record, left: remaining };
+            return self.classify_invalid_record(frame, &(start..start + header as usize), reason);
         }
 
         // The record fits into the file, so its length fits into memory.
@@ -200,13 +212,13 @@ impl<'a, F: File> Decoder<'a, F> {
         let range = start..start + frame.record as usize;
         let Ok(record) = RawRecord::decode(self.window.get(range.clone()).unwrap_or_default())
         else {
-            return self.corrupted(frame, &range, Reason::Malformed("walpb.Record"));
+            return self.classify_invalid_record(frame, &range, Reason::Malformed("walpb.Record"));
         };
         if record.number != RecordType::Crc as i64 {
             let computed = crc32c::crc32c_append(self.crc, record.data);
             if computed != record.crc {
                 let reason = Reason::Crc { expected: record.crc, computed };
-                return self.corrupted(frame, &range, reason);
+                return self.classify_invalid_record(frame, &range, reason);
             }
             self.crc = computed;
         }
@@ -221,13 +233,13 @@ impl<'a, F: File> Decoder<'a, F> {
         };
         let record = WindowRecord { number: record.number, crc: record.crc, data };
         self.offset += FRAME_BYTES + frame.body();
-        Ok(Found::Record(record))
+        Ok(FrameResult::Record(record))
     }
 
     /// Fails if other bytes follow a length of zero in the same sector: sectors are written whole,
     /// so the rest of the sector in which the WAL ends must be zero.
     fn expect_zero_sector(&mut self) -> Result<(), Error> {
-        let len = self.sources.get(self.at).map_or(0, |source| source.len);
+        let len = self.sources.get(self.segment_index).map_or(0, |source| source.len);
         let end = self.offset.next_multiple_of(SECTOR_BYTES).min(len);
         let start = self.fill(self.offset, end - self.offset)?;
         let rest = self.window.get(start..start + (end - self.offset) as usize);
@@ -243,13 +255,16 @@ impl<'a, F: File> Decoder<'a, F> {
     /// The proof relies on the order of writes: a save ends with at most one hard state, and a save
     /// with entries is fsynced before the next one begins, as is a snapshot record.
     /// DIFF(etcd): etcd silently truncates everything from there on.
-    fn expect_no_hole(&mut self, broken: Option<(RecordType, u64)>) -> Result<(), Error> {
-        let len = self.sources.get(self.at).map_or(0, |source| source.len);
-        let end = len.min(self.offset.saturating_add(HOLE_BYTES_MAX));
+    fn check_no_synced_records_follow(
+        &mut self,
+        torn_record: Option<TornRecord>,
+    ) -> Result<(), Error> {
+        let len = self.sources.get(self.segment_index).map_or(0, |source| source.len);
+        let end = len.min(self.offset.saturating_add(GAP_SEARCH_BYTES_MAX));
         // The contents of the broken record are skipped if its end is known: a client's value can
         // contain bytes that look like records.
-        let first = broken.map(|(kind, _)| kind);
-        let mut offset = broken.map_or(self.offset + FRAME_BYTES, |(_, end)| end);
+        let first = torn_record.map(|record| record.kind);
+        let mut offset = torn_record.map_or(self.offset + FRAME_BYTES, |record| record.end);
         while offset + FRAME_BYTES <= end {
             let start = self.fill(offset, end - offset)?;
             let rest = self.window.get(start..start + (end - offset) as usize).unwrap_or_default();
@@ -288,15 +303,16 @@ impl<'a, F: File> Decoder<'a, F> {
 
     /// Returns the frame at `offset`; `None` if it is empty or does not fit into the segment.
     fn frame_at(&mut self, offset: u64) -> Result<Option<Frame>, Error> {
-        let len = self.sources.get(self.at).map_or(0, |source| source.len);
-        let Some(left) = len.checked_sub(offset).and_then(|left| left.checked_sub(FRAME_BYTES))
+        let len = self.sources.get(self.segment_index).map_or(0, |source| source.len);
+        let Some(remaining) =
+            len.checked_sub(offset).and_then(|remaining| remaining.checked_sub(FRAME_BYTES))
         else {
             return Ok(None);
         };
         let start = self.fill(offset, FRAME_BYTES)?;
         let length = self.window.get(start..).and_then(|bytes| bytes.first_chunk::<8>());
         let frame = length.map(|length| Frame::decode(*length));
-        Ok(frame.filter(|frame| frame.record > 0 && frame.body() <= left))
+        Ok(frame.filter(|frame| frame.record > 0 && frame.body() <= remaining))
     }
 
     /// Returns the type of the record at `offset`; `None` unless the length in its frame agrees
@@ -305,20 +321,20 @@ impl<'a, F: File> Decoder<'a, F> {
         let Some(frame) = self.frame_at(offset)? else { return Ok(None) };
         let len = frame.record.min(RECORD_HEADER_MAX);
         let start = self.fill(offset + FRAME_BYTES, len)?;
-        let head = self.window.get(start..start + len as usize).unwrap_or_default();
-        Ok(type_of(head, frame.record))
+        let header = self.window.get(start..start + len as usize).unwrap_or_default();
+        Ok(type_of(header, frame.record))
     }
 
     /// Decides what a broken record means: the end of the WAL if a crash can explain it, otherwise
     /// an error.
     ///
     /// `range` is the part of the window that holds the available bytes of the record.
-    fn corrupted(
+    fn classify_invalid_record(
         &self,
         frame: Frame,
         range: &Range<usize>,
         reason: Reason,
-    ) -> Result<Found, Error> {
+    ) -> Result<FrameResult, Error> {
         let record = self.window.get(range.clone()).unwrap_or_default();
         let is_short = matches!(reason, Reason::TooLong { .. });
         if known_bug!("torn-record-blocks-startup") {
@@ -331,19 +347,21 @@ impl<'a, F: File> Decoder<'a, F> {
             return Err(self.error(reason));
         }
         let kind = type_of(record, frame.record);
-        Ok(Found::Torn(kind.map(|kind| (kind, self.offset + FRAME_BYTES + frame.body()))))
+        Ok(FrameResult::Torn(
+            kind.map(|kind| TornRecord { kind, end: self.offset + FRAME_BYTES + frame.body() }),
+        ))
     }
 
     /// Whether a crash can have broken a record here: only in the last segment, and only after its
     /// header, which is fsynced before the segment is renamed into place.
     fn may_be_torn(&self) -> bool {
-        self.at + 1 == self.sources.len() && self.is_head_read
+        self.segment_index + 1 == self.sources.len() && self.is_header_read
     }
 
     /// Makes sure that the window holds the `len` bytes at `offset` of the current segment, and
     /// returns their position in the window. All of them must lie within the segment.
     fn fill(&mut self, offset: u64, len: u64) -> Result<usize, Error> {
-        let source = self.sources.get(self.at).expect("a segment is being read");
+        let source = self.sources.get(self.segment_index).expect("a segment is being read");
         assert!(offset + len <= source.len, "a read beyond the end of the segment");
         let window = self.window_offset..self.window_offset + self.window.len() as u64;
         if offset < window.start || offset + len > window.end {
@@ -370,8 +388,8 @@ impl<'a, F: File> Decoder<'a, F> {
 fn is_torn(frame_offset: u64, declared: u64, record: &[u8], is_short: bool) -> bool {
     let zeros = zero_sector(frame_offset + FRAME_BYTES, record);
     let readable = zeros.unwrap_or(record.len());
-    let head = record.get(..readable).unwrap_or_default();
-    let is_possible = inner_length(head).is_none_or(|length| length == declared);
+    let header = record.get(..readable).unwrap_or_default();
+    let is_possible = length_from_fields(header).is_none_or(|length| length == declared);
     (is_short || zeros.is_some()) && is_possible
 }
 
@@ -393,31 +411,31 @@ fn is_sync_proven(types: impl Iterator<Item = RecordType>) -> bool {
 /// Returns the position in `record` of its first sector that is all zeros; `record` begins at
 /// `offset` of the file.
 fn zero_sector(offset: u64, record: &[u8]) -> Option<usize> {
-    let mut at = 0;
-    while at < record.len() {
-        let in_sector = (SECTOR_BYTES - (offset + at as u64) % SECTOR_BYTES) as usize;
-        let end = record.len().min(at + in_sector);
-        if record.get(at..end)?.iter().all(|&byte| byte == 0) {
-            return Some(at);
+    let mut pos = 0;
+    while pos < record.len() {
+        let in_sector = (SECTOR_BYTES - (offset + pos as u64) % SECTOR_BYTES) as usize;
+        let end = record.len().min(pos + in_sector);
+        if record.get(pos..end)?.iter().all(|&byte| byte == 0) {
+            return Some(pos);
         }
-        at = end;
+        pos = end;
     }
     None
 }
 
-/// Returns the type of the record that begins with `head`, if the length that follows from its
+/// Returns the type of the record that begins with `header`, if the length that follows from its
 /// fields is `declared`.
-pub(crate) fn type_of(head: &[u8], declared: u64) -> Option<RecordType> {
-    if inner_length(head) != Some(declared) {
+pub(crate) fn type_of(header: &[u8], declared: u64) -> Option<RecordType> {
+    if length_from_fields(header) != Some(declared) {
         return None;
     }
-    RecordType::from_wire(i64::from(*head.get(1)?))
+    RecordType::from_wire(i64::from(*header.get(1)?))
 }
 
 /// Calculates the length of a record from its fields: `Some(0)` if they are malformed, `None` if
-/// `head` ends too early.
-fn inner_length(head: &[u8]) -> Option<u64> {
-    let mut fields = crate::proto::Fields::new(head);
+/// `header` ends too early.
+fn length_from_fields(header: &[u8]) -> Option<u64> {
+    let mut fields = crate::proto::Fields::new(header);
     let mut read = |tag: u8| -> Option<Result<u64, ()>> {
         let (&first, rest) = fields.rest.split_first()?;
         if first != tag {
@@ -432,8 +450,8 @@ fn inner_length(head: &[u8]) -> Option<u64> {
     let Ok(number) = read(1 << 3)? else { return Some(0) };
     let Ok(_) = read(2 << 3)? else { return Some(0) };
     if number == RecordType::Crc as u64 {
-        return Some((head.len() - fields.rest.len()) as u64);
+        return Some((header.len() - fields.rest.len()) as u64);
     }
     let Ok(data) = read(3 << 3 | 2)? else { return Some(0) };
-    Some(((head.len() - fields.rest.len()) as u64).saturating_add(data))
+    Some(((header.len() - fields.rest.len()) as u64).saturating_add(data))
 }

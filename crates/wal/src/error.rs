@@ -130,9 +130,9 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Torn => f.write_str("unexpected EOF"),
-            Self::TooLong { declared, left } => write!(
+            Self::TooLong { declared, left: remaining } => write!(
                 f,
-                "unexpected EOF: [wal] max entry size limit exceeded, recBytes: {declared}, entryLimit: {left}"
+                "unexpected EOF: [wal] max entry size limit exceeded, recBytes: {declared}, entryLimit: {remaining}"
             ),
             Self::Crc { expected, computed } => {
                 write!(f, "walpb: crc mismatch: expected: {expected:x} computed: {computed:x}")

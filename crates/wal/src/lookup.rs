@@ -11,7 +11,7 @@ use bytes::Bytes;
 use platform::{Disk, File as _, Open};
 use raft::{Entry, EntryId, HardState};
 
-use crate::decoder::{Decoder, Next, Source};
+use crate::decoder::{Decoder, Next, SegmentSource};
 use crate::error::IoContext;
 use crate::names::{self, SegmentName};
 use crate::record::RecordType;
@@ -71,22 +71,23 @@ impl Lookup {
     fn try_read<D: Disk>(&self, disk: &D, dir: &Path) -> Result<Excerpt, Error> {
         let names = names::segments_from(disk, dir, self.first.index)?;
         let bookmark = self.bookmark.filter(|bookmark| bookmark.index < self.first.index);
-        let marked = bookmark.and_then(|it| names.iter().position(|name| *name == it.segment));
-        let mut excerpt = Excerpt::default();
-        for &name in names.iter().skip(marked.unwrap_or(0)) {
-            match self.search(disk, dir, name, bookmark, &mut excerpt) {
+        let start =
+            bookmark.and_then(|position| names.iter().position(|name| *name == position.segment));
+        let mut result = Excerpt::default();
+        for &name in names.iter().skip(start.unwrap_or(0)) {
+            match self.search(disk, dir, name, bookmark, &mut result) {
                 Ok(false) => {}
                 // Beyond its entries, the lookup can hit a record that is being written.
-                Err(error) if !self.is_full(&excerpt) => return Err(error),
+                Err(error) if !self.is_full(&result) => return Err(error),
                 _ => break,
             }
         }
-        Ok(excerpt)
+        Ok(result)
     }
 
-    fn is_full(&self, excerpt: &Excerpt) -> bool {
-        let last = excerpt.entries.last();
-        last.is_some_and(|last| last.index >= self.last_index || excerpt.bytes >= self.bytes_max)
+    fn is_full(&self, result: &Excerpt) -> bool {
+        let last = result.entries.last();
+        last.is_some_and(|last| last.index >= self.last_index || result.bytes >= self.bytes_max)
     }
 
     /// Adds the wanted entries of one segment. Returns whether the excerpt is complete and
@@ -97,19 +98,22 @@ impl Lookup {
         dir: &Path,
         segment: SegmentName,
         bookmark: Option<Bookmark>,
-        excerpt: &mut Excerpt,
+        result: &mut Excerpt,
     ) -> Result<bool, Error> {
         let path = dir.join(segment.to_string());
         let file = disk.open(&path, Open::Read).context("open", &path)?;
         let len = file.len().context("stat", &path)?;
-        let mut decoder = Decoder::new(dir, vec![Source { name: segment, file: &file, len }]);
-        if let Some(bookmark) = bookmark.filter(|it| it.segment == segment && it.offset <= len) {
+        let mut decoder =
+            Decoder::new(dir, vec![SegmentSource { name: segment, file: &file, len }]);
+        if let Some(bookmark) =
+            bookmark.filter(|position| position.segment == segment && position.offset <= len)
+        {
             decoder.resume(bookmark.offset, bookmark.crc);
         }
         while let Next::Record(kind, data) = decoder.next()? {
-            let next = self.first.index.saturating_add(excerpt.entries.len() as u64);
+            let next = self.first.index.saturating_add(result.entries.len() as u64);
             if kind == RecordType::State
-                && self.is_full(excerpt)
+                && self.is_full(result)
                 && HardState::decode_slice(data).is_ok_and(|state| state.commit >= next - 1)
             {
                 return Ok(true);
@@ -120,18 +124,18 @@ impl Lookup {
             let entry = Entry::decode(Bytes::copy_from_slice(data))
                 .map_err(|_| decoder.error(Reason::Malformed("raftpb.Entry")))?;
             let index = entry.index;
-            let is_wanted = (self.first.index..next).contains(&index)
-                || (index == next && !self.is_full(excerpt));
-            if entry.term != self.first.term || !is_wanted {
+            let is_match = (self.first.index..next).contains(&index)
+                || (index == next && !self.is_full(result));
+            if entry.term != self.first.term || !is_match {
                 continue;
             }
-            let replaced = excerpt.entries.drain((index - self.first.index) as usize..);
-            excerpt.bytes -= replaced.map(|entry| memory_of(&entry)).sum::<usize>();
-            excerpt.bytes += memory_of(&entry);
-            excerpt.entries.push(entry);
+            let replaced = result.entries.drain((index - self.first.index) as usize..);
+            result.bytes -= replaced.map(|entry| memory_of(&entry)).sum::<usize>();
+            result.bytes += memory_of(&entry);
+            result.entries.push(entry);
             let offset = decoder.offset();
             let crc = decoder.crc();
-            excerpt.bookmark = Some(Bookmark { index, segment, offset, crc });
+            result.bookmark = Some(Bookmark { index, segment, offset, crc });
         }
         Ok(false)
     }

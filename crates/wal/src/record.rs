@@ -6,7 +6,11 @@ use crate::proto::{Fields, Malformed, Value, put_bytes, put_uint, put_varint};
 
 /// Size of the length field at the beginning of a frame.
 pub(crate) const FRAME_BYTES: u64 = 8;
-const LENGTH_MASK: u64 = (1 << 56) - 1;
+/// The top byte of the length field has the padding flag and the padding length.
+const PADDING_SHIFT: u32 = 56;
+const PADDING_FLAG: u64 = 0x80;
+const PADDING_MASK: u64 = 0x07;
+const LENGTH_MASK: u64 = (1 << PADDING_SHIFT) - 1;
 /// Longest varint of a checksum.
 const CRC_VARINT_MAX: usize = 5;
 
@@ -72,14 +76,15 @@ pub(crate) struct Frame {
 impl Frame {
     pub(crate) fn decode(length: [u8; 8]) -> Self {
         let field = u64::from_le_bytes(length);
-        let padding = if field >> 63 == 1 { field >> 56 & 7 } else { 0 };
+        let flags = field >> PADDING_SHIFT;
+        let padding = if flags & PADDING_FLAG == 0 { 0 } else { flags & PADDING_MASK };
         Self { record: field & LENGTH_MASK, padding }
     }
 
     fn encode(record: usize) -> (u64, usize) {
         let padding = (8 - record % 8) % 8;
-        let flags = if padding == 0 { 0 } else { 0x80 | padding as u64 };
-        (record as u64 | flags << 56, padding)
+        let flags = if padding == 0 { 0 } else { PADDING_FLAG | padding as u64 };
+        (record as u64 | flags << PADDING_SHIFT, padding)
     }
 
     /// The number of bytes after the length field. The sum cannot overflow, as both parts are below
@@ -124,34 +129,34 @@ impl Encoder {
     /// reserved, and the data is moved only if the encoding is shorter, which happens in 6 % of
     /// cases.
     fn record(&mut self, kind: RecordType, len: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        let frame_at = self.buf.len();
+        let frame_start = self.buf.len();
         self.buf.extend_from_slice(&[0; FRAME_BYTES as usize]);
-        let record_at = self.buf.len();
+        let record_start = self.buf.len();
         put_uint(&mut self.buf, 1, kind as u64);
         self.buf.push(2 << 3);
-        let crc_at = self.buf.len();
+        let crc_start = self.buf.len();
         self.buf.extend_from_slice(&[0; CRC_VARINT_MAX]);
-        let tail_at = self.buf.len();
+        let tail_start = self.buf.len();
         // A crc record has no data field; the others have one even if it is empty.
         if kind != RecordType::Crc {
             self.buf.push(3 << 3 | 2);
             put_varint(&mut self.buf, len as u64);
         }
-        let data_at = self.buf.len();
+        let data_start = self.buf.len();
         write(&mut self.buf);
-        assert_eq!(self.buf.len() - data_at, len, "a record's length is not what was announced");
+        assert_eq!(self.buf.len() - data_start, len, "a record's length is not what was announced");
 
-        self.crc = crc32c::crc32c_append(self.crc, &self.buf[data_at..]);
+        self.crc = crc32c::crc32c_append(self.crc, &self.buf[data_start..]);
         let (crc_bytes, crc_len) = varint32(self.crc);
-        self.buf[crc_at..crc_at + crc_len].copy_from_slice(&crc_bytes[..crc_len]);
+        self.buf[crc_start..crc_start + crc_len].copy_from_slice(&crc_bytes[..crc_len]);
         let excess = CRC_VARINT_MAX - crc_len;
         if excess > 0 {
-            self.buf.copy_within(tail_at.., tail_at - excess);
+            self.buf.copy_within(tail_start.., tail_start - excess);
             self.buf.truncate(self.buf.len() - excess);
         }
 
-        let (field, padding) = Frame::encode(self.buf.len() - record_at);
-        self.buf[frame_at..record_at].copy_from_slice(&field.to_le_bytes());
+        let (field, padding) = Frame::encode(self.buf.len() - record_start);
+        self.buf[frame_start..record_start].copy_from_slice(&field.to_le_bytes());
         self.buf.extend_from_slice(&[0; 8][..padding]);
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use platform::{Disk, Open};
 use raft::{Entry, HardState};
 
-use crate::decoder::{Decoder, Next, Source};
+use crate::decoder::{Decoder, Next, SegmentSource};
 use crate::error::IoContext;
 use crate::names::{self, SegmentName};
 use crate::proto::Fields;
@@ -36,7 +36,7 @@ pub struct Replay {
 
 /// Collects the contents of a WAL while it is read.
 #[derive(Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct Replayer {
     pub(crate) replay: Replay,
     pub(crate) metadata: Option<Vec<u8>>,
     /// Index of the last entry record, even if that entry precedes the snapshot, or of a later
@@ -48,28 +48,28 @@ pub(crate) struct Reading {
     term_at_snapshot: Option<u64>,
 }
 
-impl Reading {
+impl Replayer {
     /// Reads everything after `from`.
     pub(crate) fn read<F: platform::File>(
         decoder: &mut Decoder<'_, F>,
         from: &SnapshotRecord,
     ) -> Result<Self, Error> {
-        let mut reading = Self::default();
+        let mut replayer = Self::default();
         loop {
             let (kind, data) = match decoder.next()? {
                 Next::Record(kind, data) => (kind, data),
                 Next::End => break,
                 Next::Torn => {
-                    reading.is_torn = true;
+                    replayer.is_torn = true;
                     break;
                 }
             };
-            reading.record(kind, data, from).map_err(|reason| decoder.error(reason))?;
+            replayer.record(kind, data, from).map_err(|reason| decoder.error(reason))?;
         }
-        if !reading.is_snapshot_found {
+        if !replayer.is_snapshot_found {
             return Err(Error::SnapshotNotFound);
         }
-        Ok(reading)
+        Ok(replayer)
     }
 
     fn record(
@@ -102,7 +102,7 @@ impl Reading {
                     if snapshot.term != from.term {
                         return Err(Reason::SnapshotMismatch);
                     }
-                    self.snapshot_found(from.term);
+                    self.handle_start_snapshot(from.term);
                 }
                 // The next segment is named after the last index, which may be that of a snapshot.
                 self.last_index = self.last_index.max(snapshot.index);
@@ -116,9 +116,9 @@ impl Reading {
     /// another term at the snapshot's index, the snapshot came from a leader and replaced a
     /// conflicting Raft log, so the entries after that index are dropped.
     // DIFF(etcd): in etcd, such entries come back.
-    fn snapshot_found(&mut self, term: u64) {
-        let is_another = self.term_at_snapshot.is_some_and(|own| own != term);
-        if is_another && !self.is_snapshot_found {
+    fn handle_start_snapshot(&mut self, term: u64) {
+        let is_conflicting = self.term_at_snapshot.is_some_and(|logged_term| logged_term != term);
+        if is_conflicting && !self.is_snapshot_found {
             self.replay.entries.clear();
         }
         self.is_snapshot_found = true;
@@ -166,7 +166,7 @@ fn state(data: &[u8]) -> Result<HardState, Reason> {
     // An entry that is misread as a hard state has its type as the term, which is 0 for a normal
     // entry, and a fourth field if it has data. Misread metadata has the ID of a member as the
     // term.
-    let is_possible = match state.term {
+    let is_plausible = match state.term {
         0 => state == HardState::default(),
         term => term <= TERM_MAX,
     };
@@ -176,7 +176,7 @@ fn state(data: &[u8]) -> Result<HardState, Reason> {
             return Err(Reason::Impossible(HARD_STATE));
         }
     }
-    if is_possible { Ok(state) } else { Err(Reason::Impossible(HARD_STATE)) }
+    if is_plausible { Ok(state) } else { Err(Reason::Impossible(HARD_STATE)) }
 }
 
 fn snapshot(data: &[u8]) -> Result<SnapshotRecord, Reason> {
@@ -198,8 +198,8 @@ fn open_files<D: Disk>(
     names.iter().map(open).collect()
 }
 
-fn sources<F>(files: &[(SegmentName, F, u64)]) -> Vec<Source<'_, F>> {
-    files.iter().map(|(name, file, len)| Source { name: *name, file, len: *len }).collect()
+fn sources<F>(files: &[(SegmentName, F, u64)]) -> Vec<SegmentSource<'_, F>> {
+    files.iter().map(|(name, file, len)| SegmentSource { name: *name, file, len: *len }).collect()
 }
 
 /// Reads a WAL that another process may be writing: takes no lock, changes nothing, and treats a
@@ -214,7 +214,7 @@ pub fn open_for_read<D: Disk>(
 ) -> Result<Replay, Error> {
     let files = open_files(disk, dir, &names::segments_from(disk, dir, from.index)?)?;
     let mut decoder = Decoder::new(dir, sources(&files));
-    Ok(Reading::read(&mut decoder, from)?.replay)
+    Ok(Replayer::read(&mut decoder, from)?.replay)
 }
 
 /// Like [`open_for_read`], but reads the entries after any index, whether it has a snapshot or not.
@@ -233,24 +233,24 @@ pub fn read_until_damage<D: Disk>(
     let files = open_files(disk, dir, &names)?;
     let mut decoder = Decoder::new(dir, sources(&files));
     let from = SnapshotRecord { index: after, ..SnapshotRecord::default() };
-    let mut reading = Reading::default();
-    let damage = loop {
+    let mut replayer = Replayer::default();
+    let corruption = loop {
         match decoder.next() {
             Ok(Next::Record(RecordType::Snapshot, _)) => {}
             Ok(Next::Record(kind, data)) => {
-                if let Err(reason) = reading.record(kind, data, &from) {
+                if let Err(reason) = replayer.record(kind, data, &from) {
                     break Some(decoder.error(reason));
                 }
             }
             Ok(Next::End) => break None,
             Ok(Next::Torn) => {
-                reading.replay.is_repaired = true;
+                replayer.replay.is_repaired = true;
                 break None;
             }
             Err(error) => break Some(error),
         }
     };
-    Ok((reading.replay, damage))
+    Ok((replayer.replay, corruption))
 }
 
 /// Returns the snapshots recorded in a WAL, oldest first, up to its last commit index. Only for

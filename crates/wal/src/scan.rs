@@ -56,9 +56,9 @@ impl<'a> Scanner<'a> {
         let rest = self.segment.get(offset..).unwrap_or_default();
         let (length, rest) = rest.split_first_chunk().ok_or(Reason::Torn)?;
         let frame = Frame::decode(*length);
-        let left = rest.len() as u64;
-        if frame.body() > left {
-            return Err(Reason::TooLong { declared: frame.record, left });
+        let remaining = rest.len() as u64;
+        if frame.body() > remaining {
+            return Err(Reason::TooLong { declared: frame.record, left: remaining });
         }
         if frame.record == 0 || !frame.body().is_multiple_of(FRAME_BYTES) {
             return Err(Reason::Malformed("record length"));

@@ -94,11 +94,11 @@ impl<D: Disk> Snapshotter<D> {
         })
     }
 
-    fn load_matching(&self, is_wanted: impl Fn(&Snapshot) -> bool) -> Result<Snapshot, Error> {
+    fn load_matching(&self, is_match: impl Fn(&Snapshot) -> bool) -> Result<Snapshot, Error> {
         for name in self.names(".snap")?.iter().rev() {
             let path = self.dir.join(name);
             match read(&self.disk, &path) {
-                Ok(snapshot) if is_wanted(&snapshot) => return Ok(snapshot),
+                Ok(snapshot) if is_match(&snapshot) => return Ok(snapshot),
                 Ok(_) => {}
                 Err(Error::Corrupt { .. }) => {
                     let broken = self.dir.join(format!("{name}.broken"));
@@ -129,18 +129,19 @@ impl<D: Disk> Snapshotter<D> {
     }
 
     /// Removes the oldest snapshot files until `keep` are left, and returns their names. Only files
-    /// up to the index `recorded` ([`Wal::snapshot_index`](crate::Wal::snapshot_index)) are counted
-    /// and removed: a newer file has no record in the WAL, because of a crash, and a restart cannot
-    /// use it. Of the files that were renamed `.broken`, the newest `keep` stay, and at least one.
+    /// up to the index `snapshot_index_in_wal`
+    /// ([`Wal::snapshot_index`](crate::Wal::snapshot_index)) are counted and removed: a newer file
+    /// has no record in the WAL, because of a crash, and a restart cannot use it. Of the files that
+    /// were renamed `.broken`, the newest `keep` stay, and at least one.
     ///
     /// DIFF(etcd): etcd counts such files, too, and also removes databases that are waiting to be
     /// installed.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn purge(&self, keep: usize, recorded: u64) -> Result<Vec<String>, Error> {
+    pub fn purge(&self, keep: usize, snapshot_index_in_wal: u64) -> Result<Vec<String>, Error> {
         let mut names = self.names(".snap")?;
-        names.retain(|name| snap_index(name).is_some_and(|index| index <= recorded));
+        names.retain(|name| snap_index(name).is_some_and(|index| index <= snapshot_index_in_wal));
         names.truncate(names.len().saturating_sub(keep));
         names.extend(self.names(".snap.broken")?.into_iter().rev().skip(keep.max(1)));
         self.remove_all(names)
@@ -152,7 +153,7 @@ impl<D: Disk> Snapshotter<D> {
     /// If the disk fails.
     pub fn release_dbs(&self, index: u64) -> Result<Vec<String>, Error> {
         let mut names = self.names(".snap.db")?;
-        names.retain(|name| db_index(name).is_some_and(|found| found < index));
+        names.retain(|name| db_index(name).is_some_and(|snapshot_index| snapshot_index < index));
         self.remove_all(names)
     }
 
@@ -191,8 +192,8 @@ impl<D: Disk> Snapshotter<D> {
         let Some(free) = self.disk.free_bytes(&self.dir).filter(|free| *free < bytes) else {
             return Ok(());
         };
-        let why = format!("the database has {bytes} bytes, but only {free} are free");
-        Err(io::Error::new(io::ErrorKind::StorageFull, why)).context("write", &self.dir)
+        let message = format!("the database has {bytes} bytes, but only {free} are free");
+        Err(io::Error::new(io::ErrorKind::StorageFull, message)).context("write", &self.dir)
     }
 
     /// Begins to receive the database of the snapshot at `index`. `unique` distinguishes transfers
@@ -212,10 +213,10 @@ impl<D: Disk> DbFile<D> {
     ///
     /// # Errors
     /// If the disk fails; the caller then has to call [`abort`](Self::abort).
-    pub fn write(&mut self, part: &[u8]) -> Result<(), Error> {
-        self.file.write_all_at(part, self.len).context("write", &self.tmp)?;
+    pub fn write(&mut self, chunk: &[u8]) -> Result<(), Error> {
+        self.file.write_all_at(chunk, self.len).context("write", &self.tmp)?;
         let step = self.len / SYNC_BYTES;
-        self.len += part.len() as u64;
+        self.len += chunk.len() as u64;
         if self.len / SYNC_BYTES > step {
             self.file.sync_data().context("sync", &self.tmp)?;
         }

@@ -6,11 +6,11 @@ use known_bugs::known_bug;
 use platform::{Disk, File, Open};
 use raft::{Entry, HardState};
 
-use crate::decoder::{Decoder, Source};
+use crate::decoder::{Decoder, SegmentSource};
 use crate::error::IoContext;
 use crate::names::{self, SegmentName};
 use crate::record::Encoder;
-use crate::replay::Reading;
+use crate::replay::Replayer;
 use crate::{Error, Metadata, Replay, SnapshotRecord};
 
 /// Space preallocated for a segment. When a segment reaches this size, the WAL continues in the
@@ -19,11 +19,11 @@ pub const SEGMENT_BYTES: u64 = 64_000_000;
 /// The alternating temporary names of segments whose headers are not yet durable.
 pub const PREPARED_NAMES: [&str; 2] = ["0.tmp", "1.tmp"];
 /// A short segment has the usual size divided by this.
-const SHORT_PARTS: u64 = 8;
+const SHORT_SEGMENT_DIVISOR: u64 = 8;
 /// How many encoded bytes may wait in memory for the next fsync.
 const PENDING_BYTES_MAX: usize = 128 << 10;
 /// A write buffer that has grown beyond this size is shrunk after use.
-const BUFFER_BYTES_KEPT: usize = 4 << 20;
+const RETAINED_BUFFER_BYTES: usize = 4 << 20;
 
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
@@ -64,17 +64,17 @@ pub struct Wal<D: Disk> {
     /// index on disk is below it.
     uncommitted_snapshot: Option<u64>,
     /// The argument of a [`Wal::release`] that waits for that snapshot.
-    waiting_release: Option<u64>,
+    pending_release: Option<u64>,
     /// The locked segments, oldest first. Invariant: there is at least one, and the last one is
     /// written to.
     segments: Vec<Segment<D::File>>,
     /// End of the bytes written to the last segment.
     offset: u64,
     /// The bytes that are preallocated for the last segment.
-    reserved: u64,
+    preallocated: u64,
     /// The bytes to preallocate for the next segment, from [`Wal::defer_next`] until
     /// [`Wal::prepare_next`].
-    deferred: Option<u64>,
+    deferred_bytes: Option<u64>,
     /// The records that are encoded but not yet written.
     encoder: Encoder,
     prepared: Option<Prepared<D::File>>,
@@ -96,7 +96,7 @@ struct Segment<F> {
 struct Prepared<F> {
     path: PathBuf,
     file: F,
-    reserved: u64,
+    preallocated: u64,
 }
 
 impl<D: Disk> Wal<D> {
@@ -125,8 +125,8 @@ impl<D: Disk> Wal<D> {
         encoder.crc_record();
         encoder.metadata(&metadata);
         encoder.snapshot(&SnapshotRecord::default());
-        let head = std::mem::take(&mut encoder.buf);
-        file.write_all_at(&head, 0).context("write", &tmp)?;
+        let header = std::mem::take(&mut encoder.buf);
+        file.write_all_at(&header, 0).context("write", &tmp)?;
         let mut needs_fsync = !options.unsafe_no_fsync;
         if known_bug!("wal-renamed-before-fsync") {
             needs_fsync = false;
@@ -147,15 +147,15 @@ impl<D: Disk> Wal<D> {
             last_index: 0,
             snapshot_index: 0,
             uncommitted_snapshot: None,
-            waiting_release: None,
+            pending_release: None,
             segments: vec![Segment { name, file }],
-            offset: head.len() as u64,
-            reserved: options.segment_bytes,
-            deferred: None,
+            offset: header.len() as u64,
+            preallocated: options.segment_bytes,
+            deferred_bytes: None,
             encoder,
             prepared: None,
             prepared_count: 0,
-            bytes_written: head.len() as u64,
+            bytes_written: header.len() as u64,
             is_poisoned: false,
         })
     }
@@ -185,28 +185,28 @@ impl<D: Disk> Wal<D> {
         }
         let sources = segments.iter().zip(&lens);
         let sources =
-            sources.map(|(s, &len)| Source { name: s.name, file: &s.file, len }).collect();
+            sources.map(|(s, &len)| SegmentSource { name: s.name, file: &s.file, len }).collect();
         let mut decoder = Decoder::new(dir, sources);
-        let mut reading = Reading::read(&mut decoder, from)?;
+        let mut replayer = Replayer::read(&mut decoder, from)?;
         let offset = decoder.offset();
         let crc = decoder.crc();
 
         let tail = segments.last().expect("a log has a segment");
         let path = dir.join(tail.name.to_string());
         let len = lens.last().copied().unwrap_or(0);
-        let mut reserved = offset;
-        if reading.is_torn {
-            keep_broken(&disk, &path, &tail.file, len)?;
+        let mut preallocated = offset;
+        if replayer.is_torn {
+            save_broken_copy(&disk, &path, &tail.file, len)?;
             tail.file.set_len(offset).context("truncate", &path)?;
             tail.file.sync_all().context("sync", &path)?;
-            reading.replay.is_repaired = true;
+            replayer.replay.is_repaired = true;
         } else {
             // Records of a write that was never fsynced may follow the end. They are truncated,
             // because they would look like corruption once they are partly overwritten.
             tail.file.set_len(offset).context("truncate", &path)?;
             // Another process may have used the space meanwhile. Preallocation is optional.
             match tail.file.preallocate(len) {
-                Ok(()) => reserved = len,
+                Ok(()) => preallocated = len,
                 Err(error) if platform::is_disk_full(&error) => {}
                 Err(error) => return Err(error).context("preallocate", &path),
             }
@@ -219,23 +219,23 @@ impl<D: Disk> Wal<D> {
             disk,
             dir: dir.to_owned(),
             options,
-            metadata: reading.metadata.unwrap_or_default(),
-            state: reading.replay.hard_state,
-            last_index: reading.last_index,
+            metadata: replayer.metadata.unwrap_or_default(),
+            state: replayer.replay.hard_state,
+            last_index: replayer.last_index,
             snapshot_index: from.index,
             uncommitted_snapshot: None,
-            waiting_release: None,
+            pending_release: None,
             segments,
             offset,
-            reserved,
-            deferred: None,
+            preallocated,
+            deferred_bytes: None,
             encoder: Encoder { crc, buf: Vec::new() },
             prepared: None,
             prepared_count: 0,
             bytes_written: 0,
             is_poisoned: false,
         };
-        Ok((wal, reading.replay))
+        Ok((wal, replayer.replay))
     }
 
     /// Appends entries and then the hard state, if it is not empty, in one write; rolls to the next
@@ -253,7 +253,7 @@ impl<D: Disk> Wal<D> {
         entries: &[Entry],
         must_sync: bool,
     ) -> Result<(), Error> {
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             wal.encode(state, entries);
             let is_full = wal.offset + wal.encoder.buf.len() as u64 >= wal.tail_bytes_max();
             if is_full {
@@ -272,7 +272,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// If the disk fails, after which the WAL cannot be used.
     pub fn save_atomically(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
-        self.guarded(|wal| wal.roll(state, entries).map(|()| wal.handle_synced()))
+        self.poison_on_error(|wal| wal.roll(state, entries).map(|()| wal.handle_synced()))
     }
 
     fn encode(&mut self, state: &HardState, entries: &[Entry]) {
@@ -294,7 +294,7 @@ impl<D: Disk> Wal<D> {
         if snapshot.index > 0 && snapshot.conf_state.is_none() {
             return Err(Error::MissingConfState(snapshot.clone()));
         }
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             wal.encoder.snapshot(snapshot);
             wal.last_index = wal.last_index.max(snapshot.index);
             wal.uncommitted_snapshot = wal.uncommitted_snapshot.max(Some(snapshot.index));
@@ -307,7 +307,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// If the disk fails, after which the WAL cannot be used.
     pub fn sync(&mut self) -> Result<(), Error> {
-        self.guarded(Self::flush_and_sync)
+        self.poison_on_error(Self::flush_and_sync)
     }
 
     /// Creates the next segment's file and preallocates its space, unless that is already done, so
@@ -316,8 +316,8 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// If the disk fails, after which the WAL cannot be used.
     pub fn prepare_next(&mut self) -> Result<(), Error> {
-        self.deferred = None;
-        self.guarded(|wal| {
+        self.deferred_bytes = None;
+        self.poison_on_error(|wal| {
             if wal.prepared.is_none() {
                 wal.prepared = Some(wal.allocate()?);
             }
@@ -333,11 +333,11 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// If the disk fails, after which the WAL cannot be used.
     pub fn defer_next(&mut self, is_short: bool) -> Result<(), Error> {
-        let bytes = self.options.segment_bytes / if is_short { SHORT_PARTS } else { 1 };
-        if self.deferred.replace(bytes).is_some() {
+        let bytes = self.options.segment_bytes / if is_short { SHORT_SEGMENT_DIVISOR } else { 1 };
+        if self.deferred_bytes.replace(bytes).is_some() {
             return Ok(());
         }
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             wal.prepared = None;
             // A crash may have left a file of either name.
             for path in PREPARED_NAMES.map(|name| wal.dir.join(name)) {
@@ -355,15 +355,15 @@ impl<D: Disk> Wal<D> {
     /// snapshot, so the release is deferred to the fsync that commits it.
     pub fn release(&mut self, index: u64) {
         if self.uncommitted_snapshot.is_some() {
-            self.waiting_release = Some(index);
+            self.pending_release = Some(index);
             return;
         }
         let newer = self.segments.iter().position(|segment| segment.name.index >= index);
-        let mut kept = newer.unwrap_or(self.segments.len()).saturating_sub(1);
+        let mut first_retained = newer.unwrap_or(self.segments.len()).saturating_sub(1);
         if known_bug!("needed-wal-segment-purged") {
-            kept = self.segments.len() - 1;
+            first_retained = self.segments.len() - 1;
         }
-        self.segments.drain(..kept);
+        self.segments.drain(..first_retained);
     }
 
     /// Fsyncs, removes the prepared segment and closes all files.
@@ -390,7 +390,10 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Runs an operation that writes, and poisons the WAL if it fails.
-    fn guarded(&mut self, write: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
+    fn poison_on_error(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         if self.is_poisoned {
             return Err(Error::Poisoned);
         }
@@ -405,11 +408,11 @@ impl<D: Disk> Wal<D> {
 
     /// The size at which the last segment is full.
     fn tail_bytes_max(&self) -> u64 {
-        let usual = self.options.segment_bytes;
-        if self.deferred.is_some() {
-            self.reserved.clamp(usual / SHORT_PARTS, usual)
+        let segment_bytes = self.options.segment_bytes;
+        if self.deferred_bytes.is_some() {
+            self.preallocated.clamp(segment_bytes / SHORT_SEGMENT_DIVISOR, segment_bytes)
         } else {
-            usual
+            segment_bytes
         }
     }
 
@@ -440,7 +443,7 @@ impl<D: Disk> Wal<D> {
             return;
         };
         self.snapshot_index = self.snapshot_index.max(index);
-        if let Some(index) = self.waiting_release.take() {
+        if let Some(index) = self.pending_release.take() {
             self.release(index);
         }
     }
@@ -458,7 +461,7 @@ impl<D: Disk> Wal<D> {
         self.offset += written;
         self.bytes_written += written;
         self.encoder.buf.clear();
-        self.encoder.buf.shrink_to(BUFFER_BYTES_KEPT);
+        self.encoder.buf.shrink_to(RETAINED_BUFFER_BYTES);
         Ok(())
     }
 
@@ -481,7 +484,7 @@ impl<D: Disk> Wal<D> {
         self.tail().file.set_len(end).map_err(|err| self.io_error("truncate", err))?;
         self.sync_data()?;
 
-        let Prepared { path, file, reserved } = match self.prepared.take() {
+        let Prepared { path, file, preallocated } = match self.prepared.take() {
             Some(prepared) => prepared,
             None => self.allocate()?,
         };
@@ -497,7 +500,7 @@ impl<D: Disk> Wal<D> {
         self.encode(state, entries);
         self.segments.push(Segment { name, file });
         self.offset = 0;
-        self.reserved = reserved;
+        self.preallocated = preallocated;
         self.flush()?;
         self.sync_data()?;
         self.disk.rename(&path, &self.tail_path()).context("rename", &path)?;
@@ -510,14 +513,14 @@ impl<D: Disk> Wal<D> {
     fn allocate(&mut self) -> Result<Prepared<D::File>, Error> {
         let path = self.dir.join(prepared_name(self.prepared_count));
         self.prepared_count += 1;
-        let bytes = self.deferred.unwrap_or(self.options.segment_bytes);
-        let (file, reserved) = match new_file(&self.disk, &path, bytes) {
-            Err(err) if self.deferred.is_some() && err.is_disk_full() => {
+        let bytes = self.deferred_bytes.unwrap_or(self.options.segment_bytes);
+        let (file, preallocated) = match new_file(&self.disk, &path, bytes) {
+            Err(err) if self.deferred_bytes.is_some() && err.is_disk_full() => {
                 (new_file(&self.disk, &path, 0)?, 0)
             }
             other => (other?, bytes),
         };
-        Ok(Prepared { path, file, reserved })
+        Ok(Prepared { path, file, preallocated })
     }
 }
 
@@ -566,7 +569,7 @@ fn new_file<D: Disk>(disk: &D, path: &Path, bytes: u64) -> Result<D::File, Error
 }
 
 /// Copies a segment to `<name>.broken` before its tail is truncated.
-fn keep_broken<D: Disk>(disk: &D, path: &Path, file: &D::File, len: u64) -> Result<(), Error> {
+fn save_broken_copy<D: Disk>(disk: &D, path: &Path, file: &D::File, len: u64) -> Result<(), Error> {
     let mut broken = path.as_os_str().to_owned();
     broken.push(".broken");
     let broken = PathBuf::from(broken);
@@ -631,14 +634,14 @@ pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, 
 }
 
 /// Removes the oldest segment, unless it is locked or a restart from the snapshot at the index
-/// `recorded` ([`Wal::snapshot_index`]) would need it. Returns whether it did. Unlike [`purge`],
-/// this is safe after the WAL was closed.
+/// `snapshot_index` ([`Wal::snapshot_index`]) would need it. Returns whether it did. Unlike
+/// [`purge`], this is safe after the WAL was closed.
 ///
 /// # Errors
 /// If the disk fails.
-pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, recorded: u64) -> Result<bool, Error> {
+pub fn purge_oldest<D: Disk>(disk: &D, dir: &Path, snapshot_index: u64) -> Result<bool, Error> {
     match names::segments(disk, dir)?[..] {
-        [oldest, next, ..] if next.index < recorded => {
+        [oldest, next, ..] if next.index < snapshot_index => {
             remove_released(disk, &dir.join(oldest.to_string()))
         }
         _ => Ok(false),

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn fields_of_hostile_bytes() {
+fn fields_of_malformed_bytes() {
     type Case<'a> = (&'a [u8], Result<Option<(u64, Value<'a>)>, Malformed>);
     let cases: &[Case<'_>] = &[
         (&[], Ok(None)),

@@ -92,7 +92,7 @@ fn read(disk: &MemDisk, from: &SnapshotRecord) -> Result<(Replay, Vec<SnapshotRe
 }
 
 #[test]
-fn a_changed_bit_in_a_head_is_noticed_or_has_no_effect() {
+fn a_changed_bit_in_a_header_is_detected_or_has_no_effect() {
     let steps = history();
     let mut silent = Vec::new();
     let mut looked = 0;
@@ -104,21 +104,21 @@ fn a_changed_bit_in_a_head_is_noticed_or_has_no_effect() {
             Step::Save(..) => None,
         }));
         for from in starts {
-            let whole = read(&disk_with(&files), &from).expect("nothing is wrong");
+            let intact = read(&disk_with(&files), &from).expect("nothing is wrong");
             for segment in 0..files.len() {
                 for at in heads(&files[segment].1).into_iter().flatten() {
                     for bit in 0..8 {
-                        let mut damaged = files.clone();
-                        damaged[segment].1[at] ^= 1 << bit;
+                        let mut corrupted = files.clone();
+                        corrupted[segment].1[at] ^= 1 << bit;
                         looked += 1;
-                        if let Ok(found) = read(&disk_with(&damaged), &from)
-                            && found != whole
+                        if let Ok(found) = read(&disk_with(&corrupted), &from)
+                            && found != intact
                         {
-                            let was = text(&whole.0);
+                            let was = text(&intact.0);
                             let is = text(&found.0);
-                            let place =
+                            let location =
                                 format!("{len} steps, from {}, {segment}:{at}.{bit}", from.index);
-                            silent.push(format!("{place}: {was}\n  as {is}"));
+                            silent.push(format!("{location}: {was}\n  as {is}"));
                         }
                     }
                 }
@@ -131,14 +131,14 @@ fn a_changed_bit_in_a_head_is_noticed_or_has_no_effect() {
 
 /// The types of the first two records are changed, which leaves a segment without its header.
 #[test]
-fn a_segment_begins_with_its_head() {
+fn a_segment_begins_with_its_header() {
     let files = written(&history()[..1]);
     for (number, byte) in [(0, 5), (1, 3), (1, 5)] {
-        let mut damaged = files.clone();
-        let head = heads(&damaged[0].1)[number].clone();
+        let mut corrupted = files.clone();
+        let head = heads(&corrupted[0].1)[number].clone();
         // The type follows the frame's length and the tag of the field.
-        damaged[0].1[head.start + 9] = byte;
-        let err = open(&disk_with(&damaged), SEGMENT_BYTES).expect_err("refused").to_string();
+        corrupted[0].1[head.start + 9] = byte;
+        let err = open(&disk_with(&corrupted), SEGMENT_BYTES).expect_err("refused").to_string();
         assert!(err.starts_with("wal: a segment must begin with"), "{err}");
     }
 }

@@ -114,10 +114,10 @@ fn run(disk: &MemDisk, saves: &[Save], options: Options, prepares: bool) -> usiz
 fn power_fails_at_every_operation() {
     let saves = single_saves(24);
     for prepares in [false, true] {
-        let whole = disk();
-        assert_eq!(run(&whole, &saves, options(4096), prepares), saves.len());
+        let intact = disk();
+        assert_eq!(run(&intact, &saves, options(4096), prepares), saves.len());
         let first = disk().operations();
-        for after in 0..whole.operations() - first {
+        for after in 0..intact.operations() - first {
             let disk = disk();
             disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
             let acked = run(&disk, &saves, options(4096), prepares);
@@ -141,10 +141,10 @@ fn power_fails_at_every_operation() {
 #[test]
 fn what_a_restart_has_read_survives_a_power_failure() {
     let saves = single_saves(12);
-    let whole = disk();
-    run(&whole, &saves, options(4096), true);
+    let intact = disk();
+    run(&intact, &saves, options(4096), true);
     let mut restarts = 0;
-    for after in 0..whole.operations() {
+    for after in 0..intact.operations() {
         let disk = disk();
         disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
         run(&disk, &saves, options(4096), true);
@@ -154,9 +154,9 @@ fn what_a_restart_has_read_survives_a_power_failure() {
         }
         let (wal, read) = open(&disk, 4096).expect("a kill leaves a log");
         drop(wal);
-        let (_, left) = open(&disk.crashed(), 4096).expect("so does a power failure");
-        assert_eq!(read.entries, left.entries, "operation {after}");
-        assert_eq!(read.hard_state, left.hard_state, "operation {after}");
+        let (_, remaining) = open(&disk.crashed(), 4096).expect("so does a power failure");
+        assert_eq!(read.entries, remaining.entries, "operation {after}");
+        assert_eq!(read.hard_state, remaining.hard_state, "operation {after}");
         restarts += 1;
     }
     assert!(restarts > 20, "{restarts}");
@@ -190,7 +190,7 @@ fn reopen(files: &[(PathBuf, Vec<u8>)], tail: Vec<u8>) -> (MemDisk, Result<wal::
 
 /// The file is truncated at each byte of the last save (etcd issue 15068).
 #[test]
-fn the_file_is_cut_at_every_byte() {
+fn the_file_is_truncated_at_every_byte() {
     let synced = [Save { state: state(1, 1, 0), entries: vec![entry(1, 1, vec![7; 300])] }];
     let last = Save {
         state: state(1, 1, 1),
@@ -215,7 +215,7 @@ fn the_file_is_cut_at_every_byte() {
 }
 
 #[test]
-fn a_torn_write_is_repaired_on_a_disk_without_room_for_a_copy() {
+fn a_torn_write_is_repaired_on_a_disk_without_space_for_a_copy() {
     let save = |index| Save { state: state(1, 1, 0), entries: vec![entry(1, index, vec![7; 300])] };
     let (mut files, after) = before_and_after(&[save(1)], &save(2));
     files[0].1 = after[..end_of(&after) - 100].to_vec();
@@ -229,7 +229,7 @@ fn a_torn_write_is_repaired_on_a_disk_without_room_for_a_copy() {
 /// The header of a segment is fsynced before the segment is renamed into place, so truncation there
 /// is corruption.
 #[test]
-fn a_cut_head_is_refused() {
+fn a_truncated_header_is_rejected() {
     let disk = disk();
     drop(create(&disk, 64 << 10));
     let before = files(&disk);
@@ -242,7 +242,7 @@ fn a_cut_head_is_refused() {
 
 /// Truncation of a segment other than the last one is corruption, not a torn tail.
 #[test]
-fn damage_of_an_older_segment() {
+fn corruption_of_an_older_segment() {
     let disk = disk();
     let mut wal = create(&disk, 4096);
     fill(&mut wal, 1, 1..=10, 700);
@@ -250,9 +250,9 @@ fn damage_of_an_older_segment() {
     let files = files(&disk);
     assert_eq!(files.len(), 2);
     for cut in (0..files[0].1.len()).step_by(7) {
-        let mut damaged = files.clone();
-        damaged[0].1.truncate(cut);
-        let err = open(&disk_with(&damaged), 4096).expect_err("refused").to_string();
+        let mut corrupted = files.clone();
+        corrupted[0].1.truncate(cut);
+        let err = open(&disk_with(&corrupted), 4096).expect_err("refused").to_string();
         assert!(err.contains(".wal' at position: ") || err.starts_with("wal: "), "{cut}: {err}");
     }
 }
@@ -372,7 +372,7 @@ fn declared_lengths() {
 
 /// A torn record whose value contains a valid WAL is not mistaken for corruption.
 #[test]
-fn a_log_within_a_value() {
+fn a_wal_within_a_value() {
     let inner = disk();
     let mut wal = create(&inner, 64 << 10);
     for index in 1..=3 {

@@ -91,7 +91,7 @@ fn check_chain(segments: &[Vec<Record>]) -> Vec<Vec<(u8, Vec<u8>)>> {
 }
 
 #[test]
-fn a_new_log() {
+fn a_new_wal() {
     let disk = disk();
     drop(create(&disk, 64 << 10));
     let bytes = read_file(&disk, &dir().join("0000000000000000-0000000000000000.wal"));
@@ -124,7 +124,7 @@ fn segments_of_the_usual_size() {
 }
 
 #[test]
-fn records_of_a_first_start() {
+fn records_of_the_first_startup() {
     let disk = disk();
     let mut wal = create(&disk, 1 << 20);
     let conf_change =
@@ -147,7 +147,7 @@ fn records_of_a_first_start() {
 }
 
 #[test]
-fn heads_of_later_segments() {
+fn headers_of_later_segments() {
     let disk = disk();
     let mut wal = create(&disk, 4096);
     for index in 1..=20 {

@@ -57,14 +57,16 @@ fn an_entry_that_was_replaced_within_its_term_is_not_found() {
     }
     wal.save(&state(2, 1, 6), &entries(5..=6, 1), true).expect("saved");
     let log = [entries(1..=4, 0), entries(5..=6, 1)].concat();
-    for (first, bytes_max) in (1..=6).flat_map(|it| [(it, 0), (it, 500), (it, usize::MAX)]) {
+    for (first, bytes_max) in
+        (1..=6).flat_map(|start| [(start, 0), (start, 500), (start, usize::MAX)])
+    {
         let found = lookup(2, first, 6, bytes_max).read(&disk, dir()).expect("no fault").entries;
         assert!(!found.is_empty() && log[first as usize - 1..].starts_with(&found), "{first}");
     }
 }
 
 #[test]
-fn a_bookmark_saves_reading_what_lies_before_it() {
+fn a_lookup_resumes_at_its_bookmark() {
     let disk = disk();
     let mut wal = create(&disk, 100_000);
     fill(&mut wal, 1, 1..=10, 100);
@@ -82,7 +84,7 @@ fn a_bookmark_saves_reading_what_lies_before_it() {
 }
 
 #[test]
-fn entries_that_the_log_lacks_are_not_found() {
+fn entries_that_the_wal_lacks_are_not_found() {
     let disk = disk();
     let mut wal = create(&disk, SEGMENT_BYTES);
     fill(&mut wal, 1, 1..=40, 100);

@@ -3,7 +3,7 @@
 mod bits;
 mod crash;
 mod format;
-mod log;
 mod lookup;
 mod snap;
 mod support;
+mod writer;

@@ -57,7 +57,7 @@ fn bytes_of_a_file() {
 }
 
 #[test]
-fn the_newest_snapshot_recorded_in_the_log_is_loaded() {
+fn the_newest_snapshot_recorded_in_the_wal_is_loaded() {
     let (disk, snapshotter) = setup();
     assert!(matches!(snapshotter.load(), Err(Error::NoSnapshot)));
     snapshotter.save(&Snapshot::default()).expect("left out");
@@ -66,8 +66,8 @@ fn the_newest_snapshot_recorded_in_the_log_is_loaded() {
         snapshotter.save(&snapshot(term, index)).expect("saved");
     }
     assert_eq!(snapshotter.load().expect("loaded"), snapshot(2, 15), "by term first");
-    let known = [record(1, 10), record(1, 20), record(1, 15)];
-    assert_eq!(snapshotter.load_newest_available(&known).expect("loaded"), snapshot(1, 20));
+    let recorded = [record(1, 10), record(1, 20), record(1, 15)];
+    assert_eq!(snapshotter.load_newest_available(&recorded).expect("loaded"), snapshot(1, 20));
     assert!(matches!(snapshotter.load_newest_available(&[]), Err(Error::NoSnapshot)));
 
     // Everything that was reported as saved survives a crash.
@@ -76,7 +76,7 @@ fn the_newest_snapshot_recorded_in_the_log_is_loaded() {
 }
 
 #[test]
-fn broken_files_are_put_aside() {
+fn corrupted_files_are_quarantined() {
     let (disk, snapshotter) = setup();
     snapshotter.save(&snapshot(1, 1)).expect("saved");
     let good = encode(&snapshot(1, 2));
@@ -139,15 +139,15 @@ fn purge_and_orphans() {
     );
     // `purge` has removed no databases, as they may be waiting to be installed.
     assert_eq!(snapshotter.release_dbs(6).expect("no fault").len(), 5);
-    let left = names(&disk);
-    assert_eq!(left.iter().filter(|name| name.ends_with(".snap")).count(), 2);
-    assert!(left.contains(&"db".to_owned()));
+    let remaining = names(&disk);
+    assert_eq!(remaining.iter().filter(|name| name.ends_with(".snap")).count(), 2);
+    assert!(remaining.contains(&"db".to_owned()));
     assert!(snapshotter.db_path(6).expect("there").ends_with(db_name(6)));
     assert!(matches!(snapshotter.db_path(5), Err(Error::NoDbSnapshot)));
 }
 
 #[test]
-fn a_database_arrives_whole_or_not() {
+fn a_database_is_received_atomically() {
     let (disk, snapshotter) = setup();
     let mut file = snapshotter.receive_db(9, 1).expect("begun");
     file.write(b"some ").expect("written");
@@ -171,7 +171,7 @@ fn a_database_arrives_whole_or_not() {
 
 proptest! {
     #[test]
-    fn damaged_files_never_panic(at in any::<prop::sample::Index>(), bit in 0_u32..8, cut in any::<bool>()) {
+    fn corrupted_files_never_panic(at in any::<prop::sample::Index>(), bit in 0_u32..8, cut in any::<bool>()) {
         let mut bytes = encode(&snapshot(3, 300));
         let at = at.index(bytes.len());
         if cut {
@@ -189,7 +189,7 @@ proptest! {
 }
 
 #[test]
-fn a_database_that_cannot_fit_is_refused_before_it_is_written() {
+fn a_database_that_cannot_fit_is_rejected_before_it_is_written() {
     let snapshotter = Snapshotter::new(platform::OsDisk, Path::new(env!("CARGO_TARGET_TMPDIR")));
     snapshotter.check_room(0).expect("room for nothing");
     let Err(Error::Io { source, .. }) = snapshotter.check_room(u64::MAX) else { panic!("room") };

@@ -115,7 +115,7 @@ fn opened_at_a_snapshot() {
 }
 
 #[test]
-fn a_log_that_begins_with_a_received_snapshot() {
+fn a_wal_that_begins_with_a_received_snapshot() {
     let disk = disk();
     let mut wal = create(&disk, 4096);
     wal.save_snapshot(&snapshot(3, 1000)).expect("saved");
@@ -135,7 +135,7 @@ fn a_log_that_begins_with_a_received_snapshot() {
 }
 
 #[test]
-fn hostile_indexes() {
+fn malformed_indexes() {
     for index in [0, 2, u64::MAX] {
         let disk = disk();
         let mut wal = create(&disk, 4096);
@@ -169,7 +169,7 @@ fn a_snapshot_needs_its_members() {
 }
 
 #[test]
-fn one_process_has_the_log() {
+fn only_one_process_can_open_the_wal() {
     let disk = disk();
     let wal = create(&disk, 4096);
     let err = open(&disk, 4096).expect_err("locked");
@@ -189,7 +189,7 @@ fn one_process_has_the_log() {
 /// A mount point can't be replaced by a rename, and contains `lost+found`; other files in it belong
 /// to the user.
 #[test]
-fn a_folder_that_exists_keeps_its_files() {
+fn a_directory_that_exists_keeps_its_files() {
     for folder in [dir(), Path::new("relative")] {
         let disk = disk();
         disk.create_dir_all(&folder.join("lost+found"), 0o700).expect("no fault");
@@ -208,7 +208,7 @@ fn a_folder_that_exists_keeps_its_files() {
 }
 
 #[test]
-fn the_next_segment_is_prepared_in_turn() {
+fn prepared_segments_alternate_their_names() {
     let disk = disk();
     let names = || disk.list(dir()).expect("no fault");
     let mut wal = create(&disk, 4096);
@@ -331,7 +331,7 @@ fn segments_of_two_members() {
 }
 
 #[test]
-fn a_log_opens_on_a_disk_that_no_longer_has_the_room_of_its_last_segment() {
+fn a_wal_opens_on_a_disk_that_no_longer_has_the_space_of_its_last_segment() {
     const SEGMENT: u64 = 16_000;
     let disk = disk();
     let mut wal = create(&disk, SEGMENT);
@@ -349,7 +349,7 @@ fn a_log_opens_on_a_disk_that_no_longer_has_the_room_of_its_last_segment() {
 }
 
 #[test]
-fn no_purge_takes_what_a_start_needs_while_the_commit_index_lags_behind_a_snapshot() {
+fn no_purge_takes_what_startup_needs_while_the_commit_index_lags_behind_a_snapshot() {
     const SEGMENT: u64 = 1000;
     for must_sync in [false, true] {
         let disk = disk();
@@ -371,7 +371,7 @@ fn no_purge_takes_what_a_start_needs_while_the_commit_index_lags_behind_a_snapsh
 }
 
 #[test]
-fn a_log_that_defers_its_segments_lives_on_any_disk_that_holds_the_first() {
+fn a_wal_that_defers_its_segments_works_on_any_disk_that_holds_the_first() {
     const SEGMENT: u64 = 16_000;
     for (capacity, is_short) in [(17_000, true), (17_000, false), (33_000, false)] {
         let disk = disk();
@@ -397,7 +397,7 @@ fn a_log_that_defers_its_segments_lives_on_any_disk_that_holds_the_first() {
 }
 
 #[test]
-fn the_segments_that_a_start_needs_stay_also_without_their_locks() {
+fn the_segments_that_startup_needs_stay_also_without_their_locks() {
     for recorded in 1..=40 {
         let disk = disk();
         let mut wal = create(&disk, 4096);
