@@ -15,7 +15,7 @@ use raft::{
 };
 
 fn main() {
-    print!("{}", story());
+    print!("{}", run_scenario());
 }
 
 // ---- the state machine, which Raft replicates without knowing its content ----
@@ -65,7 +65,7 @@ fn config(id: u64) -> Config {
 
 impl Member {
     /// Starts an initial member of a new cluster. All initial members must be given the same peers.
-    fn found(id: u64, peers: &[Peer]) -> Self {
+    fn bootstrap(id: u64, peers: &[Peer]) -> Self {
         let mut node = RawNode::new(config(id), MemoryStorage::new()).expect("a valid config");
         node.bootstrap(peers).expect("an empty storage and a peer");
         Self { node, store: Store::default(), conf_state: ConfState::default(), reads: Vec::new() }
@@ -83,7 +83,7 @@ impl Member {
 
     /// Does all pending work, in the only order that is safe. Returns the messages to other
     /// members.
-    fn handle_ready(&mut self, log: &mut Log) -> Vec<Message> {
+    fn handle_ready(&mut self, log: &mut Transcript) -> Vec<Message> {
         let mut outgoing = Vec::new();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
@@ -128,7 +128,7 @@ impl Member {
         outgoing
     }
 
-    fn install(&mut self, snapshot: &Snapshot, log: &mut Log) {
+    fn install(&mut self, snapshot: &Snapshot, log: &mut Transcript) {
         let id = self.node.basic_status().id;
         let index = snapshot.metadata.index;
         log.line(format!("member {id} installs a snapshot as of index {index}"));
@@ -162,9 +162,9 @@ impl Member {
 
 /// The output: a description of everything that happens.
 #[derive(Default)]
-struct Log(String);
+struct Transcript(String);
 
-impl Log {
+impl Transcript {
     fn line(&mut self, text: impl AsRef<str>) {
         self.0.push_str(text.as_ref());
         self.0.push('\n');
@@ -176,7 +176,7 @@ struct Cluster {
     up: BTreeMap<u64, Member>,
     down: BTreeMap<u64, MemoryStorage>,
     network: VecDeque<Message>,
-    log: Log,
+    log: Transcript,
 }
 
 impl Cluster {
@@ -186,7 +186,7 @@ impl Cluster {
 
     /// Handles work and delivers messages until there is nothing left to do. Messages to a crashed
     /// member are lost.
-    fn settle(&mut self) {
+    fn stabilize(&mut self) {
         loop {
             for member in self.up.values_mut() {
                 self.network.extend(member.handle_ready(&mut self.log));
@@ -208,35 +208,35 @@ impl Cluster {
     fn tick(&mut self, times: u32) {
         for _ in 0..times {
             self.up.values_mut().for_each(|member| member.node.tick());
-            self.settle();
+            self.stabilize();
         }
     }
 
-    fn set(&mut self, at: u64, key: &str, value: &str) {
+    fn set(&mut self, member_id: u64, key: &str, value: &str) {
         let command = format!("set {key} {value}");
-        self.log.line(format!("member {at} is asked to {command}"));
+        self.log.line(format!("member {member_id} is asked to {command}"));
         // A follower forwards the proposal to the leader. It is committed when it is applied, which
         // is when a real server would respond to its client.
-        self.member(at).node.propose(command.into()).expect("there is a leader");
-        self.settle();
+        self.member(member_id).node.propose(command.into()).expect("there is a leader");
+        self.stabilize();
     }
 
     /// A linearizable read, which sees every write that finished before it. The leader returns an
     /// index after a quorum has confirmed that it is still the leader. The member serves the read
     /// once it has applied that index.
-    fn get(&mut self, at: u64, key: &str) {
-        self.member(at).node.read_index(Bytes::copy_from_slice(key.as_bytes()));
-        self.settle();
-        let member = self.member(at);
+    fn get(&mut self, member_id: u64, key: &str) {
+        self.member(member_id).node.read_index(Bytes::copy_from_slice(key.as_bytes()));
+        self.stabilize();
+        let member = self.member(member_id);
         let applied = member.node.basic_status().applied;
         let (served, waiting) =
             std::mem::take(&mut member.reads).into_iter().partition(|read| read.index <= applied);
         member.reads = waiting;
         for ReadState { index, request_ctx } in served {
             let key = String::from_utf8_lossy(&request_ctx).into_owned();
-            let value = self.up[&at].store.0.get(&key).cloned();
+            let value = self.up[&member_id].store.0.get(&key).cloned();
             let value = value.as_deref().unwrap_or("nothing");
-            self.log.line(format!("member {at} reads {key} as of index {index}: {value}"));
+            self.log.line(format!("member {member_id} reads {key} as of index {index}: {value}"));
         }
     }
 
@@ -254,20 +254,20 @@ impl Cluster {
 }
 
 /// Runs the example and returns its output.
-pub(crate) fn story() -> String {
+pub(crate) fn run_scenario() -> String {
     let peers = [1, 2, 3].map(|id| Peer { id, ..Peer::default() });
     let mut cluster = Cluster {
-        up: peers.iter().map(|peer| (peer.id, Member::found(peer.id, &peers))).collect(),
+        up: peers.iter().map(|peer| (peer.id, Member::bootstrap(peer.id, &peers))).collect(),
         down: BTreeMap::new(),
         network: VecDeque::new(),
-        log: Log::default(),
+        log: Transcript::default(),
     };
-    cluster.settle();
+    cluster.stabilize();
 
     // There is no leader yet. The first member whose election timeout expires asks for votes; this
     // call does not wait for the timeout.
     cluster.member(1).node.campaign().expect("a voter");
-    cluster.settle();
+    cluster.stabilize();
     cluster.set(1, "colour", "red");
     cluster.set(3, "shape", "round");
     cluster.get(2, "colour");

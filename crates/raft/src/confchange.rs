@@ -35,7 +35,7 @@ pub enum ConfChangeError {
     Inconsistent(String),
 }
 
-type Changed = Result<(Config, ProgressMap), ConfChangeError>;
+type ChangeResult = Result<(Config, ProgressMap), ConfChangeError>;
 
 /// Computes the configuration that results from a change, without applying it.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub struct Changer<'a> {
 
 impl Changer<'_> {
     /// Computes a change in the way that its transition requests.
-    pub fn change(&self, change: &ConfChangeV2) -> Changed {
+    pub fn change(&self, change: &ConfChangeV2) -> ChangeResult {
         if change.is_leave_joint() {
             self.leave_joint()
         } else if let Some(auto_leave) = change.enter_joint() {
@@ -59,63 +59,63 @@ impl Changer<'_> {
     }
 
     /// Enters a joint configuration: the voters change from `(1 2 3)` to `(changed)&&(1 2 3)`.
-    pub fn enter_joint(&self, auto_leave: bool, changes: &[ConfChangeSingle]) -> Changed {
-        let mut draft = self.draft()?;
-        if draft.config.voters.is_joint() {
+    pub fn enter_joint(&self, auto_leave: bool, changes: &[ConfChangeSingle]) -> ChangeResult {
+        let mut pending = self.check_and_copy()?;
+        if pending.config.voters.is_joint() {
             return Err(ConfChangeError::AlreadyJoint);
         }
-        if draft.config.voters.incoming.is_empty() {
+        if pending.config.voters.incoming.is_empty() {
             return Err(ConfChangeError::ZeroVoterJoint);
         }
-        draft.config.voters.outgoing = draft.config.voters.incoming.clone();
-        draft.apply(changes)?;
-        draft.config.auto_leave = auto_leave;
-        draft.finish()
+        pending.config.voters.outgoing = pending.config.voters.incoming.clone();
+        pending.apply(changes)?;
+        pending.config.auto_leave = auto_leave;
+        pending.finish()
     }
 
     /// Leaves a joint configuration: the voters change from `(new)&&(old)` to `(new)`, and the
     /// members in `learners_next` become learners.
-    pub fn leave_joint(&self) -> Changed {
-        let mut draft = self.draft()?;
-        if !draft.config.voters.is_joint() {
+    pub fn leave_joint(&self) -> ChangeResult {
+        let mut pending = self.check_and_copy()?;
+        if !pending.config.voters.is_joint() {
             return Err(ConfChangeError::NotJoint);
         }
-        for &id in std::mem::take(&mut draft.config.learners_next).ids() {
-            draft.config.learners.insert(id);
-            if let Some(progress) = draft.progress.get_mut(id) {
+        for &id in std::mem::take(&mut pending.config.learners_next).ids() {
+            pending.config.learners.insert(id);
+            if let Some(progress) = pending.progress.get_mut(id) {
                 progress.is_learner = true;
             }
         }
-        for &id in std::mem::take(&mut draft.config.voters.outgoing).ids() {
-            let stays = draft.config.voters.incoming.contains(id);
-            if !stays && !draft.config.learners.contains(id) {
-                draft.progress.remove(id);
+        for &id in std::mem::take(&mut pending.config.voters.outgoing).ids() {
+            let is_incoming_voter = pending.config.voters.incoming.contains(id);
+            if !is_incoming_voter && !pending.config.learners.contains(id) {
+                pending.progress.remove(id);
             }
         }
-        draft.config.auto_leave = false;
-        draft.finish()
+        pending.config.auto_leave = false;
+        pending.finish()
     }
 
     /// Makes changes that together add or remove at most one voter.
-    pub fn simple(&self, changes: &[ConfChangeSingle]) -> Changed {
-        let mut draft = self.draft()?;
-        if draft.config.voters.is_joint() {
+    pub fn simple(&self, changes: &[ConfChangeSingle]) -> ChangeResult {
+        let mut pending = self.check_and_copy()?;
+        if pending.config.voters.is_joint() {
             return Err(ConfChangeError::SimpleInJoint);
         }
-        draft.apply(changes)?;
+        pending.apply(changes)?;
         let before = &self.tracker.config.voters.incoming;
-        let after = &draft.config.voters.incoming;
+        let after = &pending.config.voters.incoming;
         let removed = before.ids().iter().filter(|&&id| !after.contains(id)).count();
         let added = after.ids().iter().filter(|&&id| !before.contains(id)).count();
         if removed + added > 1 {
             return Err(ConfChangeError::MoreThanOneVoter);
         }
-        draft.finish()
+        pending.finish()
     }
 
-    fn draft(&self) -> Result<Draft<'_>, ConfChangeError> {
+    fn check_and_copy(&self) -> Result<PendingConfig<'_>, ConfChangeError> {
         check_invariants(&self.tracker.config, &self.tracker.progress)?;
-        Ok(Draft {
+        Ok(PendingConfig {
             changer: self,
             config: self.tracker.config.clone(),
             progress: self.tracker.progress.clone(),
@@ -124,13 +124,13 @@ impl Changer<'_> {
 }
 
 /// The resulting configuration while it is being computed.
-struct Draft<'a> {
+struct PendingConfig<'a> {
     changer: &'a Changer<'a>,
     config: Config,
     progress: ProgressMap,
 }
 
-impl Draft<'_> {
+impl PendingConfig<'_> {
     /// Applies the changes to the incoming half; the outgoing half stays as it is.
     fn apply(&mut self, changes: &[ConfChangeSingle]) -> Result<(), ConfChangeError> {
         for change in changes {
@@ -157,7 +157,7 @@ impl Draft<'_> {
     fn make_voter(&mut self, id: u64) {
         let Some(progress) = self.progress.get_mut(id) else {
             self.config.voters.incoming.insert(id);
-            return self.track(id, false);
+            return self.init_progress(id, false);
         };
         progress.is_learner = false;
         self.config.learners.remove(id);
@@ -169,7 +169,7 @@ impl Draft<'_> {
     fn make_learner(&mut self, id: u64) {
         let Some(progress) = self.progress.get(id) else {
             self.config.learners.insert(id);
-            return self.track(id, true);
+            return self.init_progress(id, true);
         };
         if progress.is_learner {
             return;
@@ -195,7 +195,7 @@ impl Draft<'_> {
         if self.config.voters.outgoing.contains(id) { None } else { self.progress.remove(id) }
     }
 
-    fn track(&mut self, id: u64, is_learner: bool) {
+    fn init_progress(&mut self, id: u64, is_learner: bool) {
         let next_index = self.changer.last_index.max(1);
         let inflights = self.changer.tracker.new_inflights();
         let mut progress = Progress::new(next_index, inflights, is_learner);
@@ -205,7 +205,7 @@ impl Draft<'_> {
         self.progress.insert(id, progress);
     }
 
-    fn finish(self) -> Changed {
+    fn finish(self) -> ChangeResult {
         check_invariants(&self.config, &self.progress)?;
         Ok((self.config, self.progress))
     }
@@ -268,16 +268,16 @@ pub fn restore(
 
     let mut restored = tracker.cleared();
     let changer = Changer { tracker: &restored, last_index };
-    let mut draft = changer.draft()?;
+    let mut pending = changer.check_and_copy()?;
     if !outgoing.is_empty() {
-        draft.apply(&changes(ConfChangeType::AddNode, outgoing))?;
-        draft.config.voters.outgoing = draft.config.voters.incoming.clone();
-        draft.config.auto_leave = conf_state.is_auto_leave();
+        pending.apply(&changes(ConfChangeType::AddNode, outgoing))?;
+        pending.config.voters.outgoing = pending.config.voters.incoming.clone();
+        pending.config.auto_leave = conf_state.is_auto_leave();
     }
     if !incoming.is_empty() {
-        draft.apply(&incoming)?;
+        pending.apply(&incoming)?;
     }
-    let (config, progress) = draft.finish()?;
+    let (config, progress) = pending.finish()?;
     restored.config = config;
     restored.progress = progress;
     Ok(restored)

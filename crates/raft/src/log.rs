@@ -118,24 +118,24 @@ impl<S: Storage> RaftLog<S> {
         term == Ok(id.term)
     }
 
-    /// Whether a log that ends with `theirs` is at least as up-to-date as this one, which a voter
+    /// Whether a log that ends with `remote` is at least as up-to-date as this one, which a voter
     /// demands of a candidate: thesis §3.6.1.
-    pub(crate) fn is_up_to_date(&self, theirs: EntryId) -> bool {
-        let ours = self.last_entry_id();
-        theirs.term > ours.term || (theirs.term == ours.term && theirs.index >= ours.index)
+    pub(crate) fn is_up_to_date(&self, remote: EntryId) -> bool {
+        let local = self.last_entry_id();
+        remote.term > local.term || (remote.term == local.term && remote.index >= local.index)
     }
 
     /// Returns the highest position at or before `theirs.index` where this log's term is at most
     /// `theirs.term` or unknown. An unknown term is returned as 0.
     ///
-    /// `theirs` is a position in another log. Terms never decrease within a log, so the logs must
+    /// `remote` is a position in another log. Terms never decrease within a log, so the logs must
     /// differ wherever this one has a higher term. Leader and follower use this to skip a whole
     /// term after a rejected append, instead of one entry.
-    pub(crate) fn find_conflict_by_term(&self, theirs: EntryId) -> EntryId {
-        for index in (1..=theirs.index).rev() {
+    pub(crate) fn find_conflict_by_term(&self, remote: EntryId) -> EntryId {
+        for index in (1..=remote.index).rev() {
             match self.term(index) {
                 Err(_) => return EntryId { term: 0, index },
-                Ok(term) if term <= theirs.term => return EntryId { term, index },
+                Ok(term) if term <= remote.term => return EntryId { term, index },
                 Ok(_) => {}
             }
         }
@@ -157,14 +157,14 @@ impl<S: Storage> RaftLog<S> {
             return None;
         }
         let last_new = prev.index + entries.len() as u64;
-        if let Some(at) = self.find_conflict(&entries, logger) {
-            let conflict = entries[at].index;
+        if let Some(pos) = self.find_conflict(&entries, logger) {
+            let conflict = entries[pos].index;
             assert!(
                 conflict > self.committed,
                 "entry {conflict} conflict with committed entry [committed({})]",
                 self.committed
             );
-            self.append(entries.into_iter().skip(at), conflict, logger);
+            self.append(entries.into_iter().skip(pos), conflict, logger);
         }
         self.commit_to(committed.min(last_new));
         Some(last_new)
@@ -172,9 +172,9 @@ impl<S: Storage> RaftLog<S> {
 
     /// Returns the position in `entries` of the first one that the log does not contain.
     fn find_conflict(&self, entries: &[Entry], logger: &mut Logger) -> Option<usize> {
-        let has = |entry: &Entry| self.matches(entry.id());
-        let at = entries.iter().position(|entry| !has(entry))?;
-        let Entry { term, index, .. } = entries[at];
+        let is_in_log = |entry: &Entry| self.matches(entry.id());
+        let pos = entries.iter().position(|entry| !is_in_log(entry))?;
+        let Entry { term, index, .. } = entries[pos];
         if index <= self.last_index() {
             log_line!(
                 logger,
@@ -183,7 +183,7 @@ impl<S: Storage> RaftLog<S> {
                 self.term_or_zero(index)
             );
         }
-        Some(at)
+        Some(pos)
     }
 
     /// Appends entries at index `from`, replacing those from there on.
@@ -228,12 +228,12 @@ impl<S: Storage> RaftLog<S> {
         }
     }
 
-    /// Commits up to `at` if the log contains this entry. A leader passes its own term, because it
+    /// Commits up to `id` if the log contains this entry. A leader passes its own term, because it
     /// commits only entries of its own term by counting replicas (thesis §3.6.2).
-    pub(crate) fn maybe_commit(&mut self, at: EntryId) -> bool {
+    pub(crate) fn maybe_commit(&mut self, id: EntryId) -> bool {
         // no leader has term 0, but the entry before the first may have it
-        if at.term != 0 && at.index > self.committed && self.matches(at) {
-            self.commit_to(at.index);
+        if id.term != 0 && id.index > self.committed && self.matches(id) {
+            self.commit_to(id.index);
             return true;
         }
         false

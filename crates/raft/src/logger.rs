@@ -53,8 +53,8 @@ impl Logger {
     }
 
     #[inline]
-    pub(crate) fn wants(&self, level: Level) -> bool {
-        self.level.is_some_and(|wanted| level >= wanted)
+    pub(crate) fn is_enabled(&self, level: Level) -> bool {
+        self.level.is_some_and(|min_level| level >= min_level)
     }
 
     #[cold]
@@ -69,7 +69,7 @@ impl Logger {
 
 macro_rules! log_line {
     ($logger:expr, $level:ident, $($text:tt)+) => {
-        if $logger.wants($crate::logger::Level::$level) {
+        if $logger.is_enabled($crate::logger::Level::$level) {
             $logger.push($crate::logger::Level::$level, format_args!($($text)+));
         }
     };

@@ -59,39 +59,39 @@ impl MajorityConfig {
 
     /// Adds `id` if absent.
     pub fn insert(&mut self, id: u64) {
-        if let Err(at) = self.ids.binary_search(&id) {
-            self.ids.insert(at, id);
+        if let Err(pos) = self.ids.binary_search(&id) {
+            self.ids.insert(pos, id);
         }
     }
 
     /// Removes `id` if present.
     pub fn remove(&mut self, id: u64) {
-        if let Ok(at) = self.ids.binary_search(&id) {
-            self.ids.remove(at);
+        if let Ok(pos) = self.ids.binary_search(&id) {
+            self.ids.remove(pos);
         }
     }
 
     /// Returns the highest index that a majority has acknowledged, or `u64::MAX` for the empty
     /// configuration. `acked` returns the index that a member has acknowledged, if any.
     pub fn committed_index(&self, acked: impl Fn(u64) -> Option<u64>) -> u64 {
-        const STACK: usize = 15;
+        const STACK_VOTERS_MAX: usize = 15;
         let n = self.ids.len();
         if n == 0 {
             return u64::MAX;
         }
         // In ascending order, a majority has reached the index at position n - (n/2 + 1).
-        let majority_at = n - (n / 2 + 1);
+        let majority_pos = n - (n / 2 + 1);
         let index_of = |id: &u64| acked(*id).unwrap_or(0);
-        if n <= STACK {
-            let mut sorted = [0; STACK];
+        if n <= STACK_VOTERS_MAX {
+            let mut sorted = [0; STACK_VOTERS_MAX];
             for (slot, id) in sorted.iter_mut().zip(&self.ids) {
                 *slot = index_of(id);
             }
             sorted[..n].sort_unstable();
-            return sorted[majority_at];
+            return sorted[majority_pos];
         }
         let mut indexes: Vec<u64> = self.ids.iter().map(index_of).collect();
-        *indexes.select_nth_unstable(majority_at).1
+        *indexes.select_nth_unstable(majority_pos).1
     }
 
     /// Returns the result of the votes cast so far; `vote` returns `None` for a member that has not

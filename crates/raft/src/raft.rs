@@ -157,7 +157,7 @@ impl<S: Storage> Raft<S> {
             self.log.applied_to(self.config.applied, 0);
         }
         self.become_follower(self.term, NONE);
-        if self.logger.wants(crate::Level::Info) {
+        if self.logger.is_enabled(crate::Level::Info) {
             let voters = self.trk.config.voters.ids();
             let peers: Vec<_> = voters.ids().iter().map(|id| format!("{id:x}")).collect();
             log_line!(
@@ -198,9 +198,10 @@ impl<S: Storage> Raft<S> {
     /// Queues a message in the current term.
     fn send(&mut self, m: Message) {
         let event = if self.tracer.is_some() { TraceEventType::of_sent(m.msg_type) } else { None };
-        let is_late = self.outbox.send(self.term, m);
+        let is_after_append = self.outbox.send(self.term, m);
         let Some(event) = event else { return };
-        let queue = if is_late { &self.outbox.msgs_after_append } else { &self.outbox.msgs };
+        let queue =
+            if is_after_append { &self.outbox.msgs_after_append } else { &self.outbox.msgs };
         let Some(m) = queue.last() else { return };
         let progress =
             if m.msg_type == MessageType::App { self.trk.progress.get(m.from) } else { None };
@@ -220,7 +221,7 @@ impl<S: Storage> Raft<S> {
     pub(crate) fn step(&mut self, m: Message) -> Result<(), Error> {
         self.trace_received(&m);
         if m.term > self.term {
-            if self.is_in_lease_against(&m) {
+            if self.should_ignore_vote_in_lease(&m) {
                 return Ok(());
             }
             self.follow_higher_term(&m);

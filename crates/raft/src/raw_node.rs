@@ -56,7 +56,7 @@ pub struct RawNode<S> {
     prev_soft_state: SoftState,
     prev_hard_state: HardState,
     /// Whether a `Ready` was returned that `advance` has not acknowledged yet.
-    is_ready_out: bool,
+    has_unacked_ready: bool,
     pending_advance: PendingAdvance,
     /// Empty vectors of the last `Ready`, kept for reuse.
     spare: Ready,
@@ -91,7 +91,7 @@ impl<S: Storage> RawNode<S> {
             prev_hard_state: raft.hard_state(),
             raft,
             async_storage_writes,
-            is_ready_out: false,
+            has_unacked_ready: false,
             pending_advance: PendingAdvance::default(),
             spare: Ready::default(),
         })
@@ -104,8 +104,8 @@ impl<S: Storage> RawNode<S> {
         if peers.is_empty() {
             return Err(BootstrapError::NoPeers);
         }
-        let is_no_id = |id: &u64| *id == NONE || is_local_target(*id);
-        if let Some(id) = peers.iter().map(|peer| peer.id).find(is_no_id) {
+        let is_invalid_id = |id: &u64| *id == NONE || is_local_target(*id);
+        if let Some(id) = peers.iter().map(|peer| peer.id).find(is_invalid_id) {
             return Err(BootstrapError::PeerId(id));
         }
         if self.raft.log.storage.last_index() != 0 {
@@ -132,8 +132,8 @@ impl<S: Storage> RawNode<S> {
         // Apply the changes now, so that the member can campaign at once. Applying the entries
         // later changes nothing.
         for peer in peers {
-            let added = raft.apply_conf_change(&change_of(peer).to_v2());
-            assert!(added.is_ok(), "one more voter is always possible: {added:?}");
+            let result = raft.apply_conf_change(&change_of(peer).to_v2());
+            assert!(result.is_ok(), "one more voter is always possible: {result:?}");
         }
         Ok(())
     }
@@ -158,7 +158,7 @@ impl<S: Storage> RawNode<S> {
     /// while a snapshot is being installed, and while a committed configuration change is not
     /// applied. (etcd's `MsgHup`.)
     pub fn campaign(&mut self) -> Result<(), Error> {
-        self.step_own(Message::default())
+        self.step_internal(Message::default())
     }
 
     /// Proposes an entry: thesis §3.5. A leader appends it, and a follower forwards it to its
@@ -197,7 +197,7 @@ impl<S: Storage> RawNode<S> {
             from: m.from,
             reason,
         })?;
-        self.step_own(m)
+        self.step_internal(m)
     }
 
     /// Proposes a configuration change of one member. While an earlier change is not applied, the
@@ -222,7 +222,7 @@ impl<S: Storage> RawNode<S> {
 
     fn propose_change(&mut self, entry_type: EntryType, data: Vec<u8>) -> Result<(), Error> {
         let entry = Entry { entry_type, data: data.into(), ..Entry::default() };
-        self.step_own(Message {
+        self.step_internal(Message {
             msg_type: MessageType::Prop,
             entries: vec![entry],
             ..Message::default()
@@ -273,7 +273,7 @@ impl<S: Storage> RawNode<S> {
         self.raft.step(m)
     }
 
-    fn step_own(&mut self, m: Message) -> Result<(), Error> {
+    fn step_internal(&mut self, m: Message) -> Result<(), Error> {
         self.raft.step(m)
     }
 
@@ -302,7 +302,7 @@ impl<S: Storage> RawNode<S> {
     /// it has heard from the leader recently. This is for applications that know by other means
     /// that the leader is gone. Ignored by a leader and with lease-based reads.
     pub fn forget_leader(&mut self) -> Result<(), Error> {
-        self.step_own(Message { msg_type: MessageType::ForgetLeader, ..Message::default() })
+        self.step_internal(Message { msg_type: MessageType::ForgetLeader, ..Message::default() })
     }
 
     /// Requests an index at which a read is linearizable: thesis §6.4. The result is a
@@ -312,7 +312,7 @@ impl<S: Storage> RawNode<S> {
     pub fn read_index(&mut self, request_ctx: Bytes) {
         let entry = Entry { data: request_ctx, ..Entry::default() };
         // without a leader the request is dropped, which is not an error
-        let _ = self.step_own(Message {
+        let _ = self.step_internal(Message {
             msg_type: MessageType::ReadIndex,
             entries: vec![entry],
             ..Message::default()
@@ -327,7 +327,7 @@ impl<S: Storage> RawNode<S> {
 
     fn report(&mut self, msg_type: MessageType, from: u64, reject: bool) {
         // these messages cannot fail
-        let _ = self.step_own(Message { msg_type, from, reject, ..Message::default() });
+        let _ = self.step_internal(Message { msg_type, from, reject, ..Message::default() });
     }
 
     // ---- looking inside ----
@@ -368,8 +368,8 @@ impl<S: Storage> RawNode<S> {
     /// Returns this member's state with its view of the others. Does not allocate.
     pub fn status(&self) -> Status<'_> {
         let basic = self.basic_status();
-        let leads = basic.soft_state.raft_state == StateType::Leader;
-        let progress = leads.then_some(&self.raft.trk.progress);
+        let is_leader = basic.soft_state.raft_state == StateType::Leader;
+        let progress = is_leader.then_some(&self.raft.trk.progress);
         Status { basic, config: &self.raft.trk.config, progress }
     }
 
@@ -390,7 +390,7 @@ impl<S: Storage> RawNode<S> {
 
     /// Lets this member win an election without its own vote, as in etcd, because the replayed
     /// scripts show the moment of the election. This is not safe with `async_storage_writes`.
-    pub(crate) const fn win_by_any_quorum(&mut self) {
+    pub(crate) const fn allow_win_without_own_vote(&mut self) {
         self.raft.needs_own_vote = false;
     }
 

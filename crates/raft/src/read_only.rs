@@ -28,9 +28,16 @@ pub(crate) struct ReadOnly {
     /// The highest count that each member has echoed.
     acks: BTreeMap<u64, u64>,
     /// Unconfirmed requests, each with the commit index at its arrival.
-    unconfirmed: VecDeque<(Message, u64)>,
+    unconfirmed: VecDeque<ReadIndexRequest>,
     /// Number of requests confirmed in this term.
     confirmed: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReadIndexRequest {
+    pub(crate) request: Message,
+    /// The commit index at its arrival.
+    pub(crate) index: u64,
 }
 
 impl ReadOnly {
@@ -46,7 +53,7 @@ impl ReadOnly {
 
     /// Adds a request; `commit` is the commit index at its arrival.
     pub(crate) fn add_request(&mut self, commit: u64, request: Message) {
-        self.unconfirmed.push_back((request, commit));
+        self.unconfirmed.push_back(ReadIndexRequest { request, index: commit });
     }
 
     /// Number of requests accepted in this term, confirmed or not.
@@ -69,7 +76,7 @@ impl ReadOnly {
     }
 
     /// Removes and returns the requests that a quorum has confirmed.
-    pub(crate) fn advance(&mut self, voters: &JointConfig) -> VecDeque<(Message, u64)> {
+    pub(crate) fn advance(&mut self, voters: &JointConfig) -> VecDeque<ReadIndexRequest> {
         let confirmed = voters.committed_index(|id| self.acks.get(&id).copied());
         // an empty configuration would confirm everything
         let confirmed = confirmed.min(self.accepted());

@@ -33,10 +33,10 @@ impl fmt::Display for Mismatch {
         writeln!(f, "line {}: {}", self.line, self.command)?;
         let expected: Vec<_> = self.expected.lines().collect();
         let actual: Vec<_> = self.actual.lines().collect();
-        let at = expected.iter().zip(&actual).take_while(|(e, a)| e == a).count();
-        writeln!(f, "  first difference at line {} of the output", at + 1)?;
-        writeln!(f, "  - {}", expected.get(at).unwrap_or(&"(end)"))?;
-        write!(f, "  + {}", actual.get(at).unwrap_or(&"(end)"))
+        let pos = expected.iter().zip(&actual).take_while(|(e, a)| e == a).count();
+        writeln!(f, "  first difference at line {} of the output", pos + 1)?;
+        writeln!(f, "  - {}", expected.get(pos).unwrap_or(&"(end)"))?;
+        write!(f, "  + {}", actual.get(pos).unwrap_or(&"(end)"))
     }
 }
 
@@ -62,10 +62,10 @@ impl Failure {
 /// Replays one script from its text.
 pub fn replay(text: &str) -> Result<(), Box<Mismatch>> {
     let directives = directive::parse(text)?;
-    let is = |names: &[&str]| directives.iter().any(|d| names.contains(&d.command.as_str()));
-    if is(&["committed", "vote"]) {
+    let uses_any = |names: &[&str]| directives.iter().any(|d| names.contains(&d.command.as_str()));
+    if uses_any(&["committed", "vote"]) {
         run(&directives, votes::handle)
-    } else if is(&["simple", "enter-joint", "leave-joint"]) {
+    } else if uses_any(&["simple", "enter-joint", "leave-joint"]) {
         let mut changes = changes::Changes::new();
         run(&directives, |directive| changes.handle(directive))
     } else {

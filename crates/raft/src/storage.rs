@@ -84,7 +84,7 @@ pub struct MemoryStorage {
     hard_state: HardState,
     snapshot: Snapshot,
     /// The entry before the first: the last compacted one, or the snapshot's.
-    before_first: EntryId,
+    dummy_entry: EntryId,
     /// Invariant: `entries[i].index == before_first.index + 1 + i`.
     entries: VecDeque<Entry>,
 }
@@ -101,7 +101,7 @@ impl MemoryStorage {
         Self {
             hard_state: HardState::default(),
             snapshot: Snapshot::default(),
-            before_first: EntryId::default(),
+            dummy_entry: EntryId::default(),
             entries: VecDeque::new(),
         }
     }
@@ -119,8 +119,7 @@ impl MemoryStorage {
         if index != 0 && index >= snapshot.metadata.index {
             return Err(StorageError::SnapOutOfDate);
         }
-        self.before_first =
-            EntryId { term: snapshot.metadata.term, index: snapshot.metadata.index };
+        self.dummy_entry = EntryId { term: snapshot.metadata.term, index: snapshot.metadata.index };
         self.entries.clear();
         self.snapshot = snapshot;
         Ok(())
@@ -152,14 +151,14 @@ impl MemoryStorage {
     /// Discards the entries up to and including `index`, which must be applied. The error is
     /// `Compacted` if they are already gone.
     pub fn compact(&mut self, index: u64) -> Result<(), StorageError> {
-        if index <= self.before_first.index {
+        if index <= self.dummy_entry.index {
             return Err(StorageError::Compacted);
         }
         let last = self.last_index();
         assert!(index <= last, "compact {index} is out of bound lastindex({last})");
         let term = self.term(index)?;
-        self.entries.drain(..(index - self.before_first.index) as usize);
-        self.before_first = EntryId { term, index };
+        self.entries.drain(..(index - self.dummy_entry.index) as usize);
+        self.dummy_entry = EntryId { term, index };
         Ok(())
     }
 
@@ -172,9 +171,9 @@ impl MemoryStorage {
         let entries = &entries[skip..];
         let Some(head) = entries.first() else { return };
         let last = self.last_index();
-        let at = head.index;
-        assert!(at <= last + 1, "missing log entry [last: {last}, append at: {at}]");
-        self.entries.truncate((at - first) as usize);
+        let first_new = head.index;
+        assert!(first_new <= last + 1, "missing log entry [last: {last}, append at: {first_new}]");
+        self.entries.truncate((first_new - first) as usize);
         self.entries.extend(entries.iter().cloned());
     }
 }
@@ -198,20 +197,20 @@ impl Storage for MemoryStorage {
     }
 
     fn term(&self, index: u64) -> Result<u64, StorageError> {
-        let before = self.before_first;
-        if index == before.index {
-            return Ok(before.term);
+        let dummy = self.dummy_entry;
+        if index == dummy.index {
+            return Ok(dummy.term);
         }
-        let at = index.checked_sub(before.index + 1).ok_or(StorageError::Compacted)?;
-        self.entries.get(at as usize).map(|entry| entry.term).ok_or(StorageError::Unavailable)
+        let pos = index.checked_sub(dummy.index + 1).ok_or(StorageError::Compacted)?;
+        self.entries.get(pos as usize).map(|entry| entry.term).ok_or(StorageError::Unavailable)
     }
 
     fn first_index(&self) -> u64 {
-        self.before_first.index + 1
+        self.dummy_entry.index + 1
     }
 
     fn last_index(&self) -> u64 {
-        self.before_first.index + self.entries.len() as u64
+        self.dummy_entry.index + self.entries.len() as u64
     }
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {

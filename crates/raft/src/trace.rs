@@ -186,9 +186,9 @@ impl TraceProperties {
     /// Returns the details of a configuration change, or `None` if it adds and removes no member,
     /// because the model does not have such changes.
     pub(crate) fn of_change(change: &ConfChangeV2) -> Option<Self> {
-        let is_known =
+        let is_modelled =
             |change: &&ConfChangeSingle| change.change_type != ConfChangeType::UpdateNode;
-        let changes: Vec<_> = change.changes.iter().filter(is_known).cloned().collect();
+        let changes: Vec<_> = change.changes.iter().filter(is_modelled).cloned().collect();
         (!changes.is_empty()).then_some(Self::Changes(changes))
     }
 }

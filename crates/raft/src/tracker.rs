@@ -124,13 +124,13 @@ impl ProgressTracker {
 
     /// Counts the votes of the current election.
     pub(crate) fn tally_votes(&self) -> VoteTally {
-        let cast = self
+        let votes = self
             .progress
             .iter()
             .filter(|(_, progress)| !progress.is_learner)
             .filter_map(|(id, _)| self.votes.get(&id));
         let (granted, rejected) =
-            cast.fold((0, 0), |(yes, no), &vote| if vote { (yes + 1, no) } else { (yes, no + 1) });
+            votes.fold((0, 0), |(yes, no), &vote| if vote { (yes + 1, no) } else { (yes, no + 1) });
         let result = self.config.voters.vote_result(|id| self.votes.get(&id).copied());
         VoteTally { granted, rejected, result }
     }

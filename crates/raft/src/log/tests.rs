@@ -34,7 +34,7 @@ fn find_conflict_by_term_matches_its_specification() {
                     0 => Some(0),
                     _ => Some(entries[index as usize - 1].term),
                 };
-                let fits = |&at: &u64| at == 0 || term_at(at).is_none_or(|ours| ours <= term);
+                let fits = |&at: &u64| at == 0 || term_at(at).is_none_or(|local| local <= term);
                 let at = (0..=index).rev().find(fits).unwrap_or(0);
                 let expected = EntryId { term: term_at(at).unwrap_or(0), index: at };
                 let found = log.find_conflict_by_term(EntryId { term, index });

@@ -48,8 +48,8 @@ impl Unstable {
     }
 
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
-        if let Some(at) = index.checked_sub(self.offset) {
-            return self.entries.get(usize::try_from(at).ok()?).map(|entry| entry.term);
+        if let Some(pos) = index.checked_sub(self.offset) {
+            return self.entries.get(usize::try_from(pos).ok()?).map(|entry| entry.term);
         }
         let metadata = &self.snapshot.as_ref()?.metadata;
         (metadata.index == index).then_some(metadata.term)
@@ -96,7 +96,7 @@ impl Unstable {
     /// entry `id` is no longer in the unstable log.
     pub(crate) fn stable_to(&mut self, id: EntryId, logger: &mut Logger) {
         let EntryId { term, index } = id;
-        let Some(ours) = self.term(index) else {
+        let Some(local_term) = self.term(index) else {
             log_line!(logger, Info, "entry at index {index} missing from unstable log; ignoring");
             return;
         };
@@ -104,11 +104,11 @@ impl Unstable {
             log_line!(logger, Info, "entry at index {index} matched unstable snapshot; ignoring");
             return;
         }
-        if ours != term {
+        if local_term != term {
             log_line!(
                 logger,
                 Info,
-                "entry at (index,term)=({index},{term}) mismatched with entry at ({index},{ours}) in unstable log; ignoring"
+                "entry at (index,term)=({index},{term}) mismatched with entry at ({index},{local_term}) in unstable log; ignoring"
             );
             return;
         }
@@ -121,9 +121,11 @@ impl Unstable {
     /// Frees memory after a burst of entries, but keeps enough capacity that a steady load does not
     /// allocate.
     fn release_memory(&mut self) {
-        const KEPT: usize = 1024;
-        if self.entries.capacity() > KEPT && self.entries.len() < self.entries.capacity() / 4 {
-            self.entries.shrink_to(KEPT.max(self.entries.len() * 2));
+        const RETAINED_CAPACITY: usize = 1024;
+        if self.entries.capacity() > RETAINED_CAPACITY
+            && self.entries.len() < self.entries.capacity() / 4
+        {
+            self.entries.shrink_to(RETAINED_CAPACITY.max(self.entries.len() * 2));
         }
     }
 

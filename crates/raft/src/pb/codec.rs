@@ -72,7 +72,7 @@ impl Codec for Entry {
             }
             (2, Value::Varint(v)) => self.term = v,
             (3, Value::Varint(v)) => self.index = v,
-            (4, Value::Len(part)) => self.data = source.share(part),
+            (4, Value::Len(bytes)) => self.data = source.share(bytes),
             _ => {}
         }
         Ok(())
@@ -166,7 +166,7 @@ impl SnapshotMetadata {
 impl Codec for SnapshotMetadata {
     fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError> {
         match field {
-            (1, Value::Len(part)) => source.merge(&mut self.conf_state, part)?,
+            (1, Value::Len(bytes)) => source.merge(&mut self.conf_state, bytes)?,
             (2, Value::Varint(v)) => self.index = v,
             (3, Value::Varint(v)) => self.term = v,
             _ => {}
@@ -192,8 +192,8 @@ impl Snapshot {
 impl Codec for Snapshot {
     fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError> {
         match field {
-            (1, Value::Len(part)) => self.data = source.share(part),
-            (2, Value::Len(part)) => source.merge(&mut self.metadata, part)?,
+            (1, Value::Len(bytes)) => self.data = source.share(bytes),
+            (2, Value::Len(bytes)) => source.merge(&mut self.metadata, bytes)?,
             _ => {}
         }
         Ok(())
@@ -202,7 +202,7 @@ impl Codec for Snapshot {
 
 /// Which scalar fields of a message are written even when they are zero.
 #[derive(Clone, Copy, Default)]
-struct Present {
+struct FieldPresence {
     log_term: bool,
     index: bool,
     commit: bool,
@@ -210,21 +210,21 @@ struct Present {
 }
 
 impl Message {
-    fn present(&self) -> Present {
-        let none = Present::default();
+    fn present(&self) -> FieldPresence {
+        let none = FieldPresence::default();
         if self.to == 0 && self.from == 0 {
             return none;
         }
         match self.msg_type {
-            MessageType::App => Present { log_term: true, index: true, commit: true, ..none },
+            MessageType::App => FieldPresence { log_term: true, index: true, commit: true, ..none },
             MessageType::Vote | MessageType::PreVote => {
-                Present { log_term: true, index: true, ..none }
+                FieldPresence { log_term: true, index: true, ..none }
             }
             MessageType::AppResp if self.reject => {
-                Present { log_term: true, index: true, reject_hint: true, ..none }
+                FieldPresence { log_term: true, index: true, reject_hint: true, ..none }
             }
-            MessageType::Heartbeat => Present { commit: true, ..none },
-            MessageType::ReadIndexResp => Present { index: true, ..none },
+            MessageType::Heartbeat => FieldPresence { commit: true, ..none },
+            MessageType::ReadIndexResp => FieldPresence { index: true, ..none },
             _ => none,
         }
     }
@@ -297,22 +297,22 @@ impl Codec for Message {
             (4, Value::Varint(v)) => self.term = v,
             (5, Value::Varint(v)) => self.log_term = v,
             (6, Value::Varint(v)) => self.index = v,
-            (7, Value::Len(part)) => {
+            (7, Value::Len(bytes)) => {
                 let mut entry = Entry::default();
-                source.merge(&mut entry, part)?;
+                source.merge(&mut entry, bytes)?;
                 self.entries.push(entry);
             }
             (8, Value::Varint(v)) => self.commit = v,
-            (9, Value::Len(part)) => {
-                source.merge(self.snapshot.get_or_insert_default().as_mut(), part)?;
+            (9, Value::Len(bytes)) => {
+                source.merge(self.snapshot.get_or_insert_default().as_mut(), bytes)?;
             }
             (10, Value::Varint(v)) => self.reject = v != 0,
             (11, Value::Varint(v)) => self.reject_hint = v,
-            (12, Value::Len(part)) => self.context = source.share(part),
+            (12, Value::Len(bytes)) => self.context = source.share(bytes),
             (13, Value::Varint(v)) => self.vote = v,
-            (14, Value::Len(part)) => {
+            (14, Value::Len(bytes)) => {
                 let mut response = Self::default();
-                source.merge(&mut response, part)?;
+                source.merge(&mut response, bytes)?;
                 self.responses.push(response);
             }
             _ => {}
@@ -347,7 +347,7 @@ impl Codec for ConfChange {
                 self.change_type = to_enum("ConfChangeType", v, ConfChangeType::from_wire)?;
             }
             (3, Value::Varint(v)) => self.node_id = v,
-            (4, Value::Len(part)) => self.context = source.share(part),
+            (4, Value::Len(bytes)) => self.context = source.share(bytes),
             _ => {}
         }
         Ok(())
@@ -405,12 +405,12 @@ impl Codec for ConfChangeV2 {
                 self.transition =
                     to_enum("ConfChangeTransition", v, ConfChangeTransition::from_wire)?;
             }
-            (2, Value::Len(part)) => {
+            (2, Value::Len(bytes)) => {
                 let mut change = ConfChangeSingle::default();
-                source.merge(&mut change, part)?;
+                source.merge(&mut change, bytes)?;
                 self.changes.push(change);
             }
-            (3, Value::Len(part)) => self.context = source.share(part),
+            (3, Value::Len(bytes)) => self.context = source.share(bytes),
             _ => {}
         }
         Ok(())

@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
     }
 
     fn skip_group(&mut self, group: u64, depth: u32) -> Result<(), DecodeError> {
-        let depth = deeper(depth)?;
+        let depth = enter_nested(depth)?;
         loop {
             let (number, wire_type) = self.key()?;
             if wire_type == 4 {
@@ -180,7 +180,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn deeper(depth: u32) -> Result<u32, DecodeError> {
+fn enter_nested(depth: u32) -> Result<u32, DecodeError> {
     depth.checked_sub(1).ok_or(DecodeError::TooDeep)
 }
 
@@ -188,19 +188,19 @@ fn deeper(depth: u32) -> Result<u32, DecodeError> {
 /// nesting are allowed.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
-    whole: &'a Bytes,
+    buffer: &'a Bytes,
     depth: u32,
 }
 
 impl Source<'_> {
-    pub(super) fn share(self, part: &[u8]) -> Bytes {
-        if part.is_empty() { Bytes::new() } else { self.whole.slice_ref(part) }
+    pub(super) fn share(self, bytes: &[u8]) -> Bytes {
+        if bytes.is_empty() { Bytes::new() } else { self.buffer.slice_ref(bytes) }
     }
 
     /// Decodes a nested message.
-    pub(super) fn merge<T: Codec>(self, into: &mut T, part: &[u8]) -> Result<(), DecodeError> {
-        let source = Self { depth: deeper(self.depth)?, ..self };
-        let mut reader = Reader { rest: part };
+    pub(super) fn merge<T: Codec>(self, into: &mut T, bytes: &[u8]) -> Result<(), DecodeError> {
+        let source = Self { depth: enter_nested(self.depth)?, ..self };
+        let mut reader = Reader { rest: bytes };
         while !reader.rest.is_empty() {
             let (number, wire_type) = reader.key()?;
             let value = reader.value(number, wire_type, source.depth)?;
@@ -213,7 +213,7 @@ impl Source<'_> {
 /// Decodes a message that fills `buf`.
 pub(super) fn decode<T: Codec>(buf: &Bytes) -> Result<T, DecodeError> {
     let mut message = T::default();
-    Source { whole: buf, depth: DEPTH_MAX }.merge(&mut message, buf)?;
+    Source { buffer: buf, depth: DEPTH_MAX }.merge(&mut message, buf)?;
     Ok(message)
 }
 
@@ -227,8 +227,8 @@ pub(super) trait Codec: Default {
 pub(super) fn merge_uints(into: &mut Vec<u64>, value: Value<'_>) -> Result<(), DecodeError> {
     match value {
         Value::Varint(value) => into.push(value),
-        Value::Len(part) => {
-            let mut reader = Reader { rest: part };
+        Value::Len(bytes) => {
+            let mut reader = Reader { rest: bytes };
             while !reader.rest.is_empty() {
                 into.push(reader.varint()?);
             }

@@ -117,7 +117,7 @@ impl<S: Storage> Raft<S> {
 
     /// Whether to ignore a vote request because this member has heard from its leader within an
     /// election timeout: thesis §4.2.3.
-    pub(super) fn is_in_lease_against(&mut self, m: &Message) -> bool {
+    pub(super) fn should_ignore_vote_in_lease(&mut self, m: &Message) -> bool {
         if !matches!(m.msg_type, MessageType::Vote | MessageType::PreVote) {
             return false;
         }
@@ -127,8 +127,8 @@ impl<S: Storage> Raft<S> {
         if !in_lease || m.context == CAMPAIGN_TRANSFER {
             return false;
         }
-        let left = timeout - self.timers.election_elapsed;
-        let reason = format_args!(": lease is not expired (remaining ticks: {left})");
+        let remaining_ticks = timeout - self.timers.election_elapsed;
+        let reason = format_args!(": lease is not expired (remaining ticks: {remaining_ticks})");
         self.log_vote(m, "ignored", "from", reason);
         true
     }
@@ -169,15 +169,15 @@ impl<S: Storage> Raft<S> {
         });
     }
 
-    fn log_vote(&mut self, m: &Message, verdict: &str, preposition: &str, reason: Arguments<'_>) {
-        if !self.logger.wants(crate::Level::Info) {
+    fn log_vote(&mut self, m: &Message, action: &str, preposition: &str, reason: Arguments<'_>) {
+        if !self.logger.is_enabled(crate::Level::Info) {
             return;
         }
         let last = self.log.last_entry_id();
         log_line!(
             self.logger,
             Info,
-            "{:x} [logterm: {}, index: {}, vote: {:x}] {verdict} {} {preposition} {:x} [logterm: {}, index: {}] at term {}{reason}",
+            "{:x} [logterm: {}, index: {}, vote: {:x}] {action} {} {preposition} {:x} [logterm: {}, index: {}] at term {}{reason}",
             self.config.id,
             last.term,
             last.index,
@@ -215,7 +215,7 @@ impl<S: Storage> Raft<S> {
                 return self.step_follower(m);
             }
             // A late response to a pre-vote must not count as a vote.
-            answer if answer == expected => self.handle_vote_response(&m),
+            response if response == expected => self.handle_vote_response(&m),
             MessageType::TimeoutNow => log_line!(
                 self.logger,
                 Debug,

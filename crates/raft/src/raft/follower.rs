@@ -18,15 +18,15 @@ impl<S: Storage> Raft<S> {
         match m.msg_type {
             MessageType::Prop => return self.forward_proposal(m),
             MessageType::App => {
-                self.heard_from_leader(m.from);
+                self.record_leader_contact(m.from);
                 self.handle_append(m);
             }
             MessageType::Heartbeat => {
-                self.heard_from_leader(m.from);
+                self.record_leader_contact(m.from);
                 return self.handle_heartbeat(m);
             }
             MessageType::Snap => {
-                self.heard_from_leader(m.from);
+                self.record_leader_contact(m.from);
                 return self.handle_snapshot(m);
             }
             MessageType::TransferLeader => {
@@ -82,7 +82,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    const fn heard_from_leader(&mut self, lead: u64) {
+    const fn record_leader_contact(&mut self, lead: u64) {
         self.timers.election_elapsed = 0;
         self.lead = lead;
     }
@@ -109,12 +109,12 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    fn forward_to_leader(&mut self, mut m: Message, what: &str) {
+    fn forward_to_leader(&mut self, mut m: Message, description: &str) {
         if self.lead == NONE {
             log_line!(
                 self.logger,
                 Info,
-                "{:x} no leader at term {}; dropping {what} msg",
+                "{:x} no leader at term {}; dropping {description} msg",
                 self.config.id,
                 self.term
             );
@@ -127,14 +127,14 @@ impl<S: Storage> Raft<S> {
 
     fn handle_append(&mut self, m: Message) {
         let Message { from: to, index, log_term, .. } = m;
-        let answer = Message { msg_type: MessageType::AppResp, to, ..Message::default() };
+        let response = Message { msg_type: MessageType::AppResp, to, ..Message::default() };
         // The committed part of this log matches the leader's, so the leader can continue after it.
         if index < self.log.committed {
-            return self.send(Message { index: self.log.committed, ..answer });
+            return self.send(Message { index: self.log.committed, ..response });
         }
         let prev = m.entry_id();
         if let Some(last) = self.log.maybe_append(prev, m.entries, m.commit, &mut self.logger) {
-            return self.send(Message { index: last, ..answer });
+            return self.send(Message { index: last, ..response });
         }
         log_line!(
             self.logger,
@@ -147,7 +147,7 @@ impl<S: Storage> Raft<S> {
         // every index.
         let hint = EntryId { term: log_term, index: index.min(self.log.last_index()) };
         let EntryId { term: log_term, index: reject_hint } = self.log.find_conflict_by_term(hint);
-        self.send(Message { index, reject: true, reject_hint, log_term, ..answer });
+        self.send(Message { index, reject: true, reject_hint, log_term, ..response });
     }
 
     fn handle_heartbeat(&mut self, m: Message) -> Result<(), Error> {

@@ -194,8 +194,8 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(super) fn for_each_follower(&mut self, mut f: impl FnMut(&mut Self, u64)) {
-        for at in 0..self.trk.progress.len() {
-            let to = self.trk.progress.id_at(at);
+        for pos in 0..self.trk.progress.len() {
+            let to = self.trk.progress.id_at(pos);
             if to != self.config.id {
                 f(self, to);
             }
@@ -427,8 +427,8 @@ impl<S: Storage> Raft<S> {
 
     /// Advances the commit index to what a quorum has in its logs. Returns whether it has changed.
     pub(super) fn maybe_commit(&mut self) -> bool {
-        let at = EntryId { term: self.term, index: self.trk.committed() };
-        let has_advanced = self.log.maybe_commit(at);
+        let quorum_entry = EntryId { term: self.term, index: self.trk.committed() };
+        let has_advanced = self.log.maybe_commit(quorum_entry);
         self.trace(TraceEventType::Commit);
         has_advanced
     }
@@ -446,7 +446,7 @@ impl<S: Storage> Raft<S> {
         }
         if let Some(count) = count {
             self.read_only.receive_ack(m.from, count);
-            self.answer_confirmed_reads();
+            self.respond_to_confirmed_reads();
         }
         Ok(())
     }

@@ -33,9 +33,9 @@ impl<S: Storage> Raft<S> {
         self.trk.progress = progress;
         log_line!(self.logger, Info, "{id:x} switched to configuration {}", self.trk.config);
         let conf_state = self.trk.conf_state();
-        let own = self.trk.progress.get(id);
-        let is_member = own.is_some();
-        self.is_learner = own.is_some_and(|progress| progress.is_learner);
+        let local_progress = self.trk.progress.get(id);
+        let is_member = local_progress.is_some();
+        self.is_learner = local_progress.is_some_and(|progress| progress.is_learner);
 
         if !self.is_leader() {
             return conf_state;
@@ -67,7 +67,7 @@ impl<S: Storage> Raft<S> {
         }
         // DIFF(etcd): etcd waits for the next heartbeat response, which never arrives if only one
         // member remains.
-        self.answer_confirmed_reads();
+        self.respond_to_confirmed_reads();
         conf_state
     }
 }

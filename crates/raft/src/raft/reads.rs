@@ -43,17 +43,19 @@ impl<S: Storage> Raft<S> {
         // DIFF(etcd): etcd does not check that the single voter is this member. A removed leader
         // then responds with an index that the voter has long passed.
         if self.trk.is_singleton() && self.trk.config.voters.contains(self.config.id) {
-            return self.answer_read(m, commit);
+            return self.respond_to_read(m, commit);
         }
         match self.read_only.option {
-            ReadOnlyOption::Safe if self.is_confirmed_by_sender(&m) => self.answer_read(m, commit),
+            ReadOnlyOption::Safe if self.is_confirmed_by_sender(&m) => {
+                self.respond_to_read(m, commit)
+            }
             ReadOnlyOption::Safe => {
                 self.read_only.add_request(commit, m);
                 let accepted = self.read_only.accepted();
                 self.read_only.receive_ack(self.config.id, accepted);
                 self.broadcast_heartbeat();
             }
-            ReadOnlyOption::LeaseBased => self.answer_read(m, commit),
+            ReadOnlyOption::LeaseBased => self.respond_to_read(m, commit),
         }
     }
 
@@ -62,18 +64,18 @@ impl<S: Storage> Raft<S> {
     /// after the read had begun.
     // DIFF(etcd): in etcd a request has no term, and each one causes a round of heartbeats.
     fn is_confirmed_by_sender(&self, m: &Message) -> bool {
-        let is_witness = |id| Some(id == self.config.id || id == m.from);
-        m.term == self.term && self.trk.config.voters.vote_result(is_witness) == VoteResult::Won
+        let has_confirmed = |id| Some(id == self.config.id || id == m.from);
+        m.term == self.term && self.trk.config.voters.vote_result(has_confirmed) == VoteResult::Won
     }
 
     /// Responds to the reads that a quorum of the current voters has confirmed.
-    pub(super) fn answer_confirmed_reads(&mut self) {
-        for (request, index) in self.read_only.advance(&self.trk.config.voters) {
-            self.answer_read(request, index);
+    pub(super) fn respond_to_confirmed_reads(&mut self) {
+        for read in self.read_only.advance(&self.trk.config.voters) {
+            self.respond_to_read(read.request, read.index);
         }
     }
 
-    fn answer_read(&mut self, m: Message, index: u64) {
+    fn respond_to_read(&mut self, m: Message, index: u64) {
         if m.from != NONE && m.from != self.config.id {
             return self.send(Message {
                 msg_type: MessageType::ReadIndexResp,

@@ -17,14 +17,14 @@ impl<S: Storage> Raft<S> {
         if m.msg_type.is_response() && !self.trk.progress.contains(m.from) {
             return Err(Error::StepPeerNotFound);
         }
-        self.validate_shape(m).map_err(|reason| Error::InvalidMessage {
+        self.validate_fields(m).map_err(|reason| Error::InvalidMessage {
             msg_type: m.msg_type,
             from: m.from,
             reason,
         })
     }
 
-    fn validate_shape(&self, m: &Message) -> Result<(), &'static str> {
+    fn validate_fields(&self, m: &Message) -> Result<(), &'static str> {
         if m.term == u64::MAX {
             return Err("its term cannot be incremented");
         }
@@ -59,8 +59,8 @@ pub(crate) fn validate_proposal(m: &Message) -> Result<(), &'static str> {
     if m.entries.is_empty() {
         return Err("no entries");
     }
-    let is_broken = |entry| decode_conf_change(entry).is_none();
-    if m.entries.iter().any(|entry| entry.entry_type.is_conf_change() && is_broken(entry)) {
+    let is_malformed = |entry| decode_conf_change(entry).is_none();
+    if m.entries.iter().any(|entry| entry.entry_type.is_conf_change() && is_malformed(entry)) {
         return Err("malformed configuration change");
     }
     Ok(())

@@ -80,7 +80,7 @@ impl<S: Storage> RawNode<S> {
     /// If the previous `Ready` was not passed to `advance`, or if the storage breaks the rules of
     /// [`Storage`].
     pub fn ready(&mut self) -> Ready {
-        assert!(!self.is_ready_out, "two accepted Ready structs without call to Advance");
+        assert!(!self.has_unacked_ready, "two accepted Ready structs without call to Advance");
         let mut ready = std::mem::take(&mut self.spare);
         let raft = &mut self.raft;
         ready.entries.extend(raft.log.next_unstable_entries().cloned());
@@ -110,7 +110,7 @@ impl<S: Storage> RawNode<S> {
         if self.async_storage_writes {
             self.push_storage_messages(&mut ready);
         } else {
-            self.hand_out(&mut ready, sizes);
+            self.prepare_advance(&mut ready, sizes);
         }
         let raft = &mut self.raft;
         raft.log.accept_unstable();
@@ -131,8 +131,8 @@ impl<S: Storage> RawNode<S> {
             !self.async_storage_writes,
             "Advance must not be called when using AsyncStorageWrites"
         );
-        assert!(self.is_ready_out, "Advance without a Ready");
-        self.is_ready_out = false;
+        assert!(self.has_unacked_ready, "Advance without a Ready");
+        self.has_unacked_ready = false;
         // Step these messages before the entries are marked as stable, so that the terms of the
         // entries are still in memory.
         let mut to_self = std::mem::take(&mut self.pending_advance.to_self);
@@ -155,17 +155,17 @@ impl<S: Storage> RawNode<S> {
 
     /// Keeps the vectors of a finished `Ready` for the next one, unless they are very large.
     fn recycle(&mut self, mut ready: Ready) {
-        const KEPT: usize = 1024;
+        const RETAINED_CAPACITY: usize = 1024;
         ready.entries.clear();
         ready.messages.clear();
         ready.read_states.clear();
-        if ready.entries.capacity() <= KEPT {
+        if ready.entries.capacity() <= RETAINED_CAPACITY {
             self.spare.entries = ready.entries;
         }
-        if ready.messages.capacity() <= KEPT {
+        if ready.messages.capacity() <= RETAINED_CAPACITY {
             self.spare.messages = ready.messages;
         }
-        if ready.read_states.capacity() <= KEPT {
+        if ready.read_states.capacity() <= RETAINED_CAPACITY {
             self.spare.read_states = ready.read_states;
         }
     }
@@ -179,7 +179,7 @@ impl<S: Storage> RawNode<S> {
 
     /// Remembers what `advance` will acknowledge, and adds the messages that must wait until this
     /// `Ready` is written.
-    fn hand_out(&mut self, ready: &mut Ready, sizes: EntrySizes) {
+    fn prepare_advance(&mut self, ready: &mut Ready, sizes: EntrySizes) {
         let raft = &mut self.raft;
         let id = raft.id();
         for m in raft.outbox.msgs_after_append.drain(..) {
@@ -187,14 +187,15 @@ impl<S: Storage> RawNode<S> {
                 if m.to == id { &mut self.pending_advance.to_self } else { &mut ready.messages };
             target.push(m);
         }
-        self.pending_advance.stable = raft
-            .log
-            .has_next_or_in_progress_unstable_entries()
-            .then(|| (raft.term(), raft.log.last_entry_id()));
+        self.pending_advance.stable = if raft.log.has_next_or_in_progress_unstable_entries() {
+            Some((raft.term(), raft.log.last_entry_id()))
+        } else {
+            None
+        };
         self.pending_advance.snapshot =
             ready.snapshot.as_ref().map(|snapshot| snapshot.metadata.index);
         self.pending_advance.applied =
             ready.committed_entries.last().map(|last| (last.index, sizes));
-        self.is_ready_out = true;
+        self.has_unacked_ready = true;
     }
 }

@@ -117,9 +117,9 @@ pub(super) struct Cluster {
 
 /// Keeps one member's events until the end of a call.
 #[derive(Debug, Default)]
-struct KeepEvents(Vec<String>);
+struct EventRecorder(Vec<String>);
 
-impl Tracer for KeepEvents {
+impl Tracer for EventRecorder {
     fn trace(&mut self, event: &TraceEvent) {
         self.0.push(event.to_string());
     }
@@ -139,8 +139,8 @@ impl Cluster {
     }
 
     fn member(&mut self, id: u64) -> Result<&mut Member, Failure> {
-        let at = usize::try_from(id).ok().and_then(|id| id.checked_sub(1));
-        let member = at.and_then(|at| self.members.get_mut(at));
+        let pos = usize::try_from(id).ok().and_then(|id| id.checked_sub(1));
+        let member = pos.and_then(|pos| self.members.get_mut(pos));
         member.ok_or_else(|| Failure::fatal(format!("no member {id}")))
     }
 
@@ -153,11 +153,11 @@ impl Cluster {
         let member = self.member(id)?;
         let result = f(&mut member.node);
         let tracer: Option<&mut dyn Any> = member.node.tracer_mut().map(|tracer| tracer as _);
-        let kept = tracer.and_then(|tracer| tracer.downcast_mut::<KeepEvents>());
-        let kept = kept.map(std::mem::take).unwrap_or_default();
+        let recorder = tracer.and_then(|tracer| tracer.downcast_mut::<EventRecorder>());
+        let recorder = recorder.map(std::mem::take).unwrap_or_default();
         let lines = member.node.take_log_lines();
         if let Some(events) = &mut self.events {
-            events.extend(kept.0);
+            events.extend(recorder.0);
         }
         for line in lines {
             let level = match line.level {
@@ -219,12 +219,12 @@ impl Cluster {
             let node = match self.events {
                 None => RawNode::new(config.clone(), storage),
                 Some(_) => {
-                    let tracer = Box::<KeepEvents>::default();
+                    let tracer = Box::<EventRecorder>::default();
                     RawNode::with_tracer(config.clone(), storage, tracer)
                 }
             };
             let mut node = node.map_err(|error| Failure::fatal(error.to_string()))?;
-            node.win_by_any_quorum();
+            node.allow_win_without_own_vote();
             let append_work = VecDeque::new();
             let apply_work = VecDeque::new();
             self.members.push(Member { node, config, append_work, apply_work });
@@ -284,12 +284,12 @@ impl Cluster {
         let mut count = 0;
         for &Recipient { id, is_dropped } in recipients {
             let messages = std::mem::take(&mut self.messages);
-            let (taken, rest): (Vec<_>, _) = messages.into_iter().partition(|m| {
+            let (selected, rest): (Vec<_>, _) = messages.into_iter().partition(|m| {
                 is_for(m, id, is_dropped) && msg_type.is_none_or(|t| t == m.msg_type)
             });
             self.messages = rest;
-            count += taken.len();
-            for m in taken {
+            count += selected.len();
+            for m in selected {
                 let dropped = if is_dropped { "dropped: " } else { "" };
                 self.output.write(&format!("{dropped}{}\n", describe_message(&m, &quoted)));
                 if is_dropped {
@@ -298,10 +298,13 @@ impl Cluster {
                 // Only responses to itself are local. Other messages with equal sender and
                 // recipient, such as a forwarded leadership transfer that names the transferee,
                 // come through the network.
-                let is_own =
+                let is_local =
                     is_local_target(m.from) || (m.from == m.to && m.msg_type.is_response());
-                let result = self
-                    .with_node(id, |node| if is_own { node.step_local(m) } else { node.step(m) })?;
+                let result =
+                    self.with_node(
+                        id,
+                        |node| if is_local { node.step_local(m) } else { node.step(m) },
+                    )?;
                 if let Err(error) = result {
                     self.output.write(&format!("{error}\n"));
                 }

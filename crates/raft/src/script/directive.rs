@@ -32,9 +32,9 @@ impl Directive {
         })
     }
 
-    /// Returns the key of the argument at position `at`.
-    pub(super) fn word(&self, at: usize) -> Result<&str, Failure> {
-        let arg = self.args.get(at).ok_or_else(|| Failure::fatal("missing argument"))?;
+    /// Returns the key of the argument at position `pos`.
+    pub(super) fn arg_key(&self, pos: usize) -> Result<&str, Failure> {
+        let arg = self.args.get(pos).ok_or_else(|| Failure::fatal("missing argument"))?;
         Ok(&arg.key)
     }
 
@@ -80,7 +80,7 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, Failure> {
 
 /// Splits a script into its commands.
 pub(super) fn parse(text: &str) -> Result<Vec<Directive>, Box<Mismatch>> {
-    let mut lines = text.lines().enumerate().map(|(at, line)| (at + 1, line));
+    let mut lines = text.lines().enumerate().map(|(pos, line)| (pos + 1, line));
     let mut directives = Vec::new();
     while let Some((number, line)) = lines.next() {
         let mut line = line.trim().to_owned();
@@ -176,13 +176,13 @@ fn split_before<'a>(text: &'a str, stops: &[char]) -> (&'a str, &'a str) {
 fn parse_list<'a>(list: &'a str, values: &mut Vec<String>) -> Option<&'a str> {
     let mut start = 0;
     let mut depth = 0;
-    for (at, c) in list.char_indices() {
+    for (pos, c) in list.char_indices() {
         match c {
             '(' => depth += 1,
             ')' if depth > 0 => depth -= 1,
             ')' | ',' if depth == 0 => {
-                values.push(list[start..at].trim().to_owned());
-                start = at + 1;
+                values.push(list[start..pos].trim().to_owned());
+                start = pos + 1;
                 if c == ')' {
                     return Some(&list[start..]);
                 }

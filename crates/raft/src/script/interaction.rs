@@ -25,12 +25,12 @@ pub(super) fn handle(env: &mut Cluster, directive: &Directive) -> Result<String,
 }
 
 fn dispatch(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let first = || d.word(0).and_then(parse_number::<u64>);
+    let first = || d.arg_key(0).and_then(parse_number::<u64>);
     match d.command.as_str() {
         "_breakpoint" => Ok(()),
         "add-nodes" => add_nodes(env, d),
         "campaign" => env.with_node(first()?, |node| node.campaign())?.map_err(Failure::reported),
-        "compact" => env.compact(first()?, parse_number(d.word(1)?)?),
+        "compact" => env.compact(first()?, parse_number(d.arg_key(1)?)?),
         "deliver-msgs" => deliver_msgs(env, d),
         "process-ready" => for_each(env, d, "handling Ready", Cluster::process_ready),
         "process-append-thread" => {
@@ -39,7 +39,7 @@ fn dispatch(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
         "process-apply-thread" => {
             for_each(env, d, "processing apply thread", Cluster::process_apply_thread)
         }
-        "log-level" => env.output.set_level(d.word(0)?),
+        "log-level" => env.output.set_level(d.arg_key(0)?),
         "raft-log" => env.raft_log(first()?),
         "raft-state" => {
             env.raft_state();
@@ -67,7 +67,7 @@ fn dispatch(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
             _ => Err(Failure::fatal("expected two members")),
         },
         "propose" => {
-            let data = Bytes::copy_from_slice(d.word(1)?.as_bytes());
+            let data = Bytes::copy_from_slice(d.arg_key(1)?.as_bytes());
             env.with_node(first()?, |node| node.propose(data))?.map_err(Failure::reported)
         }
         "propose-conf-change" => propose_conf_change(env, d),
@@ -88,13 +88,13 @@ fn dispatch(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
 fn for_each(
     env: &mut Cluster,
     d: &Directive,
-    what: &str,
+    heading: &str,
     f: impl Fn(&mut Cluster, u64) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let ids = d.ids()?;
     for &id in &ids {
         if ids.len() > 1 {
-            env.output.write(&format!("> {id} {what}\n"));
+            env.output.write(&format!("> {id} {heading}\n"));
             env.indented(|env| f(env, id))?;
         } else {
             f(env, id)?;
@@ -108,7 +108,7 @@ fn tick(env: &mut Cluster, id: u64, ticks: u32) -> Result<(), Failure> {
 }
 
 fn add_nodes(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let count = parse_number(d.word(0)?)?;
+    let count = parse_number(d.arg_key(0)?)?;
     let mut snapshot = Snapshot::default();
     snapshot.metadata.conf_state.auto_leave = Some(false);
     let mut config = Config {
@@ -174,9 +174,9 @@ fn deliver_msgs(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
                     recipients.push(Recipient { id, is_dropped: true });
                 }
                 "type" => {
-                    let named = MessageType::from_name(value);
+                    let parsed = MessageType::from_name(value);
                     let unknown = || Failure::fatal(format!("unknown message type {value}"));
-                    msg_type = Some(named.ok_or_else(unknown)?);
+                    msg_type = Some(parsed.ok_or_else(unknown)?);
                 }
                 _ => {}
             }
@@ -216,7 +216,7 @@ fn transfer_leadership(env: &mut Cluster, d: &Directive) -> Result<(), Failure> 
 }
 
 fn propose_conf_change(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let id = parse_number(d.word(0)?)?;
+    let id = parse_number(d.arg_key(0)?)?;
     let mut is_v1 = false;
     let mut transition = ConfChangeTransition::Auto;
     for (key, value) in d.values() {
@@ -237,7 +237,7 @@ fn propose_conf_change(env: &mut Cluster, d: &Directive) -> Result<(), Failure> 
         }
     }
     let changes = conf_changes_from_string(&d.input).map_err(Failure::Reported)?;
-    let proposed = if !is_v1 {
+    let result = if !is_v1 {
         let change = ConfChangeV2 { transition, changes, ..ConfChangeV2::default() };
         env.with_node(id, |node| node.propose_conf_change_v2(&change))?
     } else if changes.len() > 1 || transition != ConfChangeTransition::Auto {
@@ -253,5 +253,5 @@ fn propose_conf_change(env: &mut Cluster, d: &Directive) -> Result<(), Failure> 
         };
         env.with_node(id, |node| node.propose_conf_change(&change))?
     };
-    proposed.map_err(Failure::reported)
+    result.map_err(Failure::reported)
 }

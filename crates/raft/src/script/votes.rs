@@ -12,6 +12,9 @@ use crate::quorum::{JointConfig, MajorityConfig};
 /// either are absent.
 type Acked = BTreeMap<u64, u64>;
 
+const VOTE_NO: u64 = 1;
+const VOTE_YES: u64 = 2;
+
 #[derive(Debug, Default)]
 struct Case {
     ids: Vec<u64>,
@@ -62,8 +65,8 @@ impl Case {
                 ("idx", "_") => case.indexes.push(0),
                 ("idx", "0") => return Err(Failure::fatal("cannot use 0 as idx")),
                 ("idx", index) => case.indexes.push(parse_number(index)?),
-                ("votes", "y") => case.votes.push(2),
-                ("votes", "n") => case.votes.push(1),
+                ("votes", "y") => case.votes.push(VOTE_YES),
+                ("votes", "n") => case.votes.push(VOTE_NO),
                 ("votes", "_") => case.votes.push(0),
                 _ => return Err(Failure::fatal(format!("unknown arg {key}={value}"))),
             }
@@ -72,17 +75,17 @@ impl Case {
     }
 
     fn acked(&self, input: &[u64]) -> Acked {
-        let mut seen = Acked::new();
+        let mut acked = Acked::new();
         let mut input = input.iter();
         for id in self.ids.iter().chain(&self.joint_ids) {
-            if !seen.contains_key(id)
+            if !acked.contains_key(id)
                 && let Some(&index) = input.next()
             {
-                seen.insert(*id, index);
+                acked.insert(*id, index);
             }
         }
-        seen.retain(|_, index| *index != 0);
-        seen
+        acked.retain(|_, index| *index != 0);
+        acked
     }
 }
 
@@ -90,7 +93,7 @@ fn lookup(acked: &Acked) -> impl Fn(u64) -> Option<u64> + '_ {
     |id| acked.get(&id).copied()
 }
 
-fn show(index: u64) -> String {
+fn format_index(index: u64) -> String {
     if index == u64::MAX { "∞".to_owned() } else { index.to_string() }
 }
 
@@ -109,10 +112,10 @@ fn committed_by_definition(config: &MajorityConfig, acked: &Acked) -> u64 {
 fn committed(config: &MajorityConfig, acked: &Acked) -> String {
     let mut text = config.describe(lookup(acked));
     let index = config.committed_index(lookup(acked));
-    let mut check = |other: u64, how: &str| {
+    let mut check = |other: u64, method: &str| {
         if other != index {
             // writing to a String does not fail
-            let _ = writeln!(text, "{} <-- {how}", show(other));
+            let _ = writeln!(text, "{} <-- {method}", format_index(other));
         }
     };
     check(committed_by_definition(config, acked), "via alternative computation");
@@ -123,15 +126,17 @@ fn committed(config: &MajorityConfig, acked: &Acked) -> String {
     check(joint(&MajorityConfig::default()), "via zero-joint quorum");
     check(joint(config), "via self-joint quorum");
     for &id in config.ids() {
-        let Some(&own) = acked.get(&id).filter(|&&own| index > own) else { continue };
+        let Some(&acked_index) = acked.get(&id).filter(|&&acked_index| index > acked_index) else {
+            continue;
+        };
         // lowering an index that is below the commit index must not change the result
-        for lower in [own - 1, 0] {
+        for lower in [acked_index - 1, 0] {
             let mut lowered = acked.clone();
             lowered.insert(id, lower);
             check(config.committed_index(lookup(&lowered)), &format!("overlaying {id}->{lower}"));
         }
     }
-    text + &show(index) + "\n"
+    text + &format_index(index) + "\n"
 }
 
 fn committed_joint(config: &JointConfig, acked: &Acked) -> String {
@@ -139,13 +144,13 @@ fn committed_joint(config: &JointConfig, acked: &Acked) -> String {
     let index = config.committed_index(lookup(acked));
     let swapped = swap(config).committed_index(lookup(acked));
     if swapped != index {
-        text += &format!("{} <-- via symmetry\n", show(swapped));
+        text += &format!("{} <-- via symmetry\n", format_index(swapped));
     }
-    text + &show(index) + "\n"
+    text + &format_index(index) + "\n"
 }
 
 fn vote(config: &JointConfig, is_joint: bool, acked: &Acked) -> String {
-    let vote = |id: u64| acked.get(&id).map(|&vote| vote != 1);
+    let vote = |id: u64| acked.get(&id).map(|&vote| vote != VOTE_NO);
     if !is_joint {
         return format!("{}\n", config.incoming.vote_result(vote));
     }

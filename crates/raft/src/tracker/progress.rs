@@ -219,11 +219,11 @@ impl ProgressMap {
 
     /// Returns the progress of `id`.
     pub fn get(&self, id: u64) -> Option<&Progress> {
-        self.position(id).ok().map(|at| &self.members[at].1)
+        self.position(id).ok().map(|pos| &self.members[pos].1)
     }
 
     pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut Progress> {
-        self.position(id).ok().map(|at| &mut self.members[at].1)
+        self.position(id).ok().map(|pos| &mut self.members[pos].1)
     }
 
     /// Whether `id` is tracked.
@@ -233,13 +233,13 @@ impl ProgressMap {
 
     pub(crate) fn insert(&mut self, id: u64, progress: Progress) {
         match self.position(id) {
-            Ok(at) => self.members[at].1 = progress,
-            Err(at) => self.members.insert(at, (id, progress)),
+            Ok(pos) => self.members[pos].1 = progress,
+            Err(pos) => self.members.insert(pos, (id, progress)),
         }
     }
 
     pub(crate) fn remove(&mut self, id: u64) -> Option<Progress> {
-        self.position(id).ok().map(|at| self.members.remove(at).1)
+        self.position(id).ok().map(|pos| self.members.remove(pos).1)
     }
 
     /// Number of members tracked.
@@ -252,9 +252,9 @@ impl ProgressMap {
         self.members.is_empty()
     }
 
-    /// Returns the ID at position `at`, for loops that modify the progress of members.
-    pub(crate) fn id_at(&self, at: usize) -> u64 {
-        self.members[at].0
+    /// Returns the ID at position `pos`, for loops that modify the progress of members.
+    pub(crate) fn id_at(&self, pos: usize) -> u64 {
+        self.members[pos].0
     }
 
     /// Iterates over the members in the order of IDs.

@@ -92,7 +92,7 @@ fn entry(term: u64, index: u64) -> Entry {
 // ---- Config ----
 
 #[test]
-fn a_config_that_contradicts_itself_is_refused() {
+fn a_config_that_contradicts_itself_is_rejected() {
     let good = || Config::new(1);
     let lease = ReadOnlyOption::LeaseBased;
     let cases = [
@@ -123,14 +123,14 @@ fn a_config_that_contradicts_itself_is_refused() {
 }
 
 #[test]
-fn a_config_that_contradicts_the_storage_is_refused() {
+fn a_config_that_contradicts_the_storage_is_rejected() {
     let applied = |applied| RawNode::new(Config { applied, ..Config::new(1) }, storage_of(&[1]));
     applied(1).expect("the snapshot is applied");
     assert_eq!(text_of(applied(2)), "1 applied 2 is out of range [1, 1]");
 }
 
 #[test]
-fn a_cluster_is_founded_once_and_by_members() {
+fn a_cluster_is_bootstrapped_once_and_by_members() {
     let mut node = RawNode::new(Config::new(1), MemoryStorage::new()).expect("valid");
     let before = node.status().to_string();
     let peer = |id| Peer { id, ..Peer::default() };
@@ -270,8 +270,8 @@ fn ask_with(flaw: Flaw) -> RawNode<Flawed> {
     }
     handle(&mut node);
     node.storage_mut().flaw.set(flaw);
-    let answer = Message { index: 1, ..from_2(MessageType::AppResp) };
-    node.step(answer).expect("correct");
+    let response = Message { index: 1, ..from_2(MessageType::AppResp) };
+    node.step(response).expect("correct");
     node
 }
 
@@ -355,7 +355,7 @@ fn a_proposal_without_a_leader_is_dropped_however_long() {
 }
 
 #[test]
-fn a_proposal_over_the_limits_is_dropped_until_there_is_room() {
+fn a_proposal_over_the_limits_is_dropped_until_there_is_space() {
     let mut node = leader_with(Config { max_uncommitted_entries_size: 10, ..Config::new(1) });
     node.propose(vec![0; 100].into()).expect("the first may be of any size");
     assert_eq!(node.propose("x".into()), Err(Error::ProposalDropped));
@@ -386,15 +386,15 @@ fn a_follower_that_must_not_forward_drops() {
 }
 
 #[test]
-fn malformed_proposals_are_refused() {
+fn malformed_proposals_are_rejected() {
     let mut node = leader_with(Config::new(1));
-    let refused = |reason: &str| format!("raft: invalid MsgProp from 1: {reason}");
-    assert_eq!(text_of(node.propose_entries(Vec::new())), refused("no entries"));
+    let rejected = |reason: &str| format!("raft: invalid MsgProp from 1: {reason}");
+    assert_eq!(text_of(node.propose_entries(Vec::new())), rejected("no entries"));
     let data = Bytes::from_static(b"\xff");
     let broken = Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() };
     assert_eq!(
         text_of(node.propose_entries(vec![broken])),
-        refused("malformed configuration change")
+        rejected("malformed configuration change")
     );
     assert!(!node.has_ready());
 }
@@ -422,7 +422,7 @@ fn a_change_while_another_is_pending_becomes_an_empty_entry() {
 }
 
 #[test]
-fn impossible_changes_are_refused_and_change_nothing() {
+fn impossible_changes_are_rejected_and_change_nothing() {
     let single = |change_type, node_id| ConfChangeSingle { change_type, node_id };
     let change = |changes: &[ConfChangeSingle]| ConfChangeV2 {
         changes: changes.to_vec(),
@@ -459,7 +459,7 @@ fn impossible_changes_are_refused_and_change_nothing() {
 // ---- messages ----
 
 #[test]
-fn local_messages_from_a_peer_are_refused() {
+fn local_messages_from_a_peer_are_rejected() {
     let mut node = leader_of_two();
     let names = [
         "MsgHup",
@@ -482,7 +482,7 @@ fn local_messages_from_a_peer_are_refused() {
 }
 
 #[test]
-fn answers_of_unknown_peers_are_refused() {
+fn responses_of_unknown_peers_are_rejected() {
     let mut node = leader_of_two();
     for name in
         ["MsgAppResp", "MsgVoteResp", "MsgHeartbeatResp", "MsgReadIndexResp", "MsgPreVoteResp"]
@@ -498,7 +498,7 @@ fn answers_of_unknown_peers_are_refused() {
 }
 
 #[test]
-fn messages_of_no_correct_peer_are_refused_and_change_nothing() {
+fn messages_of_no_correct_peer_are_rejected_and_change_nothing() {
     use MessageType::{App, AppResp, Heartbeat, HeartbeatResp, ReadIndex, Snap, Vote};
     let appends = |index, log_term, entries: &[Entry]| Message {
         index,
@@ -580,7 +580,7 @@ fn a_configuration_in_a_snapshot_must_make_sense() {
 }
 
 #[test]
-fn a_member_that_has_lost_its_log_is_told() {
+fn a_member_that_has_lost_its_log_gets_an_error() {
     let mut node = node_with(Config::new(1), &[1, 2]);
     let heartbeat = Message { commit: 7, ..from_2(MessageType::Heartbeat) };
     assert_eq!(
@@ -605,7 +605,7 @@ fn there_is_no_election_after_the_maximum_term() {
 // ---- Ready and Advance ----
 
 #[test]
-fn readies_come_and_go_in_turn() {
+fn ready_and_advance_must_alternate() {
     let mut node = leader_with(Config::new(1));
     assert_eq!(assertion(|| node.advance(Ready::default())), "Advance without a Ready");
     let mut node = leader_with(Config::new(1));
@@ -623,7 +623,7 @@ fn readies_come_and_go_in_turn() {
 }
 
 #[test]
-fn only_answers_of_storage_threads_are_local() {
+fn only_responses_of_storage_threads_are_local() {
     let mut node = leader_of_two();
     assert_eq!(
         assertion(|| drop(node.step_local(from_2(MessageType::App)))),

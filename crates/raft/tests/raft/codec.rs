@@ -50,7 +50,7 @@ fn proto_snapshot() -> impl Strategy<Value = proto::Snapshot> {
 }
 
 fn proto_message() -> impl Strategy<Value = proto::Message> {
-    let plain = (
+    let scalars = (
         (option::of(0..24), option::of(number()), option::of(number()), option::of(number())),
         (option::of(number()), option::of(number()), option::of(number()), option::of(number())),
         (option::of(any::<bool>()), option::of(number()), option::of(data())),
@@ -72,7 +72,7 @@ fn proto_message() -> impl Strategy<Value = proto::Message> {
             snapshot: d.1,
             responses: Vec::new(),
         });
-    plain.prop_recursive(2, 6, 3, |inner| {
+    scalars.prop_recursive(2, 6, 3, |inner| {
         (inner.clone(), vec(inner, 0..3))
             .prop_map(|(m, responses)| proto::Message { responses, ..m })
     })
@@ -163,43 +163,43 @@ fn to_change(c: &proto::ConfChangeV2) -> ConfChangeV2 {
 proptest! {
     #[test]
     fn any_presence_of_fields_is_understood_and_survives(m in proto_message()) {
-        let ours = Message::decode(m.encode_to_vec().into()).expect("valid");
-        assert_eq!(ours, to_message(&m));
-        let again = ours.encode_to_vec();
-        assert_eq!(again.len(), ours.encoded_len());
-        let theirs = proto::Message::decode(&again[..]).expect("valid");
-        assert_eq!(to_message(&theirs), ours);
+        let native = Message::decode(m.encode_to_vec().into()).expect("valid");
+        assert_eq!(native, to_message(&m));
+        let again = native.encode_to_vec();
+        assert_eq!(again.len(), native.encoded_len());
+        let reference = proto::Message::decode(&again[..]).expect("valid");
+        assert_eq!(to_message(&reference), native);
     }
 
     #[test]
     fn changes_agree(c in proto_change(), id in number(), node_id in number(), kind in 0..4usize) {
-        let ours = ConfChangeV2::decode(c.encode_to_vec().into()).expect("valid");
-        assert_eq!(ours, to_change(&c));
-        let theirs = proto::ConfChangeV2::decode(&ours.encode_to_vec()[..]).expect("valid");
-        assert_eq!(to_change(&theirs), ours);
-        assert_eq!(ours.encode_to_vec().len(), ours.encoded_len());
+        let native = ConfChangeV2::decode(c.encode_to_vec().into()).expect("valid");
+        assert_eq!(native, to_change(&c));
+        let reference = proto::ConfChangeV2::decode(&native.encode_to_vec()[..]).expect("valid");
+        assert_eq!(to_change(&reference), native);
+        assert_eq!(native.encode_to_vec().len(), native.encoded_len());
 
-        let ours = ConfChange { change_type: TYPES[kind], node_id, context: Bytes::new(), id };
-        let theirs = proto::ConfChange::decode(&ours.encode_to_vec()[..]).expect("valid");
-        assert_eq!(theirs.r#type, Some(kind as i32));
-        assert_eq!(theirs.node_id, Some(node_id));
-        assert_eq!(theirs.context, None);
-        assert_eq!(theirs.id, (id != 0).then_some(id));
-        assert_eq!(ConfChange::decode_slice(&ours.encode_to_vec()), Ok(ours));
+        let native = ConfChange { change_type: TYPES[kind], node_id, context: Bytes::new(), id };
+        let reference = proto::ConfChange::decode(&native.encode_to_vec()[..]).expect("valid");
+        assert_eq!(reference.r#type, Some(kind as i32));
+        assert_eq!(reference.node_id, Some(node_id));
+        assert_eq!(reference.context, None);
+        assert_eq!(reference.id, (id != 0).then_some(id));
+        assert_eq!(ConfChange::decode_slice(&native.encode_to_vec()), Ok(native));
     }
 
     #[test]
     fn states_write_all_fields(term in number(), vote in number(), commit in number()) {
-        let ours = HardState { term, vote, commit };
-        let theirs = proto::HardState::decode(&ours.encode_to_vec()[..]).expect("valid");
+        let native = HardState { term, vote, commit };
+        let reference = proto::HardState::decode(&native.encode_to_vec()[..]).expect("valid");
         let all = proto::HardState { term: Some(term), vote: Some(vote), commit: Some(commit) };
-        assert_eq!(theirs, all);
-        assert_eq!(ours.encode_to_vec().len(), ours.encoded_len());
-        assert_eq!(HardState::decode_slice(&ours.encode_to_vec()), Ok(ours));
+        assert_eq!(reference, all);
+        assert_eq!(native.encode_to_vec().len(), native.encoded_len());
+        assert_eq!(HardState::decode_slice(&native.encode_to_vec()), Ok(native));
     }
 
     #[test]
-    fn damaged_bytes_are_refused_or_read_but_never_panic(
+    fn corrupted_bytes_are_rejected_or_read_but_never_panic(
         m in proto_message(),
         cut in any::<usize>(),
         flips in vec((any::<usize>(), any::<u8>()), 0..4),

@@ -6,6 +6,6 @@ mod kv;
 
 #[test]
 fn the_key_value_example_prints_the_expected_output() {
-    assert_eq!(kv::story(), include_str!("../example.txt"));
-    assert_eq!(kv::story(), kv::story(), "it is deterministic");
+    assert_eq!(kv::run_scenario(), include_str!("../example.txt"));
+    assert_eq!(kv::run_scenario(), kv::run_scenario(), "it is deterministic");
 }

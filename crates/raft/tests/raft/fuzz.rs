@@ -70,10 +70,10 @@ fn message() -> impl Strategy<Value = Message> {
 /// Generates one step in the format that the fuzz target reads.
 fn step() -> impl Strategy<Value = Vec<u8>> {
     let with_length = |bytes: Vec<u8>| [vec![0, bytes.len().min(255) as u8], bytes].concat();
-    let damage = (any::<usize>(), any::<u8>());
+    let mutation = (any::<usize>(), any::<u8>());
     prop_oneof![
         10 => message().prop_map(move |m| with_length(m.encode_to_vec())),
-        1 => (message(), damage).prop_map(move |(m, (at, bits))| {
+        1 => (message(), mutation).prop_map(move |(m, (at, bits))| {
             let mut bytes = m.encode_to_vec();
             let length = bytes.len();
             bytes[at % length] ^= bits;

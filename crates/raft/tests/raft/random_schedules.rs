@@ -130,23 +130,23 @@ impl Member {
 
     /// Leaves on disk what a crash in the middle of a write leaves. The file is written in order
     /// with the new hard state last, so this is the earlier hard state and a part of the new data.
-    fn write_torn(&mut self, snapshot: Option<&Snapshot>, entries: &[Entry], kept: usize) {
+    fn write_torn(&mut self, snapshot: Option<&Snapshot>, entries: &[Entry], surviving: usize) {
         let Some(node) = &self.node else { return };
         let (hard_state, _) = node.storage().initial_state().expect("in memory");
         if !hard_state.is_empty() {
             self.disk.set_hard_state(hard_state);
         }
-        if kept > 0
+        if surviving > 0
             && let Some(snapshot) = snapshot
         {
             self.disk.apply_snapshot(snapshot.clone()).expect("newer than the one here");
         }
-        self.disk.append(&entries[..kept.min(entries.len())]);
+        self.disk.append(&entries[..surviving.min(entries.len())]);
     }
 
     /// Whether the entry is durable on this member, in the log or in a snapshot.
     fn has_durable(&self, index: u64, term: u64) -> bool {
-        index < self.disk.first_index() || self.disk.term(index).is_ok_and(|ours| ours == term)
+        index < self.disk.first_index() || self.disk.term(index).is_ok_and(|local| local == term)
     }
 }
 
@@ -288,8 +288,12 @@ impl Sim {
         let ready = node.ready();
         let is_leader = node.basic_status().soft_state.raft_state == StateType::Leader;
         for state in &ready.read_states {
-            let least = self.reads[&state.request_ctx];
-            assert!(state.index >= least, "read at {} after {least} was committed", state.index);
+            let min_index = self.reads[&state.request_ctx];
+            assert!(
+                state.index >= min_index,
+                "read at {} after {min_index} was committed",
+                state.index
+            );
             self.seen.reads += 1;
             self.seen.lease_reads += usize::from(is_lease_based);
         }
@@ -312,8 +316,8 @@ impl Sim {
             return self.crash(id);
         }
         if crash_at == 3 {
-            let kept = self.rng.below(4) as usize;
-            self.member(id).write_torn(ready.snapshot.as_ref(), &ready.entries, kept);
+            let surviving = self.rng.below(4) as usize;
+            self.member(id).write_torn(ready.snapshot.as_ref(), &ready.entries, surviving);
             self.seen.torn += 1;
             return self.crash(id);
         }
@@ -341,8 +345,8 @@ impl Sim {
         let member = self.member(id);
         let Some(m) = member.append_work.pop_front() else { return };
         if may_crash && self.one_in(60) {
-            let kept = self.rng.below(4) as usize;
-            self.member(id).write_torn(m.snapshot.as_deref(), &m.entries, kept);
+            let surviving = self.rng.below(4) as usize;
+            self.member(id).write_torn(m.snapshot.as_deref(), &m.entries, surviving);
             self.seen.torn += 1;
             return self.crash(id);
         }
@@ -399,10 +403,13 @@ impl Sim {
             assert_eq!(entry.index, member.applied + 1, "{id} applies out of order");
             member.applied = entry.index;
             member.digest = digest(member.digest, entry);
-            let ours = member.digest;
+            let local = member.digest;
             let index = entry.index;
-            let theirs = *self.digests.entry(index).or_insert(ours);
-            assert_eq!(ours, theirs, "{id} applies another entry at {index}: state machine safety");
+            let remote = *self.digests.entry(index).or_insert(local);
+            assert_eq!(
+                local, remote,
+                "{id} applies another entry at {index}: state machine safety"
+            );
             let change = match entry.entry_type {
                 EntryType::Normal => continue,
                 EntryType::ConfChange => {
@@ -527,7 +534,7 @@ impl Sim {
         // A lease is safe only if clocks agree and messages are not late. This is not so here, so
         // another leader may have been elected. But a leader knows at least what was committed in
         // terms up to its own.
-        let known_in = match self.config.read_only_option {
+        let visible_term = match self.config.read_only_option {
             ReadOnlyOption::Safe => u64::MAX,
             ReadOnlyOption::LeaseBased => {
                 let status = self.node(id).map(|node| node.basic_status());
@@ -536,8 +543,8 @@ impl Sim {
                 leads.map_or(0, |status| status.hard_state.term)
             }
         };
-        let known = self.committed.iter().rfind(|(_, (_, since))| *since <= known_in);
-        let committed = known.map_or(0, |(&index, _)| index);
+        let last_visible = self.committed.iter().rfind(|(_, (_, since))| *since <= visible_term);
+        let committed = last_visible.map_or(0, |(&index, _)| index);
         self.reads.insert(context.clone(), committed);
         if let Some(node) = self.node(id) {
             node.read_index(context);
@@ -671,16 +678,16 @@ impl Sim {
             member.disk.entries(first, last + 1, u64::MAX).unwrap_or_default()
         };
         for a in &self.members {
-            let ours = entries(a);
+            let local = entries(a);
             for b in &self.members[..a.id as usize - 1] {
                 let mut must_match = false;
-                for theirs in entries(b).iter().rev() {
-                    let Some(ours) = ours.iter().find(|entry| entry.index == theirs.index) else {
+                for remote in entries(b).iter().rev() {
+                    let Some(local) = local.iter().find(|entry| entry.index == remote.index) else {
                         continue;
                     };
-                    must_match |= ours.term == theirs.term;
-                    let at = theirs.index;
-                    assert!(!must_match || ours == theirs, "{} and {} differ at {at}", a.id, b.id);
+                    must_match |= local.term == remote.term;
+                    let at = remote.index;
+                    assert!(!must_match || local == remote, "{} and {} differ at {at}", a.id, b.id);
                 }
             }
         }
@@ -802,7 +809,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn random_schedules_keep_the_promises_of_raft() {
+fn random_schedules_keep_the_safety_properties_of_raft() {
     let mut total = Seen::default();
     let seeds = seeds();
     for seed in seeds.clone() {

@@ -82,7 +82,7 @@ fn request(from: u64, context: &'static [u8]) -> Message {
 /// The entries of an append must follow its index without a gap; etcd then indexed beyond the
 /// entries.
 #[test]
-fn entries_with_a_gap_are_refused() {
+fn entries_with_a_gap_are_rejected() {
     let mut node = node(Config::new(1), &[1, 2, 3], &[]);
     let entry = |index| Entry { term: 2, index, ..Entry::default() };
     let append =
@@ -100,16 +100,16 @@ fn entries_with_a_gap_are_refused() {
 
 /// In a cluster with one voter, the read index request of a learner gets a response.
 #[test]
-fn the_only_voter_answers_a_learner() {
+fn the_only_voter_responds_to_a_learner() {
     let mut node = leader(Config::new(1), &[1], &[2]);
     node.step(request(2, b"r")).expect("a request");
     let (messages, reads) = settle(&mut node);
-    let answers: Vec<_> =
+    let responses: Vec<_> =
         messages.iter().filter(|m| m.msg_type == MessageType::ReadIndexResp).collect();
     assert_eq!(reads, []);
-    assert_eq!(answers.len(), 1);
-    assert_eq!((answers[0].to, answers[0].index), (2, 11));
-    assert_eq!(answers[0].entries[0].data, "r");
+    assert_eq!(responses.len(), 1);
+    assert_eq!((responses[0].to, responses[0].index), (2, 11));
+    assert_eq!(responses[0].entries[0].data, "r");
 }
 
 /// Without CheckQuorum a leader's lease would never end.
@@ -145,7 +145,7 @@ fn a_late_heartbeat_response_confirms_no_later_read() {
 /// In the Go library (etcd-io/raft#442), a snapshot was modified while it was being sent. Here each
 /// returned snapshot is an independent value.
 #[test]
-fn a_snapshot_handed_out_is_a_value() {
+fn a_snapshot_in_a_ready_is_a_copy() {
     let storage = MemoryStorage::new();
     let mut handed_out = storage.snapshot().expect("in memory");
     handed_out.metadata.index = 7;
@@ -167,9 +167,9 @@ fn a_read_before_the_first_commit_waits() {
     node.step(m).expect("an acknowledgement");
     let (messages, _) = settle(&mut node);
     let last = messages.iter().rfind(|m| m.msg_type == MessageType::Heartbeat).expect("it asks");
-    let answer =
+    let response =
         Message { context: last.context.clone(), ..message(MessageType::HeartbeatResp, 2, 2) };
-    node.step(answer).expect("an answer");
+    node.step(response).expect("an answer");
     let (messages, reads) = settle(&mut node);
     assert_eq!(reads, [ReadState { index: 11, request_ctx: Bytes::from_static(b"own") }]);
     assert!(messages.iter().any(|m| m.msg_type == MessageType::ReadIndexResp && m.to == 3));
@@ -223,9 +223,9 @@ fn an_older_snapshot_does_not_stand_for_a_newer_one() {
         node.step(m).expect("an append");
         let ready = node.ready();
         let answers = ready.messages.iter().chain(ready.messages.iter().flat_map(|m| &m.responses));
-        let answer =
+        let response =
             answers.filter(|m| m.msg_type == MessageType::AppResp).last().expect("an answer");
-        assert_eq!((answer.reject, answer.index), (false, 30));
+        assert_eq!((response.reject, response.index), (false, 30));
     }
 }
 
@@ -246,7 +246,7 @@ fn a_storage_knows_the_term_of_its_snapshot() {
 /// The member crashed after it installed a snapshot and before it saved the hard state, so the
 /// stored hard state is older.
 #[test]
-fn a_hard_state_older_than_the_snapshot_is_brought_up() {
+fn a_hard_state_older_than_the_snapshot_is_advanced() {
     let mut storage = MemoryStorage::new();
     storage.set_hard_state(HardState { term: 1, vote: 2, commit: 3 });
     let mut newer = snapshot(20, &[1, 2, 3], &[]);
@@ -266,7 +266,7 @@ fn a_hard_state_older_than_the_snapshot_is_brought_up() {
 /// A member that starts from just a snapshot has no term yet. It must be able to reject a pre-vote;
 /// etcd panics.
 #[test]
-fn a_member_without_a_term_refuses_a_pre_vote() {
+fn a_member_without_a_term_rejects_a_pre_vote() {
     let mut storage = MemoryStorage::new();
     storage.apply_snapshot(snapshot(10, &[1, 2, 3], &[])).expect("empty before");
     let mut node = RawNode::new(Config::new(1), storage).expect("a valid configuration");
@@ -277,9 +277,11 @@ fn a_member_without_a_term_refuses_a_pre_vote() {
 }
 
 #[test]
-fn a_waiting_read_is_answered_when_a_smaller_quorum_has_confirmed_it() {
+fn a_waiting_read_is_served_when_a_smaller_quorum_has_confirmed_it() {
     use raft::ConfChangeType::{AddLearnerNode, RemoveNode};
-    for (count, change_type) in (2..=6).flat_map(|it| [(it, RemoveNode), (it, AddLearnerNode)]) {
+    for (count, change_type) in
+        (2..=6).flat_map(|size| [(size, RemoveNode), (size, AddLearnerNode)])
+    {
         let voters: Vec<u64> = (1..=count).collect();
         let mut node = node(Config::new(1), &voters, &[]);
         node.campaign().expect("a voter");

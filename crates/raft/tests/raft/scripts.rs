@@ -4,8 +4,8 @@
 fn every_script_prints_what_it_says() {
     let scripts = match raft_scripts::read(None) {
         Ok(scripts) => scripts,
-        Err(why) => {
-            testkit::skip(&format!("no script was replayed: {why}"));
+        Err(reason) => {
+            testkit::skip(&format!("no script was replayed: {reason}"));
             return;
         }
     };

@@ -23,8 +23,8 @@ traces! {
 
 fn check(script: &str, expected: &str) {
     let trace = raft::script::trace(script).unwrap_or_else(|mismatch| panic!("{mismatch}"));
-    for (at, (ours, theirs)) in trace.iter().zip(expected.lines()).enumerate() {
-        assert_eq!(ours, theirs, "event {}", at + 1);
+    for (at, (actual_line, expected_line)) in trace.iter().zip(expected.lines()).enumerate() {
+        assert_eq!(actual_line, expected_line, "event {}", at + 1);
     }
     assert_eq!(trace.len(), expected.lines().count());
 }
