@@ -42,8 +42,8 @@ impl BusErrors {
     /// # Errors
     /// If no descriptors are left, or this was called before.
     pub fn catch() -> io::Result<Self> {
-        let (ours, handlers) = UnixStream::pair()?;
-        if HANDLER_SOCKET.set(handlers).is_err() {
+        let (receiver, handler_socket) = UnixStream::pair()?;
+        if HANDLER_SOCKET.set(handler_socket).is_err() {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, "SIGBUS is caught already"));
         }
         // SAFETY: zeros are a valid `sigaction` with an empty mask. `handle` has the signature for
@@ -55,7 +55,7 @@ impl BusErrors {
             action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK | libc::SA_NODEFER;
             libc::sigaction(libc::SIGBUS, &raw const action, ptr::null_mut()) != 0
         };
-        if failed { Err(io::Error::last_os_error()) } else { Ok(Self(ours)) }
+        if failed { Err(io::Error::last_os_error()) } else { Ok(Self(receiver)) }
     }
 
     /// Blocks until a thread receives SIGBUS.
@@ -63,9 +63,9 @@ impl BusErrors {
     /// # Errors
     /// If the socket to the handler fails.
     pub fn wait(&mut self) -> io::Result<BusError> {
-        let mut is_of_file = [0];
-        self.0.read_exact(&mut is_of_file)?;
-        Ok(if is_of_file == [1] { BusError::MappedFile } else { BusError::Other })
+        let mut is_mapped_file = [0];
+        self.0.read_exact(&mut is_mapped_file)?;
+        Ok(if is_mapped_file == [1] { BusError::MappedFile } else { BusError::Other })
     }
 }
 
@@ -77,9 +77,9 @@ extern "C" fn handle(_signal: c_int, info: *mut libc::siginfo_t, _context: *mut 
     // atomic load.
     unsafe {
         if let Some(fd) = HANDLER_SOCKET.get().map(AsRawFd::as_raw_fd) {
-            let is_of_file =
+            let is_mapped_file =
                 u8::from(matches!((*info).si_code, libc::BUS_ADRERR | libc::BUS_OBJERR));
-            libc::write(fd, (&raw const is_of_file).cast(), 1);
+            libc::write(fd, (&raw const is_mapped_file).cast(), 1);
             // The socket becomes readable when its other end is closed.
             let mut closed = libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
             for _ in 0..WAIT_MILLISECONDS / STEP_MILLISECONDS {

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_with_the_former_names_answers_to_the_new_ones() {
+    fn a_clock_that_implements_the_deprecated_methods_supports_the_new_ones() {
         assert_eq!(WithFormerNames.monotonic(), Duration::from_secs(1));
         assert_eq!(WithFormerNames.unix_time(), Duration::from_secs(2));
     }

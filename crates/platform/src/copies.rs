@@ -27,14 +27,14 @@ impl Copies {
         // SAFETY: the caller vouches for the source; `bytes` is new, and has `len` bytes.
         unsafe { base.add(offset as usize).copy_to_nonoverlapping(bytes.as_mut_ptr(), len) };
         let mut contents = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = contents.entry((offset, len)).or_default();
-        let index = known.iter().rposition(|copy| **copy == *bytes).unwrap_or_else(|| {
-            known.push(bytes.into());
-            known.len() - 1
+        let versions = contents.entry((offset, len)).or_default();
+        let index = versions.iter().rposition(|copy| **copy == *bytes).unwrap_or_else(|| {
+            versions.push(bytes.into());
+            versions.len() - 1
         });
         // SAFETY: the content of an `Arc` never moves, and this one is neither changed nor freed
         // while `self` lives.
-        unsafe { &*Arc::as_ptr(&known[index]) }
+        unsafe { &*Arc::as_ptr(&versions[index]) }
     }
 }
 

@@ -61,15 +61,15 @@ pub trait Layer: Clone + std::fmt::Debug + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Makes the call with `go`, if [`Layer::before`] does not reject it.
+    /// Makes the call with `operation`, if [`Layer::before`] does not reject it.
     fn around<T>(
         &self,
         path: &Path,
         call: Call<'_>,
-        go: impl FnOnce() -> io::Result<T>,
+        operation: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
         self.before(path, call)?;
-        go()
+        operation()
     }
 
     /// Whether to retry a failed call, given the number of earlier failures. This applies only to
@@ -81,15 +81,15 @@ pub trait Layer: Clone + std::fmt::Debug + Send + Sync + 'static {
 }
 
 /// Makes a call through a layer for as long as that [retries](Layer::repeats) it.
-fn repeat<T>(
+fn with_retries<T>(
     layer: &impl Layer,
     path: &Path,
     call: Call<'_>,
-    go: impl Fn() -> io::Result<T>,
+    operation: impl Fn() -> io::Result<T>,
 ) -> io::Result<T> {
     let mut failures = 0_u32;
     loop {
-        match layer.around(path, call, &go) {
+        match layer.around(path, call, &operation) {
             Err(error) if layer.repeats(path, call, &error, failures) => {}
             result => return result,
         }
@@ -132,13 +132,14 @@ impl<D, L> Layered<D, L> {
 impl<D: Disk, L: Layer> Disk for Layered<D, L> {
     type File = LayeredFile<D::File, L>;
 
-    fn open(&self, path: &Path, how: Open) -> io::Result<Self::File> {
-        let file = repeat(&self.layer, path, Call::Open(how), || self.disk.open(path, how))?;
+    fn open(&self, path: &Path, mode: Open) -> io::Result<Self::File> {
+        let file =
+            with_retries(&self.layer, path, Call::Open(mode), || self.disk.open(path, mode))?;
         Ok(LayeredFile { file, layer: self.layer.clone(), path: path.to_owned() })
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        repeat(&self.layer, from, Call::Rename(to), || self.disk.rename(from, to))
+        with_retries(&self.layer, from, Call::Rename(to), || self.disk.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -171,12 +172,20 @@ impl<D: Disk, L: Layer> Disk for Layered<D, L> {
 }
 
 impl<F: File, L: Layer> LayeredFile<F, L> {
-    fn around<T>(&self, call: Call<'_>, go: impl FnOnce(&F) -> io::Result<T>) -> io::Result<T> {
-        self.layer.around(&self.path, call, || go(&self.file))
+    fn around<T>(
+        &self,
+        call: Call<'_>,
+        operation: impl FnOnce(&F) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.layer.around(&self.path, call, || operation(&self.file))
     }
 
-    fn repeat(&self, call: Call<'_>, go: impl Fn(&F) -> io::Result<()>) -> io::Result<()> {
-        repeat(&self.layer, &self.path, call, || go(&self.file))
+    fn with_retries(
+        &self,
+        call: Call<'_>,
+        operation: impl Fn(&F) -> io::Result<()>,
+    ) -> io::Result<()> {
+        with_retries(&self.layer, &self.path, call, || operation(&self.file))
     }
 }
 
@@ -197,20 +206,20 @@ impl<F: File, L: Layer> File for LayeredFile<F, L> {
 
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let call = Call::WriteAllAt { offset, len: buf.len() };
-        self.repeat(call, |file| file.write_all_at(buf, offset))
+        self.with_retries(call, |file| file.write_all_at(buf, offset))
     }
 
     fn append_for_sync(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let call = Call::WriteAllAt { offset, len: buf.len() };
-        self.repeat(call, |file| file.append_for_sync(buf, offset))
+        self.with_retries(call, |file| file.append_for_sync(buf, offset))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.repeat(Call::SetLen(len), |file| file.set_len(len))
+        self.with_retries(Call::SetLen(len), |file| file.set_len(len))
     }
 
     fn preallocate(&self, len: u64) -> io::Result<()> {
-        self.repeat(Call::Preallocate(len), |file| file.preallocate(len))
+        self.with_retries(Call::Preallocate(len), |file| file.preallocate(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -64,11 +64,11 @@ struct State {
     failing: Option<(Operation, io::ErrorKind)>,
     /// The part of a failing write that is still done, in percent, rounded down to the end of a
     /// page.
-    short: u64,
+    short_write_percent: u64,
     /// The limit for the bytes of all files together.
     capacity: Option<u64>,
     /// The capacity from which [`Disk::free_bytes`] is calculated.
-    shown_capacity: Option<u64>,
+    reported_capacity: Option<u64>,
     /// Counts operations that have failed, because of a simulated failure or a full disk.
     failures: u64,
     /// Counts operations that change the disk: write, set_len, preallocate, fsync, rename, remove.
@@ -111,7 +111,7 @@ impl MemDisk {
     /// Makes a write that fails, or that finds the disk full, still write a part of its data: this
     /// percentage of it, rounded down to the end of a page.
     pub fn set_short(&self, percent: u64) {
-        self.state.lock().short = percent;
+        self.state.lock().short_write_percent = percent;
     }
 
     /// Limits the bytes of all files together. An operation that needs more fails with
@@ -129,7 +129,7 @@ impl MemDisk {
     /// Lets [`Disk::free_bytes`] report what is left of this many bytes. The real capacity may be
     /// lower, as under the quota of a volume.
     pub fn show_capacity(&self, bytes: Option<u64>) {
-        self.state.lock().shown_capacity = bytes;
+        self.state.lock().reported_capacity = bytes;
     }
 
     /// The number of bytes in all files.
@@ -146,9 +146,9 @@ impl MemDisk {
 
     /// The files below a directory with their lengths, sorted by name.
     #[must_use]
-    pub fn files(&self, below: &Path) -> Vec<(PathBuf, u64)> {
+    pub fn files(&self, dir: &Path) -> Vec<(PathBuf, u64)> {
         let state = self.state.lock();
-        let files = state.below(below).filter_map(|(name, node)| match node {
+        let files = state.below(dir).filter_map(|(name, node)| match node {
             Node::Dir => None,
             Node::File(content) => Some((name.into(), content.lock().bytes().len() as u64)),
         });
@@ -163,20 +163,20 @@ impl MemDisk {
         let state = self.state.lock();
         let Some(Node::File(content)) = state.node(path) else { return false };
         let mut content = content.lock();
-        let at = offset as usize;
-        let Some(byte) = content.bytes().get(at).copied().filter(|byte| *byte != 0) else {
+        let pos = offset as usize;
+        let Some(byte) = content.bytes().get(pos).copied().filter(|byte| *byte != 0) else {
             return false;
         };
-        content.write(&[byte ^ mask], at);
+        content.write(&[byte ^ mask], pos);
         let durable = Arc::make_mut(&mut content.durable);
-        if let Some(byte) = durable.get_mut(at) {
+        if let Some(byte) = durable.get_mut(pos) {
             *byte ^= mask;
         }
         true
     }
 
     /// Creates a disk with these names, all of which are durable.
-    fn holding(names: BTreeMap<Name, Node>) -> Self {
+    fn with_durable_names(names: BTreeMap<Name, Node>) -> Self {
         let durable_names = names.clone();
         Self { state: Arc::new(Mutex::new(State { durable_names, names, ..State::default() })) }
     }
@@ -228,7 +228,7 @@ impl State {
     /// Returns the node with this path and all nodes below it, in the order of their names.
     fn below(&self, path: &Path) -> impl Iterator<Item = (&Name, &Node)> {
         let mut prefix = path.as_os_str().to_owned();
-        let itself = self.names.get_key_value(path.as_os_str());
+        let root = self.names.get_key_value(path.as_os_str());
         if !prefix.is_empty() && !prefix.as_encoded_bytes().ends_with(b"/") {
             prefix.push("/");
         }
@@ -237,20 +237,20 @@ impl State {
         let rest = rest.take_while(move |(name, _)| {
             name.as_encoded_bytes().starts_with(prefix.as_encoded_bytes())
         });
-        itself.into_iter().chain(rest)
+        root.into_iter().chain(rest)
     }
 
-    fn expect_working(&mut self, operation: Operation) -> io::Result<()> {
+    fn check_not_failing(&mut self, operation: Operation) -> io::Result<()> {
         match self.failing {
             Some((failing, error)) if failing == operation => Err(self.failure(error)),
             _ => Ok(()),
         }
     }
 
-    fn change(&mut self, operation: Operation) -> io::Result<()> {
+    fn start_mutation(&mut self, operation: Operation) -> io::Result<()> {
         self.record();
         self.operations += 1;
-        self.expect_working(operation)?;
+        self.check_not_failing(operation)?;
         match &mut self.fault {
             Some(Fault { after: 0, error }) => {
                 let error = *error;
@@ -273,14 +273,14 @@ impl Disk for MemDisk {
             (Some(Node::File(content)), _) => Arc::clone(content),
             (None, Open::Read | Open::ReadWrite) => return Err(io::ErrorKind::NotFound.into()),
             (None, Open::Create(_) | Open::Truncate(_)) => {
-                state.change(Operation::Name)?;
+                state.start_mutation(Operation::Name)?;
                 let content = Arc::new(Mutex::new(Content::default()));
                 state.set_name(path.into(), Some(Node::File(Arc::clone(&content))));
                 content
             }
         };
         if matches!(how, Open::Truncate(_)) && !content.lock().bytes().is_empty() {
-            state.change(Operation::Write)?;
+            state.start_mutation(Operation::Write)?;
             content.lock().change_len(0, state.operations);
         }
         drop(state);
@@ -289,7 +289,7 @@ impl Disk for MemDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.change(Operation::Name)?;
+        state.start_mutation(Operation::Name)?;
         let moved: Vec<Name> = state.below(from).map(|(name, _)| name.clone()).collect();
         if moved.is_empty() {
             return Err(io::ErrorKind::NotFound.into());
@@ -305,7 +305,7 @@ impl Disk for MemDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.change(Operation::Name)?;
+        state.start_mutation(Operation::Name)?;
         match state.node(path) {
             None => return Err(io::ErrorKind::NotFound.into()),
             Some(Node::Dir) => return Err(io::ErrorKind::IsADirectory.into()),
@@ -317,9 +317,9 @@ impl Disk for MemDisk {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.change(Operation::Name)?;
-        let gone: Vec<Name> = state.below(path).map(|(name, _)| name.clone()).collect();
-        for name in gone {
+        state.start_mutation(Operation::Name)?;
+        let removed: Vec<Name> = state.below(path).map(|(name, _)| name.clone()).collect();
+        for name in removed {
             state.set_name(name, None);
         }
         Ok(())
@@ -327,7 +327,7 @@ impl Disk for MemDisk {
 
     fn create_dir_all(&self, path: &Path, _mode: u32) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.change(Operation::Name)?;
+        state.start_mutation(Operation::Name)?;
         for ancestor in path.ancestors() {
             if state.node(ancestor).is_none() {
                 state.set_name(ancestor.into(), Some(Node::Dir));
@@ -356,7 +356,7 @@ impl Disk for MemDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.change(Operation::Sync)?;
+        state.start_mutation(Operation::Sync)?;
         let State { durable_names, name_changes, .. } = &mut *state;
         // The durable names, with the changes since then, are the current names.
         name_changes.retain(|(_, name, node)| {
@@ -378,6 +378,6 @@ impl Disk for MemDisk {
 
     fn free_bytes(&self, _path: &Path) -> Option<u64> {
         let state = self.state.lock();
-        state.shown_capacity.map(|capacity| capacity.saturating_sub(state.used()))
+        state.reported_capacity.map(|capacity| capacity.saturating_sub(state.used()))
     }
 }

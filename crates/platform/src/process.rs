@@ -126,9 +126,9 @@ pub fn children_of(parents: &[u32]) -> Vec<u32> {
 /// The descendants of this process, each after its parent. Linux only.
 #[must_use]
 pub fn descendants() -> Vec<u32> {
-    let own = std::process::id();
+    let pid = std::process::id();
     // If /proc was mounted for another PID namespace, its IDs would name the wrong processes.
-    if fs::read_link("/proc/self").ok() != Some(own.to_string().into()) {
+    if fs::read_link("/proc/self").ok() != Some(pid.to_string().into()) {
         return Vec::new();
     }
     let mut children = BTreeMap::<u32, Vec<u32>>::new();
@@ -137,13 +137,13 @@ pub fn descendants() -> Vec<u32> {
             children.entry(parent).or_default().push(id);
         }
     }
-    let mut found = children.remove(&own).unwrap_or_default();
+    let mut descendants = children.remove(&pid).unwrap_or_default();
     let mut next = 0;
-    while let Some(&parent) = found.get(next) {
-        found.extend(children.remove(&parent).unwrap_or_default());
+    while let Some(&parent) = descendants.get(next) {
+        descendants.extend(children.remove(&parent).unwrap_or_default());
         next += 1;
     }
-    found
+    descendants
 }
 
 /// Makes this process a subreaper, so that a descendant whose parent exits becomes its child. Linux

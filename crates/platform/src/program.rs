@@ -20,7 +20,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 /// a copied or inherited value.
 const HANDOVER: &str = "QUORATE_HANDOVER";
 /// On Linux this path leads to the running binary, even after its file has been removed.
-const RUNNING: &str = "/proc/self/exe";
+const SELF_EXE: &str = "/proc/self/exe";
 
 /// The name of a process as `ps` and `pkill` know it, padded with zeros.
 type Name = [u8; 16];
@@ -54,19 +54,19 @@ impl Program {
         let path = match file_id(&self.path) {
             // The path comes first, because security profiles and emulators go by it.
             id if id.is_some() && id == self.id => self.path.as_path(),
-            _ if crate::is_linux() => Path::new(RUNNING),
+            _ if crate::is_linux() => Path::new(SELF_EXE),
             _ => return io::Error::other("the program was removed or replaced; start it again"),
         };
         let sockets = match fill_sockets(&[&self.name[..], bytes].concat()) {
             Ok(sockets) => sockets,
             Err(error) => return error,
         };
-        let mut numbers = vec![process::id().to_string()];
-        numbers.extend(sockets.iter().map(|socket| socket.as_raw_fd().to_string()));
+        let mut handover_fields = vec![process::id().to_string()];
+        handover_fields.extend(sockets.iter().map(|socket| socket.as_raw_fd().to_string()));
         let mut arguments = env::args_os();
         let mut command = Command::new(path);
         command.arg0(arguments.next().unwrap_or_default()).args(arguments);
-        command.env(variable, value).env(HANDOVER, numbers.join(" "));
+        command.env(variable, value).env(HANDOVER, handover_fields.join(" "));
         // Until it has its handlers, the new process image would die of harmless signals, or lose
         // SIGTERM as PID 1 of a container.
         mask_signals(libc::SIG_BLOCK);
@@ -92,17 +92,17 @@ impl Program {
 /// Reads and closes the sockets that `handover` names. Their numbers may belong to other files
 /// afterwards, so only the call that sets `is_taken` touches them.
 fn take_once(handover: &str, is_taken: &AtomicBool) -> io::Result<Option<Vec<u8>>> {
-    let Some(numbers) = handover.strip_prefix(&format!("{} ", process::id())) else {
+    let Some(descriptors) = handover.strip_prefix(&format!("{} ", process::id())) else {
         return Ok(None);
     };
     if is_taken.swap(true, Ordering::Relaxed) {
         return Ok(None);
     }
-    let mut all = Vec::new();
-    for number in numbers.split(' ') {
-        inherited(number.parse().map_err(io::Error::other)?)?.read_to_end(&mut all)?;
+    let mut payload = Vec::new();
+    for descriptor in descriptors.split(' ') {
+        inherited(descriptor.parse().map_err(io::Error::other)?)?.read_to_end(&mut payload)?;
     }
-    let (name, bytes) = all.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
+    let (name, bytes) = payload.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
     set_name(name);
     Ok(Some(bytes.to_vec()))
 }
@@ -207,8 +207,8 @@ mod tests {
 
     #[test]
     fn a_descriptor_that_has_an_owner_is_not_taken() {
-        let (own, _other) = UnixStream::pair().expect("sockets");
-        for descriptor in [-1, 0, own.as_raw_fd()] {
+        let (owned, _other) = UnixStream::pair().expect("sockets");
+        for descriptor in [-1, 0, owned.as_raw_fd()] {
             inherited(descriptor).expect_err("a refusal");
         }
     }

@@ -39,7 +39,7 @@ impl Resources {
         // The standard library follows the affinity mask and the CPU quotas of both versions of
         // cgroups.
         let available = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let memory = crate::is_linux().then(|| cgroup::memory_limit(Path::new("/"))).flatten();
+        let memory = if crate::is_linux() { cgroup::memory_limit(Path::new("/")) } else { None };
         Self::combine(available, memory, |name| std::env::var(name).ok())
     }
 
@@ -57,13 +57,14 @@ impl Resources {
         cgroup_bytes: Option<u64>,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Self {
-        let wanted = variable("GOMAXPROCS").and_then(|text| text.parse::<NonZero<usize>>().ok());
-        let wanted_bytes =
+        let processors_override =
+            variable("GOMAXPROCS").and_then(|text| text.parse::<NonZero<usize>>().ok());
+        let memory_override =
             variable(MEMORY_VARIABLE).and_then(|text| parse_memory_limit(&text).ok());
         Self {
             available_processors,
-            processors: wanted.map_or(available_processors, NonZero::get),
-            memory_bytes: wanted_bytes.unwrap_or(cgroup_bytes),
+            processors: processors_override.map_or(available_processors, NonZero::get),
+            memory_bytes: memory_override.unwrap_or(cgroup_bytes),
         }
     }
 }
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_malformed_or_has_lost_its_unit_is_refused() {
+    fn a_limit_that_is_malformed_or_has_lost_its_unit_is_rejected() {
         for text in ["512", "0", "-1", "31MiB", "32MB", "1,5GiB", "MiB", "99999999999GiB", "1ü"] {
             let error = parse_memory_limit(text).expect_err(text);
             assert!(error.contains(MEMORY_VARIABLE) && error.contains(text), "{error}");

@@ -9,16 +9,16 @@ const PREFIXES: [&str; 5] = ["k", "m", "g", "t", "p"];
 #[must_use]
 pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_lowercase();
-    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.')?);
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
     let unit = unit.trim_start();
     let unit = unit.strip_suffix('b').unwrap_or(unit);
     let (base, prefix) = unit.strip_suffix('i').map_or((1000_u128, unit), |prefix| (1024, prefix));
     let power = match unit {
         "" => 0,
-        _ => (1..).zip(PREFIXES).find(|(_, known)| *known == prefix)?.0,
+        _ => (1..).zip(PREFIXES).find(|(_, candidate)| *candidate == prefix)?.0,
     };
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let (integer_part, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = format!("{integer_part}{fraction}").parse().ok()?;
     let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
     let bytes = digits.checked_mul(base.pow(power))? / divisor;
     // 0 means the default, so a fraction of a byte must not become 0.

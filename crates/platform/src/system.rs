@@ -10,17 +10,17 @@ use std::sync::LazyLock;
 /// Whether the calls and files that only Linux has may be used.
 #[must_use]
 pub fn is_linux() -> bool {
-    cfg!(target_os = "linux") && !is_pretending()
+    cfg!(target_os = "linux") && !is_portable_mode()
 }
 
 /// Whether files behave as on Unix: a map may be longer than its file, and a file can be replaced
 /// while it is mapped.
 #[must_use]
 pub fn is_unix() -> bool {
-    cfg!(unix) && !is_pretending()
+    cfg!(unix) && !is_portable_mode()
 }
 
-fn is_pretending() -> bool {
+fn is_portable_mode() -> bool {
     static IS_SET: LazyLock<bool> = LazyLock::new(|| env::var_os("QUORATE_PORTABLE").is_some());
     cfg!(debug_assertions) && *IS_SET
 }

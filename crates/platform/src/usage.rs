@@ -66,9 +66,10 @@ mod linux {
         // The command name may hold spaces and parentheses; the fields after it are numbers.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
         // The first of them is field 3 of proc_pid_stat(5).
-        let field = |place: usize| number(fields.get(place - 3).copied());
+        let field = |position: usize| number(fields.get(position - 3).copied());
         let seconds = |ticks| ticks as f64 / rustix::param::clock_ticks_per_second().max(1) as f64;
-        let boot_time = number(text("/proc/stat").lines().find_map(|it| it.strip_prefix("btime ")));
+        let boot_time =
+            number(text("/proc/stat").lines().find_map(|line| line.strip_prefix("btime ")));
         let (received_bytes, sent_bytes) = network_bytes(&text("/proc/self/net/netstat"));
         Some(Usage {
             cpu_seconds: seconds(field(14) + field(15)),
@@ -87,11 +88,11 @@ mod linux {
     fn network_bytes(netstat: &str) -> (u64, u64) {
         let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
         let (Some(names), Some(numbers)) = (lines.next(), lines.next()) else { return (0, 0) };
-        let of = |wanted: &str| {
-            let mut both = names.split_ascii_whitespace().zip(numbers.split_ascii_whitespace());
-            number(both.find(|(name, _)| *name == wanted).map(|(_, text)| text))
+        let counter = |counter_name: &str| {
+            let mut pairs = names.split_ascii_whitespace().zip(numbers.split_ascii_whitespace());
+            number(pairs.find(|(name, _)| *name == counter_name).map(|(_, text)| text))
         };
-        (of("InOctets"), of("OutOctets"))
+        (counter("InOctets"), counter("OutOctets"))
     }
 
     fn number(text: Option<&str>) -> u64 {

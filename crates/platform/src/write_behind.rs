@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 
 /// Writeback is started in chunks of this size, with at most two in flight.
-const STEP_BYTES: u64 = 2 << 20;
+const CHUNK_BYTES: u64 = 2 << 20;
 
 /// Prevents a large sequential write from stalling other I/O on the disk.
 ///
@@ -15,7 +15,7 @@ pub struct WriteBehind {
     /// The length of the file.
     len: u64,
     /// The offset up to which writeback has been started.
-    begun: u64,
+    writeback_offset: u64,
     keeps_cache: bool,
 }
 
@@ -24,13 +24,13 @@ impl WriteBehind {
     /// written.
     #[must_use]
     pub const fn uncached() -> Self {
-        Self { len: 0, begun: 0, keeps_cache: false }
+        Self { len: 0, writeback_offset: 0, keeps_cache: false }
     }
 
     /// For a file that is read next.
     #[must_use]
     pub const fn cached() -> Self {
-        Self { len: 0, begun: 0, keeps_cache: true }
+        Self { len: 0, writeback_offset: 0, keeps_cache: true }
     }
 
     /// Records that `bytes` more bytes were appended to `file`, and waits if the disk is behind.
@@ -39,24 +39,24 @@ impl WriteBehind {
     /// If the disk has failed to write. A later fsync would not report that again.
     pub fn appended(&mut self, file: &File, bytes: usize) -> io::Result<()> {
         self.len += bytes as u64;
-        while self.len - self.begun >= STEP_BYTES {
-            step(file, self.begun, self.keeps_cache)?;
-            self.begun += STEP_BYTES;
+        while self.len - self.writeback_offset >= CHUNK_BYTES {
+            write_back_chunk(file, self.writeback_offset, self.keeps_cache)?;
+            self.writeback_offset += CHUNK_BYTES;
         }
         Ok(())
     }
 }
 
-/// Begins to write the step at `offset`, and waits for the one before it.
+/// Starts writeback of the chunk at `offset`, and waits for the one before it.
 #[cfg(target_os = "linux")]
-fn step(file: &File, offset: u64, keeps_cache: bool) -> io::Result<()> {
+fn write_back_chunk(file: &File, offset: u64, keeps_cache: bool) -> io::Result<()> {
     use std::os::fd::AsRawFd;
 
     use libc::{SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE};
 
     let write = |offset: u64, flags| {
         let offset = offset.cast_signed();
-        let len = STEP_BYTES.cast_signed();
+        let len = CHUNK_BYTES.cast_signed();
         // SAFETY: the descriptor is open, and the call touches no memory.
         if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len, flags) } == 0 {
             return Ok(());
@@ -74,7 +74,7 @@ fn step(file: &File, offset: u64, keeps_cache: bool) -> io::Result<()> {
         return Ok(());
     }
     write(offset, SYNC_FILE_RANGE_WRITE)?;
-    let Some(previous) = offset.checked_sub(STEP_BYTES) else { return Ok(()) };
+    let Some(previous) = offset.checked_sub(CHUNK_BYTES) else { return Ok(()) };
     write(
         previous,
         SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER,
@@ -87,6 +87,6 @@ fn step(file: &File, offset: u64, keeps_cache: bool) -> io::Result<()> {
 
 #[cfg(not(target_os = "linux"))]
 #[expect(clippy::unnecessary_wraps, reason = "as on Linux")]
-fn step(_: &File, _: u64, _: bool) -> io::Result<()> {
+fn write_back_chunk(_: &File, _: u64, _: bool) -> io::Result<()> {
     Ok(())
 }

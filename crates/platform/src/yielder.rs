@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 /// How long a computation runs before it yields its CPU to other threads.
 const RUN_TIME: Duration = Duration::from_micros(300);
 /// The system rounds this up to about 50 microseconds.
-const PAUSE: Duration = Duration::from_micros(1);
+const SLEEP_TIME: Duration = Duration::from_micros(1);
 
 /// Yields the CPU to waiting threads at short intervals. The scheduler would otherwise let a thread
 /// that has just woken wait for some milliseconds.
@@ -16,25 +16,25 @@ const PAUSE: Duration = Duration::from_micros(1);
 /// interrupted for long while it holds a lock.
 #[derive(Debug)]
 pub struct Yielder {
-    next: Cell<Instant>,
+    next_yield: Cell<Instant>,
 }
 
 impl Default for Yielder {
     fn default() -> Self {
-        Self { next: Cell::new(Instant::now() + RUN_TIME) }
+        Self { next_yield: Cell::new(Instant::now() + RUN_TIME) }
     }
 }
 
 impl Yielder {
     /// Lets waiting threads run if it is time. Call it often, and never while holding a lock.
     pub fn yield_if_due(&self) {
-        let begin = Instant::now();
-        if begin >= self.next.get() {
-            std::thread::sleep(PAUSE);
+        let start = Instant::now();
+        if start >= self.next_yield.get() {
+            std::thread::sleep(SLEEP_TIME);
             // After a long wait the computation runs longer, so that it keeps a share of a busy
             // machine.
             let end = Instant::now();
-            self.next.set(end + RUN_TIME.max((end - begin) / 2));
+            self.next_yield.set(end + RUN_TIME.max((end - start) / 2));
         }
     }
 }

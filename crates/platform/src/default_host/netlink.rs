@@ -32,32 +32,34 @@ pub(super) fn find() -> Result<IpAddr, String> {
     let routes = dump(RTM_GETROUTE, RTM_NEWROUTE).map_err(|err| err.to_string())?;
     let families = [AddressFamily::INET, AddressFamily::INET6];
     let families = families.map(|family| family.as_raw() as u8);
-    let mut is_routed = false;
+    let mut has_default_route = false;
     for family in families {
-        let is_default = |route: &&Vec<u8>| matches!(route[..], [of, 0, _, _, RT_TABLE_MAIN, ..] if of == family);
+        let is_default = |route: &&Vec<u8>| matches!(route[..], [route_family, 0, _, _, RT_TABLE_MAIN, ..] if route_family == family);
         let Some(route) = routes.iter().rfind(is_default) else { continue };
-        is_routed = true;
+        has_default_route = true;
         let attributes = attributes(route, ROUTE_LEN);
         if let Some(host) = attribute(&attributes, RTA_PREFSRC).and_then(address) {
             return Ok(host);
         }
         let Some(interface) = attribute(&attributes, RTA_OIF) else { continue };
         let addresses = dump(RTM_GETADDR, RTM_NEWADDR).map_err(|err| err.to_string())?;
-        let is_there = |found: &&Vec<u8>| found[0] == family && found[4..ADDRESS_LEN] == *interface;
-        let found = addresses.iter().find(is_there);
-        let host = found.and_then(|found| {
-            attribute(&self::attributes(found, ADDRESS_LEN), IFA_ADDRESS).and_then(address)
+        let is_on_interface =
+            |message: &&Vec<u8>| message[0] == family && message[4..ADDRESS_LEN] == *interface;
+        let message = addresses.iter().find(is_on_interface);
+        let host = message.and_then(|message| {
+            attribute(&self::attributes(message, ADDRESS_LEN), IFA_ADDRESS).and_then(address)
         });
         if let Some(host) = host {
             return Ok(host);
         }
     }
-    let missing = if is_routed { "host" } else { "route" };
+    let missing = if has_default_route { "host" } else { "route" };
     Err(format!("could not find default {missing}"))
 }
 
-/// Requests all routes or addresses, and returns the bodies of the messages with the type `wanted`.
-fn dump(request: u16, wanted: u16) -> io::Result<Vec<Vec<u8>>> {
+/// Requests all routes or addresses, and returns the bodies of the messages with the type
+/// `response_type`.
+fn dump(request: u16, response_type: u16) -> io::Result<Vec<Vec<u8>>> {
     let socket = rustix::net::socket_with(
         AddressFamily::NETLINK,
         SocketType::RAW,
@@ -84,7 +86,7 @@ fn dump(request: u16, wanted: u16) -> io::Result<Vec<Vec<u8>>> {
             match kind {
                 NLMSG_DONE => return Ok(bodies),
                 NLMSG_ERROR => return Err(io::Error::other("the kernel refuses to list routes")),
-                _ if kind == wanted && body.len() >= ROUTE_LEN.min(ADDRESS_LEN) => {
+                _ if kind == response_type && body.len() >= ROUTE_LEN.min(ADDRESS_LEN) => {
                     bodies.push(body.to_vec());
                 }
                 _ => {}
@@ -116,7 +118,7 @@ fn attributes(body: &[u8], start: usize) -> Vec<(u16, &[u8])> {
 }
 
 fn attribute<'a>(attributes: &[(u16, &'a [u8])], kind: u16) -> Option<&'a [u8]> {
-    attributes.iter().find(|(of, _)| *of == kind).map(|(_, value)| *value)
+    attributes.iter().find(|(attribute_kind, _)| *attribute_kind == kind).map(|(_, value)| *value)
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {

@@ -131,7 +131,7 @@ impl Content {
         }
         let durable = Arc::make_mut(&mut self.durable);
         for (_, change) in self.changes.drain(..) {
-            change.make(durable, |_| true);
+            change.apply_to(durable, |_| true);
         }
     }
 
@@ -147,8 +147,8 @@ impl Content {
                 // SAFETY: inside the file's part of the region (grown above); by the contract of
                 // `Map::slice_unchecked`, the range is not borrowed.
                 unsafe {
-                    let place = region.memory.as_mut_ptr().add(offset);
-                    place.copy_from_nonoverlapping(buf.as_ptr(), buf.len());
+                    let destination = region.memory.as_mut_ptr().add(offset);
+                    destination.copy_from_nonoverlapping(buf.as_ptr(), buf.len());
                 }
             }
         }
@@ -167,26 +167,26 @@ impl Content {
 }
 
 impl Change {
-    /// Applies the change to a copy of the file; of a write, only the sectors for which `keeps` is
-    /// true.
-    pub(super) fn make(&self, bytes: &mut Vec<u8>, mut keeps: impl FnMut(u64) -> bool) {
-        let (mut at, buf) = match self {
+    /// Applies the change to a copy of the file; of a write, only the sectors for which `survives`
+    /// is true.
+    pub(super) fn apply_to(&self, bytes: &mut Vec<u8>, mut survives: impl FnMut(u64) -> bool) {
+        let (mut pos, buf) = match self {
             Self::SetLen(len) => return bytes.resize(*len, 0),
             Self::Write(offset, buf) => (*offset, &buf[..]),
         };
         let mut rest = buf;
         while !rest.is_empty() {
-            let sector = at as u64 / SECTOR_BYTES;
+            let sector = pos as u64 / SECTOR_BYTES;
             let end = ((sector + 1) * SECTOR_BYTES) as usize;
-            let (part, behind) = rest.split_at(rest.len().min(end - at));
-            if keeps(sector) {
-                if bytes.len() < at + part.len() {
-                    bytes.resize(at + part.len(), 0);
+            let (part, tail) = rest.split_at(rest.len().min(end - pos));
+            if survives(sector) {
+                if bytes.len() < pos + part.len() {
+                    bytes.resize(pos + part.len(), 0);
                 }
-                bytes[at..at + part.len()].copy_from_slice(part);
+                bytes[pos..pos + part.len()].copy_from_slice(part);
             }
-            at += part.len();
-            rest = behind;
+            pos += part.len();
+            rest = tail;
         }
     }
 }

@@ -29,7 +29,7 @@ pub(super) enum Lock {
     None,
     Held,
     /// It was released with [`File::unlock`], and the file is still being read.
-    Returned,
+    ReleasedToReaders,
 }
 
 impl MemFile {
@@ -42,7 +42,7 @@ impl File for MemFile {
     type Map = MemMap;
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.disk.lock().expect_working(Operation::Read)?;
+        self.disk.lock().check_not_failing(Operation::Read)?;
         let content = self.content.lock();
         let bytes = content.bytes();
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
@@ -54,22 +54,22 @@ impl File for MemFile {
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let growth = self.growth(offset + buf.len() as u64);
         let mut disk = self.disk.lock();
-        let result = disk.change(Operation::Write);
+        let result = disk.start_mutation(Operation::Write);
         let result = result.and_then(|()| disk.check_free_space(growth));
-        let done = match result {
+        let written = match result {
             Ok(()) => buf,
             Err(_) => {
                 // The system copies one page at a time, and checks after each of them whether to
                 // continue.
-                let end = offset + buf.len() as u64 * disk.short.min(100) / 100;
-                let whole = end - end % PAGE_BYTES;
-                &buf[..whole.saturating_sub(offset) as usize]
+                let end = offset + buf.len() as u64 * disk.short_write_percent.min(100) / 100;
+                let page_end = end - end % PAGE_BYTES;
+                &buf[..page_end.saturating_sub(offset) as usize]
             }
         };
-        if result.is_ok() || !done.is_empty() {
+        if result.is_ok() || !written.is_empty() {
             let mut content = self.content.lock();
-            content.changes.push((disk.operations, Change::Write(offset as usize, done.into())));
-            content.write(done, offset as usize);
+            content.changes.push((disk.operations, Change::Write(offset as usize, written.into())));
+            content.write(written, offset as usize);
         }
         result
     }
@@ -77,7 +77,7 @@ impl File for MemFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let growth = self.growth(len);
         let mut disk = self.disk.lock();
-        disk.change(Operation::Write)?;
+        disk.start_mutation(Operation::Write)?;
         if growth > 0 {
             disk.check_free_space(growth)?;
         }
@@ -90,7 +90,7 @@ impl File for MemFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.disk.lock().change(Operation::Sync)?;
+        self.disk.lock().start_mutation(Operation::Sync)?;
         self.content.lock().sync();
         Ok(())
     }
@@ -104,31 +104,31 @@ impl File for MemFile {
     }
 
     fn try_lock(&self) -> io::Result<bool> {
-        let mut mine = self.lock.lock();
+        let mut lock_state = self.lock.lock();
         let mut content = self.content.lock();
-        if content.locked && *mine != Lock::Held {
+        if content.locked && *lock_state != Lock::Held {
             return Ok(false);
         }
         content.locked = true;
-        content.readers -= usize::from(*mine == Lock::Returned);
-        *mine = Lock::Held;
+        content.readers -= usize::from(*lock_state == Lock::ReleasedToReaders);
+        *lock_state = Lock::Held;
         Ok(true)
     }
 
     fn unlock(&self) -> io::Result<()> {
-        let mut mine = self.lock.lock();
-        if *mine == Lock::Held {
+        let mut lock_state = self.lock.lock();
+        if *lock_state == Lock::Held {
             let mut content = self.content.lock();
             content.locked = false;
             content.readers += 1;
-            *mine = Lock::Returned;
+            *lock_state = Lock::ReleasedToReaders;
         }
         Ok(())
     }
 
     fn is_read_elsewhere(&self) -> io::Result<bool> {
-        let mine = usize::from(*self.lock.lock() == Lock::Returned);
-        Ok(self.content.lock().readers > mine)
+        let local_readers = usize::from(*self.lock.lock() == Lock::ReleasedToReaders);
+        Ok(self.content.lock().readers > local_readers)
     }
 
     fn map(&self, len: u64) -> io::Result<MemMap> {
@@ -144,7 +144,7 @@ impl Drop for MemFile {
         match *self.lock.lock() {
             Lock::None => {}
             Lock::Held => self.content.lock().locked = false,
-            Lock::Returned => self.content.lock().readers -= 1,
+            Lock::ReleasedToReaders => self.content.lock().readers -= 1,
         }
     }
 }

@@ -14,21 +14,21 @@ use super::{MemDisk, Name, Node, State};
 #[derive(Clone, Debug)]
 pub struct Moment {
     operations: u64,
-    durable_names: BTreeMap<Name, Place>,
-    name_changes: Vec<(u64, Name, Option<Place>)>,
-    files: Vec<FileThen>,
+    durable_names: BTreeMap<Name, NodeRef>,
+    name_changes: Vec<(u64, Name, Option<NodeRef>)>,
+    files: Vec<FileState>,
 }
 
 /// The node that a name refers to.
 #[derive(Clone, Copy, Debug)]
-enum Place {
+enum NodeRef {
     Dir,
     /// A position in [`Moment::files`].
     File(usize),
 }
 
 #[derive(Clone, Debug)]
-struct FileThen {
+struct FileState {
     durable: Arc<Vec<u8>>,
     changes: Vec<(u64, Change)>,
 }
@@ -97,25 +97,25 @@ impl State {
 
 impl Moment {
     fn of(state: &State) -> Self {
-        let mut known = BTreeMap::new();
+        let mut file_indexes = BTreeMap::new();
         let mut files = Vec::new();
-        let mut place = |node: &Node| match node {
-            Node::Dir => Place::Dir,
+        let mut node_ref = |node: &Node| match node {
+            Node::Dir => NodeRef::Dir,
             Node::File(content) => {
                 let address = Arc::as_ptr(content).addr();
-                Place::File(*known.entry(address).or_insert_with(|| {
-                    files.push(FileThen::of(&content.lock()));
+                NodeRef::File(*file_indexes.entry(address).or_insert_with(|| {
+                    files.push(FileState::of(&content.lock()));
                     files.len() - 1
                 }))
             }
         };
         let durable = state.durable_names.iter();
-        let durable_names = durable.map(|(path, node)| (path.clone(), place(node))).collect();
+        let durable_names = durable.map(|(path, node)| (path.clone(), node_ref(node))).collect();
         let name_changes = state
             .name_changes
             .iter()
             .map(|(operation, path, node)| {
-                (*operation, path.clone(), node.as_ref().map(&mut place))
+                (*operation, path.clone(), node.as_ref().map(&mut node_ref))
             })
             .collect();
         Self { operations: state.operations, durable_names, name_changes, files }
@@ -140,61 +140,65 @@ impl Moment {
         names.chain(contents).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// Returns the disk as it is after a power failure. An unsynced sector only survives if `keeps`
-    /// is true for the number of its operation and its position among that operation's sectors,
-    /// counted from 0.
+    /// Returns the disk as it is after a power failure. An unsynced sector only survives if
+    /// `survives` is true for the number of its operation and its position among that operation's
+    /// sectors, counted from 0.
     #[must_use]
-    pub fn crashed(&self, mut keeps: impl FnMut(u64, u64) -> bool) -> MemDisk {
+    pub fn crashed(&self, mut survives: impl FnMut(u64, u64) -> bool) -> MemDisk {
         let mut names = self.durable_names.clone();
         let mut last = None;
-        for (operation, path, place) in &self.name_changes {
-            let is_kept = match last {
-                Some((number, is_kept)) if number == *operation => is_kept,
-                _ => keeps(*operation, 0),
+        for (operation, path, node_ref) in &self.name_changes {
+            let has_survived = match last {
+                Some((last_operation, has_survived)) if last_operation == *operation => {
+                    has_survived
+                }
+                _ => survives(*operation, 0),
             };
-            last = Some((*operation, is_kept));
-            match place {
-                _ if !is_kept => {}
-                Some(place) => drop(names.insert(path.clone(), *place)),
+            last = Some((*operation, has_survived));
+            match node_ref {
+                _ if !has_survived => {}
+                Some(node_ref) => drop(names.insert(path.clone(), *node_ref)),
                 None => drop(names.remove(path)),
             }
         }
         // A name is lost if its directory is lost.
         let dirs: Vec<Name> = names.keys().cloned().collect();
         for path in dirs {
-            let is_rooted = Path::new(&path).parent().is_none_or(|parent| {
+            let has_parent = Path::new(&path).parent().is_none_or(|parent| {
                 let parent = parent.as_os_str();
-                parent.is_empty() || matches!(names.get(parent), Some(Place::Dir))
+                parent.is_empty() || matches!(names.get(parent), Some(NodeRef::Dir))
             });
-            if !is_rooted {
+            if !has_parent {
                 names.remove(&path);
             }
         }
         let files: Vec<Node> =
-            self.files.iter().map(|file| Node::file(file.crashed(&mut keeps))).collect();
-        let node = |place: Place| match place {
-            Place::Dir => Node::Dir,
-            Place::File(position) => files[position].clone(),
+            self.files.iter().map(|file| Node::file(file.crashed(&mut survives))).collect();
+        let node = |node_ref: NodeRef| match node_ref {
+            NodeRef::Dir => Node::Dir,
+            NodeRef::File(position) => files[position].clone(),
         };
         let names: BTreeMap<Name, Node> =
-            names.into_iter().map(|(path, place)| (path, node(place))).collect();
-        MemDisk::holding(names)
+            names.into_iter().map(|(path, node_ref)| (path, node(node_ref))).collect();
+        MemDisk::with_durable_names(names)
     }
 }
 
-impl FileThen {
+impl FileState {
     fn of(content: &Content) -> Self {
         Self { durable: Arc::clone(&content.durable), changes: content.changes.clone() }
     }
 
-    fn crashed(&self, keeps: &mut impl FnMut(u64, u64) -> bool) -> Arc<Vec<u8>> {
+    fn crashed(&self, survives: &mut impl FnMut(u64, u64) -> bool) -> Arc<Vec<u8>> {
         let mut content = Arc::clone(&self.durable);
         for (operation, change) in &self.changes {
             let first = change.first_sector();
-            let kept: Vec<bool> =
-                (0..change.sectors()).map(|sector| keeps(*operation, sector)).collect();
-            if kept.contains(&true) {
-                change.make(Arc::make_mut(&mut content), |sector| kept[(sector - first) as usize]);
+            let surviving_sectors: Vec<bool> =
+                (0..change.sectors()).map(|sector| survives(*operation, sector)).collect();
+            if surviving_sectors.contains(&true) {
+                change.apply_to(Arc::make_mut(&mut content), |sector| {
+                    surviving_sectors[(sector - first) as usize]
+                });
             }
         }
         content

@@ -36,14 +36,14 @@ struct LossCounter {
     losses: Losses,
     /// The first operation that is lost, at least in part.
     first_lost: Option<u64>,
-    survivors: Vec<u64>,
+    surviving_operations: Vec<u64>,
 }
 
 impl LossCounter {
     /// Counts changes of names that are lost.
-    fn count_names(&mut self, gone: &[(u64, Name, Option<Node>)]) {
+    fn count_names(&mut self, lost_changes: &[(u64, Name, Option<Node>)]) {
         let mut last = None;
-        for (operation, ..) in gone {
+        for (operation, ..) in lost_changes {
             // A renamed directory is one change of many names.
             self.losses.names += u64::from(last != Some(*operation));
             last = Some(*operation);
@@ -51,24 +51,26 @@ impl LossCounter {
     }
 
     /// Counts a change of which this many sectors are kept and lost.
-    fn count_change(&mut self, operation: u64, kept: u64, lost: u64) {
-        match (kept, lost) {
+    fn count_change(&mut self, operation: u64, kept_sectors: u64, lost_sectors: u64) {
+        match (kept_sectors, lost_sectors) {
             (0, 0) => {}
             (0, _) => self.losses.changes += 1,
             (_, 0) => {}
             _ => self.losses.torn += 1,
         }
-        if lost > 0 {
+        if lost_sectors > 0 {
             self.first_lost = Some(self.first_lost.map_or(operation, |first| first.min(operation)));
         }
-        if kept > 0 {
-            self.survivors.push(operation);
+        if kept_sectors > 0 {
+            self.surviving_operations.push(operation);
         }
     }
 
     fn finish(self) -> Losses {
-        let Self { losses, first_lost, survivors } = self;
-        let reordered = survivors.iter().filter(|at| first_lost.is_some_and(|lost| **at > lost));
+        let Self { losses, first_lost, surviving_operations } = self;
+        let reordered = surviving_operations
+            .iter()
+            .filter(|operation| first_lost.is_some_and(|lost| **operation > lost));
         Losses { reordered: reordered.count() as u64, ..losses }
     }
 }
@@ -86,28 +88,29 @@ impl MemDisk {
     pub fn crashed_with(&self, survival: Survival, mut draw: impl FnMut(u64) -> u64) -> Self {
         let state = self.state.lock();
         let mut names = state.durable_names.clone();
-        let kept = match survival {
+        let surviving_changes = match survival {
             Survival::Nothing => 0,
             Survival::All => state.name_changes.len(),
             Survival::Some => {
-                let at = draw(state.name_changes.len() as u64 + 1) as usize;
-                let first_lost = state.name_changes.get(at).map(|(operation, ..)| *operation);
-                let survives = |change: &&(u64, Name, Option<Node>)| Some(change.0) != first_lost;
-                state.name_changes.iter().take(at).take_while(survives).count()
+                let cutoff = draw(state.name_changes.len() as u64 + 1) as usize;
+                let first_lost = state.name_changes.get(cutoff).map(|(operation, ..)| *operation);
+                let survives =
+                    |(operation, ..): &&(u64, Name, Option<Node>)| Some(*operation) != first_lost;
+                state.name_changes.iter().take(cutoff).take_while(survives).count()
             }
         };
-        for (_, path, node) in &state.name_changes[..kept] {
+        for (_, path, node) in &state.name_changes[..surviving_changes] {
             match node {
                 Some(node) => drop(names.insert(path.clone(), node.clone())),
                 None => drop(names.remove(path)),
             }
         }
         let mut losses = LossCounter::default();
-        losses.count_names(&state.name_changes[kept..]);
+        losses.count_names(&state.name_changes[surviving_changes..]);
         for node in names.values_mut() {
             *node = node.crashed(survival, &mut draw, &mut losses);
         }
-        let disk = Self::holding(names);
+        let disk = Self::with_durable_names(names);
         disk.state.lock().losses = losses.finish();
         disk
     }
@@ -137,6 +140,15 @@ impl Node {
     }
 }
 
+/// What a power failure does to one unsynced change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteOutcome {
+    Lost,
+    /// Each sector survives or not, at random.
+    Torn,
+    Complete,
+}
+
 impl Content {
     fn crashed(
         &self,
@@ -146,22 +158,26 @@ impl Content {
     ) -> Vec<u8> {
         let mut bytes = Vec::clone(&self.durable);
         for (operation, change) in &self.changes {
-            let way = match survival {
-                Survival::Nothing => 0,
-                Survival::All => 2,
-                Survival::Some => draw(4),
+            let outcome = match survival {
+                Survival::Nothing => WriteOutcome::Lost,
+                Survival::All => WriteOutcome::Complete,
+                Survival::Some => match draw(4) {
+                    0 => WriteOutcome::Lost,
+                    1 => WriteOutcome::Torn,
+                    _ => WriteOutcome::Complete,
+                },
             };
-            let mut kept = 0;
-            let mut lost = u64::from(way == 0);
-            if way > 0 {
-                change.make(&mut bytes, |_| {
-                    let is_kept = way > 1 || draw(2) == 0;
-                    kept += u64::from(is_kept);
-                    lost += u64::from(!is_kept);
-                    is_kept
+            let mut kept_sectors = 0;
+            let mut lost_sectors = u64::from(outcome == WriteOutcome::Lost);
+            if outcome != WriteOutcome::Lost {
+                change.apply_to(&mut bytes, |_| {
+                    let has_survived = outcome == WriteOutcome::Complete || draw(2) == 0;
+                    kept_sectors += u64::from(has_survived);
+                    lost_sectors += u64::from(!has_survived);
+                    has_survived
                 });
             }
-            losses.count_change(*operation, kept, lost);
+            losses.count_change(*operation, kept_sectors, lost_sectors);
         }
         bytes
     }

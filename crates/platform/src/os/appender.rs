@@ -29,11 +29,11 @@ pub(super) struct Appender {
     /// How many bytes of the blocks are in use. Invariant: the others are zero.
     len: usize,
     /// The length of the next write in bytes; 0 if nothing is buffered.
-    due: usize,
+    pending_len: usize,
     /// The bytes of the last appends, back to the last one that was longer than a block.
     short_bytes: usize,
     /// The offset up to which zeros were written ahead.
-    filled_end: u64,
+    zeroed_end: u64,
     memory: Vec<u8>,
 }
 
@@ -48,24 +48,24 @@ impl Appender {
     pub(super) fn new(file: &File, offset: u64) -> io::Result<Self> {
         let file_len = file.metadata()?.len();
         let len = (offset % ALIGNMENT as u64) as usize;
-        let direct =
-            (offset < file_len && is_suitable(file)).then(|| reopen(file, true).ok()).flatten();
+        let use_direct_io = offset < file_len && supports_direct_writes(file);
+        let direct = if use_direct_io { reopen(file, true).ok() } else { None };
         let start = offset - len as u64;
-        let mut this = Self {
+        let mut appender = Self {
             direct,
             file_len,
             start,
             len,
-            due: 0,
+            pending_len: 0,
             short_bytes: 0,
-            filled_end: 0,
+            zeroed_end: 0,
             memory: Vec::new(),
         };
-        if this.direct.is_some() {
-            this.memory = vec![0; DIRECT_BYTES_MAX + 2 * ALIGNMENT];
-            file.read_exact_at(&mut blocks(&mut this.memory)[..len], start)?;
+        if appender.direct.is_some() {
+            appender.memory = vec![0; DIRECT_BYTES_MAX + 2 * ALIGNMENT];
+            file.read_exact_at(&mut blocks(&mut appender.memory)[..len], start)?;
         }
-        Ok(this)
+        Ok(appender)
     }
 
     /// The offset of the next append.
@@ -88,11 +88,11 @@ impl Appender {
             self.start = end;
             self.len = 0;
         } else if bytes.len() <= DIRECT_BYTES_MAX {
-            let written_end = self.end().next_multiple_of(ALIGNMENT as u64).max(self.filled_end);
+            let written_end = self.end().next_multiple_of(ALIGNMENT as u64).max(self.zeroed_end);
             self.push(bytes);
-            self.due = self.len.next_multiple_of(ALIGNMENT);
+            self.pending_len = self.len.next_multiple_of(ALIGNMENT);
             if is_short && end > written_end {
-                self.fill_ahead();
+                self.zero_fill_ahead();
             }
         } else {
             // The cache would read the first block from the disk, unless it gets all of it.
@@ -101,8 +101,8 @@ impl Appender {
             file.write_all_at(&blocks(&mut self.memory)[..ALIGNMENT], self.start)?;
             self.advance();
             file.write_all_at(rest, self.start)?;
-            let (whole, last) = rest.split_at(rest.len() - rest.len() % ALIGNMENT);
-            self.start += whole.len() as u64;
+            let (full_blocks, last) = rest.split_at(rest.len() - rest.len() % ALIGNMENT);
+            self.start += full_blocks.len() as u64;
             self.push(last);
         }
         Ok(())
@@ -110,27 +110,27 @@ impl Appender {
 
     /// Pads the next write with zeros, up to the total size of the recent short appends, so that
     /// little is wasted if long ones follow.
-    fn fill_ahead(&mut self) {
+    fn zero_fill_ahead(&mut self) {
         let capacity = (self.file_len - self.start).min(DIRECT_BYTES_MAX as u64) as usize;
-        let wanted = self.due.saturating_add(self.short_bytes).min(capacity);
-        self.due = wanted - wanted % ALIGNMENT;
-        self.filled_end = self.start + self.due as u64;
+        let padded_len = self.pending_len.saturating_add(self.short_bytes).min(capacity);
+        self.pending_len = padded_len - padded_len % ALIGNMENT;
+        self.zeroed_end = self.start + self.pending_len as u64;
     }
 
     /// Writes the buffered bytes. They are not durable yet.
     pub(super) fn flush(&mut self, file: &File) -> io::Result<()> {
-        if self.due == 0 {
+        if self.pending_len == 0 {
             return Ok(());
         }
-        let bytes = &blocks(&mut self.memory)[..self.due];
+        let bytes = &blocks(&mut self.memory)[..self.pending_len];
         match self.direct.as_ref().unwrap_or(file).write_all_at(bytes, self.start) {
-            Err(error) if is_refusal(&error) => {
+            Err(error) if is_direct_io_rejected(&error) => {
                 self.direct = None;
                 file.write_all_at(bytes, self.start)?;
             }
             other => other?,
         }
-        self.due = 0;
+        self.pending_len = 0;
         self.advance();
         Ok(())
     }
@@ -161,15 +161,15 @@ fn blocks(memory: &mut [u8]) -> &mut [u8] {
 
 /// Whether the file is on ext4 or XFS, which keep readers that use the cache up to date with direct
 /// writes. Many others accept the flag, but ignore it or promise less.
-fn is_suitable(file: &File) -> bool {
-    rustix::fs::fstatfs(file).is_ok_and(|it| {
-        let kinds = [i128::from(libc::EXT4_SUPER_MAGIC), i128::from(libc::XFS_SUPER_MAGIC)];
-        kinds.contains(&it.f_type.into()) && i128::from(it.f_bsize) <= ALIGNMENT as i128
+fn supports_direct_writes(file: &File) -> bool {
+    rustix::fs::fstatfs(file).is_ok_and(|stats| {
+        let fs_types = [i128::from(libc::EXT4_SUPER_MAGIC), i128::from(libc::XFS_SUPER_MAGIC)];
+        fs_types.contains(&stats.f_type.into()) && i128::from(stats.f_bsize) <= ALIGNMENT as i128
     })
 }
 
 /// Whether an error means that direct I/O was rejected, as opposed to a disk failure.
-fn is_refusal(error: &io::Error) -> bool {
+fn is_direct_io_rejected(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOMEM))
 }
 
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_whose_direct_write_is_refused_go_through_the_cache() {
+    fn bytes_whose_direct_write_is_rejected_go_through_the_cache() {
         let path = std::env::temp_dir().join(format!("appender-{}", std::process::id()));
         let file = File::create_new(&path).expect("a file");
         std::fs::remove_file(path).expect("a name");

@@ -16,18 +16,21 @@ pub(super) fn fits(bytes: u64) -> bool {
     if bytes <= SMALL_BYTES {
         return true;
     }
-    if may_be_killed_for_asking() {
+    if may_be_killed_for_mincore() {
         return true;
     }
     let host = available_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default());
-    [host, crate::Resources::read().memory_bytes].into_iter().flatten().all(|it| bytes <= it / 2)
+    [host, crate::Resources::read().memory_bytes]
+        .into_iter()
+        .flatten()
+        .all(|limit| bytes <= limit / 2)
 }
 
 /// Whether a seccomp filter may kill this process for calling `mincore`.
-fn may_be_killed_for_asking() -> bool {
-    let [own, first] = ["/proc/self/status", "/proc/1/status"]
+fn may_be_killed_for_mincore() -> bool {
+    let [self_status, init_status] = ["/proc/self/status", "/proc/1/status"]
         .map(|path| std::fs::read_to_string(path).unwrap_or_default());
-    !is_harmless(&own, &first, std::env::var_os("INVOCATION_ID").is_some())
+    !is_seccomp_safe(&self_status, &init_status, std::env::var_os("INVOCATION_ID").is_some())
 }
 
 /// Whether a process has no seccomp filter, or only a container's, according to its
@@ -35,14 +38,14 @@ fn may_be_killed_for_asking() -> bool {
 ///
 /// A process cannot inspect its own filter. systemd's usual allowlist, `@system-service`, lacks
 /// `mincore`, and a violation kills the process. Container runtimes only fail the call, and PID 1
-/// has their filter too. A false `is_unit` proves nothing, because a filter is inherited even if
-/// the environment is not.
-fn is_harmless(own: &str, first: &str, is_unit: bool) -> bool {
-    let Some(mode) = field(own, "Seccomp:") else { return false };
+/// has their filter too. A false `is_systemd_unit` proves nothing, because a filter is inherited
+/// even if the environment is not.
+fn is_seccomp_safe(self_status: &str, init_status: &str, is_systemd_unit: bool) -> bool {
+    let Some(mode) = field(self_status, "Seccomp:") else { return false };
     // Linux counts filters only since 5.9. Before that, a unit in a container looks like the
     // container's systemd.
-    let is_under_systemd = is_unit || field(first, "Name:") == Some("systemd");
-    let is_shared = |name: &str| field(own, name) == field(first, name);
+    let is_under_systemd = is_systemd_unit || field(init_status, "Name:") == Some("systemd");
+    let is_shared = |name: &str| field(self_status, name) == field(init_status, name);
     mode == "0" || (!is_under_systemd && is_shared("Seccomp:") && is_shared("Seccomp_filters:"))
 }
 
@@ -62,15 +65,16 @@ pub(super) fn uncached(map: &MmapRaw, range: Range<usize>) -> Vec<Range<u64>> {
     let page = page_size();
     let mut ranges = Vec::<Range<u64>>::new();
     let start = range.start - range.start % page;
-    let mut states = vec![0_u8; (range.end - start).div_ceil(page)];
+    let mut residency = vec![0_u8; (range.end - start).div_ceil(page)];
     let address = map.as_mut_ptr().wrapping_add(start).cast();
-    // SAFETY: the call only writes one byte for each page of the range, and `states` has as many.
-    if unsafe { libc::mincore(address, range.end - start, states.as_mut_ptr()) } != 0 {
+    // SAFETY: the call only writes one byte for each page of the range, and `residency` has as
+    // many.
+    if unsafe { libc::mincore(address, range.end - start, residency.as_mut_ptr()) } != 0 {
         return ranges;
     }
-    for (at, _) in (start..).step_by(page).zip(states).filter(|(_, state)| state & 1 == 0) {
-        let from = at.max(range.start) as u64;
-        let to = (at + page).min(range.end) as u64;
+    for (offset, _) in (start..).step_by(page).zip(residency).filter(|(_, state)| state & 1 == 0) {
+        let from = offset.max(range.start) as u64;
+        let to = (offset + page).min(range.end) as u64;
         match ranges.last_mut() {
             Some(last) if last.end == from => last.end = to,
             _ => ranges.push(from..to),
@@ -104,18 +108,18 @@ mod tests {
     fn a_file_larger_than_the_memory_does_not_fit() {
         let text = "MemFree:  10 kB\nMemAvailable:   2048 kB\nBuffers: 3 kB\n";
         assert_eq!((available_bytes(text), available_bytes("")), (Some(2 << 20), None));
-        assert_eq!(fits(1 << 60), may_be_killed_for_asking());
+        assert_eq!(fits(1 << 60), may_be_killed_for_mincore());
         assert!(fits(SMALL_BYTES));
     }
 
     #[test]
-    fn only_the_filter_of_a_container_is_harmless() {
+    fn only_the_seccomp_filter_of_a_container_is_safe() {
         let status = |name: &str, filters: u8| {
             let mode = if filters == 0 { 0 } else { 2 };
             format!("Name:\t{name}\nSeccomp:\t{mode}\nSeccomp_filters:\t{filters}\n")
         };
         let uncounted = |name: &str| format!("Name:\t{name}\nSeccomp:\t2\n");
-        for (case, own, first, is_unit, expected) in [
+        for (case, self_status, init_status, is_unit, expected) in [
             ("a unit without a filter", status("etcd", 0), status("systemd", 0), true, true),
             ("a container", status("etcd", 1), status("etcd", 1), false, true),
             ("a container with an init", status("etcd", 1), status("tini", 1), false, true),
@@ -129,7 +133,7 @@ mod tests {
             ("a sandbox in a container", status("etcd", 2), status("tini", 1), false, false),
             ("no /proc", String::new(), String::new(), false, false),
         ] {
-            assert_eq!(is_harmless(&own, &first, is_unit), expected, "{case}");
+            assert_eq!(is_seccomp_safe(&self_status, &init_status, is_unit), expected, "{case}");
         }
     }
 }

@@ -13,9 +13,9 @@ pub(super) const ALIGNMENT: usize = 4096;
 
 /// Reopens a file with `O_DIRECT`, because setting the flag would affect all users of its
 /// descriptor. The file may be unlinked.
-pub(super) fn reopen(file: &File, is_written: bool) -> io::Result<File> {
+pub(super) fn reopen(file: &File, is_writable: bool) -> io::Result<File> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    File::options().read(true).write(is_written).custom_flags(libc::O_DIRECT).open(path)
+    File::options().read(true).write(is_writable).custom_flags(libc::O_DIRECT).open(path)
 }
 
 /// Fills `buf` from the disk. Where it comes from a cache instead, or may have, this returns the
@@ -39,10 +39,10 @@ fn read_with(
     let mut memory = vec![1; buf.len() + ALIGNMENT];
     let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
     let aligned = &mut memory[start..start + buf.len()];
-    let before = sectors_read();
+    let sectors_before = sectors_read();
     match direct(aligned) {
         Ok(Ok(())) => buf.copy_from_slice(aligned),
-        Ok(Err(err)) if !is_refusal(&err) => return Err(err),
+        Ok(Err(err)) if !is_direct_io_rejected(&err) => return Err(err),
         Ok(Err(err)) | Err(err) => {
             file.read_exact_at(buf, offset)?;
             return Ok(Some(CachedRead::Refused(err)));
@@ -50,7 +50,7 @@ fn read_with(
     }
     // Some file systems accept the flag and read their cache all the same, such as ext4 with
     // `data=journal`. Zeros prove nothing, because a sparse file has no sectors for them.
-    if sectors_read() == before && buf.iter().any(|byte| *byte != 0) {
+    if sectors_read() == sectors_before && buf.iter().any(|byte| *byte != 0) {
         return Ok(Some(CachedRead::Ignored));
     }
     Ok((!has_device(file)).then_some(CachedRead::Indirect))
@@ -60,7 +60,7 @@ fn read_with(
 /// supported, or lacks memory. Every other error counts as a disk failure, since Linux passes on
 /// the status of the device: a medium error is ENODATA, for example, and a failed integrity check
 /// EILSEQ.
-fn is_refusal(err: &io::Error) -> bool {
+fn is_direct_io_rejected(err: &io::Error) -> bool {
     matches!(err.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOMEM))
 }
 
@@ -83,8 +83,9 @@ fn has_device(file: &File) -> bool {
     const OVERLAY: u32 = 0x794c_7630;
     // These two have a device number with the major 0, like those without a device, but pass direct
     // reads on to one.
-    file.metadata().is_ok_and(|it| rustix::fs::major(it.dev()) != 0)
-        || rustix::fs::fstatfs(file).is_ok_and(|it| matches!(it.f_type as u32, BTRFS | OVERLAY))
+    file.metadata().is_ok_and(|stats| rustix::fs::major(stats.dev()) != 0)
+        || rustix::fs::fstatfs(file)
+            .is_ok_and(|stats| matches!(stats.f_type as u32, BTRFS | OVERLAY))
 }
 
 #[cfg(test)]
@@ -110,20 +111,21 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_read_comes_from_the_cache_and_says_so() {
+    fn a_rejected_read_comes_from_the_cache_and_says_so() {
         let error = io::Error::from_raw_os_error;
-        let of_read = [libc::EINVAL, libc::EOPNOTSUPP, libc::ENOMEM].map(|it| Ok(Err(error(it))));
-        let of_open = [libc::EINVAL, libc::EMFILE, libc::ENOENT].map(|it| Err(error(it)));
-        for refusal in of_read.into_iter().chain(of_open) {
+        let read_errors =
+            [libc::EINVAL, libc::EOPNOTSUPP, libc::ENOMEM].map(|errno| Ok(Err(error(errno))));
+        let open_errors = [libc::EINVAL, libc::EMFILE, libc::ENOENT].map(|errno| Err(error(errno)));
+        for rejection in read_errors.into_iter().chain(open_errors) {
             let mut buf = [0; ALIGNMENT];
-            let read = read_with(&file_in_memory(), &mut buf, 0, |_| refusal);
+            let read = read_with(&file_in_memory(), &mut buf, 0, |_| rejection);
             assert!(matches!(read, Ok(Some(CachedRead::Refused(_)))), "{read:?}");
             assert_eq!(buf, [7; ALIGNMENT]);
         }
     }
 
     #[test]
-    fn a_file_system_that_ignores_the_flag_is_noticed() {
+    fn a_file_system_that_ignores_the_flag_is_detected() {
         let file = file_in_memory();
         let cached = |buf: &mut [u8]| Ok(file.read_exact_at(buf, 0));
         // The first run may load its own code from a disk.

@@ -70,8 +70,8 @@ mod linux {
 
     pub(super) fn has_readers(file: &File) -> bool {
         // On a file system without such locks, the exclusive lock is never released early.
-        let found = readers_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK);
-        found.is_ok_and(|found| found != libc::F_UNLCK)
+        let lock_type = readers_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK);
+        lock_type.is_ok_and(|lock_type| lock_type != libc::F_UNLCK)
     }
 
     /// Sets or queries a lock on the byte [`READERS_LOCK_AT`]. It belongs to the open file, not to

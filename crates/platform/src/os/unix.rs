@@ -54,12 +54,12 @@ pub(super) fn write_at(file: &File, buf: &[u8], offset: u64) -> io::Result<usize
 
 /// Reserves space for the first `len` bytes, if the file system can. The length need not change.
 pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
-    allocate(file, len).or_else(unless_unsupported)
+    allocate(file, len).or_else(ignore_unsupported)
 }
 
 /// Not every file system can reserve space, and on some the call is interrupted by signals again
 /// and again.
-fn unless_unsupported(error: Errno) -> io::Result<()> {
+fn ignore_unsupported(error: Errno) -> io::Result<()> {
     match error {
         Errno::NOTSUP | Errno::NOSYS | Errno::INTR => Ok(()),
         other => Err(other.into()),
@@ -108,8 +108,12 @@ pub(super) fn try_lock(file: &File, is_shared: bool) -> io::Result<bool> {
 
 pub(super) fn prefetch(map: &MmapRaw, range: Range<usize>) {
     let start = range.start - range.start % rustix::param::page_size();
-    for at in (start..range.end).step_by(PREFETCH_BYTES_MAX) {
-        let _ = map.advise_range(Advice::WillNeed, at, (range.end - at).min(PREFETCH_BYTES_MAX));
+    for offset in (start..range.end).step_by(PREFETCH_BYTES_MAX) {
+        let _ = map.advise_range(
+            Advice::WillNeed,
+            offset,
+            (range.end - offset).min(PREFETCH_BYTES_MAX),
+        );
     }
 }
 
@@ -129,11 +133,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lack_of_support_excuses_a_failure_to_reserve_space() {
+    fn only_an_unsupported_preallocation_is_ignored() {
         for error in [Errno::INTR, Errno::NOTSUP, Errno::NOSYS] {
-            unless_unsupported(error).expect("the caller extends the file");
+            ignore_unsupported(error).expect("the caller extends the file");
         }
-        let full = unless_unsupported(Errno::NOSPC).expect_err("the disk is full");
+        let full = ignore_unsupported(Errno::NOSPC).expect_err("the disk is full");
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
     }
 }

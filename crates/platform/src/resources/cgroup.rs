@@ -10,8 +10,8 @@ const UNLIMITED_MIN: u64 = 1 << 62;
 /// The two versions of cgroups. A system can have both, but only one of them controls memory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Version {
-    One,
-    Two,
+    V1,
+    V2,
 }
 
 /// The lowest memory limit of the process's group and of those above it. `root` is the root of the
@@ -21,10 +21,16 @@ pub(super) fn memory_limit(root: &Path) -> Option<u64> {
     let mounts = read(&root.join("proc/self/mountinfo"));
     let mut limits = Vec::new();
     for (version, group) in groups.lines().filter_map(memory_group) {
-        for mount in mounts.lines().filter_map(Mount::parse).filter(|it| it.version == version) {
-            let Some(below) = mount.path_of(group) else { continue };
-            let top = root.join(&mount.point);
-            limits.extend(below.ancestors().filter_map(|path| limit_of(&top.join(path), version)));
+        for mount in
+            mounts.lines().filter_map(Mount::parse).filter(|candidate| candidate.version == version)
+        {
+            let Some(relative_path) = mount.path_of(group) else { continue };
+            let mount_point = root.join(&mount.point);
+            limits.extend(
+                relative_path
+                    .ancestors()
+                    .filter_map(|path| limit_of(&mount_point.join(path), version)),
+            );
         }
     }
     limits.into_iter().min()
@@ -34,14 +40,14 @@ pub(super) fn memory_limit(root: &Path) -> Option<u64> {
 fn memory_group(line: &str) -> Option<(Version, &Path)> {
     let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
     let version = match controllers {
-        "" => Version::Two,
-        _ if names_memory(controllers) => Version::One,
+        "" => Version::V2,
+        _ if has_memory_controller(controllers) => Version::V1,
         _ => return None,
     };
     Some((version, Path::new(group)))
 }
 
-fn names_memory(list: &str) -> bool {
+fn has_memory_controller(list: &str) -> bool {
     list.split(',').any(|name| name == "memory")
 }
 
@@ -60,8 +66,8 @@ impl Mount {
     fn parse(line: &str) -> Option<Self> {
         let (mount, file_system) = line.split_once(" - ")?;
         let version = match file_system.split(' ').collect::<Vec<_>>()[..] {
-            ["cgroup2", ..] => Version::Two,
-            ["cgroup", _, options] if names_memory(options) => Version::One,
+            ["cgroup2", ..] => Version::V2,
+            ["cgroup", _, options] if has_memory_controller(options) => Version::V1,
             _ => return None,
         };
         let mut fields = mount.split(' ').skip(3);
@@ -72,9 +78,12 @@ impl Mount {
 
     /// The path of a group below the mount point; `None` if the mount does not show it.
     fn path_of<'a>(&self, group: &'a Path) -> Option<&'a Path> {
-        let below = group.strip_prefix(&self.group).ok()?;
+        let relative_path = group.strip_prefix(&self.group).ok()?;
         // A group outside the process's cgroup namespace begins with `..`.
-        below.components().all(|part| matches!(part, Component::Normal(_))).then_some(below)
+        relative_path
+            .components()
+            .all(|part| matches!(part, Component::Normal(_)))
+            .then_some(relative_path)
     }
 }
 
@@ -89,14 +98,14 @@ fn limit_of(group: &Path, version: Version) -> Option<u64> {
     let file = |name| read(&group.join(name));
     let texts = match version {
         // The statistics include the limits of groups that a container cannot see.
-        Version::One => {
+        Version::V1 => {
             let statistics = file("memory.stat");
             let mut lines = statistics.lines();
             let inherited = lines.find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
             [file("memory.limit_in_bytes"), inherited.unwrap_or_default().to_owned()]
         }
         // Above `memory.high` the kernel throttles the process so much that it cannot serve.
-        Version::Two => [file("memory.max"), file("memory.high")],
+        Version::V2 => [file("memory.max"), file("memory.high")],
     };
     let limits = texts.iter().filter_map(|text| text.trim().parse().ok());
     limits.filter(|bytes| *bytes < UNLIMITED_MIN).min()
@@ -178,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_and_damaged_files_set_no_limit() {
+    fn missing_and_corrupted_files_set_no_limit() {
         assert_eq!(memory_limit(Path::new("/no/such/root")), None);
         assert_eq!(limit("0::/\n", UNIFIED, &[("cg/memory.max", "-1 kB")]), None);
         let files = [("cg/memory.max", "500\n")];

@@ -157,11 +157,11 @@ fn the_portable_disk_behaves() {
 }
 
 #[test]
-fn the_folder_of_a_bare_name_is_the_working_directory() {
-    let folder = Path::new("wal").parent().expect("an empty path");
-    assert_eq!(folder, Path::new(""));
-    OsDisk.sync_dir(folder).expect("sync folder");
-    let names = OsDisk.list(folder).expect("list");
+fn the_directory_of_a_bare_name_is_the_working_directory() {
+    let dir = Path::new("wal").parent().expect("an empty path");
+    assert_eq!(dir, Path::new(""));
+    OsDisk.sync_dir(dir).expect("sync folder");
+    let names = OsDisk.list(dir).expect("list");
     assert_eq!(names, OsDisk.list(Path::new(".")).expect("list"));
 }
 
@@ -199,7 +199,7 @@ impl Layer for Patient {
 }
 
 #[test]
-fn a_layer_can_repeat_a_write_but_no_sync() {
+fn a_layer_can_retry_a_write_but_no_sync() {
     let disk = MemDisk::new();
     let layered = Layered::new(disk.clone(), Patient(disk.clone()));
     let file = layered.open(Path::new("f"), Open::Create(0o600)).expect("a file");
@@ -244,7 +244,7 @@ fn a_crash_keeps_what_was_synced() {
 }
 
 #[test]
-fn a_fault_strikes_at_its_operation_and_stays() {
+fn a_fault_triggers_at_its_operation_and_persists() {
     let disk = MemDisk::new();
     let file = disk.open(Path::new("f"), Open::Create(0o600)).expect("create");
     disk.set_fault(Some(Fault { after: 1, error: ErrorKind::StorageFull }));
@@ -333,7 +333,7 @@ fn a_failing_write_may_be_done_in_part() {
 }
 
 #[test]
-fn a_recorded_disk_tells_what_any_crash_would_have_left() {
+fn a_recorded_disk_reproduces_any_crash_state() {
     let disk = MemDisk::new();
     let dir = Path::new("/d");
     disk.create_dir_all(dir, 0o700).expect("create folder");
@@ -361,12 +361,12 @@ fn a_recorded_disk_tells_what_any_crash_would_have_left() {
     assert_eq!(bytes(&written.crashed(|_, _| false), "file"), b"");
     let torn = bytes(&written.crashed(|_, sector| sector == 1), "file");
     assert_eq!((torn.len(), torn[511], torn[512], torn[1023]), (1024, 0, 1, 1));
-    let whole = written.crashed(|operation, _| operation == 4);
-    assert_eq!(bytes(&whole, "file")[256..], [1; 1024]);
+    let complete = written.crashed(|operation, _| operation == 4);
+    assert_eq!(bytes(&complete, "file")[256..], [1; 1024]);
     assert_eq!(moments[4].unsynced(), []);
     assert_eq!(moments[5].crashed(|_, _| false).list(dir).expect("list"), ["file"]);
     let moved = moments[5].crashed(|_, _| true);
     assert_eq!(moved.list(dir).expect("list"), ["moved"]);
-    assert_ne!(moved.fingerprint(), whole.fingerprint());
+    assert_ne!(moved.fingerprint(), complete.fingerprint());
     assert_eq!(bytes(&moved, "moved"), bytes(&disk, "moved"));
 }

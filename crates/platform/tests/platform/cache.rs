@@ -62,7 +62,7 @@ fn a_file_that_is_written_behind_leaves_the_cache() {
 }
 
 #[test]
-fn an_uncached_read_tells_whether_it_has_reached_the_disk() {
+fn an_uncached_read_reports_whether_it_has_reached_the_disk() {
     let Some(file) = write("direct", WriteBehind::cached()) else { return };
     file.set_len(2 * LEN).expect("a sparse end");
     let read = |offset, first| {
@@ -99,9 +99,9 @@ fn appends_leave_the_bytes_and_the_length_that_writes_leave() {
     let mut expected = vec![0; 1_000_001];
     let mut end = 0;
     log.preallocate(expected.len() as u64).expect("space");
-    for (turn, len) in lens.into_iter().cycle().take(3 * lens.len()).enumerate() {
-        let bytes: Vec<u8> = (0..len).map(|at| ((turn + at) % 251 + 1) as u8).collect();
-        let write = if turn % 9 == 8 { File::write_all_at } else { File::append_for_sync };
+    for (iteration, len) in lens.into_iter().cycle().take(3 * lens.len()).enumerate() {
+        let bytes: Vec<u8> = (0..len).map(|at| ((iteration + at) % 251 + 1) as u8).collect();
+        let write = if iteration % 9 == 8 { File::write_all_at } else { File::append_for_sync };
         write(&log, &bytes, end as u64).and_then(|()| log.sync_data()).expect("a sync");
         expected.resize(expected.len().max(end + len), 0);
         expected[end..end + len].copy_from_slice(&bytes);
@@ -109,7 +109,7 @@ fn appends_leave_the_bytes_and_the_length_that_writes_leave() {
         // This reader keeps the old bytes in the cache.
         let mut found = vec![9; reader.len().expect("a length") as usize];
         reader.read_exact_at(&mut found, 0).expect("a read");
-        assert!(found == expected, "after {len} bytes in turn {turn}");
+        assert!(found == expected, "after {len} bytes in turn {iteration}");
     }
 }
 
@@ -131,7 +131,7 @@ fn install_filter() -> std::io::Result<()> {
 }
 
 #[test]
-fn a_filter_is_noticed_without_the_variables_of_systemd() {
+fn a_filter_is_detected_without_the_variables_of_systemd() {
     const NAME: &str = "cache::a_filter_is_noticed_without_the_variables_of_systemd";
     const IS_CHILD: &str = "IS_FILTERED_CHILD";
     let program = std::env::current_exe().expect("this program");

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn messages_and_attributes_are_taken_apart() {
+fn messages_and_attributes_are_parsed() {
     let mut route = vec![2, 0, 0, 0, RT_TABLE_MAIN, 0, 0, 0, 0, 0, 0, 0];
     for (kind, value) in [(RTA_OIF, [3, 0, 0, 0]), (RTA_PREFSRC, [10, 0, 0, 7])] {
         route.extend(8_u16.to_ne_bytes());
@@ -28,7 +28,7 @@ fn truncated_netlink_data_ends_the_list() {
 
 /// Checks that the kernel responds, whatever routes this machine has.
 #[test]
-fn the_kernel_is_asked() {
+fn the_kernel_is_queried() {
     let routes = dump(RTM_GETROUTE, RTM_NEWROUTE).expect("an answer");
     assert!(routes.iter().all(|route| route.len() >= ROUTE_LEN));
 }
