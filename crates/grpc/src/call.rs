@@ -6,7 +6,7 @@ use api::{Code, Status};
 use bytes::Bytes;
 use http2::HeaderList;
 
-use crate::assembly::{self, Assembly};
+use crate::reassembler::{self, Reassembler};
 use crate::status;
 
 /// The kind of response that a call gets.
@@ -23,7 +23,7 @@ pub enum Kind {
 pub struct End {
     /// The server's status, or the client's own if the server has sent no status.
     pub status: Status,
-    /// Whether it is certain that the server has not begun to process the request.
+    /// Whether it is certain that the server has not started to process the request.
     pub is_unsent: bool,
     /// Details that the server has attached to an error, such as how long to wait before a retry.
     /// This is the undecoded value of the trailer `grpc-status-details-bin` (a `google.rpc.Status`
@@ -54,17 +54,17 @@ pub enum Next {
 pub(crate) struct Call {
     kind: Kind,
     length_max: usize,
-    assembly: Assembly,
+    reassembler: Reassembler,
     /// Complete messages that the caller has not consumed yet.
     messages: VecDeque<Bytes>,
     /// Invariant: the memory that `messages` take, including that of empty ones.
-    untaken: usize,
+    buffered_bytes: usize,
     /// Flow-control credit, in bytes, that is withheld until the caller consumes more messages.
-    pub(crate) held: usize,
+    pub(crate) withheld_credit: usize,
     /// The bytes of the response body that have arrived.
     pub(crate) received: u64,
     /// The response headers have arrived, or the call has ended.
-    pub(crate) has_begun: bool,
+    pub(crate) response_started: bool,
     pub(crate) end: Option<End>,
 }
 
@@ -73,12 +73,12 @@ impl Call {
         Self {
             kind,
             length_max,
-            assembly: Assembly::default(),
+            reassembler: Reassembler::default(),
             messages: VecDeque::new(),
-            untaken: 0,
-            held: 0,
+            buffered_bytes: 0,
+            withheld_credit: 0,
             received: 0,
-            has_begun: false,
+            response_started: false,
             end: None,
         }
     }
@@ -87,16 +87,16 @@ impl Call {
     ///
     /// # Errors
     /// The status with which the call must end, because its messages can't be read.
-    pub(crate) fn take_data(&mut self, mut data: &[u8]) -> Result<(), Status> {
+    pub(crate) fn on_data(&mut self, mut data: &[u8]) -> Result<(), Status> {
         self.received += data.len() as u64;
-        while let Some(message) = self.assembly.take(&mut data, self.length_max)? {
+        while let Some(message) = self.reassembler.read_message(&mut data, self.length_max)? {
             if self.kind == Kind::Unary && !self.messages.is_empty() {
                 return Err(Status::fixed(
                     Code::Internal,
                     "cardinality violation: expected <EOF> for non server-streaming RPCs, but received another message",
                 ));
             }
-            self.untaken += memory(&message);
+            self.buffered_bytes += memory_size(&message);
             self.messages.push_back(message);
         }
         Ok(())
@@ -104,9 +104,11 @@ impl Call {
 
     /// Ends the call with the server's status, or with an error if that is OK but the response is
     /// incomplete.
-    pub(crate) fn take_status(&mut self, status: Status) {
+    pub(crate) fn on_status(&mut self, status: Status) {
         let status = match (status.code, self.kind) {
-            (Code::Ok, _) if !self.assembly.is_between_messages() => assembly::cut_short(),
+            (Code::Ok, _) if !self.reassembler.is_between_messages() => {
+                reassembler::unexpected_eof()
+            }
             (Code::Ok, Kind::Unary) if self.messages.is_empty() => Status::fixed(
                 Code::Internal,
                 "cardinality violation: received no response message from non-server-streaming RPC",
@@ -117,27 +119,27 @@ impl Call {
     }
 
     /// Ends the call with the status in the server's trailers, and keeps the details of an error.
-    pub(crate) fn take_trailers(&mut self, trailers: &HeaderList) {
-        let status = status::of_trailers(trailers);
+    pub(crate) fn on_trailers(&mut self, trailers: &HeaderList) {
+        let status = status::from_trailers(trailers);
         if status.code == Code::Ok {
-            return self.take_status(status);
+            return self.on_status(status);
         }
         let details = trailers.find("grpc-status-details-bin").unwrap_or_default().into();
         self.finish(End { status, is_unsent: false, details });
     }
 
     pub(crate) fn finish(&mut self, end: End) {
-        self.has_begun = true;
+        self.response_started = true;
         self.end.get_or_insert(end);
     }
 
-    pub(crate) fn untaken(&self) -> usize {
-        self.untaken
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
     }
 
     /// The length of a unary call's response while it is arriving.
-    pub(crate) fn arriving_length(&self) -> Option<usize> {
-        if self.kind == Kind::Unary { self.assembly.length() } else { None }
+    pub(crate) fn in_flight_length(&self) -> Option<usize> {
+        if self.kind == Kind::Unary { self.reassembler.length() } else { None }
     }
 
     pub(crate) fn is_streaming(&self) -> bool {
@@ -152,11 +154,11 @@ impl Call {
             return None;
         }
         let message = self.messages.pop_front()?;
-        self.untaken -= memory(&message);
+        self.buffered_bytes -= memory_size(&message);
         Some(message)
     }
 }
 
-fn memory(message: &Bytes) -> usize {
+fn memory_size(message: &Bytes) -> usize {
     size_of::<Bytes>() + message.len()
 }

@@ -22,20 +22,20 @@ pub const REQUIRED_FIELDS: [Field<'static>; 2] =
 
 /// The initial flow-control window of a call: how many bytes a server may send before the client
 /// has read them.
-const FIRST_WINDOW_BYTES: u32 = 4 << 20;
+const INITIAL_WINDOW_BYTES: u32 = 4 << 20;
 
 /// The window of a call that has exhausted its initial window, and whose consumer keeps up.
 /// Throughput is limited to one window per RTT; grpc-go's window grows to the same size.
-const WIDE_WINDOW_BYTES: u32 = 16 << 20;
+const LARGE_WINDOW_BYTES: u32 = 16 << 20;
 
 /// The connection-level window. Up to three unread streams cannot block the others.
-const CONNECTION_WINDOW_BYTES: u32 = 4 * WIDE_WINDOW_BYTES;
+const CONNECTION_WINDOW_BYTES: u32 = 4 * LARGE_WINDOW_BYTES;
 
 /// The largest headers or trailers that are accepted, in bytes. Trailers contain error messages.
 const HEADER_LIST_MAX: u32 = 1 << 20;
 
 /// Messages up to this size are copied into the output, larger ones are not.
-const COPIED_MAX: usize = 16 << 10;
+const COPY_BYTES_MAX: usize = 16 << 10;
 
 /// After this many calls, a connection should be replaced. As in grpc-go, this is three quarters of
 /// the stream ID space, so no call runs out of IDs.
@@ -52,10 +52,10 @@ pub struct Connection {
     calls: FxHashMap<CallId, Call>,
     is_going_away: bool,
     /// Counts down from [`CALLS_MAX`].
-    calls_left: u32,
+    remaining_calls: u32,
     pacer: Option<Pacer>,
     /// The buffer in which a message is framed.
-    framed: Vec<u8>,
+    frame_buffer: Vec<u8>,
 }
 
 /// Leaves out the transferred data, which may be secret.
@@ -73,17 +73,17 @@ impl Connection {
     /// Makes a connection that sends this `:authority`. The HTTP/2 preface is already in the
     /// output.
     pub fn new(authority: &str) -> Self {
-        Self::with(authority, FIRST_WINDOW_BYTES, None)
+        Self::with_window(authority, INITIAL_WINDOW_BYTES, None)
     }
 
     /// Like [`Self::new`], but only a few large unary responses are received at a time; the others
     /// are paused after 64 KiB. This costs a larger response one extra RTT, and initially limits a
     /// stream to 64 KiB per RTT.
     pub fn paced(authority: &str) -> Self {
-        Self::with(authority, pacer::WINDOW_BYTES, Some(Pacer::default()))
+        Self::with_window(authority, pacer::WINDOW_BYTES, Some(Pacer::default()))
     }
 
-    fn with(authority: &str, initial_window: u32, pacer: Option<Pacer>) -> Self {
+    fn with_window(authority: &str, initial_window: u32, pacer: Option<Pacer>) -> Self {
         let config = Config {
             initial_window,
             connection_window: CONNECTION_WINDOW_BYTES,
@@ -95,13 +95,13 @@ impl Connection {
             authority: authority.into(),
             calls: FxHashMap::default(),
             is_going_away: false,
-            calls_left: CALLS_MAX,
+            remaining_calls: CALLS_MAX,
             pacer,
-            framed: Vec::new(),
+            frame_buffer: Vec::new(),
         }
     }
 
-    /// Begins a call. `metadata` must include the [`REQUIRED_FIELDS`]; adding them here would cost
+    /// Starts a call. `metadata` must include the [`REQUIRED_FIELDS`]; adding them here would cost
     /// a copy for each call. `length_max` limits the length of each response message.
     ///
     /// # Errors
@@ -114,7 +114,9 @@ impl Connection {
         length_max: usize,
     ) -> Result<CallId, Unopened> {
         debug_assert!(
-            REQUIRED_FIELDS.iter().all(|field| metadata.iter().any(|it| it.name == field.name)),
+            REQUIRED_FIELDS
+                .iter()
+                .all(|field| metadata.iter().any(|header| header.name == field.name)),
             "a call of {path} lacks a required field"
         );
         let request = Request {
@@ -125,7 +127,7 @@ impl Connection {
             fields: metadata,
         };
         let stream = self.http2.open(&request, false)?;
-        self.calls_left = self.calls_left.saturating_sub(1);
+        self.remaining_calls = self.remaining_calls.saturating_sub(1);
         if kind == Kind::Streaming {
             self.http2.hold_window(stream);
         } else if self.pacer.is_some() {
@@ -135,7 +137,7 @@ impl Connection {
         Ok(CallId(stream))
     }
 
-    /// Whether a call could be begun now.
+    /// Whether a call could be started now.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -149,17 +151,22 @@ impl Connection {
         if !self.http2.is_open(call.0) {
             return;
         }
-        self.framed.clear();
-        if let Err(frame::TooLarge { len }) = frame::encode_message(&mut self.framed, message) {
+        self.frame_buffer.clear();
+        if let Err(frame::TooLarge { len }) = frame::encode_message(&mut self.frame_buffer, message)
+        {
             let status = api::error::transport::sending_message_larger_than_max(
                 len as u64,
                 frame::MESSAGE_BYTES_MAX as u64,
             );
             self.fail(call, status);
-        } else if self.framed.len() <= COPIED_MAX {
-            self.http2.send_data(call.0, &self.framed, end);
+        } else if self.frame_buffer.len() <= COPY_BYTES_MAX {
+            self.http2.send_data(call.0, &self.frame_buffer, end);
         } else {
-            self.http2.send_bytes(call.0, [Bytes::from(std::mem::take(&mut self.framed))], end);
+            self.http2.send_bytes(
+                call.0,
+                [Bytes::from(std::mem::take(&mut self.frame_buffer))],
+                end,
+            );
         }
     }
 
@@ -176,17 +183,17 @@ impl Connection {
         }
     }
 
-    /// Whether the server has begun to respond, or the call has ended.
+    /// Whether the server has started to respond, or the call has ended.
     pub fn has_begun(&self, call: CallId) -> bool {
-        self.calls.get(&call).is_none_or(|call| call.has_begun)
+        self.calls.get(&call).is_none_or(|call| call.response_started)
     }
 
     /// Returns how the call ended, if that is an error status and there are no messages to take.
     /// The call is then forgotten.
     pub fn take_failure(&mut self, call: CallId) -> Option<End> {
-        let known = self.calls.get(&call)?;
-        let has_failed = known.end.as_ref().is_some_and(|end| end.status.code != Code::Ok);
-        if !has_failed || known.untaken() > 0 {
+        let state = self.calls.get(&call)?;
+        let has_failed = state.end.as_ref().is_some_and(|end| end.status.code != Code::Ok);
+        if !has_failed || state.buffered_bytes() > 0 {
             return None;
         }
         self.calls.remove(&call)?.end
@@ -195,14 +202,14 @@ impl Connection {
     /// Takes the next message or the end of a call. After its end a call is forgotten, and this
     /// returns [`Next::Pending`].
     pub fn next(&mut self, call: CallId) -> Next {
-        let Some(known) = self.calls.get_mut(&call) else { return Next::Pending };
-        if let Some(message) = known.pop() {
-            if known.held > 0 && known.untaken() <= UNTAKEN_MAX {
-                self.http2.release(call.0, std::mem::take(&mut known.held));
+        let Some(state) = self.calls.get_mut(&call) else { return Next::Pending };
+        if let Some(message) = state.pop() {
+            if state.withheld_credit > 0 && state.buffered_bytes() <= UNTAKEN_MAX {
+                self.http2.release(call.0, std::mem::take(&mut state.withheld_credit));
             }
             return Next::Message(message);
         }
-        match known.end.take() {
+        match state.end.take() {
             Some(end) => {
                 self.calls.remove(&call);
                 Next::End(end)
@@ -227,14 +234,14 @@ impl Connection {
             let (stream, failure) = match event {
                 Event::Headers { stream, head, end } => {
                     let Some(call) = self.calls.get_mut(&CallId(stream)) else { continue };
-                    call.has_begun = true;
-                    match status::of_foreign_head(head) {
+                    call.response_started = true;
+                    match status::from_non_grpc_headers(head) {
                         Some(status) if end => {
-                            call.take_status(status);
+                            call.on_status(status);
                             (stream, None)
                         }
                         None if end => {
-                            call.take_trailers(head);
+                            call.on_trailers(head);
                             (stream, None)
                         }
                         failure => (stream, failure),
@@ -242,33 +249,33 @@ impl Connection {
                 }
                 Event::Data { stream, data, end } => {
                     let Some(call) = self.calls.get_mut(&CallId(stream)) else { continue };
-                    let failure = call.take_data(data).err();
+                    let failure = call.on_data(data).err();
                     if end && failure.is_none() {
-                        call.take_status(status::without_trailers());
+                        call.on_status(status::without_trailers());
                     }
                     if call.is_streaming() && !end {
-                        call.held += data.len();
-                        if call.untaken() <= UNTAKEN_MAX {
-                            let held = std::mem::take(&mut call.held);
-                            self.http2.release(stream, held);
+                        call.withheld_credit += data.len();
+                        if call.buffered_bytes() <= UNTAKEN_MAX {
+                            let credit = std::mem::take(&mut call.withheld_credit);
+                            self.http2.release(stream, credit);
                         }
                     }
-                    if call.received >= u64::from(FIRST_WINDOW_BYTES)
-                        && call.untaken() <= UNTAKEN_MAX
+                    if call.received >= u64::from(INITIAL_WINDOW_BYTES)
+                        && call.buffered_bytes() <= UNTAKEN_MAX
                     {
-                        self.http2.widen_window(stream, WIDE_WINDOW_BYTES);
+                        self.http2.widen_window(stream, LARGE_WINDOW_BYTES);
                     }
                     (stream, failure)
                 }
                 Event::Trailers { stream, trailers } => {
                     let Some(call) = self.calls.get_mut(&CallId(stream)) else { continue };
-                    call.take_trailers(trailers);
+                    call.on_trailers(trailers);
                     (stream, None)
                 }
                 Event::Reset { stream, code, by_peer } => {
                     let Some(call) = self.calls.get_mut(&CallId(stream)) else { continue };
                     let is_unsent = by_peer && code == ErrorCode::REFUSED_STREAM;
-                    call.finish(End::new(status::of_reset(code), is_unsent));
+                    call.finish(End::new(status::from_reset(code), is_unsent));
                     (stream, None)
                 }
                 Event::GoAway { .. } => {
@@ -288,10 +295,13 @@ impl Connection {
     /// Reports an RPC's progress to the pacer.
     fn pace(&mut self, call: CallId) {
         let Some(pacer) = &mut self.pacer else { return };
-        match self.calls.get(&call).filter(|known| known.end.is_none()).map(Call::arriving_length) {
-            Some(Some(length)) => pacer.on_part(&mut self.http2, call.0, length),
-            Some(None) => {}
-            None => pacer.on_end(&mut self.http2, call.0),
+        match self.calls.get(&call) {
+            Some(state) if state.end.is_none() => {
+                if let Some(length) = state.in_flight_length() {
+                    pacer.on_chunk(&mut self.http2, call.0, length);
+                }
+            }
+            _ => pacer.on_end(&mut self.http2, call.0),
         }
     }
 
@@ -326,7 +336,7 @@ impl Connection {
     /// Whether new RPCs need a new connection, because the server accepts no more or stream IDs are
     /// running out. In-flight RPCs still complete.
     pub fn is_going_away(&self) -> bool {
-        self.is_going_away || self.calls_left == 0
+        self.is_going_away || self.remaining_calls == 0
     }
 
     /// Whether the connection is finished: write the remaining output, then close the socket.
@@ -362,7 +372,7 @@ mod tests {
 
     #[test]
     fn an_old_connection_asks_to_be_replaced_while_it_still_takes_calls() {
-        let mut connection = Connection { calls_left: 2, ..Connection::new("etcd") };
+        let mut connection = Connection { remaining_calls: 2, ..Connection::new("etcd") };
         for is_old in [false, true, true] {
             connection.start("/a/b", &REQUIRED_FIELDS, Kind::Streaming, 1).expect("a call");
             assert_eq!(connection.is_going_away(), is_old);

@@ -8,12 +8,12 @@
 //!
 //! ```text
 //!   start, send, half_close --> frames --output()--> socket bytes
-//!   socket bytes --receive()--> CallId with news --next()--> Message, Message, ..., End
+//!   socket bytes --receive()--> updated CallId --next()--> Message, Message, ..., End
 //! ```
 //!
 //! Statuses have the codes and messages of grpc-go. That includes those that the client makes
 //! itself, for example when a stream was reset or a response is not gRPC. An [`End`] tells whether
-//! it is certain that the server has not begun to process the request; if so, any request can be
+//! it is certain that the server has not started to process the request; if so, any request can be
 //! retried.
 //!
 //! The memory that a server can make the client use is bounded. Each message is limited by the
@@ -23,10 +23,10 @@
 //! The client supports neither compression (it does not offer it, so no server uses it) nor
 //! deadlines in requests (a caller cancels the call instead).
 
-mod assembly;
 mod call;
 mod connection;
 mod pacer;
+mod reassembler;
 pub mod server;
 mod status;
 

@@ -6,7 +6,7 @@ use api::{Code, Status};
 use http2::{ErrorCode, HeaderList, Name};
 
 /// Reads the status from trailers, or from the headers of a response without a body.
-pub(crate) fn of_trailers(trailers: &HeaderList) -> Status {
+pub(crate) fn from_trailers(trailers: &HeaderList) -> Status {
     let Some(code) = trailers.get(Name::GrpcStatus) else {
         return without_trailers();
     };
@@ -26,9 +26,9 @@ pub(crate) fn without_trailers() -> Status {
 
 /// The status for response headers that are not those of a regular gRPC response; `None` if they
 /// are.
-pub(crate) fn of_foreign_head(head: &HeaderList) -> Option<Status> {
+pub(crate) fn from_non_grpc_headers(head: &HeaderList) -> Option<Status> {
     let content_type = head.get(Name::ContentType);
-    let is_grpc = content_type.is_some_and(|it| it.starts_with(b"application/grpc"));
+    let is_grpc = content_type.is_some_and(|value| value.starts_with(b"application/grpc"));
     let http_status = head.status();
     if http_status == 200 && is_grpc {
         return None;
@@ -36,7 +36,7 @@ pub(crate) fn of_foreign_head(head: &HeaderList) -> Option<Status> {
     // The HTTP status counts only if there is no `grpc-status`, or if that is OK, which can't
     // describe a failure.
     if head.get(Name::GrpcStatus).is_some() {
-        let status = of_trailers(head);
+        let status = from_trailers(head);
         if status.code != Code::Ok {
             return Some(status);
         }
@@ -88,7 +88,7 @@ fn http_text(status: u16) -> &'static str {
 }
 
 /// The status of a call whose stream was reset with this code.
-pub(crate) fn of_reset(code: ErrorCode) -> Status {
+pub(crate) fn from_reset(code: ErrorCode) -> Status {
     let status = match code {
         ErrorCode::REFUSED_STREAM => Code::Unavailable,
         ErrorCode::CANCEL => Code::Canceled,

@@ -31,12 +31,12 @@ impl Pair {
     /// Transfers bytes in both directions until neither side has output. Returns the server's
     /// events as text.
     fn settle(&mut self) -> Vec<String> {
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         loop {
             let there = cut_off(self.client.output(), self.cut);
             let mut input = &there[..];
             while let Some(event) = self.server.receive(0, &mut input).expect("we keep the rules") {
-                heard.push(match event {
+                received.push(match event {
                     Event::Headers { stream, head, .. } => {
                         format!("{} {}", stream.0, String::from_utf8_lossy(head.path()))
                     }
@@ -51,7 +51,7 @@ impl Pair {
             let mut input = &back[..];
             while self.client.receive(0, &mut input).expect("we keep the rules").is_some() {}
             if there.is_empty() && back.is_empty() {
-                return heard;
+                return received;
             }
         }
     }
@@ -59,8 +59,8 @@ impl Pair {
     fn start(&mut self, kind: Kind) -> (CallId, StreamId) {
         let call = self.client.start("/a.B/C", &REQUIRED_FIELDS, kind, 1000).expect("room");
         self.client.send(call, &request(), true);
-        let heard = self.settle();
-        let stream = heard.first().and_then(|line| line.split(' ').next()?.parse().ok());
+        let received = self.settle();
+        let stream = received.first().and_then(|line| line.split(' ').next()?.parse().ok());
         (call, StreamId(stream.expect("a stream")))
     }
 
@@ -81,8 +81,8 @@ impl Pair {
     }
 }
 
-fn cut_off(output: &mut grpc::Output, most: usize) -> Vec<u8> {
-    let count = output.remaining().min(most);
+fn cut_off(output: &mut grpc::Output, max_seen: usize) -> Vec<u8> {
+    let count = output.remaining().min(max_seen);
     output.copy_to_bytes(count).to_vec()
 }
 
@@ -141,9 +141,9 @@ fn a_unary_call() {
     let call = pair.client.start("/a.B/C", &REQUIRED_FIELDS, Kind::Unary, 1000).expect("room");
     pair.client.send(call, &request(), true);
     let length = frame::PREFIX_BYTES + request().encoded_len();
-    let heard = pair.settle();
-    assert_eq!(heard.first().map(String::as_str), Some("1 /a.B/C"));
-    let sizes = heard.iter().skip(1).map(|line| line.split(' ').nth(1).expect("a size"));
+    let received = pair.settle();
+    assert_eq!(received.first().map(String::as_str), Some("1 /a.B/C"));
+    let sizes = received.iter().skip(1).map(|line| line.split(' ').nth(1).expect("a size"));
     assert_eq!(sizes.map(|size| size.parse::<usize>().expect("a number")).sum::<usize>(), length);
     pair.answer(StreamId(1), &[b"answer"], &[OK]);
     assert_eq!(pair.client.next(call), Next::Message("answer".into()));
@@ -195,7 +195,7 @@ fn statuses() {
 }
 
 #[test]
-fn answers_that_are_not_grpc() {
+fn responses_that_are_not_grpc() {
     let text = Field::literal("content-type", b"text/plain");
     for (http_status, fields, code, message) in [
         (
@@ -286,8 +286,8 @@ fn unprocessed_calls_can_be_retried() {
     pair.server.reset(other, ErrorCode::CANCEL);
     pair.settle();
     let text = "stream terminated by RST_STREAM with error code: REFUSED_STREAM";
-    let refused = End::new(Status::fixed(Code::Unavailable, text), true);
-    assert_eq!(pair.end(first), refused);
+    let rejected = End::new(Status::fixed(Code::Unavailable, text), true);
+    assert_eq!(pair.end(first), rejected);
     assert_eq!(pair.end(second).status.code, Code::Canceled);
 
     let (sent, _) = pair.start(Kind::Unary);
@@ -300,7 +300,7 @@ fn unprocessed_calls_can_be_retried() {
 }
 
 #[test]
-fn a_server_that_goes_away_answers_what_it_has() {
+fn a_server_that_goes_away_completes_open_calls() {
     let mut pair = Pair::new(&Config::default(), 1 << 20);
     let (call, stream) = pair.start(Kind::Unary);
     pair.server.drain();
@@ -313,7 +313,7 @@ fn a_server_that_goes_away_answers_what_it_has() {
 }
 
 #[test]
-fn a_call_that_is_given_up_is_reset() {
+fn a_call_that_is_cancelled_is_reset() {
     let mut pair = Pair::new(&Config::default(), 1 << 20);
     let (call, stream) = pair.start(Kind::Streaming);
     pair.client.cancel(call);

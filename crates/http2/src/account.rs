@@ -1,4 +1,4 @@
-/// The class of a stream. A connection counts the unsent bytes of each class separately.
+/// The traffic class of a stream. A connection counts the unsent bytes of each class separately.
 ///
 /// A server stops producing responses while too many bytes are unsent. With one count for all
 /// streams, a few large responses would stop the small ones, too. So the server calls

@@ -1,34 +1,35 @@
-//! The client's half: sends requests, receives responses, and reports which requests the server has
+//! The client role: sends requests, receives responses, and reports which requests the server has
 //! not processed.
 
-mod repeated;
+mod block_cache;
 
 use crate::{
     Config, Connection, Error, ErrorCode, Field, Indexing, StreamId,
     connection::{
-        FrameEvent, FrameResult, Half, Pending, RECEIVED_RETURNS, protocol_error, put_block,
+        FrameEvent, FrameResult, Pending, RECEIVED_FRAME_REFUND, Role, protocol_error,
+        put_header_block,
     },
     flow::WINDOW_MAX,
     frame::{self, setting},
-    header_list::{ListKind, fault_of_head},
-    streams::{End, Ended, Slot},
+    header_list::{ListKind, header_error},
+    streams::{CloseCause, End, Slot},
 };
-use repeated::Repeated;
+use block_cache::HeaderBlockCache;
 
 /// The largest stream ID.
-const STREAM_MAX: u32 = WINDOW_MAX;
+const STREAM_ID_MAX: u32 = WINDOW_MAX;
 
 /// The client's side of one connection.
 pub type Client = Connection<ClientHalf>;
 
-/// The state that only the client's half of a connection has.
+/// The state that only the client role of a connection has.
 #[derive(Debug)]
 pub struct ClientHalf {
     /// Number of streams that the server allows to be open at a time.
     streams_max: u32,
     /// The last stream that the server processes, once it has sent GOAWAY.
-    served_max: Option<u32>,
-    repeated: Repeated,
+    goaway_last_stream: Option<u32>,
+    block_cache: HeaderBlockCache,
 }
 
 /// The headers of a request.
@@ -48,7 +49,7 @@ pub struct Request<'a> {
 
 impl<'a> Request<'a> {
     /// All fields in the order in which they are sent.
-    fn list(&self) -> impl Iterator<Item = Field<'a>> + Clone {
+    fn all_fields(&self) -> impl Iterator<Item = Field<'a>> + Clone {
         [
             (":method", self.method),
             (":scheme", self.scheme),
@@ -74,11 +75,14 @@ impl Connection<ClientHalf> {
     /// Creates a connection; the preface, SETTINGS and the connection's window are queued in the
     /// output at once. Limits that the protocol does not allow are adjusted.
     pub fn new(config: &Config) -> Self {
-        let half =
-            ClientHalf { streams_max: u32::MAX, served_max: None, repeated: Repeated::default() };
-        let mut client = Self::with_half(config, half);
-        client.output.small().extend_from_slice(frame::PREFACE);
-        client.put_settings((setting::ENABLE_PUSH, 0), 1);
+        let role = ClientHalf {
+            streams_max: u32::MAX,
+            goaway_last_stream: None,
+            block_cache: HeaderBlockCache::default(),
+        };
+        let mut client = Self::with_role(config, role);
+        client.output.buffer().extend_from_slice(frame::PREFACE);
+        client.put_settings(setting::ENABLE_PUSH, 0, 1);
         client
     }
 
@@ -93,17 +97,17 @@ impl Connection<ClientHalf> {
         let id = if self.last_stream == 0 { 1 } else { self.last_stream + 2 };
         self.last_stream = id;
         let mut stream = self.new_stream(id);
-        stream.head_sent = true;
+        stream.headers_sent = true;
         stream.opened_at = self.output.end();
         if end {
             stream.queue.end = End::Sent;
         }
         self.streams.insert(stream);
-        // The server may reset each request once, so each one refills the budget for resets.
-        self.resets.give_back(1);
+        // The server may reset each request once, so each one refills the token bucket for resets.
+        self.resets.refund(1);
         let frame_max = self.peer.max_frame_size;
-        put_block(self.output.small(), id, end, frame_max, |out| {
-            self.half.repeated.encode(out, &mut self.encoder, request.list());
+        put_header_block(self.output.buffer(), id, end, frame_max, |out| {
+            self.role.block_cache.encode(out, &mut self.encoder, request.all_fields());
         });
         Ok(StreamId(id))
     }
@@ -113,10 +117,13 @@ impl Connection<ClientHalf> {
     /// # Errors
     /// As [`Self::open`].
     pub fn can_open(&self) -> Result<(), Unopened> {
-        if self.is_closed() || self.half.served_max.is_some() || self.last_stream >= STREAM_MAX {
+        if self.is_closed()
+            || self.role.goaway_last_stream.is_some()
+            || self.last_stream >= STREAM_ID_MAX
+        {
             return Err(Unopened::Ending);
         }
-        if self.streams.len() >= self.half.streams_max as usize {
+        if self.streams.len() >= self.role.streams_max as usize {
             return Err(Unopened::Full);
         }
         Ok(())
@@ -130,26 +137,26 @@ impl Connection<ClientHalf> {
     /// Whether no byte of the request was taken from the output yet, so that the server cannot have
     /// seen it.
     pub fn is_unsent(&self, stream: StreamId) -> bool {
-        self.streams.get(stream.0).is_some_and(|stream| stream.opened_at >= self.output.taken())
+        self.streams.get(stream.0).is_some_and(|stream| stream.opened_at >= self.output.consumed())
     }
 
     /// Handles the header block of a response.
     fn handle_response<'i>(&mut self, id: u32, end: bool, block: &[u8]) -> FrameResult<'i> {
-        let validity = self.decode(ListKind::Answer, block)?;
+        let validity = self.decode(ListKind::Response, block)?;
         let status = self.inbound.head.status();
         let length = self.inbound.head.content_length();
         let is_interim = status < 200;
         // These have no content, even if they have a `content-length` (RFC 9113 8.1.1).
         let length = if end && matches!(status, 204 | 304) { None } else { length };
         let Some(stream) = self.streams.get_mut(id) else { return Ok(None) };
-        match fault_of_head(validity, end, length) {
-            Some(fault) => self.fail_stream(id, fault)?,
+        match header_error(validity, end, length) {
+            Some(error_code) => self.fail_stream(id, error_code)?,
             None if end && is_interim => self.fail_stream(id, ErrorCode::PROTOCOL_ERROR)?,
             // An interim response; the final one follows.
-            None if is_interim => self.charge_idle_frames(1)?,
+            None if is_interim => self.charge_non_data_frames(1)?,
             None => {
                 stream.set_headers_received(end, length);
-                self.idle_frames.give_back(RECEIVED_RETURNS);
+                self.non_data_frames.refund(RECEIVED_FRAME_REFUND);
                 if end {
                     ClientHalf::on_end_received(self, id);
                 }
@@ -160,7 +167,7 @@ impl Connection<ClientHalf> {
     }
 }
 
-impl Half for ClientHalf {
+impl Role for ClientHalf {
     const PEER_PREFACE: &'static [u8] = b"";
 
     fn on_header_block<'i>(
@@ -172,7 +179,7 @@ impl Half for ClientHalf {
         if id > client.last_stream {
             return Err(protocol_error("HEADERS on a stream that was never opened"));
         }
-        if client.streams.get(id).is_some_and(|stream| !stream.head_received) {
+        if client.streams.get(id).is_some_and(|stream| !stream.headers_received) {
             return client.handle_response(id, end, block);
         }
         client.handle_trailers(id, end, block)
@@ -187,10 +194,10 @@ impl Half for ClientHalf {
     fn on_end_received(client: &mut Client, id: u32) {
         let Some(stream) = client.streams.get(id) else { return };
         if matches!(stream.queue.end, End::Sent) {
-            client.close_stream(id, Ended::ByPeer);
+            client.close_stream(id, CloseCause::Remote);
         } else {
-            frame::put_reset(client.output.small(), id, ErrorCode::NO_ERROR);
-            client.close_stream(id, Ended::ByUs);
+            frame::put_reset(client.output.buffer(), id, ErrorCode::NO_ERROR);
+            client.close_stream(id, CloseCause::Local);
         }
     }
 
@@ -198,10 +205,10 @@ impl Half for ClientHalf {
 
     /// A stream that is no longer remembered counts as ended by the client: if many RPCs are
     /// cancelled at once, their responses may arrive later than that.
-    fn how_ended(client: &Client, id: u32) -> Ended {
-        match client.streams.how_ended(id) {
-            Ended::Unknown => Ended::ByUs,
-            known => known,
+    fn close_cause(client: &Client, id: u32) -> CloseCause {
+        match client.streams.close_cause(id) {
+            CloseCause::Unknown => CloseCause::Local,
+            cause => cause,
         }
     }
 
@@ -211,13 +218,13 @@ impl Half for ClientHalf {
 
     /// Reports the streams after `last` as refused, because the server does not process them.
     fn on_go_away(client: &mut Client, last: u32) {
-        let last = client.half.served_max.map_or(last, |before| before.min(last));
-        client.half.served_max = Some(last);
+        let last = client.role.goaway_last_stream.map_or(last, |previous| previous.min(last));
+        client.role.goaway_last_stream = Some(last);
         let mut refused: Vec<u32> = client.streams.iter_mut().map(|stream| stream.id).collect();
         refused.retain(|id| *id > last);
         refused.sort_unstable();
         for stream in refused {
-            client.close_stream(stream, Ended::ByUs);
+            client.close_stream(stream, CloseCause::Local);
             let code = ErrorCode::REFUSED_STREAM;
             client.pending.push_back(Pending::Reset { stream, code, by_peer: true });
         }
@@ -240,10 +247,10 @@ impl Half for ClientHalf {
     }
 
     fn is_done(client: &Client) -> bool {
-        client.half.served_max.is_some() && client.streams.is_empty()
+        client.role.goaway_last_stream.is_some() && client.streams.is_empty()
     }
 
     fn memory(&self) -> usize {
-        self.repeated.memory()
+        self.block_cache.memory()
     }
 }

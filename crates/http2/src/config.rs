@@ -77,7 +77,8 @@ const EXPANSION_MAX: usize = 16;
 impl Config {
     /// The size limit for a header list that is decoded from a block of this length.
     pub(crate) fn header_list_max(&self, block_len: usize) -> usize {
-        let paid = block_len.saturating_mul(EXPANSION_MAX).max(self.max_indexed_list as usize);
-        paid.min(self.max_header_list as usize)
+        let expansion_limit =
+            block_len.saturating_mul(EXPANSION_MAX).max(self.max_indexed_list as usize);
+        expansion_limit.min(self.max_header_list as usize)
     }
 }

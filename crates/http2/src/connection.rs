@@ -1,5 +1,5 @@
-//! The state and methods that both halves of a connection share. Sending on streams is in `send`,
-//! receiving in `receive`. The halves implement [`Half`] for what differs.
+//! The state and methods that both roles of a connection share. Sending on streams is in `send`,
+//! receiving in `receive`. The roles implement [`Role`] for what differs.
 
 mod receive;
 mod send;
@@ -11,14 +11,14 @@ use bytes::Buf;
 
 use crate::{
     Account, Config, Error, ErrorCode, Event, Output, StreamId,
-    budget::{Budget, Exhausted},
-    flow::{Grant, WINDOW_DEFAULT, WINDOW_MAX, Window},
+    flow::{RecvWindow, WINDOW_DEFAULT, WINDOW_MAX, Window},
     frame::{self, FRAME_SIZE_DEFAULT, FRAME_SIZE_MAX, setting},
     hpack::{self, Encoder},
-    streams::{Ended, Slot, Stream, Streams},
+    streams::{CloseCause, Slot, Stream, Streams},
+    token_bucket::{Exhausted, TokenBucket},
 };
-pub(crate) use receive::{FrameEvent, FrameResult, Inbound, RECEIVED_RETURNS, protocol_error};
-pub(crate) use send::{encode_all, put_block};
+pub(crate) use receive::{FrameEvent, FrameResult, Inbound, RECEIVED_FRAME_REFUND, protocol_error};
+pub(crate) use send::{encode_all, put_header_block};
 
 /// One side of a connection: a [`crate::Server`] or a [`crate::Client`].
 ///
@@ -27,7 +27,7 @@ pub(crate) use send::{encode_all, put_block};
 /// be sent on.
 #[derive(Debug)]
 pub struct Connection<H> {
-    pub(crate) half: H,
+    pub(crate) role: H,
     pub(crate) config: Config,
     /// The receiving side: partial frames, the header decoder, the last headers and trailers.
     pub(crate) inbound: Inbound,
@@ -35,7 +35,7 @@ pub struct Connection<H> {
     pub(crate) output: Output,
     pub(crate) streams: Streams,
     /// What the peer may still send on the whole connection, and what this side may.
-    grant: Grant,
+    recv_window: RecvWindow,
     window: Window,
     pub(crate) peer: PeerSettings,
     /// The peer has acknowledged this side's SETTINGS and keeps to them from then on.
@@ -46,8 +46,8 @@ pub struct Connection<H> {
     is_closed: bool,
     /// Events that do not belong to the current frame; they are delivered first.
     pub(crate) pending: VecDeque<Pending>,
-    pub(crate) resets: Budget,
-    pub(crate) idle_frames: Budget,
+    pub(crate) resets: TokenBucket,
+    pub(crate) non_data_frames: TokenBucket,
     /// Frames that the peer made this side queue since the output was last empty.
     control_queued: u32,
     pub(crate) now_ms: u64,
@@ -66,8 +66,8 @@ pub(crate) enum Pending {
     Drained,
 }
 
-/// The differences between the server's and the client's half.
-pub(crate) trait Half: Debug + Sized {
+/// The differences between the server and client roles.
+pub(crate) trait Role: Debug + Sized {
     /// What the peer sends before its first frame.
     const PEER_PREFACE: &'static [u8];
 
@@ -92,15 +92,15 @@ pub(crate) trait Half: Debug + Sized {
     fn on_stream_closed(connection: &mut Connection<Self>);
 
     /// How a closed stream ended.
-    fn how_ended(connection: &Connection<Self>, id: u32) -> Ended;
+    fn close_cause(connection: &Connection<Self>, id: u32) -> CloseCause;
 
-    /// Handles the acknowledgement of a PING; true if this half had sent the PING for itself.
+    /// Handles the acknowledgement of a PING; true if this role had sent the PING for itself.
     fn on_ping_ack(connection: &mut Connection<Self>, opaque: [u8; 8]) -> bool;
 
     /// Handles a GOAWAY: the peer will not process streams after `last`.
     fn on_go_away(connection: &mut Connection<Self>, last: u32);
 
-    /// Handles a parameter of the peer's SETTINGS that concerns only one half.
+    /// Handles a parameter of the peer's SETTINGS that concerns only one role.
     fn on_setting(&mut self, key: u16, value: u32) -> Result<(), Error>;
 
     /// The last stream ID for this side's GOAWAY.
@@ -109,27 +109,27 @@ pub(crate) trait Half: Debug + Sized {
     /// Whether no stream is open and none will be opened.
     fn is_done(connection: &Connection<Self>) -> bool;
 
-    /// Bytes of memory held in addition to the half itself.
+    /// Bytes of memory held in addition to the role itself.
     fn memory(&self) -> usize;
 }
 
-#[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
-impl<H: Half> Connection<H> {
-    /// Creates a connection; the half queues its first frames. Limits that the protocol does not
+#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
+impl<H: Role> Connection<H> {
+    /// Creates a connection; the role queues its first frames. Limits that the protocol does not
     /// allow are adjusted.
-    pub(crate) fn with_half(config: &Config, half: H) -> Self {
+    pub(crate) fn with_role(config: &Config, role: H) -> Self {
         let mut config = config.clone();
         config.initial_window = config.initial_window.clamp(1, WINDOW_MAX);
         config.connection_window = config.connection_window.clamp(WINDOW_DEFAULT, WINDOW_MAX);
         config.max_frame_size = config.max_frame_size.clamp(FRAME_SIZE_DEFAULT, FRAME_SIZE_MAX);
         config.output_mark = config.output_mark.max(1);
         Self {
-            half,
+            role,
             inbound: Inbound::new(&config, H::PEER_PREFACE.len()),
             encoder: Encoder::new(),
             output: Output::default(),
             streams: Streams::default(),
-            grant: Grant::new(config.connection_window),
+            recv_window: RecvWindow::new(config.connection_window),
             window: Window::new(WINDOW_DEFAULT),
             peer: PeerSettings {
                 initial_window: WINDOW_DEFAULT,
@@ -139,8 +139,11 @@ impl<H: Half> Connection<H> {
             last_stream: 0,
             is_closed: false,
             pending: VecDeque::new(),
-            resets: Budget::new(config.reset_burst, config.resets_per_second),
-            idle_frames: Budget::new(config.idle_frame_burst, config.idle_frames_per_second),
+            resets: TokenBucket::new(config.reset_burst, config.resets_per_second),
+            non_data_frames: TokenBucket::new(
+                config.idle_frame_burst,
+                config.idle_frames_per_second,
+            ),
             control_queued: 0,
             now_ms: 0,
             config,
@@ -148,7 +151,8 @@ impl<H: Half> Connection<H> {
     }
 
     /// Queues the SETTINGS that differ from the protocol's defaults, and the connection's window.
-    pub(crate) fn put_settings(&mut self, own: (u16, u32), own_default: u32) {
+    /// `key`, `value` and `default` describe the one setting that is specific to this role.
+    pub(crate) fn put_settings(&mut self, key: u16, value: u32, default: u32) {
         let config = &self.config;
         let mut parameters = Vec::with_capacity(5);
         let mut put = |key, value, default| {
@@ -157,11 +161,11 @@ impl<H: Half> Connection<H> {
             }
         };
         put(setting::HEADER_TABLE_SIZE, config.header_table_size, hpack::TABLE_SIZE_DEFAULT);
-        put(own.0, own.1, own_default);
+        put(key, value, default);
         put(setting::INITIAL_WINDOW_SIZE, config.initial_window, WINDOW_DEFAULT);
         put(setting::MAX_FRAME_SIZE, config.max_frame_size, FRAME_SIZE_DEFAULT);
         put(setting::MAX_HEADER_LIST_SIZE, config.max_header_list, u32::MAX);
-        let out = self.output.small();
+        let out = self.output.buffer();
         frame::put_settings(out, &parameters);
         if config.connection_window > WINDOW_DEFAULT {
             frame::put_window_update(out, 0, config.connection_window - WINDOW_DEFAULT);
@@ -172,8 +176,8 @@ impl<H: Half> Connection<H> {
     /// follows.
     pub fn reset(&mut self, stream: StreamId, code: ErrorCode) {
         if self.streams.find(stream.0).is_some() {
-            frame::put_reset(self.output.small(), stream.0, code);
-            self.close_stream(stream.0, Ended::ByUs);
+            frame::put_reset(self.output.buffer(), stream.0, code);
+            self.close_stream(stream.0, CloseCause::Local);
         }
     }
 
@@ -182,16 +186,16 @@ impl<H: Half> Connection<H> {
     /// released when it is delivered.
     pub fn hold_window(&mut self, stream: StreamId) {
         if let Some(stream) = self.streams.get_mut(stream.0) {
-            stream.held = true;
+            stream.manual_release = true;
         }
     }
 
     /// Returns `bytes` of held window to the peer. What a stream still holds when it closes is
     /// returned automatically.
     pub fn release(&mut self, stream: StreamId, bytes: usize) {
-        let Some(held) = self.streams.get_mut(stream.0) else { return };
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(held.held_bytes);
-        held.held_bytes -= bytes;
+        let Some(state) = self.streams.get_mut(stream.0) else { return };
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(state.held_bytes);
+        state.held_bytes -= bytes;
         self.release_stream(stream.0, bytes);
         self.release_connection(bytes);
     }
@@ -207,10 +211,10 @@ impl<H: Half> Connection<H> {
     /// Raises this stream's receive window to `size` bytes, so that more can be in flight over a
     /// high-latency link. The window never shrinks.
     pub fn widen_window(&mut self, stream: StreamId, size: u32) {
-        let extra = size.min(WINDOW_MAX).saturating_sub(self.granted_initial_window());
-        let open = self.streams.get_mut(stream.0).filter(|open| open.receiving);
-        if let Some(update) = open.and_then(|open| open.grant.widen(extra)) {
-            frame::put_window_update(self.output.small(), stream.0, update);
+        let extra = size.min(WINDOW_MAX).saturating_sub(self.initial_recv_window());
+        let state = self.streams.get_mut(stream.0).filter(|state| state.receiving);
+        if let Some(update) = state.and_then(|state| state.recv_window.widen(extra)) {
+            frame::put_window_update(self.output.buffer(), stream.0, update);
             self.count_control();
         }
     }
@@ -272,7 +276,7 @@ impl<H: Half> Connection<H> {
 
     /// Queues a PING; [`Event::PingAck`] follows when the peer acknowledges it.
     pub fn ping(&mut self, opaque: [u8; 8]) {
-        frame::put_ping(self.output.small(), 0, opaque);
+        frame::put_ping(self.output.buffer(), 0, opaque);
     }
 
     /// Ends the connection: queues GOAWAY with `code` and `debug` (cut to 1 KiB) and drops all
@@ -283,7 +287,7 @@ impl<H: Half> Connection<H> {
         }
         let debug = debug.get(..1024).unwrap_or(debug);
         let last = H::last_stream(self);
-        frame::put_go_away(self.output.small(), last, code, debug);
+        frame::put_go_away(self.output.buffer(), last, code, debug);
         self.is_closed = true;
         self.inbound.drop_block();
         self.streams = Streams::default();
@@ -323,7 +327,7 @@ impl<H: Half> Connection<H> {
     pub fn memory(&self) -> usize {
         size_of::<Self>()
             + self.inbound.memory()
-            + self.half.memory()
+            + self.role.memory()
             + self.encoder.memory()
             + self.output.memory()
             + self.streams.memory()
@@ -332,7 +336,7 @@ impl<H: Half> Connection<H> {
 
     /// The initial stream window that the peer may use. Until it acknowledges this side's SETTINGS,
     /// that is at least the default.
-    fn granted_initial_window(&self) -> u32 {
+    fn initial_recv_window(&self) -> u32 {
         if self.settings_acked {
             self.config.initial_window
         } else {
@@ -343,14 +347,14 @@ impl<H: Half> Connection<H> {
     pub(crate) fn new_stream(&self, id: u32) -> Stream {
         Stream::new(
             id,
-            Grant::new(self.granted_initial_window()),
+            RecvWindow::new(self.initial_recv_window()),
             Window::new(self.peer.initial_window),
         )
     }
 
     /// Removes a stream and returns what it holds of the connection's window.
-    pub(crate) fn close_stream(&mut self, id: u32, how: Ended) {
-        if let Some(stream) = self.streams.remove(id, how) {
+    pub(crate) fn close_stream(&mut self, id: u32, cause: CloseCause) {
+        if let Some(stream) = self.streams.remove(id, cause) {
             self.release_connection(stream.held_bytes);
             H::on_stream_closed(self);
         }
@@ -360,13 +364,13 @@ impl<H: Half> Connection<H> {
     pub(crate) fn fail_stream(&mut self, id: u32, code: ErrorCode) -> Result<(), Error> {
         self.charge_reset()?;
         self.count_control();
-        frame::put_reset(self.output.small(), id, code);
+        frame::put_reset(self.output.buffer(), id, code);
         if self.streams.find(id).is_none() {
-            self.streams.note_ended(id, Ended::ByUs);
+            self.streams.record_closed(id, CloseCause::Local);
         } else {
-            let is_told = !self.lingers(id);
-            self.close_stream(id, Ended::ByUs);
-            if is_told {
+            let should_notify = !self.lingers(id);
+            self.close_stream(id, CloseCause::Local);
+            if should_notify {
                 self.pending.push_back(Pending::Reset { stream: id, code, by_peer: false });
             }
         }
@@ -387,15 +391,15 @@ impl<H: Half> Connection<H> {
         if !stream.receiving || stream.is_window_fixed {
             return;
         }
-        if let Some(update) = stream.grant.release(bytes, size) {
-            frame::put_window_update(self.output.small(), id, update);
+        if let Some(update) = stream.recv_window.release(bytes, size) {
+            frame::put_window_update(self.output.buffer(), id, update);
             self.count_control();
         }
     }
 
     pub(crate) fn release_connection(&mut self, bytes: u32) {
-        if let Some(update) = self.grant.release(bytes, self.config.connection_window) {
-            frame::put_window_update(self.output.small(), 0, update);
+        if let Some(update) = self.recv_window.release(bytes, self.config.connection_window) {
+            frame::put_window_update(self.output.buffer(), 0, update);
             self.count_control();
         }
     }
@@ -411,8 +415,8 @@ impl<H: Half> Connection<H> {
             .map_err(|Exhausted| Error::new(ErrorCode::ENHANCE_YOUR_CALM, "too many resets"))
     }
 
-    pub(crate) fn charge_idle_frames(&mut self, count: u32) -> Result<(), Error> {
-        self.idle_frames.take(count).map_err(|Exhausted| {
+    pub(crate) fn charge_non_data_frames(&mut self, count: u32) -> Result<(), Error> {
+        self.non_data_frames.take(count).map_err(|Exhausted| {
             Error::new(ErrorCode::ENHANCE_YOUR_CALM, "too many frames that make no progress")
         })
     }

@@ -1,4 +1,4 @@
-//! Flow-control windows (RFC 9113 5.2, 6.9), for either half.
+//! Flow-control windows (RFC 9113 5.2, 6.9), for either role.
 
 /// The largest window that the protocol allows.
 pub(crate) const WINDOW_MAX: u32 = (1 << 31) - 1;
@@ -35,8 +35,8 @@ impl Window {
     }
 
     /// Applies a WINDOW_UPDATE, or a change of the initial window.
-    pub(crate) fn adjust(&mut self, by: i64) -> Result<(), FlowError> {
-        let size = self.0.saturating_add(by);
+    pub(crate) fn adjust(&mut self, delta: i64) -> Result<(), FlowError> {
+        let size = self.0.saturating_add(delta);
         if size > i64::from(WINDOW_MAX) {
             return Err(FlowError);
         }
@@ -48,16 +48,16 @@ impl Window {
 /// A receive window: what the peer may still send, and what is released but not announced yet.
 /// Small amounts are coalesced into one WINDOW_UPDATE.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Grant {
+pub(crate) struct RecvWindow {
     window: Window,
-    untold: u32,
+    unannounced: u32,
     /// How much the window was widened beyond the configured size.
     extra: u32,
 }
 
-impl Grant {
+impl RecvWindow {
     pub(crate) fn new(size: u32) -> Self {
-        Self { window: Window::new(size), untold: 0, extra: 0 }
+        Self { window: Window::new(size), unannounced: 0, extra: 0 }
     }
 
     /// Charges `bytes` that the peer sent.
@@ -67,8 +67,8 @@ impl Grant {
 
     /// Applies a change of the initial window, once the peer has acknowledged the SETTINGS. This
     /// side's own sizes cannot overflow.
-    pub(crate) fn adjust(&mut self, by: i64) {
-        let _ = self.window.adjust(by);
+    pub(crate) fn adjust(&mut self, delta: i64) {
+        let _ = self.window.adjust(delta);
     }
 
     /// Makes the window `extra` bytes larger than its configured size. Returns the WINDOW_UPDATE to
@@ -82,15 +82,19 @@ impl Grant {
 
     /// Releases `bytes`. Returns the WINDOW_UPDATE to send, once half of `size` is released.
     pub(crate) fn release(&mut self, bytes: u32, size: u32) -> Option<u32> {
-        self.untold = self.untold.saturating_add(bytes);
-        if self.untold == 0 || self.untold < size / 2 {
+        self.unannounced = self.unannounced.saturating_add(bytes);
+        if self.unannounced == 0 || self.unannounced < size / 2 {
             return None;
         }
-        let update = std::mem::take(&mut self.untold);
+        let update = std::mem::take(&mut self.unannounced);
         let adjusted = self.window.adjust(i64::from(update));
         // Until the peer acknowledges a smaller window, it may use the default one.
-        let granted = self.window.available() <= (size.max(WINDOW_DEFAULT) + self.extra) as usize;
-        assert!(adjusted.is_ok() && granted, "only what the peer has sent is returned to it");
+        let is_within_limit =
+            self.window.available() <= (size.max(WINDOW_DEFAULT) + self.extra) as usize;
+        assert!(
+            adjusted.is_ok() && is_within_limit,
+            "only what the peer has sent is returned to it"
+        );
         Some(update)
     }
 }
@@ -120,11 +124,11 @@ mod tests {
 
     #[test]
     fn window_updates_are_sent_at_half_the_window() {
-        let mut grant = Grant::new(100);
-        assert_eq!(grant.consume(60), Ok(()));
-        assert_eq!(grant.release(40, 100), None);
-        assert_eq!(grant.consume(41), Err(FlowError), "what is untold is not granted");
-        assert_eq!(grant.release(10, 100), Some(50));
-        assert_eq!(grant.consume(90), Ok(()));
+        let mut recv_window = RecvWindow::new(100);
+        assert_eq!(recv_window.consume(60), Ok(()));
+        assert_eq!(recv_window.release(40, 100), None);
+        assert_eq!(recv_window.consume(41), Err(FlowError), "what is untold is not granted");
+        assert_eq!(recv_window.release(10, 100), Some(50));
+        assert_eq!(recv_window.consume(90), Ok(()));
     }
 }

@@ -1,4 +1,4 @@
-//! The frame layer (RFC 9113 4, 6), for either half: headers, payload layouts, and functions that
+//! The frame layer (RFC 9113 4, 6), for either role: headers, payload layouts, and functions that
 //! write frames.
 
 pub mod codes;
@@ -39,7 +39,7 @@ impl FrameHeader {
 }
 
 /// Returns the payload as exactly `N` bytes, or FRAME_SIZE_ERROR.
-pub(crate) fn exactly<const N: usize>(payload: &[u8]) -> Result<[u8; N], Error> {
+pub(crate) fn fixed_payload<const N: usize>(payload: &[u8]) -> Result<[u8; N], Error> {
     payload
         .try_into()
         .map_err(|_| Error::new(ErrorCode::FRAME_SIZE_ERROR, "frame of the wrong length"))

@@ -89,7 +89,7 @@ impl HeaderList {
             let text = match field.name {
                 // Only lowercase tokens, which are ASCII, are stored.
                 Name::Other => std::str::from_utf8(self.span(Some(field.text))).unwrap_or_default(),
-                known => known.text(),
+                name => name.text(),
             };
             (field.name, text, self.span(Some(field.value)))
         })
@@ -127,29 +127,29 @@ impl HeaderList {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListKind {
     Request,
-    Answer,
+    Response,
     Trailers,
 }
 
 /// Why a list that was decoded cannot be used. This is a stream error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unusable {
+pub(crate) enum ListError {
     Malformed,
     TooLarge,
 }
 
 /// Returns the stream error, if any, of a message with these headers. With `end` there is no body,
-/// so `announced` (its `content-length`) must not be above 0.
-pub(crate) fn fault_of_head(
-    validity: Result<(), Unusable>,
+/// so `content_length` must not be above 0.
+pub(crate) fn header_error(
+    validity: Result<(), ListError>,
     end: bool,
-    announced: Option<u64>,
+    content_length: Option<u64>,
 ) -> Option<ErrorCode> {
     match validity {
         // grpc-go rejects an oversized header list with this code.
-        Err(Unusable::TooLarge) => Some(ErrorCode::FRAME_SIZE_ERROR),
-        Err(Unusable::Malformed) => Some(ErrorCode::PROTOCOL_ERROR),
-        Ok(()) if end && announced.is_some_and(|length| length > 0) => {
+        Err(ListError::TooLarge) => Some(ErrorCode::FRAME_SIZE_ERROR),
+        Err(ListError::Malformed) => Some(ErrorCode::PROTOCOL_ERROR),
+        Ok(()) if end && content_length.is_some_and(|length| length > 0) => {
             Some(ErrorCode::PROTOCOL_ERROR)
         }
         Ok(()) => None,
@@ -161,45 +161,45 @@ pub(crate) struct ListBuilder<'a> {
     head: &'a mut HeaderList,
     kind: ListKind,
     /// What is left of the limit on the list's size, in bytes.
-    bytes_left: usize,
+    bytes_remaining: usize,
     saw_regular: bool,
-    unusable: Option<Unusable>,
+    error: Option<ListError>,
 }
 
 impl<'a> ListBuilder<'a> {
     pub(crate) fn new(head: &'a mut HeaderList, kind: ListKind, list_max: usize) -> Self {
         head.clear();
-        Self { head, kind, bytes_left: list_max, saw_regular: false, unusable: None }
+        Self { head, kind, bytes_remaining: list_max, saw_regular: false, error: None }
     }
 
     pub(crate) fn add(&mut self, field: FieldRef<'_>) {
         let size = field.text.len() + field.value.len() + ENTRY_OVERHEAD;
-        match self.bytes_left.checked_sub(size) {
-            Some(bytes_left) => self.bytes_left = bytes_left,
+        match self.bytes_remaining.checked_sub(size) {
+            Some(bytes_remaining) => self.bytes_remaining = bytes_remaining,
             None => {
-                self.bytes_left = 0;
-                self.unusable = Some(Unusable::TooLarge);
+                self.bytes_remaining = 0;
+                self.error = Some(ListError::TooLarge);
             }
         }
-        if self.unusable.is_some() {
+        if self.error.is_some() {
             return;
         }
         if self.accept(field).is_none() {
-            self.unusable = Some(Unusable::Malformed);
+            self.error = Some(ListError::Malformed);
         }
     }
 
     /// Returns the result of the checks, after the last field.
-    pub(crate) fn finish(mut self) -> Result<(), Unusable> {
+    pub(crate) fn finish(mut self) -> Result<(), ListError> {
         let is_complete = match self.kind {
             ListKind::Request => self.is_request_complete(),
-            ListKind::Answer => self.head.status.is_some(),
+            ListKind::Response => self.head.status.is_some(),
             ListKind::Trailers => true,
         };
         if !is_complete {
-            self.unusable = self.unusable.or(Some(Unusable::Malformed));
+            self.error = self.error.or(Some(ListError::Malformed));
         }
-        self.unusable.map_or(Ok(()), Err)
+        self.error.map_or(Ok(()), Err)
     }
 
     /// Checks and stores a field; `None` if it makes the list malformed.
@@ -240,7 +240,7 @@ impl<'a> ListBuilder<'a> {
         if self.saw_regular || self.kind == ListKind::Trailers {
             return None;
         }
-        if self.kind == ListKind::Answer {
+        if self.kind == ListKind::Response {
             if field.name != Name::Status || self.head.status.is_some() {
                 return None;
             }
@@ -260,11 +260,11 @@ impl<'a> ListBuilder<'a> {
 
     fn is_request_complete(&self) -> bool {
         let head = &*self.head;
-        let filled = |span: Option<Span>| span.is_some_and(|span| span.len > 0);
+        let is_non_empty = |span: Option<Span>| span.is_some_and(|span| span.len > 0);
         if head.method() == b"CONNECT" {
-            return filled(head.authority) && head.scheme.is_none() && head.path.is_none();
+            return is_non_empty(head.authority) && head.scheme.is_none() && head.path.is_none();
         }
-        filled(head.method) && filled(head.scheme) && filled(head.path)
+        is_non_empty(head.method) && is_non_empty(head.scheme) && is_non_empty(head.path)
     }
 }
 
@@ -288,7 +288,7 @@ mod tests {
     use super::*;
     use crate::field;
 
-    fn check(kind: ListKind, fields: &[(&str, &str)]) -> Result<HeaderList, Unusable> {
+    fn check(kind: ListKind, fields: &[(&str, &str)]) -> Result<HeaderList, ListError> {
         let mut head = HeaderList::default();
         let mut builder = ListBuilder::new(&mut head, kind, 1000);
         for (name, value) in fields {
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn malformed_requests() {
-        for (list, why) in [
+        for (list, reason) in [
             (vec![CALL[0], CALL[1]], "no path"),
             (vec![CALL[0], CALL[2]], "no scheme"),
             (vec![CALL[1], CALL[2]], "no method"),
@@ -353,7 +353,11 @@ mod tests {
             (with(&[("content-length", "18446744073709551616")]), "too large a number"),
             (vec![(":method", "CONNECT"), (":authority", "a"), (":path", "/")], "CONNECT"),
         ] {
-            assert_eq!(check(ListKind::Request, &list).err(), Some(Unusable::Malformed), "{why}");
+            assert_eq!(
+                check(ListKind::Request, &list).err(),
+                Some(ListError::Malformed),
+                "{reason}"
+            );
         }
         let connect = [(":method", "CONNECT"), (":authority", "a")];
         assert!(check(ListKind::Request, &connect).is_ok());
@@ -364,7 +368,7 @@ mod tests {
     fn trailers_hold_no_pseudo_headers() {
         assert!(check(ListKind::Trailers, &[("a", "b")]).is_ok());
         assert!(check(ListKind::Trailers, &[]).is_ok());
-        assert_eq!(check(ListKind::Trailers, &CALL).err(), Some(Unusable::Malformed));
+        assert_eq!(check(ListKind::Trailers, &CALL).err(), Some(ListError::Malformed));
     }
 
     #[test]
@@ -372,6 +376,6 @@ mod tests {
         let fits = with(&[("a", "b"); 24]);
         assert!(check(ListKind::Request, &fits).is_ok());
         let list = with(&[("a", "b"); 25]);
-        assert_eq!(check(ListKind::Request, &list).err(), Some(Unusable::TooLarge));
+        assert_eq!(check(ListKind::Request, &list).err(), Some(ListError::TooLarge));
     }
 }

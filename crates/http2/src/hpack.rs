@@ -1,4 +1,4 @@
-//! HPACK (RFC 7541), for either half: a decoder for untrusted input, and an encoder that indexes
+//! HPACK (RFC 7541), for either role: a decoder for untrusted input, and an encoder that indexes
 //! the fields marked for it.
 
 mod decoder;
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_without_end_or_beyond_32_bits_are_refused() {
+    fn integers_without_end_or_beyond_32_bits_are_rejected() {
         for bytes in [
             &[][..],
             &[0x7f],

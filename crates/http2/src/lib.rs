@@ -9,7 +9,7 @@
 //!
 //! ```text
 //!   socket bytes --receive(now, &mut input)--> Event, Event, ...      (borrowed: no copy, no allocation)
-//!   answers ------send_headers/data/trailers--> per-stream queues --output()--> socket bytes, one write a turn
+//!   responses ----send_headers/data/trailers--> per-stream queues --output()--> socket bytes, one write per iteration
 //! ```
 //!
 //! In each event loop iteration, the owner of a connection passes in what it read, handles the
@@ -19,7 +19,7 @@
 //! use bytes::Buf;
 //! use http2::{Config, Event, Field, Server};
 //!
-//! fn turn(http2: &mut Server, now_ms: u64, read: &[u8]) -> Result<Vec<u8>, http2::Error> {
+//! fn poll(http2: &mut Server, now_ms: u64, read: &[u8]) -> Result<Vec<u8>, http2::Error> {
 //!     let mut input = read;
 //!     while let Some(event) = http2.receive(now_ms, &mut input)? {
 //!         match event {
@@ -30,7 +30,7 @@
 //!             Event::Data { stream, data, end: true } => {
 //!                 println!("{data:?}");
 //!                 http2.send_headers(stream, 200, &[], false);
-//!                 http2.send_data(stream, b"answer", false);
+//!                 http2.send_data(stream, b"response", false);
 //!                 http2.send_trailers(stream, &[Field::indexed("grpc-status", b"0")]);
 //!             }
 //!             _ => {}
@@ -41,7 +41,7 @@
 //! }
 //!
 //! let mut http2 = Server::new(&Config::default());
-//! let written = turn(&mut http2, 0, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")?;
+//! let written = poll(&mut http2, 0, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")?;
 //! assert!(written.ends_with(b"\0\0\0\x04\x01\0\0\0\0"), "SETTINGS are acknowledged");
 //! # Ok::<(), http2::Error>(())
 //! ```
@@ -56,8 +56,8 @@
 //! on two token buckets, one for resets and one for non-data frames; time and useful frames refill
 //! them. A flood ends in GOAWAY(ENHANCE_YOUR_CALM).
 //!
-//! Both halves are a [`Connection`], which has the frames, tables, windows, queues and budgets. The
-//! modules `server` and `client` contain the differences: who opens streams, how headers are
+//! Both roles are a [`Connection`], which has the frames, tables, windows, queues and rate limits.
+//! The modules `server` and `client` contain the differences: who opens streams, how headers are
 //! handled, when a stream is closed, and how a connection ends.
 //!
 //! A client [opens](Client::open) streams instead of accepting them. Headers that equal the
@@ -72,7 +72,7 @@
 //! let (mut client, mut server) = (Client::new(&Config::default()), Server::new(&Config::default()));
 //! let request =
 //!     Request { method: "POST", scheme: "http", authority: "a", path: "/b", fields: &[] };
-//! let stream = client.open(&request, true).expect("room for a stream");
+//! let stream = client.open(&request, true).expect("below the stream limit");
 //! let take = |output: &mut http2::Output| output.copy_to_bytes(output.remaining());
 //! let sent = take(client.output());
 //! let mut input = &sent[..];
@@ -81,8 +81,8 @@
 //!         server.send_headers(stream, 200, &[], true);
 //!     }
 //! }
-//! let answer = take(server.output());
-//! let event = client.receive(0, &mut &answer[..])?;
+//! let response = take(server.output());
+//! let event = client.receive(0, &mut &response[..])?;
 //! assert!(matches!(event, Some(Event::Headers { head, end: true, .. }) if head.status() == 200));
 //! # Ok::<(), http2::Error>(())
 //! ```
@@ -92,7 +92,6 @@
 //! PINGs: it gets every [`Event::Ping`].
 
 mod account;
-mod budget;
 mod client;
 mod config;
 mod connection;
@@ -107,6 +106,7 @@ mod output;
 mod schedule;
 mod server;
 mod streams;
+mod token_bucket;
 
 pub use account::Account;
 pub use client::{Client, ClientHalf, Request, Unopened};

@@ -6,78 +6,78 @@ use bytes::{Buf, Bytes};
 /// the small buffer.
 pub(crate) const CHUNK_MIN: usize = 4096;
 /// Bytes of buffer memory that an empty output keeps for the next event loop iteration.
-const SPARE_MAX: usize = 64 << 10;
+const RETAINED_CAPACITY_MAX: usize = 64 << 10;
 
 /// The bytes to write to the socket, in order. Small frames are in one buffer; large body chunks
 /// are shared buffers between them. Read and `advance` it as a [`Buf`].
 #[derive(Debug, Default)]
 pub struct Output {
     /// All copied bytes; those before `read` are written already.
-    small: Vec<u8>,
+    buffer: Vec<u8>,
     read: usize,
-    /// Shared chunks, each with the position in `small` before which it is written.
+    /// Shared chunks, each with the position in `buffer` before which it is written.
     chunks: VecDeque<(usize, Bytes)>,
     chunk_bytes: usize,
-    /// Bytes taken out since the connection began.
-    taken: u64,
+    /// Bytes taken out since the connection started.
+    consumed: u64,
 }
 
 impl Output {
     /// The buffer that small frames are appended to.
-    pub(crate) fn small(&mut self) -> &mut Vec<u8> {
-        &mut self.small
+    pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
+        &mut self.buffer
     }
 
     /// Appends a chunk of a body.
-    pub(crate) fn push(&mut self, piece: Bytes) {
-        if piece.len() < CHUNK_MIN {
-            self.small.extend_from_slice(&piece);
+    pub(crate) fn push(&mut self, chunk: Bytes) {
+        if chunk.len() < CHUNK_MIN {
+            self.buffer.extend_from_slice(&chunk);
         } else {
-            self.chunk_bytes += piece.len();
-            self.chunks.push_back((self.small.len(), piece));
+            self.chunk_bytes += chunk.len();
+            self.chunks.push_back((self.buffer.len(), chunk));
         }
     }
 
     /// Copies the shared chunks, so that the output no longer refers to the callers' memory.
-    pub(crate) fn own(&mut self) {
+    pub(crate) fn copy_to_owned(&mut self) {
         for (_, chunk) in &mut self.chunks {
             *chunk = Bytes::copy_from_slice(chunk);
         }
     }
 
     pub(crate) fn memory(&self) -> usize {
-        self.small.capacity()
+        self.buffer.capacity()
             + self.chunk_bytes
             + self.chunks.capacity() * size_of::<(usize, Bytes)>()
     }
 
-    /// Position of the next byte to be appended, counted since the connection began.
+    /// Position of the next byte to be appended, counted since the connection started.
     pub(crate) fn end(&self) -> u64 {
-        self.taken + self.remaining() as u64
+        self.consumed + self.remaining() as u64
     }
 
-    /// Bytes taken out since the connection began.
-    pub(crate) fn taken(&self) -> u64 {
-        self.taken
+    /// Bytes taken out since the connection started.
+    pub(crate) fn consumed(&self) -> u64 {
+        self.consumed
     }
 
     /// The unwritten small bytes before the first chunk.
-    fn small_run(&self) -> &[u8] {
-        let end = self.chunks.front().map_or(self.small.len(), |(place, _)| *place);
-        self.small.get(self.read..end).unwrap_or_default()
+    fn contiguous_prefix(&self) -> &[u8] {
+        let end = self.chunks.front().map_or(self.buffer.len(), |(offset, _)| *offset);
+        self.buffer.get(self.read..end).unwrap_or_default()
     }
 
     /// Frees the space of written bytes: at once if nothing is left, otherwise once they outweigh
     /// the rest.
     fn reclaim(&mut self) {
-        if self.read == self.small.len() && self.chunks.is_empty() {
-            self.small.clear();
-            self.small.shrink_to(SPARE_MAX);
+        if self.read == self.buffer.len() && self.chunks.is_empty() {
+            self.buffer.clear();
+            self.buffer.shrink_to(RETAINED_CAPACITY_MAX);
             self.read = 0;
-        } else if self.read > SPARE_MAX && self.read > self.small.len() / 2 {
-            self.small.drain(..self.read);
-            for (place, _) in &mut self.chunks {
-                *place -= self.read;
+        } else if self.read > RETAINED_CAPACITY_MAX && self.read > self.buffer.len() / 2 {
+            self.buffer.drain(..self.read);
+            for (offset, _) in &mut self.chunks {
+                *offset -= self.read;
             }
             self.read = 0;
         }
@@ -86,11 +86,11 @@ impl Output {
 
 impl Buf for Output {
     fn remaining(&self) -> usize {
-        self.small.len() - self.read + self.chunk_bytes
+        self.buffer.len() - self.read + self.chunk_bytes
     }
 
     fn chunk(&self) -> &[u8] {
-        match (self.small_run(), self.chunks.front()) {
+        match (self.contiguous_prefix(), self.chunks.front()) {
             ([], Some((_, chunk))) => chunk,
             (run, _) => run,
         }
@@ -105,31 +105,31 @@ impl Buf for Output {
             }
         };
         let mut from = self.read;
-        for (place, chunk) in &self.chunks {
-            put(self.small.get(from..*place).unwrap_or_default());
+        for (offset, chunk) in &self.chunks {
+            put(self.buffer.get(from..*offset).unwrap_or_default());
             put(chunk);
-            from = *place;
+            from = *offset;
         }
-        put(self.small.get(from..).unwrap_or_default());
+        put(self.buffer.get(from..).unwrap_or_default());
         filled
     }
 
     fn advance(&mut self, count: usize) {
         assert!(count <= self.remaining(), "no more bytes are written than were queued");
-        self.taken += count as u64;
-        let mut left = count;
+        self.consumed += count as u64;
+        let mut remaining = count;
         loop {
-            let run = self.small_run().len().min(left);
+            let run = self.contiguous_prefix().len().min(remaining);
             self.read += run;
-            left -= run;
-            if left == 0 {
+            remaining -= run;
+            if remaining == 0 {
                 break;
             }
             let Some((_, chunk)) = self.chunks.front_mut() else { break };
-            let part = chunk.len().min(left);
+            let part = chunk.len().min(remaining);
             chunk.advance(part);
             self.chunk_bytes -= part;
-            left -= part;
+            remaining -= part;
             if chunk.is_empty() {
                 self.chunks.pop_front();
             }
@@ -147,12 +147,12 @@ mod tests {
     proptest! {
         #[test]
         fn output_preserves_the_queued_bytes(
-            pieces in proptest::collection::vec((any::<u8>(), 0usize..9000), 0..20),
+            chunks in proptest::collection::vec((any::<u8>(), 0usize..9000), 0..20),
             steps in proptest::collection::vec(1usize..6000, 1..40),
         ) {
             let mut output = Output::default();
             let mut want = Vec::new();
-            for (byte, length) in pieces {
+            for (byte, length) in chunks {
                 want.resize(want.len() + length, byte);
                 output.push(vec![byte; length].into());
             }
@@ -171,7 +171,7 @@ mod tests {
                 output.advance(count);
             }
             prop_assert_eq!(got, want);
-            prop_assert!(output.memory() <= SPARE_MAX + 1024);
+            prop_assert!(output.memory() <= RETAINED_CAPACITY_MAX + 1024);
         }
     }
 }

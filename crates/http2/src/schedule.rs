@@ -14,7 +14,7 @@ const CLOSED_MAX: usize = 64;
 
 /// The IDs of the streams that have data and a window for it.
 #[derive(Debug, Default)]
-pub(crate) struct Schedule {
+pub(crate) struct Scheduler {
     short: VecDeque<u32>,
     long: VecDeque<u32>,
     /// The bytes that short bodies have sent since the last quantum of a long one.
@@ -23,13 +23,13 @@ pub(crate) struct Schedule {
     closed: usize,
 }
 
-impl Schedule {
+impl Scheduler {
     pub(crate) fn push(&mut self, id: u32, is_long: bool) {
         if is_long { self.long.push_back(id) } else { self.short.push_back(id) }
     }
 
     /// Takes the next ID. If its stream is closed, the caller must call
-    /// [`Schedule::on_closed_taken`].
+    /// [`Scheduler::on_closed_popped`].
     pub(crate) fn pop(&mut self) -> Option<u32> {
         if self.short_run < SHORT_RUN_BYTES && !self.short.is_empty() {
             return self.short.pop_front();
@@ -52,7 +52,7 @@ impl Schedule {
         }
     }
 
-    pub(crate) fn on_closed_taken(&mut self) {
+    pub(crate) fn on_closed_popped(&mut self) {
         self.closed -= 1;
     }
 

@@ -1,16 +1,16 @@
-//! The server's half: receives requests, sends responses, and shuts down gracefully.
+//! The server role: receives requests, sends responses, and shuts down gracefully.
 
 use std::collections::VecDeque;
 
 use crate::{
     Config, Connection, Error, ErrorCode, Field, StreamId,
     connection::{
-        FrameEvent, FrameResult, Half, Pending, RECEIVED_RETURNS, encode_all, protocol_error,
-        put_block,
+        FrameEvent, FrameResult, Pending, RECEIVED_FRAME_REFUND, Role, encode_all, protocol_error,
+        put_header_block,
     },
     frame::{self, setting},
-    header_list::{ListKind, fault_of_head},
-    streams::{Ended, Slot, Stream},
+    header_list::{ListKind, header_error},
+    streams::{CloseCause, Slot, Stream},
 };
 
 /// Payload of the PING of a graceful drain, which identifies its acknowledgement.
@@ -18,12 +18,12 @@ const DRAIN_PING: [u8; 8] = *b"drain\0\0\0";
 /// The maximum number of lingering streams (response complete, request unfinished). Beyond it, the
 /// oldest is reset.
 const LINGERING_MAX: usize = 64;
-const LAST_STREAM_ANY: u32 = (1 << 31) - 1;
+const STREAM_ID_MAX: u32 = (1 << 31) - 1;
 
 /// The server's side of one connection.
 pub type Server = Connection<ServerHalf>;
 
-/// The state that only the server's half of a connection has.
+/// The state that only the server role of a connection has.
 #[derive(Debug)]
 pub struct ServerHalf {
     drain: Drain,
@@ -49,12 +49,12 @@ impl Connection<ServerHalf> {
     /// Creates a connection; SETTINGS and the connection's window are queued in the output at once.
     /// Limits that the protocol does not allow are adjusted.
     pub fn new(config: &Config) -> Self {
-        let mut server = Self::with_half(
+        let mut server = Self::with_role(
             config,
             ServerHalf { drain: Drain::No, streams_max: usize::MAX, lingering: VecDeque::new() },
         );
         let streams_max = server.config.max_concurrent_streams;
-        server.put_settings((setting::MAX_CONCURRENT_STREAMS, streams_max), u32::MAX);
+        server.put_settings(setting::MAX_CONCURRENT_STREAMS, streams_max, u32::MAX);
         server
     }
 
@@ -64,12 +64,12 @@ impl Connection<ServerHalf> {
     pub fn send_headers(&mut self, stream: StreamId, status: u16, fields: &[Field<'_>], end: bool) {
         let Some(slot) = self.find_open(stream) else { return };
         let stream = self.streams.at(slot);
-        assert!(!stream.head_sent, "response headers are sent only once");
-        stream.head_sent = true;
+        assert!(!stream.headers_sent, "response headers are sent only once");
+        stream.headers_sent = true;
         let id = stream.id;
         let frame_max = self.peer.max_frame_size;
-        put_block(self.output.small(), id, end, frame_max, |out| {
-            self.encoder.begin(out);
+        put_header_block(self.output.buffer(), id, end, frame_max, |out| {
+            self.encoder.start_block(out);
             self.encoder.encode_status(out, status);
             encode_all(&mut self.encoder, out, fields.iter().copied());
         });
@@ -81,28 +81,28 @@ impl Connection<ServerHalf> {
     /// Refuses new streams while `max` are open, whatever limit was announced; for an owner that
     /// runs short of memory.
     pub fn limit_streams(&mut self, max: usize) {
-        self.half.streams_max = max;
+        self.role.streams_max = max;
     }
 
     /// Starts a graceful shutdown as grpc-go does: GOAWAY with the largest stream ID and a PING,
     /// and the final GOAWAY when the PING is acknowledged. [`crate::Event::Drained`] follows when
     /// the streams opened until then are closed.
     pub fn drain(&mut self) {
-        if self.half.drain == Drain::No && !self.is_closed() {
-            let out = self.output.small();
-            frame::put_go_away(out, LAST_STREAM_ANY, ErrorCode::NO_ERROR, b"");
+        if self.role.drain == Drain::No && !self.is_closed() {
+            let out = self.output.buffer();
+            frame::put_go_away(out, STREAM_ID_MAX, ErrorCode::NO_ERROR, b"");
             frame::put_ping(out, 0, DRAIN_PING);
-            self.half.drain = Drain::Announced;
+            self.role.drain = Drain::Announced;
         }
     }
 
     /// Sends the final GOAWAY of a drain now, for a peer that does not acknowledge the PING
     /// (grpc-go waits a minute).
     pub fn drain_now(&mut self) {
-        if matches!(self.half.drain, Drain::No | Drain::Announced) && !self.is_closed() {
+        if matches!(self.role.drain, Drain::No | Drain::Announced) && !self.is_closed() {
             let last = self.last_stream;
-            frame::put_go_away(self.output.small(), last, ErrorCode::NO_ERROR, b"");
-            self.half.drain = Drain::Final { last };
+            frame::put_go_away(self.output.buffer(), last, ErrorCode::NO_ERROR, b"");
+            self.role.drain = Drain::Final { last };
             self.end_lingering(|_, _| true);
             ServerHalf::on_stream_closed(self);
         }
@@ -111,10 +111,10 @@ impl Connection<ServerHalf> {
     /// Resets lingering streams, oldest first, while `is_due` returns true for the oldest deadline
     /// and the number of such streams.
     fn end_lingering(&mut self, is_due: impl Fn(u64, usize) -> bool) {
-        while let Some(&(deadline, id)) = self.half.lingering.front()
-            && is_due(deadline, self.half.lingering.len())
+        while let Some(&(deadline, id)) = self.role.lingering.front()
+            && is_due(deadline, self.role.lingering.len())
         {
-            self.half.lingering.pop_front();
+            self.role.lingering.pop_front();
             if self.lingers(id) {
                 self.reset(StreamId(id), ErrorCode::NO_ERROR);
             }
@@ -125,19 +125,19 @@ impl Connection<ServerHalf> {
     fn handle_request<'i>(&mut self, id: u32, end: bool, block: &[u8]) -> FrameResult<'i> {
         let validity = self.decode(ListKind::Request, block)?;
         self.last_stream = id;
-        if matches!(self.half.drain, Drain::Final { .. }) {
+        if matches!(self.role.drain, Drain::Final { .. }) {
             self.charge_reset()?;
             return Ok(None);
         }
         let length = self.inbound.head.content_length();
-        match fault_of_head(validity, end, length) {
-            Some(fault) => self.fail_stream(id, fault)?,
+        match header_error(validity, end, length) {
+            Some(error_code) => self.fail_stream(id, error_code)?,
             None if self.is_full() => self.fail_stream(id, ErrorCode::REFUSED_STREAM)?,
             None => {
                 let mut stream = self.new_stream(id);
                 stream.set_headers_received(end, length);
                 self.streams.insert(stream);
-                self.idle_frames.give_back(RECEIVED_RETURNS);
+                self.non_data_frames.refund(RECEIVED_FRAME_REFUND);
                 return Ok(Some(FrameEvent::Headers { stream: id, end }));
             }
         }
@@ -146,12 +146,12 @@ impl Connection<ServerHalf> {
 
     fn is_full(&self) -> bool {
         let open = self.streams.len();
-        open >= self.half.streams_max.min(self.config.max_concurrent_streams as usize)
+        open >= self.role.streams_max.min(self.config.max_concurrent_streams as usize)
             || open.saturating_mul(size_of::<Stream>()) >= self.config.stream_memory_max
     }
 }
 
-impl Half for ServerHalf {
+impl Role for ServerHalf {
     const PEER_PREFACE: &'static [u8] = frame::PREFACE;
 
     fn on_header_block<'i>(
@@ -170,19 +170,19 @@ impl Half for ServerHalf {
     /// to finish it. After an immediate reset, the frames in flight would have to be ignored (RFC
     /// 9113 5.1), and a client that breaks the rules would not be told.
     fn on_end_sent(server: &mut Server, slot: Slot) {
-        server.resets.give_back(1);
+        server.resets.refund(1);
         let stream = server.streams.at(slot);
         let id = stream.id;
         if !stream.receiving {
-            return server.close_stream(id, Ended::ByPeer);
+            return server.close_stream(id, CloseCause::Remote);
         }
         stream.lingers = true;
-        let held = std::mem::take(&mut stream.held_bytes);
-        server.release_connection(held);
+        let held_bytes = std::mem::take(&mut stream.held_bytes);
+        server.release_connection(held_bytes);
         let now = server.now_ms;
         let linger = server.config.linger_ms;
-        server.half.lingering.push_back((now.saturating_add(linger), id));
-        let max = match server.half.drain {
+        server.role.lingering.push_back((now.saturating_add(linger), id));
+        let max = match server.role.drain {
             Drain::Final { .. } => 0,
             Drain::No | Drain::Announced => LINGERING_MAX,
         };
@@ -191,7 +191,7 @@ impl Half for ServerHalf {
 
     fn on_end_received(server: &mut Server, id: u32) {
         if server.lingers(id) {
-            server.close_stream(id, Ended::ByPeer);
+            server.close_stream(id, CloseCause::Remote);
         }
     }
 
@@ -201,27 +201,27 @@ impl Half for ServerHalf {
     }
 
     fn on_stream_closed(server: &mut Server) {
-        if matches!(server.half.drain, Drain::Final { .. }) && server.streams.is_empty() {
+        if matches!(server.role.drain, Drain::Final { .. }) && server.streams.is_empty() {
             server.pending.push_back(Pending::Drained);
         }
     }
 
-    fn how_ended(server: &Server, id: u32) -> Ended {
-        match server.streams.how_ended(id) {
+    fn close_cause(server: &Server, id: u32) -> CloseCause {
+        match server.streams.close_cause(id) {
             // The stream was opened after the final GOAWAY.
-            Ended::Unknown if matches!(server.half.drain, Drain::Final { last } if id > last) => {
-                Ended::ByUs
+            CloseCause::Unknown if matches!(server.role.drain, Drain::Final { last } if id > last) => {
+                CloseCause::Local
             }
-            known => known,
+            cause => cause,
         }
     }
 
     fn on_ping_ack(server: &mut Server, opaque: [u8; 8]) -> bool {
-        let is_own = opaque == DRAIN_PING && server.half.drain == Drain::Announced;
-        if is_own {
+        let is_internal = opaque == DRAIN_PING && server.role.drain == Drain::Announced;
+        if is_internal {
             server.drain_now();
         }
-        is_own
+        is_internal
     }
 
     fn on_go_away(_: &mut Server, _: u32) {}
@@ -234,14 +234,14 @@ impl Half for ServerHalf {
     }
 
     fn last_stream(server: &Server) -> u32 {
-        match server.half.drain {
+        match server.role.drain {
             Drain::Final { last } => last,
             Drain::No | Drain::Announced => server.last_stream,
         }
     }
 
     fn is_done(server: &Server) -> bool {
-        matches!(server.half.drain, Drain::Final { .. }) && server.streams.is_empty()
+        matches!(server.role.drain, Drain::Final { .. }) && server.streams.is_empty()
     }
 
     fn memory(&self) -> usize {

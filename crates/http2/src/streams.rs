@@ -1,4 +1,4 @@
-//! The open streams of a connection, for either half: a slab, an index over it, and the data that
+//! The open streams of a connection, for either role: a slab, an index over it, and the data that
 //! they have to send.
 
 use std::{
@@ -11,13 +11,13 @@ use bytes::{Buf, Bytes};
 use crate::{
     Account, Field, Indexing, Output,
     account::Unsent,
-    flow::{Grant, Window},
-    schedule::Schedule,
+    flow::{RecvWindow, Window},
+    schedule::Scheduler,
 };
 
 /// Number of recently closed streams that are remembered, to distinguish late frames from errors.
-const RESET_MEMORY: usize = 256;
-const CLOSED_MEMORY: usize = 8;
+const LOCAL_CLOSE_HISTORY: usize = 256;
+const REMOTE_CLOSE_HISTORY: usize = 8;
 
 #[derive(Debug)]
 pub(crate) struct Stream {
@@ -25,52 +25,52 @@ pub(crate) struct Stream {
     /// The peer has not ended its side of the stream.
     pub(crate) receiving: bool,
     /// The peer's headers have arrived.
-    pub(crate) head_received: bool,
+    pub(crate) headers_received: bool,
     /// This side's headers are sent.
-    pub(crate) head_sent: bool,
+    pub(crate) headers_sent: bool,
     /// The response is complete but the request is not; the rest of the request is validated and
     /// discarded.
     pub(crate) lingers: bool,
     /// Received data is returned to the peer's window only by [`crate::Connection::release`].
-    pub(crate) held: bool,
+    pub(crate) manual_release: bool,
     /// Received data is returned only to the connection's window, and not to this stream's.
     pub(crate) is_window_fixed: bool,
     /// Bytes delivered but not returned to the peer's window yet.
     pub(crate) held_bytes: u32,
     /// Bytes of `content-length` that have not arrived yet.
-    pub(crate) length_left: Option<u64>,
+    pub(crate) content_length_remaining: Option<u64>,
     /// Position in the output at which the stream's first frame begins, if this side opened the
     /// stream.
     pub(crate) opened_at: u64,
-    pub(crate) grant: Grant,
+    pub(crate) recv_window: RecvWindow,
     pub(crate) window: Window,
     pub(crate) queue: SendQueue,
     /// The queue was above the mark, so an `Event::Writable` is due when it is short again.
-    pub(crate) above_mark: bool,
+    pub(crate) above_watermark: bool,
     pub(crate) account: Account,
     /// The queue has been long since it was last empty.
     is_long: bool,
-    /// Invariant: whether the stream is in [`Schedule`].
+    /// Invariant: whether the stream is in [`Scheduler`].
     ready: bool,
 }
 
 impl Stream {
-    pub(crate) fn new(id: u32, grant: Grant, window: Window) -> Self {
+    pub(crate) fn new(id: u32, recv_window: RecvWindow, window: Window) -> Self {
         Self {
             id,
             receiving: true,
-            head_received: false,
-            head_sent: false,
+            headers_received: false,
+            headers_sent: false,
             lingers: false,
-            held: false,
+            manual_release: false,
             is_window_fixed: false,
             held_bytes: 0,
-            length_left: None,
+            content_length_remaining: None,
             opened_at: 0,
-            grant,
+            recv_window,
             window,
             queue: SendQueue::default(),
-            above_mark: false,
+            above_watermark: false,
             account: Account::default(),
             is_long: false,
             ready: false,
@@ -79,9 +79,9 @@ impl Stream {
 
     /// Records that the peer's headers have arrived, and the length of the body if they contain it.
     pub(crate) fn set_headers_received(&mut self, end: bool, length: Option<u64>) {
-        self.head_received = true;
+        self.headers_received = true;
         self.receiving = !end;
-        self.length_left = length;
+        self.content_length_remaining = length;
     }
 
     fn can_send(&self) -> bool {
@@ -93,7 +93,7 @@ impl Stream {
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
     /// Invariant: no chunk is empty.
-    pieces: VecDeque<Bytes>,
+    chunks: VecDeque<Bytes>,
     /// Invariant: the sum of the chunks' lengths.
     bytes: usize,
     pub(crate) end: End,
@@ -140,41 +140,41 @@ impl SendQueue {
         self.bytes == 0
     }
 
-    pub(crate) fn push(&mut self, piece: Bytes) {
-        if !piece.is_empty() {
-            self.bytes += piece.len();
-            self.pieces.push_back(piece);
+    pub(crate) fn push(&mut self, chunk: Bytes) {
+        if !chunk.is_empty() {
+            self.bytes += chunk.len();
+            self.chunks.push_back(chunk);
         }
     }
 
     /// Copies the chunks into one, so that the queue no longer refers to the caller's memory.
-    pub(crate) fn own(&mut self) {
+    pub(crate) fn copy_to_owned(&mut self) {
         if self.is_empty() {
             return;
         }
-        let mut whole = Vec::with_capacity(self.bytes);
-        self.pieces.drain(..).for_each(|piece| whole.extend_from_slice(&piece));
-        self.pieces.push_back(whole.into());
+        let mut merged = Vec::with_capacity(self.bytes);
+        self.chunks.drain(..).for_each(|chunk| merged.extend_from_slice(&chunk));
+        self.chunks.push_back(merged.into());
     }
 
     /// Moves the first `count` bytes to `output`.
     pub(crate) fn pop_to(&mut self, count: usize, output: &mut Output) {
         self.bytes -= count;
-        let mut left = count;
-        while left > 0 {
-            let Some(front) = self.pieces.front_mut() else { break };
-            if front.len() <= left {
-                left -= front.len();
-                if let Some(piece) = self.pieces.pop_front() {
-                    output.push(piece);
+        let mut remaining = count;
+        while remaining > 0 {
+            let Some(front) = self.chunks.front_mut() else { break };
+            if front.len() <= remaining {
+                remaining -= front.len();
+                if let Some(chunk) = self.chunks.pop_front() {
+                    output.push(chunk);
                 }
-            } else if left < crate::output::CHUNK_MIN {
-                output.small().extend_from_slice(front.get(..left).unwrap_or_default());
-                front.advance(left);
-                left = 0;
+            } else if remaining < crate::output::CHUNK_MIN {
+                output.buffer().extend_from_slice(front.get(..remaining).unwrap_or_default());
+                front.advance(remaining);
+                remaining = 0;
             } else {
-                output.push(front.split_to(left));
-                left = 0;
+                output.push(front.split_to(remaining));
+                remaining = 0;
             }
         }
     }
@@ -185,12 +185,12 @@ pub(crate) type Slot = u32;
 
 /// How a recently closed stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum CloseCause {
     /// Ended by this side before the peer had finished, so frames that were in flight are not
     /// errors.
-    ByUs,
+    Local,
     /// Completed by both sides, or reset by the peer.
-    ByPeer,
+    Remote,
     /// Never opened, or closed too long ago to be remembered.
     Unknown,
 }
@@ -200,10 +200,10 @@ pub(crate) struct Streams {
     slab: Vec<Option<Stream>>,
     free: Vec<Slot>,
     index: HashMap<u32, Slot, BuildHasherDefault<IdHasher>>,
-    schedule: Schedule,
-    ended_by_us: VecDeque<u32>,
-    ended_by_peer: [u32; CLOSED_MEMORY],
-    ended_by_peer_next: usize,
+    schedule: Scheduler,
+    closed_locally: VecDeque<u32>,
+    closed_remotely: [u32; REMOTE_CLOSE_HISTORY],
+    closed_remotely_cursor: usize,
     /// Invariant: the sums of the queues' bytes.
     unsent: Unsent,
 }
@@ -224,16 +224,16 @@ impl Streams {
 
     pub(crate) fn set_account(&mut self, id: u32, account: Account) {
         let Some(stream) = self.get_mut(id) else { return };
-        let earlier = std::mem::replace(&mut stream.account, account);
+        let previous = std::mem::replace(&mut stream.account, account);
         let bytes = stream.queue.bytes;
-        self.unsent.subtract(earlier, bytes);
+        self.unsent.subtract(previous, bytes);
         self.unsent.add(account, bytes);
     }
 
     pub(crate) fn memory(&self) -> usize {
         self.slab.capacity() * size_of::<Option<Stream>>()
             + self.index.capacity() * 9
-            + (self.free.capacity() + self.ended_by_us.capacity()) * 4
+            + (self.free.capacity() + self.closed_locally.capacity()) * 4
             + self.schedule.memory()
             + self.unsent.up_to(Account::Bulk)
     }
@@ -273,19 +273,19 @@ impl Streams {
                 (self.slab.len() - 1) as Slot
             }
         };
-        if let Some(place) = self.slab.get_mut(slot as usize) {
-            *place = Some(stream);
+        if let Some(entry) = self.slab.get_mut(slot as usize) {
+            *entry = Some(stream);
         }
-        let earlier = self.index.insert(id, slot);
-        assert!(earlier.is_none(), "a stream's id is used once");
+        let previous = self.index.insert(id, slot);
+        assert!(previous.is_none(), "a stream's id is used once");
     }
 
-    pub(crate) fn remove(&mut self, id: u32, how: Ended) -> Option<Stream> {
+    pub(crate) fn remove(&mut self, id: u32, cause: CloseCause) -> Option<Stream> {
         let slot = self.index.remove(&id)?;
         let stream = self.slab.get_mut(slot as usize)?.take()?;
         self.free.push(slot);
         self.unsent.subtract(stream.account, stream.queue.bytes);
-        self.note_ended(id, how);
+        self.record_closed(id, cause);
         if stream.ready {
             self.schedule.on_closed(|id| self.index.contains_key(id));
         }
@@ -293,38 +293,39 @@ impl Streams {
     }
 
     /// Remembers for a while how a stream ended.
-    pub(crate) fn note_ended(&mut self, id: u32, how: Ended) {
-        match how {
-            Ended::ByUs => {
-                if self.ended_by_us.len() == RESET_MEMORY {
-                    self.ended_by_us.pop_front();
+    pub(crate) fn record_closed(&mut self, id: u32, cause: CloseCause) {
+        match cause {
+            CloseCause::Local => {
+                if self.closed_locally.len() == LOCAL_CLOSE_HISTORY {
+                    self.closed_locally.pop_front();
                 }
-                self.ended_by_us.push_back(id);
+                self.closed_locally.push_back(id);
             }
-            Ended::ByPeer | Ended::Unknown => {
-                self.ended_by_peer_next = (self.ended_by_peer_next + 1) % CLOSED_MEMORY;
-                if let Some(place) = self.ended_by_peer.get_mut(self.ended_by_peer_next) {
-                    *place = id;
+            CloseCause::Remote | CloseCause::Unknown => {
+                self.closed_remotely_cursor =
+                    (self.closed_remotely_cursor + 1) % REMOTE_CLOSE_HISTORY;
+                if let Some(entry) = self.closed_remotely.get_mut(self.closed_remotely_cursor) {
+                    *entry = id;
                 }
             }
         }
     }
 
-    pub(crate) fn how_ended(&self, id: u32) -> Ended {
-        if self.ended_by_us.contains(&id) {
-            Ended::ByUs
-        } else if self.ended_by_peer.contains(&id) {
-            Ended::ByPeer
+    pub(crate) fn close_cause(&self, id: u32) -> CloseCause {
+        if self.closed_locally.contains(&id) {
+            CloseCause::Local
+        } else if self.closed_remotely.contains(&id) {
+            CloseCause::Remote
         } else {
-            Ended::Unknown
+            CloseCause::Unknown
         }
     }
 
     /// Queues chunks of a stream's body.
-    pub(crate) fn push(&mut self, slot: Slot, pieces: impl IntoIterator<Item = Bytes>) {
+    pub(crate) fn push(&mut self, slot: Slot, chunks: impl IntoIterator<Item = Bytes>) {
         let stream = self.at(slot);
         let before = stream.queue.bytes;
-        pieces.into_iter().for_each(|piece| stream.queue.push(piece));
+        chunks.into_iter().for_each(|chunk| stream.queue.push(chunk));
         stream.is_long =
             (stream.is_long && before > 0) || stream.queue.bytes > Account::SMALL_BYTES_MAX;
         let account = stream.account;
@@ -363,7 +364,7 @@ impl Streams {
     }
 
     /// Whether no stream is waiting for its quantum.
-    pub(crate) fn is_none_ready(&self) -> bool {
+    pub(crate) fn is_schedule_empty(&self) -> bool {
         self.schedule.is_empty()
     }
 
@@ -372,7 +373,7 @@ impl Streams {
         loop {
             let id = self.schedule.pop()?;
             let Some(slot) = self.find(id) else {
-                self.schedule.on_closed_taken();
+                self.schedule.on_closed_popped();
                 continue;
             };
             let stream = self.at(slot);
@@ -411,7 +412,7 @@ mod tests {
     use super::*;
 
     fn stream(id: u32) -> Stream {
-        Stream::new(id, Grant::new(10), Window::new(10))
+        Stream::new(id, RecvWindow::new(10), Window::new(10))
     }
 
     #[test]
@@ -420,15 +421,15 @@ mod tests {
         for id in [1, 3, 5] {
             streams.insert(stream(id));
         }
-        assert!(streams.remove(3, Ended::ByUs).is_some());
-        assert!(streams.remove(3, Ended::ByUs).is_none());
+        assert!(streams.remove(3, CloseCause::Local).is_some());
+        assert!(streams.remove(3, CloseCause::Local).is_none());
         streams.insert(stream(7));
         assert_eq!(streams.slab.len(), 3);
         assert_eq!(streams.get(7).map(|s| s.id), Some(7));
-        assert_eq!(streams.how_ended(3), Ended::ByUs);
-        streams.remove(5, Ended::ByPeer);
-        assert_eq!(streams.how_ended(5), Ended::ByPeer);
-        assert_eq!(streams.how_ended(9), Ended::Unknown);
+        assert_eq!(streams.close_cause(3), CloseCause::Local);
+        streams.remove(5, CloseCause::Remote);
+        assert_eq!(streams.close_cause(5), CloseCause::Remote);
+        assert_eq!(streams.close_cause(9), CloseCause::Unknown);
     }
 
     #[test]
@@ -440,7 +441,7 @@ mod tests {
             streams.push(slot, [Bytes::from_static(b"ab")]);
             streams.wake(slot);
         }
-        streams.remove(3, Ended::ByPeer);
+        streams.remove(3, CloseCause::Remote);
         assert_eq!(streams.unsent_up_to(Account::Bulk), 4);
         let mut order = Vec::new();
         let mut output = Output::default();
@@ -450,7 +451,7 @@ mod tests {
             streams.wake(slot);
         }
         assert_eq!(order, [1, 5, 1, 5]);
-        assert!(streams.is_none_ready());
+        assert!(streams.is_schedule_empty());
         assert_eq!(output.chunk(), b"aabb");
     }
 
@@ -461,7 +462,7 @@ mod tests {
             streams.insert(stream(id));
             let slot = streams.find(id).expect("inserted");
             streams.push(slot, [Bytes::from_static(b"a")]);
-            streams.remove(id, Ended::ByPeer);
+            streams.remove(id, CloseCause::Remote);
         }
         assert!(streams.schedule.len() <= 128);
         assert!(streams.memory() < 8192, "{}", streams.memory());

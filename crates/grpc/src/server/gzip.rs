@@ -13,16 +13,16 @@ use flate2::write::GzEncoder;
 /// message must be sent as it is: it is empty, which grpc-go does not compress either, or too long
 /// for a frame.
 #[must_use]
-pub fn compress<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
-    let mut pieces = pieces.into_iter().skip_while(|piece| piece.is_empty()).peekable();
-    pieces.peek()?;
+pub fn compress<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
+    let mut chunks = chunks.into_iter().skip_while(|chunk| chunk.is_empty()).peekable();
+    chunks.peek()?;
     let mut encoder = GzEncoder::new(vec![1, 0, 0, 0, 0], Compression::default());
-    for piece in pieces {
-        encoder.write_all(piece).expect("writing to memory cannot fail");
+    for chunk in chunks {
+        encoder.write_all(chunk).expect("writing to memory cannot fail");
     }
     let mut frame = encoder.finish().expect("writing to memory cannot fail");
-    let announced = u32::try_from(frame.len() - PREFIX_BYTES).ok()?;
-    frame[1..PREFIX_BYTES].copy_from_slice(&announced.to_be_bytes());
+    let length = u32::try_from(frame.len() - PREFIX_BYTES).ok()?;
+    frame[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     Some(frame)
 }
 
@@ -32,14 +32,14 @@ pub(super) fn inflate(message: &[u8], into: &mut Vec<u8>, max: usize) -> Result<
     let limit = max as u64 + 1;
     let read = MultiGzDecoder::new(message).take(limit).read_to_end(into);
     if let Err(err) = read {
-        let why = if err.kind() == io::ErrorKind::UnexpectedEof {
+        let reason = if err.kind() == io::ErrorKind::UnexpectedEof {
             "unexpected EOF".to_owned()
         } else if message.starts_with(&[0x1f, 0x8b]) {
             format!("gzip: {err}")
         } else {
             "gzip: invalid header".to_owned()
         };
-        return Err(transport::failed_to_decompress(&why));
+        return Err(transport::failed_to_decompress(&reason));
     }
     if into.len() > max {
         return Err(transport::decompressed_message_larger_than_max(limit, max as u64));

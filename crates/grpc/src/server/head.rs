@@ -85,7 +85,7 @@ pub fn accept(head: &HeaderList, is_served: impl Fn(Rpc) -> bool) -> Result<Head
     let timeout = match head.get(Name::GrpcTimeout).map(decode_timeout) {
         None => None,
         Some(Ok(timeout)) => Some(timeout),
-        Some(Err(why)) => return Err(Refusal::new(400, transport::malformed_timeout(&why))),
+        Some(Err(reason)) => return Err(Refusal::new(400, transport::malformed_timeout(&reason))),
     };
     metadata::check(head).map_err(|status| Refusal::new(400, status))?;
     if hosts == 0 && !head.has_authority() {
@@ -154,7 +154,7 @@ fn decode_timeout(value: &[u8]) -> Result<Duration, String> {
         _ => {}
     }
     let (digits, unit) = value.split_at(value.len() - 1);
-    let nanos_of_unit: u64 = match unit {
+    let nanos_per_unit: u64 = match unit {
         b"H" => 3_600_000_000_000,
         b"M" => 60_000_000_000,
         b"S" => 1_000_000_000,
@@ -174,7 +174,7 @@ fn decode_timeout(value: &[u8]) -> Result<Duration, String> {
     let nanos = if unit == b"H" && number > HOURS_MAX {
         i64::MAX.unsigned_abs()
     } else {
-        number.saturating_mul(nanos_of_unit)
+        number.saturating_mul(nanos_per_unit)
     };
     Ok(Duration::from_nanos(nanos))
 }
@@ -187,7 +187,7 @@ mod tests {
     fn timeouts_are_read_as_grpc_go_reads_them() {
         let read = |text: &str| match decode_timeout(text.as_bytes()) {
             Ok(timeout) => format!("{timeout:?}"),
-            Err(why) => why,
+            Err(reason) => reason,
         };
         assert_eq!(read("1S"), "1s");
         assert_eq!(read("0n"), "0ns");

@@ -13,7 +13,7 @@ const IDLE_PING_MIN: Duration = Duration::from_secs(2 * 60 * 60);
 pub struct KeepalivePolicy {
     /// A client that sends PINGs more often than this is disconnected.
     pub min_time: Duration,
-    /// A client that is silent for this long gets a PING; zero means never.
+    /// A client that is idle for this long gets a PING; zero means never.
     pub interval: Duration,
     /// A client that does not acknowledge that PING in this time is disconnected.
     pub timeout: Duration,
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fourth_hasty_ping_is_too_many() {
+    fn the_fourth_early_ping_is_too_many() {
         let mut keepalive = Keepalive::new(at(0));
         let pings: Vec<bool> =
             (0..4).map(|second| keepalive.on_ping(at(second), true, &POLICY)).collect();
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_the_server_is_not_taken_for_the_silence_of_the_client() {
+    fn a_server_stall_is_not_mistaken_for_an_unresponsive_client() {
         let mut keepalive = Keepalive::new(at(0));
         assert_eq!(keepalive.next_action(at(7200), &POLICY), KeepaliveAction::Ping);
         assert_eq!(keepalive.next_action(at(9000), &POLICY), KeepaliveAction::None);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_client_is_pinged_and_then_closed() {
+    fn an_unresponsive_client_is_pinged_and_then_closed() {
         let mut keepalive = Keepalive::new(at(0));
         assert_eq!(keepalive.next_action(at(7199), &POLICY), KeepaliveAction::None);
         assert_eq!(keepalive.next_action(at(7200), &POLICY), KeepaliveAction::Ping);

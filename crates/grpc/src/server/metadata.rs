@@ -16,8 +16,8 @@ pub(super) fn check(head: &HeaderList) -> Result<(), Status> {
             && let Err(offset) =
                 base64::decode(value, Alphabet::Standard, is_padded, &mut Vec::new())
         {
-            let why = format!("illegal base64 data at input byte {offset}");
-            return Err(transport::malformed_binary_metadata(value, text.as_bytes(), &why));
+            let reason = format!("illegal base64 data at input byte {offset}");
+            return Err(transport::malformed_binary_metadata(value, text.as_bytes(), &reason));
         }
     }
     Ok(())

@@ -9,10 +9,10 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use super::gzip::inflate;
 
 /// The capacity in bytes that a buffer may keep between messages.
-const SPARE_MAX: usize = 64 << 10;
+const RETAINED_CAPACITY_MAX: usize = 64 << 10;
 
 /// The formats of a message, in the first byte of its frame.
-const PLAIN: u8 = 0;
+const UNCOMPRESSED: u8 = 0;
 const COMPRESSED: u8 = 1;
 
 /// Splits a request's body into messages. A message that arrives in one chunk is not copied.
@@ -49,7 +49,7 @@ impl MessageReader {
     ) -> Result<Option<&'a [u8]>, Status> {
         if std::mem::take(&mut self.is_returned) {
             self.partial.clear();
-            self.partial.shrink_to(SPARE_MAX);
+            self.partial.shrink_to(RETAINED_CAPACITY_MAX);
         }
         if self.partial.is_empty()
             && let Some((prefix, rest)) = data.split_first_chunk()
@@ -89,8 +89,8 @@ impl MessageReader {
     #[inline]
     fn fill(&mut self, data: &mut &[u8], len: usize) {
         let missing = len.saturating_sub(self.partial.len()).min(data.len());
-        let (taken, rest) = data.split_at(missing);
-        self.partial.extend_from_slice(taken);
+        let (chunk, rest) = data.split_at(missing);
+        self.partial.extend_from_slice(chunk);
         *data = rest;
     }
 }
@@ -126,7 +126,7 @@ impl ReceivedFrame {
     /// malformed.
     #[inline]
     pub fn into_message(self, allows_gzip: bool, max: usize) -> Result<Bytes, Status> {
-        if self.format == PLAIN {
+        if self.format == UNCOMPRESSED {
             return Ok(self.payload);
         }
         let mut message = Vec::new();
@@ -190,16 +190,16 @@ fn unpack<'a>(
     buffer: &'a mut Vec<u8>,
     max: usize,
 ) -> Result<&'a [u8], Status> {
-    if format == PLAIN {
+    if format == UNCOMPRESSED {
         return Ok(payload);
     }
     buffer.clear();
-    buffer.shrink_to(SPARE_MAX);
+    buffer.shrink_to(RETAINED_CAPACITY_MAX);
     decompress(format, payload, allows_gzip, buffer, max)?;
     Ok(buffer)
 }
 
-/// Handles the payload of a frame whose format is not [`PLAIN`].
+/// Handles the payload of a frame whose format is not [`UNCOMPRESSED`].
 fn decompress(
     format: u8,
     payload: &[u8],
@@ -223,14 +223,14 @@ mod tests {
     type Outcome = Result<Vec<Vec<u8>>, String>;
 
     fn read_arriving(
-        pieces: &[&[u8]],
+        chunks: &[&[u8]],
         allows_gzip: bool,
         max: usize,
     ) -> Result<Vec<Vec<u8>>, Status> {
         let mut reader = MessageReader::new(allows_gzip);
         let mut messages = Vec::new();
-        for piece in pieces {
-            let mut data = *piece;
+        for chunk in chunks {
+            let mut data = *chunk;
             while let Some(message) = reader.next(&mut data, max)? {
                 messages.push(message.to_vec());
             }
@@ -240,14 +240,14 @@ mod tests {
     }
 
     fn read_buffered(
-        pieces: &[&[u8]],
+        chunks: &[&[u8]],
         allows_gzip: bool,
         max: usize,
     ) -> Result<Vec<Vec<u8>>, Status> {
         let mut body = BytesMut::new();
         let mut messages = Vec::new();
-        for piece in pieces {
-            body.extend_from_slice(piece);
+        for chunk in chunks {
+            body.extend_from_slice(chunk);
             while let Some(frame) = ReceivedFrame::take(&mut body, max)? {
                 messages.push(frame.into_message(allows_gzip, max)?.to_vec());
             }
@@ -259,9 +259,9 @@ mod tests {
     fn read(body: &[u8], allows_gzip: bool, max: usize) -> Outcome {
         let whole = read_arriving(&[body], allows_gzip, max);
         let halves = (0..=body.len()).map(|cut| vec![&body[..cut], &body[cut..]]);
-        for pieces in halves.chain([body.chunks(1).collect()]) {
-            assert_eq!(read_arriving(&pieces, allows_gzip, max), whole);
-            assert_eq!(read_buffered(&pieces, allows_gzip, max), whole);
+        for chunks in halves.chain([body.chunks(1).collect()]) {
+            assert_eq!(read_arriving(&chunks, allows_gzip, max), whole);
+            assert_eq!(read_buffered(&chunks, allows_gzip, max), whole);
         }
         whole.map_err(|status| status.message.into_owned())
     }
@@ -301,7 +301,7 @@ mod tests {
             refused("message after decompression larger than max (1000 vs. 999)")
         );
         let failed =
-            |why: &str| refused(&format!("failed to decompress the received message: {why}"));
+            |reason: &str| refused(&format!("failed to decompress the received message: {reason}"));
         assert_eq!(read(b"\x01\0\0\0\x0eno gzip at all", true, 99), failed("gzip: invalid header"));
         let mut cut = frame[..frame.len() - 9].to_vec();
         cut[PREFIX_BYTES - 1] -= 9;

@@ -1,4 +1,4 @@
-//! The header fields of responses, and the whole response to a refused request.
+//! The header fields of responses, and the whole response to a rejected request.
 
 use api::{Code, Status};
 use http2::{Field, Server, StreamId};

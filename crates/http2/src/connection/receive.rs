@@ -7,26 +7,26 @@ mod headers;
 
 use self::data::{DataFrame, DataStep};
 use self::headers::Continuation;
-use super::{Connection, Half, Pending};
+use super::{Connection, Pending, Role};
 use crate::{
     Config, Error, ErrorCode, Event, HeaderList, StreamId,
     frame::{self, FRAME_SIZE_DEFAULT, FrameHeader, HEADER_LEN, flag, kind},
     hpack::{Decoder, TABLE_SIZE_DEFAULT},
 };
 
-/// Tokens that each of the peer's HEADERS and DATA frames returns to the budget for non-data
+/// Tokens that each of the peer's HEADERS and DATA frames returns to the token bucket for non-data
 /// frames.
-pub(crate) const RECEIVED_RETURNS: u32 = 2;
+pub(crate) const RECEIVED_FRAME_REFUND: u32 = 2;
 
-/// Memory of a header list that is kept for the next one. A block of [`REPEATED_BLOCK_MAX`] bytes
+/// Memory of a header list that is kept for the next one. A block of [`CACHED_BLOCK_MAX`] bytes
 /// needs less.
-const HEAD_MEMORY_KEPT: usize = 256 << 10;
+const HEADER_CAPACITY_MAX: usize = 256 << 10;
 
 /// The receiving side of a connection.
 #[derive(Debug)]
 pub(crate) struct Inbound {
     /// Bytes of the preface that have not arrived yet.
-    preface_left: usize,
+    preface_remaining: usize,
     settings_seen: bool,
     /// An incomplete frame: its header and payload so far. Of a DATA frame, only the header.
     partial: Vec<u8>,
@@ -40,8 +40,8 @@ pub(crate) struct Inbound {
     trailers: HeaderList,
     /// The block that `head` was decoded from, and the table's generation at that time. Clients
     /// often repeat a block; if the table has not changed either, `head` is still valid.
-    head_block: Vec<u8>,
-    head_generation: Option<u64>,
+    cached_block: Vec<u8>,
+    cached_generation: Option<u64>,
 }
 
 /// An [`Event`] that does not borrow the header list yet.
@@ -63,9 +63,9 @@ pub(crate) const fn protocol_error(reason: &'static str) -> Error {
 }
 
 impl Inbound {
-    pub(super) fn new(config: &Config, preface_left: usize) -> Self {
+    pub(super) fn new(config: &Config, preface_remaining: usize) -> Self {
         Self {
-            preface_left,
+            preface_remaining,
             settings_seen: false,
             partial: Vec::new(),
             data: None,
@@ -74,8 +74,8 @@ impl Inbound {
             decoder: Decoder::new(config.header_table_size.max(TABLE_SIZE_DEFAULT)),
             head: HeaderList::default(),
             trailers: HeaderList::default(),
-            head_block: Vec::new(),
-            head_generation: None,
+            cached_block: Vec::new(),
+            cached_generation: None,
         }
     }
 
@@ -90,7 +90,7 @@ impl Inbound {
             + self.decoder.memory()
             + self.head.memory()
             + self.trailers.memory()
-            + self.head_block.capacity()
+            + self.cached_block.capacity()
     }
 
     /// Length of a header block that is not complete yet.
@@ -106,19 +106,19 @@ impl Inbound {
 
     /// Frees the memory of unusually large headers or trailers after they were delivered.
     #[inline]
-    fn forget_large_heads(&mut self) {
-        if self.head.memory() > HEAD_MEMORY_KEPT {
+    fn release_large_headers(&mut self) {
+        if self.head.memory() > HEADER_CAPACITY_MAX {
             self.head = HeaderList::default();
-            self.head_generation = None;
+            self.cached_generation = None;
         }
-        if self.trailers.memory() > HEAD_MEMORY_KEPT {
+        if self.trailers.memory() > HEADER_CAPACITY_MAX {
             self.trailers = HeaderList::default();
         }
     }
 }
 
-#[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
-impl<H: Half> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
+impl<H: Role> Connection<H> {
     /// Reads from the front of `input` (any fragments, including the preface) up to the next event.
     /// `Ok(None)` means that `input` is used up. With an empty `input`, it returns events with
     /// other causes (`Writable`, `Drained`). `now_ms` can count from any origin; it refills the
@@ -133,12 +133,12 @@ impl<H: Half> Connection<H> {
         now_ms: u64,
         input: &mut &'i [u8],
     ) -> Result<Option<Event<'s, 'i>>, Error> {
-        self.inbound.forget_large_heads();
+        self.inbound.release_large_headers();
         if now_ms > self.now_ms {
             let elapsed_ms = now_ms - self.now_ms;
             self.now_ms = now_ms;
             self.resets.refill(elapsed_ms);
-            self.idle_frames.refill(elapsed_ms);
+            self.non_data_frames.refill(elapsed_ms);
             H::on_time_passed(self);
         }
         match self.next_frame_event(input) {
@@ -193,14 +193,14 @@ impl<H: Half> Connection<H> {
                 match self.continue_data(input)? {
                     DataStep::Event(event) => return Ok(Some(event)),
                     DataStep::Continue => continue,
-                    DataStep::InputUsedUp => return Ok(None),
+                    DataStep::NeedInput => return Ok(None),
                 }
             }
             if input.is_empty() {
                 return Ok(None);
             }
-            if self.inbound.preface_left > 0 {
-                self.take_preface(input)?;
+            if self.inbound.preface_remaining > 0 {
+                self.read_preface(input)?;
                 continue;
             }
             if !self.inbound.partial.is_empty() {
@@ -210,7 +210,7 @@ impl<H: Half> Connection<H> {
                 continue;
             }
             let Some((header_bytes, rest)) = input.split_first_chunk::<HEADER_LEN>() else {
-                self.keep_partial(input);
+                self.buffer_partial(input);
                 continue;
             };
             let header = FrameHeader::parse(header_bytes);
@@ -224,40 +224,40 @@ impl<H: Half> Connection<H> {
                     return Ok(Some(event));
                 }
             } else {
-                self.keep_partial(input);
+                self.buffer_partial(input);
             }
         }
     }
 
-    fn take_preface(&mut self, input: &mut &[u8]) -> Result<(), Error> {
-        let left = self.inbound.preface_left;
-        let start = H::PEER_PREFACE.len().saturating_sub(left);
+    fn read_preface(&mut self, input: &mut &[u8]) -> Result<(), Error> {
+        let remaining = self.inbound.preface_remaining;
+        let start = H::PEER_PREFACE.len().saturating_sub(remaining);
         let expected = H::PEER_PREFACE.get(start..).unwrap_or_default();
-        let count = left.min(input.len());
-        let (got, rest) = input.split_at(count);
-        if !expected.starts_with(got) {
+        let count = remaining.min(input.len());
+        let (received, rest) = input.split_at(count);
+        if !expected.starts_with(received) {
             return Err(protocol_error("not the HTTP/2 preface"));
         }
         *input = rest;
-        self.inbound.preface_left -= count;
+        self.inbound.preface_remaining -= count;
         Ok(())
     }
 
-    fn keep_partial(&mut self, input: &mut &[u8]) {
+    fn buffer_partial(&mut self, input: &mut &[u8]) {
         self.inbound.partial.extend_from_slice(input);
         *input = &[];
     }
 
     /// Adds input to the incomplete frame, and handles the frame once it is complete.
     fn complete_partial<'i>(&mut self, input: &mut &[u8]) -> FrameResult<'i> {
-        let mut take_to = |partial: &mut Vec<u8>, length: usize| {
+        let mut fill_to = |partial: &mut Vec<u8>, length: usize| {
             let missing = length.saturating_sub(partial.len());
             let (more, rest) = input.split_at(missing.min(input.len()));
             partial.extend_from_slice(more);
             *input = rest;
             partial.len() >= length
         };
-        if !take_to(&mut self.inbound.partial, HEADER_LEN) {
+        if !fill_to(&mut self.inbound.partial, HEADER_LEN) {
             return Ok(None);
         }
         let Some(header) = self.inbound.partial.first_chunk().map(FrameHeader::parse) else {
@@ -268,7 +268,7 @@ impl<H: Half> Connection<H> {
             self.inbound.partial.clear();
             return self.start_data(&header).map(|()| None);
         }
-        if !take_to(&mut self.inbound.partial, HEADER_LEN + header.length) {
+        if !fill_to(&mut self.inbound.partial, HEADER_LEN + header.length) {
             return Ok(None);
         }
         let mut partial = std::mem::take(&mut self.inbound.partial);
@@ -307,13 +307,13 @@ impl<H: Half> Connection<H> {
             kind::GOAWAY => self.handle_go_away(header, payload),
             kind::PUSH_PROMISE => Err(protocol_error("PUSH_PROMISE is not allowed")),
             kind::PRIORITY => {
-                frame::exactly::<5>(payload)?;
+                frame::fixed_payload::<5>(payload)?;
                 if header.stream == 0 {
                     return Err(protocol_error("PRIORITY on stream 0"));
                 }
-                self.charge_idle_frames(1).map(|()| None)
+                self.charge_non_data_frames(1).map(|()| None)
             }
-            _ => self.charge_idle_frames(1).map(|()| None),
+            _ => self.charge_non_data_frames(1).map(|()| None),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes};
 
-use super::{Connection, Half, Pending};
+use super::{Connection, Pending, Role};
 use crate::{
     Client, Field, Output, Server, StreamId,
     frame::{self, HEADER_LEN, flag, kind},
@@ -13,12 +13,12 @@ use crate::{
 /// Largest DATA frame that is sent, whatever the peer allows. The next stream is served after each
 /// frame.
 pub(super) const DATA_FRAME_MAX: usize = 16_384;
-/// Tokens that each sent DATA frame returns to the budget for non-data frames: the peer may answer
-/// it with two WINDOW_UPDATEs and a PING that measures the RTT.
-const SENT_DATA_RETURNS: u32 = 4;
+/// Tokens that each sent DATA frame returns to the token bucket for non-data frames: the peer may
+/// follow it with two WINDOW_UPDATEs and a PING that measures the RTT.
+const SENT_DATA_REFUND: u32 = 4;
 
-#[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
-impl<H: Half> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
+impl<H: Role> Connection<H> {
     /// Queues a copy of a chunk of the body. For small chunks.
     pub fn send_data(&mut self, stream: StreamId, data: &[u8], end: bool) {
         let Some(slot) = self.find_open(stream) else { return };
@@ -33,11 +33,11 @@ impl<H: Half> Connection<H> {
     pub fn send_bytes(
         &mut self,
         stream: StreamId,
-        pieces: impl IntoIterator<Item = Bytes>,
+        chunks: impl IntoIterator<Item = Bytes>,
         end: bool,
     ) {
         let Some(slot) = self.find_open(stream) else { return };
-        self.streams.push(slot, pieces);
+        self.streams.push(slot, chunks);
         if self.streams.at(slot).queue.is_empty() {
             if end {
                 self.try_send_now(slot, &[], true);
@@ -48,12 +48,12 @@ impl<H: Half> Connection<H> {
     }
 
     /// Copies all output and the queued bodies of `streams`, so that they no longer refer to the
-    /// caller's memory. For memory that is lent only until the next write.
+    /// caller's memory. Use it for memory that is borrowed only until the next write.
     pub fn own_unwritten(&mut self, streams: impl IntoIterator<Item = StreamId>) {
-        self.output.own();
+        self.output.copy_to_owned();
         for stream in streams {
             if let Some(stream) = self.streams.get_mut(stream.0) {
-                stream.queue.own();
+                stream.queue.copy_to_owned();
             }
         }
     }
@@ -64,7 +64,7 @@ impl<H: Half> Connection<H> {
     pub fn send_trailers(&mut self, stream: StreamId, fields: &[Field<'_>]) {
         let Some(slot) = self.find_open(stream) else { return };
         let stream = self.streams.at(slot);
-        assert!(stream.head_sent, "the head comes before trailers");
+        assert!(stream.headers_sent, "the head comes before trailers");
         if stream.queue.is_empty() {
             self.put_trailers(slot, fields.iter().copied());
         } else {
@@ -74,22 +74,22 @@ impl<H: Half> Connection<H> {
 
     pub(crate) fn find_open(&mut self, stream: StreamId) -> Option<Slot> {
         let slot = self.streams.find(stream.0)?;
-        self.streams.at(slot).is_open().then_some(slot)
+        if self.streams.at(slot).is_open() { Some(slot) } else { None }
     }
 
     /// Frames `data` directly into the output if no other data is waiting and the windows allow it,
     /// as for most small responses. Returns false if `data` has to be queued.
     fn try_send_now(&mut self, slot: Slot, data: &[u8], end: bool) -> bool {
         let frame_max = self.data_frame_max();
-        let clear =
-            self.streams.is_none_ready() && self.output.remaining() < self.config.output_mark;
+        let is_uncontended =
+            self.streams.is_schedule_empty() && self.output.remaining() < self.config.output_mark;
         let stream = self.streams.at(slot);
-        assert!(stream.head_sent, "the head comes before the body");
+        assert!(stream.headers_sent, "the head comes before the body");
         if !stream.queue.is_empty() {
             return false;
         }
         let length = data.len();
-        let fits = clear && length <= frame_max && length <= self.window.available();
+        let fits = is_uncontended && length <= frame_max && length <= self.window.available();
         if length > 0 && (!fits || length > stream.window.available()) {
             return false;
         }
@@ -99,10 +99,10 @@ impl<H: Half> Connection<H> {
         let id = stream.id;
         let consumed = stream.window.consume(length).and(self.window.consume(length));
         assert!(consumed.is_ok(), "both windows were checked");
-        let out = self.output.small();
+        let out = self.output.buffer();
         frame::put_header(out, length, kind::DATA, end_flag(end), id);
         out.extend_from_slice(data);
-        self.idle_frames.give_back(SENT_DATA_RETURNS);
+        self.non_data_frames.refund(SENT_DATA_REFUND);
         if end {
             self.finish_sending(slot);
         }
@@ -113,15 +113,15 @@ impl<H: Half> Connection<H> {
     /// marks a long queue.
     fn after_push(&mut self, slot: Slot, end: bool) {
         let stream = self.streams.at(slot);
-        assert!(stream.head_sent, "the head comes before the body");
+        assert!(stream.headers_sent, "the head comes before the body");
         if end {
             stream.queue.end = End::Data;
         }
         let id = stream.id;
         self.fill_output();
-        let mark = self.config.writable_mark;
+        let watermark = self.config.writable_mark;
         if let Some(stream) = self.streams.get_mut(id) {
-            stream.above_mark = stream.queue.len() > mark;
+            stream.above_watermark = stream.queue.len() > watermark;
         }
     }
 
@@ -149,12 +149,12 @@ impl<H: Half> Connection<H> {
         let id = stream.id;
         let last = length == stream.queue.len();
         let end = last && matches!(stream.queue.end, End::Data);
-        frame::put_header(self.output.small(), length, kind::DATA, end_flag(end), id);
+        frame::put_header(self.output.buffer(), length, kind::DATA, end_flag(end), id);
         self.streams.pop_to(slot, length, &mut self.output);
-        self.idle_frames.give_back(SENT_DATA_RETURNS);
+        self.non_data_frames.refund(SENT_DATA_REFUND);
         let stream = self.streams.at(slot);
-        if stream.above_mark && stream.queue.len() <= self.config.writable_mark {
-            stream.above_mark = false;
+        if stream.above_watermark && stream.queue.len() <= self.config.writable_mark {
+            stream.above_watermark = false;
             self.pending.push_back(Pending::Writable { stream: id });
         }
         if !last {
@@ -171,8 +171,8 @@ impl<H: Half> Connection<H> {
     fn put_trailers<'a>(&mut self, slot: Slot, fields: impl Iterator<Item = Field<'a>>) {
         let id = self.streams.at(slot).id;
         let frame_max = self.peer.max_frame_size;
-        put_block(self.output.small(), id, true, frame_max, |out| {
-            self.encoder.begin(out);
+        put_header_block(self.output.buffer(), id, true, frame_max, |out| {
+            self.encoder.start_block(out);
             encode_all(&mut self.encoder, out, fields);
         });
         self.finish_sending(slot);
@@ -205,7 +205,7 @@ pub(crate) fn encode_all<'a>(
 
 /// Appends HEADERS with the block that `encode` writes, and CONTINUATION frames if it is longer
 /// than `frame_max`.
-pub(crate) fn put_block(
+pub(crate) fn put_header_block(
     out: &mut Vec<u8>,
     id: u32,
     end: bool,
@@ -217,10 +217,10 @@ pub(crate) fn put_block(
     encode(out);
     let length = out.len() - start - HEADER_LEN;
     let first = length.min(frame_max);
-    let whole = if first == length { flag::END_HEADERS } else { 0 };
-    let header = frame::header_bytes(first, kind::HEADERS, end_flag(end) | whole, id);
-    if let Some(place) = out.get_mut(start..start + HEADER_LEN) {
-        place.copy_from_slice(&header);
+    let end_headers = if first == length { flag::END_HEADERS } else { 0 };
+    let header = frame::header_bytes(first, kind::HEADERS, end_flag(end) | end_headers, id);
+    if let Some(header_slot) = out.get_mut(start..start + HEADER_LEN) {
+        header_slot.copy_from_slice(&header);
     }
     if first < length {
         let rest = out.split_off(start + HEADER_LEN + first);

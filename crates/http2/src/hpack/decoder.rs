@@ -1,6 +1,6 @@
 use super::{
     DecodeError, decode_integer, huffman,
-    table::{self, About, DynamicTable, NewName},
+    table::{self, DynamicTable, FieldInfo, NewName},
 };
 use crate::{Name, field};
 
@@ -33,7 +33,7 @@ pub(crate) struct Decoder {
     /// The largest table size that the peer may choose, from the SETTINGS that it has acknowledged.
     size_limit: usize,
     /// The peer must lower its table's size at the start of the next block (RFC 7541 4.2).
-    update_owed: bool,
+    size_update_required: bool,
     name: Vec<u8>,
     value: Vec<u8>,
 }
@@ -59,7 +59,7 @@ impl Decoder {
         Self {
             table: DynamicTable::new((super::TABLE_SIZE_DEFAULT as usize).min(size_limit)),
             size_limit,
-            update_owed: false,
+            size_update_required: false,
             name: Vec::new(),
             value: Vec::new(),
         }
@@ -68,7 +68,7 @@ impl Decoder {
     /// Applies SETTINGS_HEADER_TABLE_SIZE, once the peer has acknowledged it.
     pub(crate) fn set_size_limit(&mut self, size_limit: u32) {
         self.size_limit = size_limit as usize;
-        self.update_owed = self.table.size_max() > self.size_limit;
+        self.size_update_required = self.table.size_max() > self.size_limit;
     }
 
     /// Counts the table's changes: with equal generations, equal blocks decode to equal lists.
@@ -107,9 +107,9 @@ impl Decoder {
                 return Err(DecodeError("table size update above the limit"));
             }
             self.table.set_size_max(size);
-            self.update_owed = false;
+            self.size_update_required = false;
         }
-        if self.update_owed {
+        if self.size_update_required {
             return Err(DecodeError("table size update missing"));
         }
         Ok(())
@@ -147,7 +147,8 @@ impl Decoder {
         };
         sink(field);
         if insert {
-            let about = About { name: field.name, name_allowed: field.name_allowed, value_allowed };
+            let info =
+                FieldInfo { name: field.name, name_allowed: field.name_allowed, value_allowed };
             let new = match (&name, index.checked_sub(table::STATIC.len() + 1)) {
                 (Some(text), _) => NewName::Text(text.get(&self.name)),
                 (None, None) => {
@@ -155,7 +156,7 @@ impl Decoder {
                 }
                 (None, Some(index)) => NewName::Entry(index),
             };
-            self.table.insert(new, value, about).ok_or(DecodeError("index outside the tables"))?;
+            self.table.insert(new, value, info).ok_or(DecodeError("index outside the tables"))?;
         }
         Ok(())
     }
@@ -335,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_blocks_are_refused() {
+    fn bad_blocks_are_rejected() {
         for (block, why) in [
             ("80", "index outside the tables"),
             ("be", "index outside the tables"),
@@ -356,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_limit_asks_for_an_update() {
+    fn a_lower_limit_requires_an_update() {
         let mut decoder = Decoder::new(4096);
         decode(&mut decoder, &hex("4001 6101 62")).expect("insert");
         decoder.set_size_limit(64);

@@ -57,7 +57,7 @@ impl Encoder {
 
     /// Appends the start of a block, which is a table size update if the size changed. The fields
     /// follow.
-    pub(crate) fn begin(&mut self, out: &mut Vec<u8>) {
+    pub(crate) fn start_block(&mut self, out: &mut Vec<u8>) {
         if let Some(smallest) = self.update.take() {
             self.generation += 1;
             if smallest < self.size_max {
@@ -117,11 +117,11 @@ impl Encoder {
 
     fn find(&self, name: &[u8], value: &[u8]) -> Option<usize> {
         let is_same = |entry: &Entry| *entry.value == *value && *entry.name == *name;
-        if let Some(place) = self.entries.iter().position(is_same) {
-            return Some(table::STATIC.len() + 1 + place);
+        if let Some(position) = self.entries.iter().position(is_same) {
+            return Some(table::STATIC.len() + 1 + position);
         }
-        let is_same = |(text, known): &(&str, &str)| {
-            !value.is_empty() && known.as_bytes() == value && text.as_bytes() == name
+        let is_same = |(text, static_value): &(&str, &str)| {
+            !value.is_empty() && static_value.as_bytes() == value && text.as_bytes() == name
         };
         Some(table::STATIC.iter().position(is_same)? + 1)
     }
@@ -174,12 +174,12 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_a_call_is_three_bytes_the_second_time() {
+    fn the_response_to_a_call_is_three_bytes_the_second_time() {
         let mut encoder = Encoder::new();
         let mut lengths = Vec::new();
         for _ in 0..2 {
             let mut out = Vec::new();
-            encoder.begin(&mut out);
+            encoder.start_block(&mut out);
             encoder.encode_status(&mut out, 200);
             encoder.encode(&mut out, &Field::indexed("content-type", b"application/grpc"));
             encoder.encode(&mut out, &Field::indexed("grpc-status", b"0"));
@@ -189,12 +189,12 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_table_size_is_said_first() {
+    fn a_changed_table_size_is_sent_first() {
         let mut encoder = Encoder::new();
         let mut decoder = Decoder::new(4096);
         let block = |encoder: &mut Encoder| {
             let mut out = Vec::new();
-            encoder.begin(&mut out);
+            encoder.start_block(&mut out);
             encoder.encode(&mut out, &Field::indexed("a", b"b"));
             out
         };
@@ -220,7 +220,7 @@ mod tests {
             for (list, size) in lists.iter().zip(sizes) {
                 let mut out = Vec::new();
                 encoder.set_size_limit(size);
-                encoder.begin(&mut out);
+                encoder.start_block(&mut out);
                 for (name, value, how) in list {
                     let indexing = [Indexing::Index, Indexing::Literal, Indexing::Never][usize::from(*how)];
                     encoder.encode(&mut out, &Field { name, value: value.as_bytes(), indexing });

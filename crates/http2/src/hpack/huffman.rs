@@ -39,7 +39,7 @@ struct Code {
     limit: [u32; LENGTH_MAX + 1],
     /// For each length: its first code, right-aligned, and that code's position in `symbols`.
     first: [u32; LENGTH_MAX + 1],
-    place: [u32; LENGTH_MAX + 1],
+    offset: [u32; LENGTH_MAX + 1],
     /// For each value of the next `FAST_BITS` bits: `length << 8 | byte`, or 0 if the code is
     /// longer.
     fast: [u16; 1 << FAST_BITS],
@@ -53,21 +53,21 @@ const fn build() -> Code {
         symbols: [0; 256],
         limit: [0; LENGTH_MAX + 1],
         first: [0; LENGTH_MAX + 1],
-        place: [0; LENGTH_MAX + 1],
+        offset: [0; LENGTH_MAX + 1],
         fast: [0; 1 << FAST_BITS],
     };
     let mut next: u32 = 0;
-    let mut place = 0;
+    let mut offset = 0;
     let mut length = 1;
     while length <= LENGTH_MAX {
         next <<= 1;
         code.first[length] = next;
-        code.place[length] = place as u32;
+        code.offset[length] = offset as u32;
         let mut symbol = 0;
         while symbol < 256 {
             if LENGTHS[symbol] as usize == length {
                 code.codes[symbol] = next;
-                code.symbols[place] = symbol as u8;
+                code.symbols[offset] = symbol as u8;
                 if length <= FAST_BITS {
                     let spare = FAST_BITS - length;
                     let mut low = 0;
@@ -78,7 +78,7 @@ const fn build() -> Code {
                     }
                 }
                 next += 1;
-                place += 1;
+                offset += 1;
             }
             symbol += 1;
         }
@@ -96,19 +96,20 @@ const fn build() -> Code {
 pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     out.reserve(input.len() + input.len() * 3 / 5 + 1);
     let mut rest = input;
-    // The next bits, left-aligned; the top `held` bits come from the input, the rest are zeros.
+    // The next bits, left-aligned; the top `bit_count` bits come from the input, the rest are
+    // zeros.
     let mut bits: u64 = 0;
-    let mut held: u32 = 0;
+    let mut bit_count: u32 = 0;
     loop {
-        if held <= 32 {
+        if bit_count <= 32 {
             if let Some((word, after)) = rest.split_first_chunk::<4>() {
-                bits |= u64::from(u32::from_be_bytes(*word)) << (32 - held);
-                held += 32;
+                bits |= u64::from(u32::from_be_bytes(*word)) << (32 - bit_count);
+                bit_count += 32;
                 rest = after;
             } else {
                 while let Some((&byte, after)) = rest.split_first() {
-                    bits |= u64::from(byte) << (56 - held);
-                    held += 8;
+                    bits |= u64::from(byte) << (56 - bit_count);
+                    bit_count += 8;
                     rest = after;
                 }
             }
@@ -119,15 +120,16 @@ pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError>
         } else {
             decode_long((bits >> 32) as u32).unwrap_or((0, u32::MAX))
         };
-        if length > held {
+        if length > bit_count {
             // No complete code is left, so the remaining bits must be padding. Valid padding always
             // gets here, because no code consists of up to seven one-bits.
-            let padding_ok = held < 8 && (held == 0 || bits >> (64 - held) == (1 << held) - 1);
+            let padding_ok = bit_count < 8
+                && (bit_count == 0 || bits >> (64 - bit_count) == (1 << bit_count) - 1);
             return if padding_ok { Ok(()) } else { Err(DecodeError("bad Huffman code")) };
         }
         out.push(symbol);
         bits <<= length;
-        held -= length;
+        bit_count -= length;
     }
 }
 
@@ -137,8 +139,8 @@ fn decode_long(bits: u32) -> Option<(u8, u32)> {
     for length in FAST_BITS + 1..=LENGTH_MAX {
         if bits < CODE.limit[length] {
             let code = bits >> (32 - length);
-            let place = CODE.place[length] + (code - CODE.first[length]);
-            return Some((CODE.symbols[place as usize], length as u32));
+            let offset = CODE.offset[length] + (code - CODE.first[length]);
+            return Some((CODE.symbols[offset as usize], length as u32));
         }
     }
     None
@@ -153,18 +155,18 @@ pub(crate) fn encoded_len(input: &[u8]) -> usize {
 /// Encodes `input` and appends the result to `out`.
 pub(crate) fn encode(input: &[u8], out: &mut Vec<u8>) {
     let mut bits: u64 = 0;
-    let mut held: u32 = 0;
+    let mut bit_count: u32 = 0;
     for &byte in input {
         let length = u32::from(LENGTHS[usize::from(byte)]);
         bits = bits << length | u64::from(CODE.codes[usize::from(byte)]);
-        held += length;
-        while held >= 8 {
-            held -= 8;
-            out.push((bits >> held) as u8);
+        bit_count += length;
+        while bit_count >= 8 {
+            bit_count -= 8;
+            out.push((bits >> bit_count) as u8);
         }
     }
-    if held > 0 {
-        out.push((bits << (8 - held)) as u8 | 0xff >> held);
+    if bit_count > 0 {
+        out.push((bits << (8 - bit_count)) as u8 | 0xff >> bit_count);
     }
 }
 
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn end_of_string_and_bad_padding_are_refused() {
+    fn end_of_string_and_bad_padding_are_rejected() {
         assert_eq!(decoded(&[0x07]), Ok(b"0".to_vec()), "three bits of padding");
         assert!(decoded(&[0x00]).is_err(), "padding of zeros");
         assert!(decoded(&[0xff]).is_err(), "eight bits of padding");

@@ -26,17 +26,17 @@ pub(super) const STATIC: [(&str, &str); 61] = [
 /// The entries of the static table as fields.
 static STATIC_FIELDS: [FieldRef<'static>; STATIC.len()] = {
     let mut fields = [const { FieldRef::EMPTY }; STATIC.len()];
-    let mut place = 0;
-    while place < STATIC.len() {
-        let (name, value) = STATIC[place];
-        fields[place] = FieldRef {
+    let mut position = 0;
+    while position < STATIC.len() {
+        let (name, value) = STATIC[position];
+        fields[position] = FieldRef {
             name: Name::of(name.as_bytes()),
             text: name.as_bytes(),
             value: value.as_bytes(),
             name_allowed: field::is_name_allowed(name.as_bytes()),
             value_allowed: true,
         };
-        place += 1;
+        position += 1;
     }
     fields
 };
@@ -68,12 +68,12 @@ struct Entry {
     start: u64,
     name_len: usize,
     value_len: usize,
-    about: About,
+    info: FieldInfo,
 }
 
 /// Results of the checks on a field, which are stored with its entry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct About {
+pub(super) struct FieldInfo {
     pub(super) name: Name,
     pub(super) name_allowed: bool,
     pub(super) value_allowed: bool,
@@ -125,11 +125,11 @@ impl DynamicTable {
         let start = self.offset(entry);
         let value_start = start + entry.name_len;
         Some(FieldRef {
-            name: entry.about.name,
+            name: entry.info.name,
             text: self.bytes.get(start..value_start)?,
             value: self.bytes.get(value_start..value_start + entry.value_len)?,
-            name_allowed: entry.about.name_allowed,
-            value_allowed: entry.about.value_allowed,
+            name_allowed: entry.info.name_allowed,
+            value_allowed: entry.info.value_allowed,
         })
     }
 
@@ -140,21 +140,26 @@ impl DynamicTable {
         self.compact();
     }
 
-    /// Inserts an entry and evicts as many old ones as necessary (RFC 7541 4.4). `about` has the
+    /// Inserts an entry and evicts as many old ones as necessary (RFC 7541 4.4). `info` has the
     /// results of the checks on the field, which are not repeated. Returns `None` if `name` refers
     /// to an entry that does not exist.
-    pub(super) fn insert(&mut self, name: NewName<'_>, value: &[u8], about: About) -> Option<()> {
+    pub(super) fn insert(
+        &mut self,
+        name: NewName<'_>,
+        value: &[u8],
+        info: FieldInfo,
+    ) -> Option<()> {
         self.generation += 1;
         let (name_len, old) = match name {
             NewName::Text(text) => (text.len(), None),
             NewName::Entry(index) => {
-                let place = self.entries.len().checked_sub(index)?.checked_sub(1)?;
-                let old = self.entries.get(place)?;
+                let position = self.entries.len().checked_sub(index)?.checked_sub(1)?;
+                let old = self.entries.get(position)?;
                 (old.name_len, Some(self.offset(old)))
             }
         };
         let start = self.base + self.bytes.len() as u64;
-        let entry = Entry { start, name_len, value_len: value.len(), about };
+        let entry = Entry { start, name_len, value_len: value.len(), info };
         if entry.size() > self.size_max {
             self.evict_to(0);
             self.compact();

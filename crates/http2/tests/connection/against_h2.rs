@@ -47,7 +47,7 @@ enum Answer {
 
 fn any_call() -> impl Strategy<Value = Call> {
     let length = || prop_oneof![Just(0usize), 1usize..300, 1usize..20_000, 60_000usize..200_000];
-    let answer = prop_oneof![
+    let response = prop_oneof![
         4 => Just(Answer::Data),
         4 => Just(Answer::Bytes),
         3 => Just(Answer::Stream),
@@ -56,12 +56,12 @@ fn any_call() -> impl Strategy<Value = Call> {
         1 => Just(Answer::Early),
     ];
     let weights = (prop::bool::weighted(0.2), prop::bool::weighted(0.3), prop::bool::weighted(0.1));
-    (length(), 1usize..40_000, answer, length(), weights).prop_map(
-        |(sent, piece, answer, length, (trailers, hold, cancel))| Call {
+    (length(), 1usize..40_000, response, length(), weights).prop_map(
+        |(sent, chunk, response, length, (trailers, hold, cancel))| Call {
             sent,
-            piece,
+            piece: chunk,
             trailers,
-            answer,
+            answer: response,
             length,
             hold,
             cancel,
@@ -70,7 +70,7 @@ fn any_call() -> impl Strategy<Value = Call> {
 }
 
 #[derive(Clone, Debug)]
-struct Scene {
+struct Scenario {
     calls: Vec<Call>,
     client_window: u32,
     client_connection_window: u32,
@@ -81,7 +81,7 @@ struct Scene {
     read: usize,
 }
 
-fn any_scene() -> impl Strategy<Value = Scene> {
+fn any_scenario() -> impl Strategy<Value = Scenario> {
     let window = || prop_oneof![1u32..100, 1000u32..65_535, Just(1u32 << 20)];
     let client = (window(), 65_535u32..200_000, 16_384u32..40_000, 0u32..5000);
     let server = (window(), 65_535u32..200_000, 16_384u32..40_000, 0u32..5000, 1usize..300_000);
@@ -106,7 +106,7 @@ fn any_scene() -> impl Strategy<Value = Scene> {
                 linger_ms: 0,
                 ..Config::default()
             };
-            Scene {
+            Scenario {
                 calls,
                 client_window: client.0,
                 client_connection_window: client.1,
@@ -122,11 +122,11 @@ fn any_scene() -> impl Strategy<Value = Scene> {
 
 /// A body whose bytes depend on their positions, so that a wrong order is detected.
 fn body(length: usize) -> Vec<u8> {
-    (0..length).map(|place| (place % 251) as u8).collect()
+    (0..length).map(|index| (index % 251) as u8).collect()
 }
 
 fn is_body(bytes: &[u8]) -> bool {
-    bytes.iter().enumerate().all(|(place, byte)| *byte == (place % 251) as u8)
+    bytes.iter().enumerate().all(|(index, byte)| *byte == (index % 251) as u8)
 }
 
 /// A call from the server's point of view.
@@ -155,12 +155,17 @@ impl Application {
         let mut parts = path.trim_start_matches('/').split('/');
         let mut number =
             || parts.next().and_then(|part| part.parse::<usize>().ok()).expect("a number");
-        let answer = number() as u8;
+        let response = number() as u8;
         let length = number();
         let hold = number() == 1;
         assert_eq!(head.find("x-length"), Some(length.to_string().as_bytes()));
-        let served =
-            Served { answer, length, hold, received: Vec::new(), rest: Bytes::from(body(length)) };
+        let served = Served {
+            answer: response,
+            length,
+            hold,
+            received: Vec::new(),
+            rest: Bytes::from(body(length)),
+        };
         self.calls.insert(stream, served);
         self.heads_seen += 1;
         hold
@@ -177,20 +182,24 @@ impl Application {
         let end = call.answer == Answer::TrailersOnly as u8;
         server.send_headers(stream, 200, &head, end);
         match call.answer {
-            answer if answer == Answer::Data as u8 => {
+            response if response == Answer::Data as u8 => {
                 server.send_data(stream, &body(call.length), false);
                 server.send_trailers(stream, &[TRAILER, Field::literal("x-t", b"1")]);
             }
-            answer if answer == Answer::Stream as u8 => {
+            response if response == Answer::Stream as u8 => {
                 self.stream_on(server, stream);
                 return;
             }
-            answer if answer == Answer::TrailersOnly as u8 => {}
-            answer if answer == Answer::Reset as u8 => server.reset(stream, ErrorCode::CANCEL),
+            response if response == Answer::TrailersOnly as u8 => {}
+            response if response == Answer::Reset as u8 => server.reset(stream, ErrorCode::CANCEL),
             _ => {
-                let whole = Bytes::from(body(call.length));
-                let third = whole.len() / 3;
-                server.send_bytes(stream, [whole.slice(..third), whole.slice(third..)], false);
+                let complete = Bytes::from(body(call.length));
+                let third = complete.len() / 3;
+                server.send_bytes(
+                    stream,
+                    [complete.slice(..third), complete.slice(third..)],
+                    false,
+                );
                 server.send_trailers(stream, &[TRAILER]);
             }
         }
@@ -200,8 +209,8 @@ impl Application {
     fn stream_on(&mut self, server: &mut Server, stream: StreamId) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         while !call.rest.is_empty() {
-            let piece = call.rest.split_to(call.rest.len().min(700));
-            server.send_data(stream, &piece, false);
+            let chunk = call.rest.split_to(call.rest.len().min(700));
+            server.send_data(stream, &chunk, false);
             if server.unsent(stream) > 1000 {
                 return;
             }
@@ -226,7 +235,7 @@ async fn serve(mut pipe: DuplexStream, config: Config, read: usize) -> usize {
     let mut buffer = vec![0; read];
     loop {
         let mut input = &[][..];
-        while turn(&mut server, &mut application, &mut input) {}
+        while exchange(&mut server, &mut application, &mut input) {}
         loop {
             let output = server.output();
             if !output.has_remaining() {
@@ -234,19 +243,19 @@ async fn serve(mut pipe: DuplexStream, config: Config, read: usize) -> usize {
             }
             let Ok(count) = pipe.write(output.chunk()).await else { return application.heads_seen };
             server.output().advance(count);
-            while turn(&mut server, &mut application, &mut input) {}
+            while exchange(&mut server, &mut application, &mut input) {}
         }
         let count = pipe.read(&mut buffer).await.unwrap_or(0);
         if count == 0 {
             return application.heads_seen;
         }
         let mut input = buffer.get(..count).unwrap_or_default();
-        while turn(&mut server, &mut application, &mut input) {}
+        while exchange(&mut server, &mut application, &mut input) {}
     }
 }
 
 /// Handles one event; false if no event is pending.
-fn turn(server: &mut Server, application: &mut Application, input: &mut &[u8]) -> bool {
+fn exchange(server: &mut Server, application: &mut Application, input: &mut &[u8]) -> bool {
     let event = server.receive(0, input).expect("h2 keeps to the protocol");
     let todo = match event {
         None => return false,
@@ -314,8 +323,8 @@ async fn make(mut h2: client::SendRequest<Bytes>, call: Call) {
                 other => panic!("no capacity: {other:?}"),
             };
             let end = capacity >= rest.len() && !call.trailers;
-            let piece = rest.split_to(capacity.min(rest.len()));
-            let sent = send.send_data(piece, end);
+            let chunk = rest.split_to(capacity.min(rest.len()));
+            let sent = send.send_data(chunk, end);
             assert!(sent.is_ok() || early, "{sent:?}");
         }
         if call.trailers && (rest.is_empty() || early) {
@@ -341,16 +350,16 @@ async fn make(mut h2: client::SendRequest<Bytes>, call: Call) {
     if call.cancel {
         return;
     }
-    read_answer(response.into_body(), &call).await;
+    read_response(response.into_body(), &call).await;
 }
 
-async fn read_answer(mut answer: h2::RecvStream, call: &Call) {
+async fn read_response(mut response: h2::RecvStream, call: &Call) {
     let mut received = Vec::new();
-    while let Some(piece) = answer.data().await {
-        match piece {
-            Ok(piece) => {
-                let _ = answer.flow_control().release_capacity(piece.len());
-                received.extend(piece);
+    while let Some(chunk) = response.data().await {
+        match chunk {
+            Ok(chunk) => {
+                let _ = response.flow_control().release_capacity(chunk.len());
+                received.extend(chunk);
             }
             Err(error) => {
                 assert_eq!(call.answer, Answer::Reset, "{error}");
@@ -358,65 +367,65 @@ async fn read_answer(mut answer: h2::RecvStream, call: &Call) {
             }
         }
     }
-    let wanted = if call.answer == Answer::TrailersOnly { 0 } else { call.length };
-    assert_eq!(received.len(), wanted, "{call:?}");
+    let expected = if call.answer == Answer::TrailersOnly { 0 } else { call.length };
+    assert_eq!(received.len(), expected, "{call:?}");
     assert!(is_body(&received));
     if call.answer != Answer::TrailersOnly {
-        let trailers = answer.trailers().await.expect("no reset").expect("trailers");
+        let trailers = response.trailers().await.expect("no reset").expect("trailers");
         assert_eq!(trailers.get("grpc-status").map(http::HeaderValue::as_bytes), Some(&b"0"[..]));
     }
 }
 
-async fn play(scene: Scene) {
-    let (ours, theirs) = tokio::io::duplex(scene.pipe);
-    let served = tokio::spawn(serve(ours, scene.config.clone(), scene.read));
+async fn play(scenario: Scenario) {
+    let (local, remote) = tokio::io::duplex(scenario.pipe);
+    let served = tokio::spawn(serve(local, scenario.config.clone(), scenario.read));
     let (h2, mut connection) = client::Builder::new()
-        .initial_window_size(scene.client_window)
-        .initial_connection_window_size(scene.client_connection_window)
-        .max_frame_size(scene.client_frame)
-        .header_table_size(scene.client_table)
-        .handshake::<_, Bytes>(theirs)
+        .initial_window_size(scenario.client_window)
+        .initial_connection_window_size(scenario.client_connection_window)
+        .max_frame_size(scenario.client_frame)
+        .header_table_size(scenario.client_table)
+        .handshake::<_, Bytes>(remote)
         .await
         .expect("a handshake");
     let mut ping_pong = connection.ping_pong().expect("the first to ask");
     let driver = tokio::spawn(async move { connection.await.expect("no connection error") });
     let calls: Vec<_> =
-        scene.calls.iter().map(|call| tokio::spawn(make(h2.clone(), call.clone()))).collect();
+        scenario.calls.iter().map(|call| tokio::spawn(make(h2.clone(), call.clone()))).collect();
     ping_pong.ping(Ping::opaque()).await.expect("an answer to a ping");
     for call in calls {
         call.await.expect("a call went as it should");
     }
     drop(h2);
     driver.await.expect("the driver ended well");
-    assert_eq!(served.await.expect("the server ended well"), scene.calls.len());
+    assert_eq!(served.await.expect("the server ended well"), scenario.calls.len());
 }
 
-fn run(scene: Scene) {
+fn run(scenario: Scenario) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    runtime.block_on(play(scene));
+    runtime.block_on(play(scenario));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
-    fn random_calls(scene in any_scene()) {
+    fn random_calls(scene in any_scenario()) {
         run(scene);
     }
 }
 
 #[test]
 fn windows_of_one_byte() {
-    let call = |answer| Call {
+    let call = |response| Call {
         sent: 300,
         piece: 7,
         trailers: true,
-        answer,
+        answer: response,
         length: 300,
         hold: true,
         cancel: false,
     };
-    run(Scene {
+    run(Scenario {
         calls: vec![call(Answer::Data), call(Answer::Stream), call(Answer::Bytes)],
         client_window: 1,
         client_connection_window: 65_535,

@@ -30,7 +30,7 @@ enum Outcome {
 }
 
 #[derive(Clone, Debug)]
-struct Scene {
+struct Scenario {
     calls: Vec<Call>,
     client: Config,
     server: Config,
@@ -60,7 +60,7 @@ fn any_config() -> impl Strategy<Value = Config> {
     )
 }
 
-fn any_scene() -> impl Strategy<Value = Scene> {
+fn any_scenario() -> impl Strategy<Value = Scenario> {
     let length = || prop_oneof![Just(0usize), 1usize..300, 1usize..20_000, 60_000usize..120_000];
     let outcome = prop_oneof![
         6 => Just(Outcome::Answered),
@@ -82,13 +82,13 @@ fn any_scene() -> impl Strategy<Value = Scene> {
                 call.sent = call.sent.min(server.initial_window as usize * 200).min(cut * 500);
                 call.length = call.length.min(client.initial_window as usize * 200).min(cut * 500);
             }
-            Scene { calls, client, server, cuts, drain }
+            Scenario { calls, client, server, cuts, drain }
         },
     )
 }
 
 fn body(length: usize) -> Vec<u8> {
-    (0..length).map(|place| (place % 251) as u8).collect()
+    (0..length).map(|index| (index % 251) as u8).collect()
 }
 
 const TRAILER: Field<'static> = Field::indexed("grpc-status", b"0");
@@ -101,7 +101,7 @@ struct Seen {
 }
 
 struct Pair {
-    scene: Scene,
+    scene: Scenario,
     client: Client,
     server: Server,
     waiting: VecDeque<usize>,
@@ -115,18 +115,18 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(scene: Scene) -> Self {
-        let count = scene.calls.len();
+    fn new(scenario: Scenario) -> Self {
+        let count = scenario.calls.len();
         Self {
-            client: Client::new(&scene.client),
-            server: Server::new(&scene.server),
+            client: Client::new(&scenario.client),
+            server: Server::new(&scenario.server),
             waiting: (0..count).collect(),
             asked: HashMap::new(),
             served: HashMap::new(),
             reached: vec![0; count],
             ended: vec![0; count],
             refused: vec![0; count],
-            scene,
+            scene: scenario,
         }
     }
 
@@ -147,11 +147,11 @@ impl Pair {
                     if call.is_held {
                         self.client.hold_window(stream);
                     }
-                    let whole = Bytes::from(body(call.sent));
-                    let third = whole.slice(..whole.len() / 3);
+                    let complete = Bytes::from(body(call.sent));
+                    let third = complete.slice(..complete.len() / 3);
                     if call.sent > 0 {
                         self.client.send_data(stream, &third, false);
-                        self.client.send_bytes(stream, [whole.slice(third.len()..)], true);
+                        self.client.send_bytes(stream, [complete.slice(third.len()..)], true);
                     }
                     self.asked.insert(stream, Seen { number, received: Vec::new() });
                 }
@@ -238,7 +238,7 @@ impl Pair {
         }
     }
 
-    fn take_answers(&mut self, mut input: &[u8]) {
+    fn take_responses(&mut self, mut input: &[u8]) {
         enum Todo {
             Nothing,
             Cancel(StreamId),
@@ -306,18 +306,18 @@ impl Pair {
 
     fn play(mut self) {
         let cuts = self.scene.cuts.clone();
-        let mut turn = 0;
+        let mut exchange = 0;
         for cut in cuts.iter().cycle() {
-            if self.scene.drain == Some(turn) {
+            if self.scene.drain == Some(exchange) {
                 self.server.drain();
             }
-            turn += 1;
-            assert!(turn < 2_000_000, "it comes to an end");
+            exchange += 1;
+            assert!(exchange < 2_000_000, "it comes to an end");
             self.open_waiting();
             let part = cut_off(self.client.output(), *cut);
             self.serve(&part);
             let back = cut_off(self.server.output(), *cut);
-            self.take_answers(&back);
+            self.take_responses(&back);
             if part.is_empty() && back.is_empty() && self.waiting.is_empty() {
                 break;
             }
@@ -335,8 +335,8 @@ impl Pair {
     }
 }
 
-fn cut_off(output: &mut http2::Output, most: usize) -> Vec<u8> {
-    let count = output.remaining().min(most);
+fn cut_off(output: &mut http2::Output, max_seen: usize) -> Vec<u8> {
+    let count = output.remaining().min(max_seen);
     output.copy_to_bytes(count).to_vec()
 }
 
@@ -344,7 +344,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn every_call_is_answered_or_never_seen(scene in any_scene()) {
+    fn every_call_is_answered_or_never_seen(scene in any_scenario()) {
         Pair::new(scene).play();
     }
 }

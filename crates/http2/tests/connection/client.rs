@@ -74,7 +74,7 @@ fn the_client_speaks_first_and_a_repeated_request_is_short() {
 }
 
 #[test]
-fn an_answer_without_content_may_speak_of_a_length() {
+fn a_response_without_content_may_have_a_content_length() {
     for status in ["204", "304"] {
         let fields = [(":status", status), ("content-length", "5")];
         check(&[head(3, END_STREAM, &fields)], &["> headers 3   content-length=5 END"]);
@@ -82,7 +82,7 @@ fn an_answer_without_content_may_speak_of_a_length() {
 }
 
 #[test]
-fn answers() {
+fn responses() {
     check(
         &[
             head(3, 0, &[(":status", "103"), ("link", "x")]),
@@ -105,7 +105,7 @@ fn answers() {
 }
 
 #[test]
-fn malformed_answers_end_their_stream_alone() {
+fn malformed_responses_end_their_stream_alone() {
     for (bytes, code) in [
         (data(3, 0, b"no head"), 1),
         (head(3, 0, &[("a", "b")]), 1),
@@ -194,7 +194,7 @@ fn no_more_streams_are_opened_than_the_server_allows() {
 }
 
 #[test]
-fn going_away_tells_which_requests_were_not_begun() {
+fn goaway_reports_unprocessed_requests() {
     let mut client = client(3);
     feed(&mut client, 0, &greeting(&[]));
     let events = feed(&mut client, 0, &go_away(0x7fff_ffff, 0));
@@ -210,7 +210,7 @@ fn going_away_tells_which_requests_were_not_begun() {
 }
 
 #[test]
-fn the_end_of_the_answer_is_the_end_of_the_request() {
+fn the_end_of_the_response_is_the_end_of_the_request() {
     let mut client = Client::new(&Config::default());
     let stream = client.open(&REQUEST, false).expect("room");
     client.send_data(stream, b"part", false);
@@ -224,7 +224,7 @@ fn the_end_of_the_answer_is_the_end_of_the_request() {
 }
 
 #[test]
-fn answers_to_many_calls_that_were_given_up_are_no_fault() {
+fn responses_to_many_cancelled_calls_are_not_errors() {
     let mut client = client(1000);
     feed(&mut client, 0, &greeting(&[]));
     for stream in (1..2000).step_by(2) {

@@ -22,13 +22,13 @@ fn config() -> Config {
 /// Feeds similar input `times` times. Returns how often it was accepted, and the error that ended
 /// the connection.
 fn flood(peer: &mut Peer, times: u32, mut bytes: impl FnMut(u32) -> Vec<u8>) -> (u32, String) {
-    for turn in 0..times {
-        let text = peer.feed(&bytes(turn));
+    for exchange in 0..times {
+        let text = peer.feed(&bytes(exchange));
         peer.take();
         assert!(peer.server.memory() < 300 << 10, "memory {}", peer.server.memory());
         if let Some(error) = text.lines().find(|line| line.starts_with('!')) {
             assert!(peer.server.wants_close());
-            return (turn, error.to_owned());
+            return (exchange, error.to_owned());
         }
     }
     (times, String::new())
@@ -40,8 +40,8 @@ const IDLE: &str = "! 11 too many frames that make no progress";
 #[test]
 fn rapid_reset() {
     let mut peer = Peer::new(&config(), &[]);
-    let (taken, error) = flood(&mut peer, 10_000, |turn| {
-        [call(turn * 2 + 1, END_STREAM), reset(turn * 2 + 1, 8)].concat()
+    let (taken, error) = flood(&mut peer, 10_000, |exchange| {
+        [call(exchange * 2 + 1, END_STREAM), reset(exchange * 2 + 1, 8)].concat()
     });
     assert_eq!((taken, error.as_str()), (100, RESETS));
 }
@@ -49,24 +49,24 @@ fn rapid_reset() {
 #[test]
 fn resets_at_the_allowed_rate_go_on_for_ever() {
     let mut peer = Peer::new(&config(), &[]);
-    let (taken, _) = flood(&mut peer, 5000, |turn| {
-        [call(turn * 2 + 1, END_STREAM), reset(turn * 2 + 1, 8)].concat()
+    let (taken, _) = flood(&mut peer, 5000, |exchange| {
+        [call(exchange * 2 + 1, END_STREAM), reset(exchange * 2 + 1, 8)].concat()
     });
     assert_eq!(taken, 100);
     let mut peer = Peer::new(&config(), &[]);
-    for turn in 0..5000 {
+    for exchange in 0..5000 {
         peer.now_ms += 100;
-        let text = peer.feed(&[call(turn * 2 + 1, 0), reset(turn * 2 + 1, 8)].concat());
+        let text = peer.feed(&[call(exchange * 2 + 1, 0), reset(exchange * 2 + 1, 8)].concat());
         assert!(!text.contains('!'), "{text}");
     }
 }
 
 #[test]
-fn answered_streams_give_the_allowance_back() {
+fn completed_streams_refund_reset_tokens() {
     let mut peer = Peer::new(&config(), &[]);
-    for turn in 0..5000 {
-        let answered = turn * 4 + 1;
-        let cancelled = turn * 4 + 3;
+    for exchange in 0..5000 {
+        let answered = exchange * 4 + 1;
+        let cancelled = exchange * 4 + 3;
         let input = [call(answered, END_STREAM), call(cancelled, END_STREAM)].concat();
         assert!(!peer.feed(&input).contains('!'));
         peer.server.send_headers(StreamId(answered), 200, &[], true);
@@ -86,7 +86,7 @@ fn resets_that_the_peer_provokes() {
     ];
     for provoke in provocations {
         let mut peer = Peer::new(&config(), &[]);
-        let (taken, error) = flood(&mut peer, 10_000, |turn| provoke(turn * 2 + 1));
+        let (taken, error) = flood(&mut peer, 10_000, |exchange| provoke(exchange * 2 + 1));
         assert_eq!((taken, error.as_str()), (100, RESETS));
     }
 }
@@ -95,7 +95,7 @@ fn resets_that_the_peer_provokes() {
 fn refused_streams() {
     let config = Config { max_concurrent_streams: 1, ..config() };
     let mut peer = Peer::new(&config, &[]);
-    let (taken, error) = flood(&mut peer, 10_000, |turn| call(turn * 2 + 1, 0));
+    let (taken, error) = flood(&mut peer, 10_000, |exchange| call(exchange * 2 + 1, 0));
     assert_eq!((taken, error.as_str()), (101, RESETS));
 }
 
@@ -103,7 +103,7 @@ fn refused_streams() {
 fn memory_of_open_streams_is_bounded() {
     let config = Config { stream_memory_max: 64 << 10, ..config() };
     let mut peer = Peer::new(&config, &[]);
-    let (taken, error) = flood(&mut peer, 100_000, |turn| call(turn * 2 + 1, 0));
+    let (taken, error) = flood(&mut peer, 100_000, |exchange| call(exchange * 2 + 1, 0));
     assert_eq!(error, RESETS);
     assert!((200..1000).contains(&taken), "{taken}");
 }
@@ -156,7 +156,7 @@ fn a_small_block_that_expands_is_not_kept() {
 }
 
 #[test]
-fn a_peer_that_asks_and_does_not_read() {
+fn a_peer_that_sends_requests_and_does_not_read() {
     let config = Config { idle_frame_burst: u32::MAX, ..config() };
     let mut peer = Peer::new(&config, &[]);
     let pings = frame(PING, 0, 0, b"12345678").repeat(1000);
@@ -168,18 +168,18 @@ fn a_peer_that_asks_and_does_not_read() {
 #[test]
 fn many_settings_in_one_frame_cost_one_pass() {
     let mut peer = Peer::new(&config(), &[]);
-    for turn in 0..90u32 {
-        peer.feed(&call(turn * 2 + 1, 0));
+    for exchange in 0..90u32 {
+        peer.feed(&call(exchange * 2 + 1, 0));
     }
-    let many: Vec<(u16, u32)> = (0..2700).map(|turn| (4, turn % 2 * 1000)).collect();
-    assert_eq!(peer.turn(&frame(SETTINGS, 0, 0, &parameters(&many))), "< SETTINGS 0 ACK");
+    let many: Vec<(u16, u32)> = (0..2700).map(|exchange| (4, exchange % 2 * 1000)).collect();
+    assert_eq!(peer.exchange(&frame(SETTINGS, 0, 0, &parameters(&many))), "< SETTINGS 0 ACK");
 }
 
 #[test]
 fn pings_with_data_beside_them_are_no_flood() {
     let mut peer = Peer::new(&config(), &[]);
-    for turn in 0..10_000 {
-        let id = turn * 2 + 1;
+    for exchange in 0..10_000 {
+        let id = exchange * 2 + 1;
         let input =
             [call(id, 0), data(id, END_STREAM, b"body"), frame(PING, 0, 0, b"bdp-ping")].concat();
         let mut input = &input[..];

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 const WINDOW_DEFAULT: u32 = 65_535;
 
 #[derive(Clone, Debug)]
-struct Scene {
+struct Scenario {
     /// For each call: the length of its body, and whether the client cancels it when it has the
     /// response's headers.
     calls: Vec<(usize, bool)>,
@@ -26,42 +26,42 @@ struct Scene {
     read: usize,
 }
 
-fn any_scene() -> impl Strategy<Value = Scene> {
+fn any_scenario() -> impl Strategy<Value = Scenario> {
     let window = || prop_oneof![1u32..100, 1000u32..65_535, Just(1u32 << 20)];
     let length = prop_oneof![Just(0usize), 1usize..300, 1usize..20_000, 60_000usize..200_000];
-    let ours = (window(), 65_535u32..200_000, 16_384u32..40_000, 0u32..5000);
-    let theirs = (window(), 16_384u32..40_000, 0u32..5000, 1u32..5);
+    let local = (window(), 65_535u32..200_000, 16_384u32..40_000, 0u32..5000);
+    let remote = (window(), 16_384u32..40_000, 0u32..5000, 1u32..5);
     let wire = (100usize..100_000, 1usize..70_000);
     let call = (length, prop::bool::weighted(0.1));
-    (vec(call, 1..12), ours, theirs, wire).prop_map(
-        |(mut calls, ours, (window, frame, table, streams), (pipe, read))| {
+    (vec(call, 1..12), local, remote, wire).prop_map(
+        |(mut calls, local, (window, frame, table, streams), (pipe, read))| {
             for (length, _) in &mut calls {
-                *length = (*length).min(window.min(ours.0) as usize * 2000);
+                *length = (*length).min(window.min(local.0) as usize * 2000);
             }
             let config = Config {
-                initial_window: ours.0,
-                connection_window: ours.1,
-                max_frame_size: ours.2,
-                header_table_size: ours.3,
+                initial_window: local.0,
+                connection_window: local.1,
+                max_frame_size: local.2,
+                header_table_size: local.3,
                 idle_frame_burst: u32::MAX,
                 ..Config::default()
             };
-            Scene { calls, config, window, frame, table, streams, pipe, read }
+            Scenario { calls, config, window, frame, table, streams, pipe, read }
         },
     )
 }
 
 fn body(length: usize) -> Vec<u8> {
-    (0..length).map(|place| (place % 251) as u8).collect()
+    (0..length).map(|index| (index % 251) as u8).collect()
 }
 
 /// Echoes every call, until the connection ends.
-async fn serve(pipe: DuplexStream, scene: Scene) {
+async fn serve(pipe: DuplexStream, scenario: Scenario) {
     let mut connection = server::Builder::new()
-        .initial_window_size(scene.window)
-        .max_frame_size(scene.frame)
-        .header_table_size(scene.table)
-        .max_concurrent_streams(scene.streams)
+        .initial_window_size(scenario.window)
+        .max_frame_size(scenario.frame)
+        .header_table_size(scenario.table)
+        .max_concurrent_streams(scenario.streams)
         .handshake::<_, Bytes>(pipe)
         .await
         .expect("a handshake");
@@ -82,15 +82,15 @@ async fn echo(
         Some(&b"trailers"[..])
     );
     let mut received = request.into_body();
-    let answer = http::Response::builder().header("x-a", "b").body(()).expect("a good answer");
-    let mut send = respond.send_response(answer, false).ok()?;
-    while let Some(piece) = received.data().await {
-        let mut piece = piece.ok()?;
-        received.flow_control().release_capacity(piece.len()).ok()?;
-        while !piece.is_empty() {
-            send.reserve_capacity(piece.len());
+    let response = http::Response::builder().header("x-a", "b").body(()).expect("a good answer");
+    let mut send = respond.send_response(response, false).ok()?;
+    while let Some(chunk) = received.data().await {
+        let mut chunk = chunk.ok()?;
+        received.flow_control().release_capacity(chunk.len()).ok()?;
+        while !chunk.is_empty() {
+            send.reserve_capacity(chunk.len());
             let capacity = std::future::poll_fn(|cx| send.poll_capacity(cx)).await?.ok()?;
-            send.send_data(piece.split_to(capacity.min(piece.len())), false).ok()?;
+            send.send_data(chunk.split_to(capacity.min(chunk.len())), false).ok()?;
         }
     }
     let mut trailers = http::HeaderMap::new();
@@ -164,22 +164,22 @@ impl Caller {
     }
 }
 
-async fn play(scene: Scene) {
-    let (pipe, theirs) = tokio::io::duplex(scene.pipe);
+async fn play(scenario: Scenario) {
+    let (pipe, remote) = tokio::io::duplex(scenario.pipe);
     let (mut from_server, mut to_server) = tokio::io::split(pipe);
-    let served = tokio::spawn(serve(theirs, scene.clone()));
+    let served = tokio::spawn(serve(remote, scenario.clone()));
     let mut caller = Caller {
-        client: Client::new(&scene.config),
-        waiting: scene.calls.clone(),
+        client: Client::new(&scenario.config),
+        waiting: scenario.calls.clone(),
         open: HashMap::new(),
         answered: 0,
     };
-    let mut buffer = vec![0; scene.read];
-    while caller.answered < scene.calls.len() {
+    let mut buffer = vec![0; scenario.read];
+    while caller.answered < scenario.calls.len() {
         // If the server's window is smaller than the default, calls start only after its SETTINGS
         // have arrived. `h2` may never return window for data that came before (its threshold is
         // half of the larger window), and then both sides would wait.
-        if scene.window >= WINDOW_DEFAULT || caller.client.is_established() {
+        if scenario.window >= WINDOW_DEFAULT || caller.client.is_established() {
             caller.open();
         }
         let output = caller.client.output();
@@ -210,7 +210,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
-    fn random_calls(scene in any_scene()) {
+    fn random_calls(scene in any_scenario()) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         runtime.block_on(play(scene));
     }

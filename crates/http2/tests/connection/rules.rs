@@ -11,7 +11,7 @@ use crate::wire::{
 /// Checks that `bytes` cause a connection error, and a GOAWAY with this code and reason.
 #[track_caller]
 fn check_fatal(bytes: &[Vec<u8>], code: u32, reason: &str) {
-    let got = Peer::new(&Config::default(), &[]).turn(&bytes.concat());
+    let got = Peer::new(&Config::default(), &[]).exchange(&bytes.concat());
     let tail = format!("! {code} {reason}");
     let error = got.lines().find(|line| line.starts_with('!')).unwrap_or("no error");
     assert_eq!(error, tail);
@@ -28,7 +28,7 @@ fn section_3_4_the_server_speaks_first_and_acknowledges() {
     let want = parameters(&[(3, 7), (4, 1 << 20), (6, 64 << 10)]);
     assert_eq!(first.first().map(|frame| &frame.payload), Some(&want));
     assert_eq!(first.len(), 2, "SETTINGS, and a larger window for the connection");
-    assert_eq!(peer.turn(&handshake(&[])), "< SETTINGS 0 ACK");
+    assert_eq!(peer.exchange(&handshake(&[])), "< SETTINGS 0 ACK");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn section_5_1_closed_streams() {
 }
 
 #[test]
-fn section_5_1_frames_on_their_way_to_a_stream_we_ended_are_no_fault() {
+fn section_5_1_in_flight_frames_for_a_locally_closed_stream_are_not_errors() {
     let mut peer = Peer::new(&Config::default(), &[]);
     assert_eq!(peer.feed(&call(1, 0)), "> headers 1 POST /a");
     peer.server.reset(http2::StreamId(1), http2::ErrorCode::CANCEL);
@@ -105,7 +105,7 @@ fn section_5_1_frames_on_their_way_to_a_stream_we_ended_are_no_fault() {
         frame(HEADERS, END_HEADERS | END_STREAM, 1, &block(&[("a", "b")])),
         reset(1, 8),
     ];
-    assert_eq!(peer.turn(&late.concat()), "");
+    assert_eq!(peer.exchange(&late.concat()), "");
 }
 
 #[test]
@@ -124,7 +124,9 @@ fn section_5_1_2_too_many_streams_are_refused() {
     let config = Config { max_concurrent_streams: 1, ..Config::default() };
     let mut peer = Peer::new(&config, &[]);
     assert_eq!(
-        peer.turn(&[call(1, 0), call(3, 0), data(3, 0, b"late"), reset(1, 0), call(5, 0)].concat()),
+        peer.exchange(
+            &[call(1, 0), call(3, 0), data(3, 0, b"late"), reset(1, 0), call(5, 0)].concat()
+        ),
         "> headers 1 POST /a\n> reset 1 0 by peer\n> headers 5 POST /a\n< RST_STREAM 3 7"
     );
 }
@@ -152,7 +154,7 @@ fn section_6_1_padding() {
     let bytes = [call(1, 0), data(1, PADDED | END_STREAM, b"\x02abc\0\0")].concat();
     let (first, last) = bytes.split_at(bytes.len() - 1);
     assert_eq!(peer.feed(first), "> headers 1 POST /a\n> data 1 \"abc\" END");
-    assert_eq!(peer.turn(last), "", "the end is told once");
+    assert_eq!(peer.exchange(last), "", "the end is told once");
     check_fatal(&[call(1, 0), data(1, PADDED, b"\x03\0\0")], 1, "padding longer than its frame");
     check_fatal(&[call(1, 0), data(1, PADDED, b"")], 6, "DATA frame too short");
     check_fatal(&[data(0, 0, b"a")], 1, "DATA on a stream that is not open");
@@ -202,7 +204,7 @@ fn section_6_5_settings() {
 }
 
 #[test]
-fn section_6_6_push_promise_is_refused() {
+fn section_6_6_push_promise_is_rejected() {
     check_fatal(
         &[call(1, 0), frame(PUSH_PROMISE, 4, 1, &[0; 4])],
         1,
@@ -259,7 +261,7 @@ fn section_6_9_1_more_than_the_window() {
     let config = Config { initial_window: 10, ..Config::default() };
     let mut peer = Peer::new(&config, &[]);
     assert_eq!(
-        peer.turn(&[call(1, 0), data(1, 0, &[b'x'; 11])].concat()),
+        peer.exchange(&[call(1, 0), data(1, 0, &[b'x'; 11])].concat()),
         "> headers 1 POST /a\n> reset 1 3 by us\n< RST_STREAM 1 3"
     );
     let config = Config { connection_window: 0, initial_window: 1 << 20, ..Config::default() };
@@ -368,7 +370,7 @@ fn a_header_list_above_the_limit_is_answered_as_grpc_go_does() {
     let mut peer = Peer::new(&config, &[]);
     let long = [call_block(), block(&[("a", &"x".repeat(100))])].concat();
     assert_eq!(
-        peer.turn(&[frame(HEADERS, END_HEADERS, 1, &long), call(3, 0)].concat()),
+        peer.exchange(&[frame(HEADERS, END_HEADERS, 1, &long), call(3, 0)].concat()),
         "> headers 3 POST /a\n< RST_STREAM 1 6"
     );
 }

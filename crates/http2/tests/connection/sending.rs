@@ -22,7 +22,7 @@ fn peer_with_window(window: u32) -> Peer {
 }
 
 #[test]
-fn a_small_answer_is_three_frames_in_one_write() {
+fn a_small_response_is_three_frames_in_one_write() {
     let mut peer = peer_with_window(65_535);
     peer.server.send_headers(ONE, 200, &[], false);
     peer.server.send_data(ONE, b"abc", false);
@@ -33,7 +33,7 @@ fn a_small_answer_is_three_frames_in_one_write() {
 }
 
 #[test]
-fn an_answer_may_end_with_its_head_or_its_body() {
+fn a_response_may_end_with_its_head_or_its_body() {
     let mut peer = peer_with_window(65_535);
     peer.server.send_headers(ONE, 200, &OK, true);
     assert_eq!(peer.written(), "< HEADERS 1 END");
@@ -46,9 +46,9 @@ fn an_answer_may_end_with_its_head_or_its_body() {
     assert_eq!(peer.written(), "< HEADERS 3\n< DATA 3 \"x\" END\n< HEADERS 5\n< DATA 5 \"\" END");
 }
 
-fn turn_at(peer: &mut Peer, now_ms: u64, bytes: &[u8]) -> String {
+fn exchange_at(peer: &mut Peer, now_ms: u64, bytes: &[u8]) -> String {
     peer.now_ms = now_ms;
-    peer.turn(bytes)
+    peer.exchange(bytes)
 }
 
 #[test]
@@ -57,9 +57,9 @@ fn a_request_that_continues_after_its_response_is_eventually_reset() {
     peer.feed(&call(1, 0));
     peer.server.send_headers(ONE, 200, &OK, true);
     assert_eq!(peer.written(), "< HEADERS 1 END");
-    assert_eq!(turn_at(&mut peer, 999, &data(1, 0, b"late")), "");
-    assert_eq!(turn_at(&mut peer, 1000, &[]), "< RST_STREAM 1 0");
-    assert_eq!(turn_at(&mut peer, 1001, &data(1, END_STREAM, b"later")), "");
+    assert_eq!(exchange_at(&mut peer, 999, &data(1, 0, b"late")), "");
+    assert_eq!(exchange_at(&mut peer, 1000, &[]), "< RST_STREAM 1 0");
+    assert_eq!(exchange_at(&mut peer, 1001, &data(1, END_STREAM, b"later")), "");
 }
 
 #[test]
@@ -69,8 +69,8 @@ fn a_request_that_ends_after_its_response_is_not_reset() {
         peer.feed(&call(1, 0));
         peer.server.send_headers(ONE, 200, &OK, true);
         assert_eq!(peer.written(), "< HEADERS 1 END");
-        assert_eq!((peer.turn(&end), peer.server.open_streams()), (String::new(), 0));
-        assert_eq!(turn_at(&mut peer, 5000, &[]), "");
+        assert_eq!((peer.exchange(&end), peer.server.open_streams()), (String::new(), 0));
+        assert_eq!(exchange_at(&mut peer, 5000, &[]), "");
     }
 }
 
@@ -81,12 +81,12 @@ fn protocol_errors_after_a_response_reset_the_stream() {
         (call(1, 0), "< RST_STREAM 1 1"),
         ([reset(1, 8), data(1, 0, b"late")].concat(), "< RST_STREAM 1 5"),
     ];
-    for (mistake, answer) in mistakes {
+    for (mistake, response) in mistakes {
         let mut peer = Peer::new(&Config { linger_ms: 1000, ..Config::default() }, &[]);
         peer.feed(&call(1, 0));
         peer.server.send_headers(ONE, 200, &OK, true);
         assert_eq!(peer.written(), "< HEADERS 1 END");
-        assert_eq!(peer.turn(&mistake), answer);
+        assert_eq!(peer.exchange(&mistake), response);
     }
 }
 
@@ -128,8 +128,8 @@ fn data_waits_for_the_streams_window_and_trailers_for_the_data() {
     assert!(!peer.server.is_open(ONE), "the answer is complete");
     peer.server.send_data(ONE, b"ignored", false);
     assert_eq!(peer.written(), "< HEADERS 1\n< DATA 1 \"abcd\"");
-    assert_eq!(peer.turn(&window_update(1, 1)), "< DATA 1 \"e\"");
-    assert_eq!(peer.turn(&window_update(1, 100)), "< DATA 1 \"fgh\"\n< HEADERS 1 END");
+    assert_eq!(peer.exchange(&window_update(1, 1)), "< DATA 1 \"e\"");
+    assert_eq!(peer.exchange(&window_update(1, 100)), "< DATA 1 \"fgh\"\n< HEADERS 1 END");
     assert_eq!((peer.server.open_streams(), peer.server.unsent_total()), (0, 0));
 }
 
@@ -140,17 +140,17 @@ fn data_waits_for_the_connections_window() {
     peer.server.send_bytes(ONE, [Bytes::from(vec![b'x'; 65_540])], true);
     let sizes: Vec<usize> = peer.take().iter().map(|frame| frame.payload.len()).collect();
     assert_eq!(sizes.get(1..), Some(&[16_384, 16_384, 16_384, 16_383][..]));
-    assert_eq!(peer.turn(&window_update(0, 3)), "< DATA 1 \"xxx\"");
-    assert_eq!(peer.turn(&window_update(0, 3)), "< DATA 1 \"xx\" END");
+    assert_eq!(peer.exchange(&window_update(0, 3)), "< DATA 1 \"xxx\"");
+    assert_eq!(peer.exchange(&window_update(0, 3)), "< DATA 1 \"xx\" END");
 }
 
 /// Memory whose owner is reference-counted, so that the test can see whether it is still in use.
-struct Lent {
+struct Borrowed {
     _count: Arc<()>,
     bytes: Vec<u8>,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for Borrowed {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -162,16 +162,16 @@ fn borrowed_memory_is_written_without_copying_and_released_on_request() {
     peer.server.send_headers(ONE, 200, &[], false);
     let count = Arc::new(());
     let body: Vec<u8> = (0..40_000u32).map(|n| (n % 251) as u8).collect();
-    let lent = Bytes::from_owner(Lent { _count: Arc::clone(&count), bytes: body.clone() });
-    let place = lent.as_ptr();
-    peer.server.send_bytes(ONE, [lent.slice(..100), lent.slice(100..)], false);
+    let borrowed = Bytes::from_owner(Borrowed { _count: Arc::clone(&count), bytes: body.clone() });
+    let index = borrowed.as_ptr();
+    peer.server.send_bytes(ONE, [borrowed.slice(..100), borrowed.slice(100..)], false);
     peer.server.send_trailers(ONE, &OK);
-    drop(lent);
+    drop(borrowed);
     let output = peer.server.output();
     let mut slices = [IoSlice::new(&[]); 8];
     let filled = output.chunks_vectored(&mut slices);
-    let places: Vec<_> = slices.iter().take(filled).map(|slice| slice.as_ptr()).collect();
-    assert!(places.contains(&place.wrapping_add(100)), "without a copy");
+    let indices: Vec<_> = slices.iter().take(filled).map(|slice| slice.as_ptr()).collect();
+    assert!(indices.contains(&index.wrapping_add(100)), "without a copy");
     assert_eq!(Arc::strong_count(&count), 2);
     peer.server.own_unwritten([ONE]);
     assert_eq!((Arc::strong_count(&count), peer.server.unsent(ONE)), (1, 10_000));
@@ -191,10 +191,10 @@ fn the_initial_window_changes_open_streams_and_may_go_negative() {
     peer.server.send_data(ONE, b"0123456789abcdef", true);
     assert_eq!(peer.written(), "< HEADERS 1\n< DATA 1 \"0123456789\"");
     let set = |window| frame(SETTINGS, 0, 0, &parameters(&[(4, window)]));
-    assert_eq!(peer.turn(&set(4)), "< SETTINGS 0 ACK");
-    assert_eq!(peer.turn(&window_update(1, 6)), "", "minus six, plus six");
-    assert_eq!(peer.turn(&set(6)), "< SETTINGS 0 ACK\n< DATA 1 \"ab\"");
-    assert_eq!(peer.turn(&window_update(1, 9)), "< DATA 1 \"cdef\" END");
+    assert_eq!(peer.exchange(&set(4)), "< SETTINGS 0 ACK");
+    assert_eq!(peer.exchange(&window_update(1, 6)), "", "minus six, plus six");
+    assert_eq!(peer.exchange(&set(6)), "< SETTINGS 0 ACK\n< DATA 1 \"ab\"");
+    assert_eq!(peer.exchange(&window_update(1, 9)), "< DATA 1 \"cdef\" END");
 }
 
 #[test]
@@ -247,14 +247,14 @@ fn bytes_ahead_of(stream: u32, frames: &[Frame]) -> usize {
 }
 
 #[test]
-fn a_small_answer_does_not_wait_behind_large_ones_for_long() {
+fn a_small_response_does_not_wait_behind_large_ones_for_long() {
     let large = Bytes::from(vec![0; 200_000]);
     for (others, size) in [(3, 5), (200, 5), (200, 100_000)] {
         let mut peer = peer_with_streams(others + 1);
         for other in 1..=others {
             // The first chunk alone would be short.
-            let pieces = [Bytes::from_static(b"head"), large.clone()];
-            peer.server.send_bytes(StreamId(2 * other + 1), pieces, true);
+            let chunks = [Bytes::from_static(b"head"), large.clone()];
+            peer.server.send_bytes(StreamId(2 * other + 1), chunks, true);
         }
         peer.server.send_data(ONE, &vec![0; size], true);
         let ahead = bytes_ahead_of(1, &peer.take());
@@ -263,7 +263,7 @@ fn a_small_answer_does_not_wait_behind_large_ones_for_long() {
 }
 
 #[test]
-fn small_answers_leave_half_of_the_connection_to_a_large_one() {
+fn small_responses_leave_half_of_the_connection_to_a_large_one() {
     let mut peer = peer_with_streams(200);
     peer.server.send_bytes(ONE, [Bytes::from(vec![0; 1 << 20])], true);
     for id in (3..400).step_by(2) {
@@ -274,7 +274,7 @@ fn small_answers_leave_half_of_the_connection_to_a_large_one() {
 }
 
 #[test]
-fn bodies_never_keep_the_owner_from_reading_but_heads_do() {
+fn bodies_never_keep_the_owner_from_reading_but_headers_do() {
     let mut peer = peer_with_streams(1);
     peer.server.send_bytes(ONE, [Bytes::from(vec![0; 10 << 20])], true);
     assert!(peer.server.output().remaining() >= Config::default().output_mark);
@@ -298,9 +298,9 @@ fn an_account_counts_its_own_bytes_and_those_of_the_accounts_before_it() {
     }
     let unsent = |peer: &Peer| accounts.map(|account| peer.server.unsent_up_to(account));
     assert_eq!(unsent(&peer), [1, 11, 111]);
-    peer.turn(&window_update(5, 40));
+    peer.exchange(&window_update(5, 40));
     assert_eq!(unsent(&peer), [1, 11, 71]);
-    peer.turn(&reset(1, 8));
+    peer.exchange(&reset(1, 8));
     assert_eq!(unsent(&peer), [0, 10, 70]);
 }
 
@@ -312,11 +312,11 @@ fn a_long_queue_reports_when_it_is_short_again() {
     peer.server.send_headers(ONE, 200, &[], false);
     peer.server.send_data(ONE, &[b'x'; 12], false);
     assert_eq!(peer.written(), "< HEADERS 1");
-    assert_eq!(peer.turn(&window_update(1, 1)), "< DATA 1 \"x\"");
+    assert_eq!(peer.exchange(&window_update(1, 1)), "< DATA 1 \"x\"");
     assert_eq!(peer.feed(&window_update(1, 1)), "");
     assert_eq!(peer.written(), "< DATA 1 \"x\"");
     assert_eq!(peer.feed(&[]), "> writable 1");
-    assert_eq!(peer.turn(&window_update(1, 1)), "< DATA 1 \"x\"", "once");
+    assert_eq!(peer.exchange(&window_update(1, 1)), "< DATA 1 \"x\"", "once");
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn held_data_is_returned_when_released_or_when_the_stream_ends() {
     peer.feed(&data(1, 0, &[0; 16_000]));
     peer.feed(&data(1, 0, &[0; 1_000]));
     assert_eq!(peer.written(), "");
-    assert_eq!(peer.turn(&reset(1, 8)), "> reset 1 8 by peer\n< WINDOW_UPDATE 0 33000");
+    assert_eq!(peer.exchange(&reset(1, 8)), "> reset 1 8 by peer\n< WINDOW_UPDATE 0 33000");
 }
 
 #[test]
@@ -374,7 +374,7 @@ fn a_reset_in_the_middle_of_a_frame_drops_the_rest_of_it() {
     let (first, second) = bytes.split_at(bytes.len() - call(3, 0).len() - 3);
     assert_eq!(peer.feed(first), "> headers 1 POST /a\n> data 1 \"abc\"");
     peer.server.reset(ONE, ErrorCode::CANCEL);
-    assert_eq!(peer.turn(second), "> headers 3 POST /a END\n< RST_STREAM 1 8");
+    assert_eq!(peer.exchange(second), "> headers 3 POST /a END\n< RST_STREAM 1 8");
 }
 
 #[test]
@@ -401,25 +401,25 @@ fn a_graceful_drain() {
         peer.written(),
         "< GOAWAY 0 last=2147483647 code=0 \"\"\n< PING 0 \"drain\\0\\0\\0\""
     );
-    assert_eq!(peer.turn(&call(3, END_STREAM)), "> headers 3 POST /a END", "crossed the first");
-    assert_eq!(peer.turn(&ping), "< GOAWAY 0 last=3 code=0 \"\"");
-    assert_eq!(peer.turn(&[call(5, 0), data(5, END_STREAM, b"x")].concat()), "", "ignored");
+    assert_eq!(peer.exchange(&call(3, END_STREAM)), "> headers 3 POST /a END", "crossed the first");
+    assert_eq!(peer.exchange(&ping), "< GOAWAY 0 last=3 code=0 \"\"");
+    assert_eq!(peer.exchange(&[call(5, 0), data(5, END_STREAM, b"x")].concat()), "", "ignored");
     assert!(!peer.server.wants_close());
     peer.server.send_headers(ONE, 200, &OK, true);
     peer.server.send_headers(StreamId(3), 200, &OK, true);
-    assert_eq!(peer.turn(&[]), "> drained\n< HEADERS 1 END\n< HEADERS 3 END");
+    assert_eq!(peer.exchange(&[]), "> drained\n< HEADERS 1 END\n< HEADERS 3 END");
     assert!(peer.server.wants_close());
 }
 
 #[test]
-fn a_drain_without_an_answer_to_its_ping() {
+fn a_drain_without_a_response_to_its_ping() {
     let mut peer = Peer::new(&Config::default(), &[]);
     peer.server.drain();
     peer.written();
     assert!(!peer.server.wants_close());
     peer.server.drain_now();
     peer.server.drain_now();
-    assert_eq!(peer.turn(&[]), "> drained\n< GOAWAY 0 last=0 code=0 \"\"");
+    assert_eq!(peer.exchange(&[]), "> drained\n< GOAWAY 0 last=0 code=0 \"\"");
     assert!(peer.server.wants_close());
 }
 
@@ -431,7 +431,7 @@ fn go_away_ends_all() {
     peer.server.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too_many_pings");
     peer.server.go_away(ErrorCode::NO_ERROR, b"again");
     assert_eq!(peer.written(), "< HEADERS 1\n< GOAWAY 0 last=1 code=11 \"too_many_pings\"");
-    assert_eq!(peer.turn(&call(3, 0)), "");
+    assert_eq!(peer.exchange(&call(3, 0)), "");
     assert!(peer.server.wants_close() && peer.server.is_idle());
 }
 
@@ -446,7 +446,7 @@ fn values_cannot_smuggle_control_bytes() {
 }
 
 #[test]
-fn a_ping_of_ours_is_answered() {
+fn a_local_ping_is_acknowledged() {
     let mut peer = Peer::new(&Config::default(), &[]);
     peer.server.ping(*b"01234567");
     assert_eq!(peer.written(), "< PING 0 \"01234567\"");

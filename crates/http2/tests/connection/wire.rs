@@ -300,7 +300,7 @@ impl Peer {
     }
 
     /// Feeds bytes and takes the output: events first, then frames.
-    pub(crate) fn turn(&mut self, bytes: &[u8]) -> String {
+    pub(crate) fn exchange(&mut self, bytes: &[u8]) -> String {
         let events = self.feed(bytes);
         let frames = self.written();
         [events, frames].into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join("\n")
@@ -310,6 +310,6 @@ impl Peer {
 /// Feeds `bytes` to a server with default limits, and checks its events and then its frames.
 #[track_caller]
 pub(crate) fn check(bytes: &[Vec<u8>], want: &[&str]) {
-    let got = Peer::new(&Config::default(), &[]).turn(&bytes.concat());
+    let got = Peer::new(&Config::default(), &[]).exchange(&bytes.concat());
     assert_eq!(got, want.join("\n"));
 }

@@ -4,31 +4,31 @@
 use super::{FrameEvent, FrameResult, protocol_error};
 use crate::{
     Error, ErrorCode,
-    connection::{Connection, Half},
+    connection::{Connection, Role},
     flow::WINDOW_MAX,
     frame::{self, FRAME_SIZE_DEFAULT, FRAME_SIZE_MAX, FrameHeader, flag, setting},
-    streams::Ended,
+    streams::CloseCause,
 };
 
-#[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
-impl<H: Half> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
+impl<H: Role> Connection<H> {
     pub(super) fn handle_reset<'i>(
         &mut self,
         header: &FrameHeader,
         payload: &[u8],
     ) -> FrameResult<'i> {
-        let code = ErrorCode(u32::from_be_bytes(frame::exactly::<4>(payload)?));
+        let code = ErrorCode(u32::from_be_bytes(frame::fixed_payload::<4>(payload)?));
         let id = header.stream;
         if id.is_multiple_of(2) || id > self.last_stream {
             return Err(protocol_error("RST_STREAM on a stream that was never open"));
         }
         if self.streams.find(id).is_none() {
-            return self.charge_idle_frames(1).map(|()| None);
+            return self.charge_non_data_frames(1).map(|()| None);
         }
         self.charge_reset()?;
         let lingers = self.lingers(id);
-        self.close_stream(id, Ended::ByPeer);
-        Ok((!lingers).then_some(FrameEvent::Reset { stream: id, code }))
+        self.close_stream(id, CloseCause::Remote);
+        Ok(if lingers { None } else { Some(FrameEvent::Reset { stream: id, code }) })
     }
 
     pub(super) fn handle_ping<'i>(
@@ -36,18 +36,18 @@ impl<H: Half> Connection<H> {
         header: &FrameHeader,
         payload: &[u8],
     ) -> FrameResult<'i> {
-        let opaque = frame::exactly::<8>(payload)?;
+        let opaque = frame::fixed_payload::<8>(payload)?;
         if header.stream != 0 {
             return Err(protocol_error("PING on a stream"));
         }
-        self.charge_idle_frames(1)?;
+        self.charge_non_data_frames(1)?;
         if !header.has(flag::ACK) {
-            frame::put_ping(self.output.small(), flag::ACK, opaque);
+            frame::put_ping(self.output.buffer(), flag::ACK, opaque);
             self.count_control();
             return Ok(Some(FrameEvent::Ping { opaque }));
         }
-        let is_own = H::on_ping_ack(self, opaque);
-        Ok((!is_own).then_some(FrameEvent::PingAck { opaque }))
+        let is_internal = H::on_ping_ack(self, opaque);
+        Ok(if is_internal { None } else { Some(FrameEvent::PingAck { opaque }) })
     }
 
     pub(super) fn handle_go_away<'i>(
@@ -61,7 +61,7 @@ impl<H: Half> Connection<H> {
         if header.stream != 0 {
             return Err(protocol_error("GOAWAY on a stream"));
         }
-        self.charge_idle_frames(1)?;
+        self.charge_non_data_frames(1)?;
         let [l0, l1, l2, l3, code @ ..] = *fixed;
         H::on_go_away(self, u32::from_be_bytes([l0 & 0x7f, l1, l2, l3]));
         Ok(Some(FrameEvent::GoAway { code: ErrorCode(u32::from_be_bytes(code)) }))
@@ -72,9 +72,10 @@ impl<H: Half> Connection<H> {
         header: &FrameHeader,
         payload: &[u8],
     ) -> Result<(), Error> {
-        let increment = i64::from(u32::from_be_bytes(frame::exactly::<4>(payload)?) & WINDOW_MAX);
+        let increment =
+            i64::from(u32::from_be_bytes(frame::fixed_payload::<4>(payload)?) & WINDOW_MAX);
         let id = header.stream;
-        self.charge_idle_frames(1)?;
+        self.charge_non_data_frames(1)?;
         if id == 0 {
             if increment == 0 {
                 return Err(protocol_error("WINDOW_UPDATE with a zero increment"));
@@ -110,9 +111,9 @@ impl<H: Half> Connection<H> {
         if !length_ok {
             return Err(Error::new(ErrorCode::FRAME_SIZE_ERROR, "SETTINGS of the wrong length"));
         }
-        self.charge_idle_frames(1)?;
+        self.charge_non_data_frames(1)?;
         if ack {
-            self.apply_own_settings();
+            self.apply_local_settings();
             return Ok(());
         }
         self.inbound.settings_seen = true;
@@ -133,11 +134,11 @@ impl<H: Half> Connection<H> {
                     }
                     self.peer.max_frame_size = value as usize;
                 }
-                _ => self.half.on_setting(key, value)?,
+                _ => self.role.on_setting(key, value)?,
             }
         }
         self.set_peer_window(initial_window)?;
-        frame::put_settings_ack(self.output.small());
+        frame::put_settings_ack(self.output.buffer());
         self.count_control();
         Ok(())
     }
@@ -145,37 +146,37 @@ impl<H: Half> Connection<H> {
     /// Changes the windows of all streams by the difference (RFC 9113 6.9.2): once per SETTINGS
     /// frame, even if the frame contains the parameter several times.
     fn set_peer_window(&mut self, initial_window: u32) -> Result<(), Error> {
-        let by = i64::from(initial_window) - i64::from(self.peer.initial_window);
+        let delta = i64::from(initial_window) - i64::from(self.peer.initial_window);
         self.peer.initial_window = initial_window;
-        if by == 0 || self.streams.is_empty() {
+        if delta == 0 || self.streams.is_empty() {
             return Ok(());
         }
-        self.charge_idle_frames((self.streams.len() / 256) as u32)?;
+        self.charge_non_data_frames((self.streams.len() / 256) as u32)?;
         for stream in self.streams.iter_mut() {
-            stream.window.adjust(by).map_err(|_| {
+            stream.window.adjust(delta).map_err(|_| {
                 Error::new(ErrorCode::FLOW_CONTROL_ERROR, "a stream's window overflows")
             })?;
         }
-        if by > 0 {
+        if delta > 0 {
             self.streams.wake_all();
         }
         Ok(())
     }
 
     /// Enforces this side's SETTINGS, once the peer has acknowledged them.
-    fn apply_own_settings(&mut self) {
+    fn apply_local_settings(&mut self) {
         if self.settings_acked {
             return;
         }
-        let before = self.granted_initial_window();
+        let before = self.initial_recv_window();
         self.settings_acked = true;
-        let by = i64::from(self.config.initial_window) - i64::from(before);
-        if by != 0 {
+        let delta = i64::from(self.config.initial_window) - i64::from(before);
+        if delta != 0 {
             for stream in self.streams.iter_mut() {
-                stream.grant.adjust(by);
+                stream.recv_window.adjust(delta);
             }
         }
         self.inbound.decoder.set_size_limit(self.config.header_table_size);
-        self.inbound.head_generation = None;
+        self.inbound.cached_generation = None;
     }
 }

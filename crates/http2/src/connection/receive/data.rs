@@ -1,18 +1,18 @@
 //! DATA frames. Their content is delivered as it arrives, and counts against the windows.
 
-use super::{FrameEvent, FrameResult, RECEIVED_RETURNS, protocol_error};
+use super::{FrameEvent, FrameResult, RECEIVED_FRAME_REFUND, protocol_error};
 use crate::{
     Error, ErrorCode,
-    connection::{Connection, Half},
+    connection::{Connection, Role},
     frame::{FrameHeader, flag},
-    streams::Ended,
+    streams::CloseCause,
 };
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DataFrame {
     stream: u32,
     /// Bytes of the payload that have not arrived yet, including padding.
-    left: usize,
+    remaining: usize,
     padding: usize,
     /// The byte with the padding's length has not arrived yet.
     padded: bool,
@@ -26,11 +26,11 @@ pub(super) struct DataFrame {
 pub(super) enum DataStep<'i> {
     Event(FrameEvent<'i>),
     Continue,
-    InputUsedUp,
+    NeedInput,
 }
 
-#[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
-impl<H: Half> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
+impl<H: Role> Connection<H> {
     /// Handles the header of a DATA frame. The whole frame is charged to the windows at once.
     pub(super) fn start_data(&mut self, header: &FrameHeader) -> Result<(), Error> {
         let id = header.stream;
@@ -42,40 +42,42 @@ impl<H: Half> Connection<H> {
         if padded && header.length == 0 {
             return Err(Error::new(ErrorCode::FRAME_SIZE_ERROR, "DATA frame too short"));
         }
-        self.grant.consume(header.length).map_err(|_| {
+        self.recv_window.consume(header.length).map_err(|_| {
             Error::new(ErrorCode::FLOW_CONTROL_ERROR, "DATA exceeds the connection's window")
         })?;
-        let fault = match self.streams.find(id).map(|slot| self.streams.at(slot)) {
+        let error_code = match self.streams.find(id).map(|slot| self.streams.at(slot)) {
             Some(stream) if !stream.receiving => Some(ErrorCode::STREAM_CLOSED),
-            Some(stream) if !stream.head_received => Some(ErrorCode::PROTOCOL_ERROR),
-            Some(stream) => {
-                stream.grant.consume(header.length).err().map(|_| ErrorCode::FLOW_CONTROL_ERROR)
-            }
-            None => Some(self.fault_of_late_data(id)),
+            Some(stream) if !stream.headers_received => Some(ErrorCode::PROTOCOL_ERROR),
+            Some(stream) => stream
+                .recv_window
+                .consume(header.length)
+                .err()
+                .map(|_| ErrorCode::FLOW_CONTROL_ERROR),
+            None => Some(self.closed_stream_error(id)),
         };
-        match fault {
-            None if header.length == 0 && !end => self.charge_idle_frames(1)?,
-            None => self.idle_frames.give_back(RECEIVED_RETURNS),
-            Some(ErrorCode::NO_ERROR) => self.charge_idle_frames(1)?,
+        match error_code {
+            None if header.length == 0 && !end => self.charge_non_data_frames(1)?,
+            None => self.non_data_frames.refund(RECEIVED_FRAME_REFUND),
+            Some(ErrorCode::NO_ERROR) => self.charge_non_data_frames(1)?,
             Some(code) => self.fail_stream(id, code)?,
         }
         self.inbound.data = Some(DataFrame {
             stream: id,
-            left: header.length,
+            remaining: header.length,
             padding: 0,
             padded,
             end,
-            discard: fault.is_some(),
+            discard: error_code.is_some(),
         });
         Ok(())
     }
 
     /// The error for DATA on a closed stream. NO_ERROR if this side ended the stream, since the
     /// data was then in flight.
-    fn fault_of_late_data(&self, id: u32) -> ErrorCode {
-        match H::how_ended(self, id) {
-            Ended::ByUs => ErrorCode::NO_ERROR,
-            Ended::ByPeer | Ended::Unknown => ErrorCode::STREAM_CLOSED,
+    fn closed_stream_error(&self, id: u32) -> ErrorCode {
+        match H::close_cause(self, id) {
+            CloseCause::Local => ErrorCode::NO_ERROR,
+            CloseCause::Remote | CloseCause::Unknown => ErrorCode::STREAM_CLOSED,
         }
     }
 
@@ -87,32 +89,32 @@ impl<H: Half> Connection<H> {
         let Some(mut frame) = self.inbound.data else { return Ok(DataStep::Continue) };
         if frame.padded {
             let Some((&padding, rest)) = input.split_first() else {
-                return Ok(DataStep::InputUsedUp);
+                return Ok(DataStep::NeedInput);
             };
             *input = rest;
-            self.take_padding(&mut frame, usize::from(padding))?;
+            self.read_padding(&mut frame, usize::from(padding))?;
         }
-        let body = frame.left - frame.padding;
+        let body = frame.remaining - frame.padding;
         let count = body.min(input.len());
         if body > 0 && count == 0 {
             self.inbound.data = Some(frame);
-            return Ok(DataStep::InputUsedUp);
+            return Ok(DataStep::NeedInput);
         }
         let (data, rest) = input.split_at(count);
         *input = rest;
-        frame.left -= count;
+        frame.remaining -= count;
         if count == body {
             let skipped = frame.padding.min(input.len());
             *input = input.split_at(skipped).1;
             frame.padding -= skipped;
-            frame.left -= skipped;
+            frame.remaining -= skipped;
         }
         let end = frame.end && count == body;
         frame.end &= !end;
-        let done = frame.left == 0;
+        let done = frame.remaining == 0;
         self.inbound.data = if done { None } else { Some(frame) };
         if count == 0 && !end {
-            return Ok(if done { DataStep::Continue } else { DataStep::InputUsedUp });
+            return Ok(if done { DataStep::Continue } else { DataStep::NeedInput });
         }
         let event = self.deliver(&frame, data, end)?;
         Ok(event.map_or(DataStep::Continue, DataStep::Event))
@@ -120,15 +122,15 @@ impl<H: Half> Connection<H> {
 
     /// Handles the length of the padding. The padding is returned to the peer's windows at once,
     /// since the application never sees it.
-    fn take_padding(&mut self, frame: &mut DataFrame, padding: usize) -> Result<(), Error> {
+    fn read_padding(&mut self, frame: &mut DataFrame, padding: usize) -> Result<(), Error> {
         frame.padded = false;
-        frame.left -= 1;
-        if padding > frame.left {
+        frame.remaining -= 1;
+        if padding > frame.remaining {
             return Err(protocol_error("padding longer than its frame"));
         }
         frame.padding = padding;
-        if frame.left == padding && !frame.end {
-            self.charge_idle_frames(3)?;
+        if frame.remaining == padding && !frame.end {
+            self.charge_non_data_frames(3)?;
         }
         if !frame.discard {
             self.release_stream(frame.stream, padding as u32 + 1);
@@ -140,15 +142,15 @@ impl<H: Half> Connection<H> {
     fn deliver<'i>(&mut self, frame: &DataFrame, data: &'i [u8], end: bool) -> FrameResult<'i> {
         let id = frame.stream;
         let length = data.len() as u32;
-        let wanted = if frame.discard { None } else { self.streams.get_mut(id) };
-        let Some(stream) = wanted else {
+        let target = if frame.discard { None } else { self.streams.get_mut(id) };
+        let Some(stream) = target else {
             self.release_connection(length);
             return Ok(None);
         };
-        if let Some(left) = stream.length_left {
-            let left = left.checked_sub(u64::from(length));
-            stream.length_left = left;
-            if left.is_none() || end && left != Some(0) {
+        if let Some(remaining) = stream.content_length_remaining {
+            let remaining = remaining.checked_sub(u64::from(length));
+            stream.content_length_remaining = remaining;
+            if remaining.is_none() || end && remaining != Some(0) {
                 self.release_connection(length);
                 return self.fail_stream(id, ErrorCode::PROTOCOL_ERROR).map(|()| None);
             }
@@ -157,7 +159,7 @@ impl<H: Half> Connection<H> {
         let lingers = stream.lingers;
         if lingers {
             self.release_connection(length);
-        } else if stream.held {
+        } else if stream.manual_release {
             stream.held_bytes += length;
         } else {
             self.release_stream(id, length);
@@ -166,6 +168,6 @@ impl<H: Half> Connection<H> {
         if end {
             H::on_end_received(self, id);
         }
-        Ok((!lingers).then_some(FrameEvent::Data { stream: id, data, end }))
+        Ok(if lingers { None } else { Some(FrameEvent::Data { stream: id, data, end }) })
     }
 }

@@ -3,14 +3,14 @@
 use super::{FrameEvent, FrameResult, Inbound, protocol_error};
 use crate::{
     Error, ErrorCode,
-    connection::{Connection, Half},
+    connection::{Connection, Role},
     frame::{self, FRAME_SIZE_DEFAULT, FrameHeader, flag},
-    header_list::{ListBuilder, ListKind, Unusable},
-    streams::Ended,
+    header_list::{ListBuilder, ListError, ListKind},
+    streams::CloseCause,
 };
 
 /// Longer blocks are not remembered, because they rarely repeat.
-const REPEATED_BLOCK_MAX: usize = 1024;
+const CACHED_BLOCK_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Continuation {
@@ -26,10 +26,10 @@ impl Inbound {
         kind: ListKind,
         block: &[u8],
         list_max: usize,
-    ) -> Result<Result<(), Unusable>, Error> {
+    ) -> Result<Result<(), ListError>, Error> {
         let generation = self.decoder.generation();
         let is_head = kind != ListKind::Trailers;
-        if is_head && self.head_generation == Some(generation) && self.head_block == block {
+        if is_head && self.cached_generation == Some(generation) && self.cached_block == block {
             return Ok(Ok(()));
         }
         let head = if is_head { &mut self.head } else { &mut self.trailers };
@@ -39,21 +39,21 @@ impl Inbound {
             .map_err(|error| Error::new(ErrorCode::COMPRESSION_ERROR, error.0))?;
         let validity = builder.finish();
         if is_head {
-            self.head_generation = None;
-            if validity.is_ok() && block.len() <= REPEATED_BLOCK_MAX {
-                self.head_block.clear();
-                self.head_block.extend_from_slice(block);
+            self.cached_generation = None;
+            if validity.is_ok() && block.len() <= CACHED_BLOCK_MAX {
+                self.cached_block.clear();
+                self.cached_block.extend_from_slice(block);
                 // If the block itself changed the table, this generation never returns, and the
                 // next block is decoded.
-                self.head_generation = Some(generation);
+                self.cached_generation = Some(generation);
             }
         }
         Ok(validity)
     }
 }
 
-#[expect(private_bounds, reason = "sealed: the two halves are in this crate")]
-impl<H: Half> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
+impl<H: Role> Connection<H> {
     pub(super) fn handle_headers<'i>(
         &mut self,
         header: &FrameHeader,
@@ -78,7 +78,7 @@ impl<H: Half> Connection<H> {
         header: &FrameHeader,
         payload: &[u8],
     ) -> FrameResult<'i> {
-        self.charge_idle_frames(1)?;
+        self.charge_non_data_frames(1)?;
         // As in grpc-go, a block far beyond the limit on header lists is rejected before all of it
         // has arrived.
         let block_max = (self.config.max_header_list as usize).max(FRAME_SIZE_DEFAULT as usize) * 2;
@@ -111,7 +111,7 @@ impl<H: Half> Connection<H> {
         &mut self,
         kind: ListKind,
         block: &[u8],
-    ) -> Result<Result<(), Unusable>, Error> {
+    ) -> Result<Result<(), ListError>, Error> {
         let list_max = self.config.header_list_max(block.len());
         self.inbound.decode(kind, block, list_max)
     }
@@ -125,27 +125,30 @@ impl<H: Half> Connection<H> {
     ) -> FrameResult<'i> {
         let validity = self.decode(ListKind::Trailers, block)?;
         let Some(stream) = self.streams.get_mut(id) else {
-            return match H::how_ended(self, id) {
-                Ended::ByUs => self.charge_idle_frames(1).map(|()| None),
-                Ended::ByPeer => {
+            return match H::close_cause(self, id) {
+                CloseCause::Local => self.charge_non_data_frames(1).map(|()| None),
+                CloseCause::Remote => {
                     Err(Error::new(ErrorCode::STREAM_CLOSED, "HEADERS on a closed stream"))
                 }
-                Ended::Unknown => Err(protocol_error("stream ids must increase")),
+                CloseCause::Unknown => Err(protocol_error("stream ids must increase")),
             };
         };
-        let fault = if !stream.receiving {
+        let error_code = if !stream.receiving {
             Some(ErrorCode::STREAM_CLOSED)
-        } else if !end || validity.is_err() || stream.length_left.is_some_and(|left| left > 0) {
+        } else if !end
+            || validity.is_err()
+            || stream.content_length_remaining.is_some_and(|remaining| remaining > 0)
+        {
             Some(ErrorCode::PROTOCOL_ERROR)
         } else {
             None
         };
-        if let Some(code) = fault {
+        if let Some(code) = error_code {
             return self.fail_stream(id, code).map(|()| None);
         }
         stream.receiving = false;
         let lingers = stream.lingers;
         H::on_end_received(self, id);
-        Ok((!lingers).then_some(FrameEvent::Trailers { stream: id }))
+        Ok(if lingers { None } else { Some(FrameEvent::Trailers { stream: id }) })
     }
 }

@@ -6,11 +6,11 @@ use api::{Code, Status};
 use bytes::Bytes;
 
 /// The most memory that is reserved for a message before its data arrives.
-const AHEAD_MAX: usize = 64 << 10;
+const PREALLOC_MAX: usize = 64 << 10;
 
 /// A message that has not arrived completely.
 #[derive(Debug, Default)]
-pub(crate) struct Assembly {
+pub(crate) struct Reassembler {
     /// The message's prefix (compression flag and length), as far as it has arrived.
     prefix: [u8; PREFIX_BYTES],
     prefix_len: usize,
@@ -19,13 +19,13 @@ pub(crate) struct Assembly {
     message: Vec<u8>,
 }
 
-impl Assembly {
+impl Reassembler {
     /// Takes bytes from the front of `data` until they complete a message. Returns `None` if more
     /// are needed.
     ///
     /// # Errors
     /// The status with which the call must end, because its messages can't be read.
-    pub(crate) fn take(
+    pub(crate) fn read_message(
         &mut self,
         data: &mut &[u8],
         length_max: usize,
@@ -33,13 +33,13 @@ impl Assembly {
         while self.prefix_len < PREFIX_BYTES {
             let Some((&byte, rest)) = data.split_first() else { return Ok(None) };
             *data = rest;
-            if let Some(place) = self.prefix.get_mut(self.prefix_len) {
-                *place = byte;
+            if let Some(slot) = self.prefix.get_mut(self.prefix_len) {
+                *slot = byte;
             }
             self.prefix_len += 1;
             if self.prefix_len == PREFIX_BYTES {
-                self.length = announced(self.prefix, length_max)?;
-                self.message.reserve_exact(self.length.min(AHEAD_MAX));
+                self.length = parse_prefix(self.prefix, length_max)?;
+                self.message.reserve_exact(self.length.min(PREALLOC_MAX));
             }
         }
         let missing = self.length.saturating_sub(self.message.len());
@@ -55,16 +55,16 @@ impl Assembly {
 
     /// The length of the message that is arriving, once its prefix is complete.
     pub(crate) fn length(&self) -> Option<usize> {
-        (self.prefix_len == PREFIX_BYTES).then_some(self.length)
+        if self.prefix_len == PREFIX_BYTES { Some(self.length) } else { None }
     }
 
-    /// Whether the last message is complete and no further one has begun.
+    /// Whether the last message is complete and no further one has started.
     pub(crate) fn is_between_messages(&self) -> bool {
         self.prefix_len == 0
     }
 }
 
-fn announced(prefix: [u8; PREFIX_BYTES], length_max: usize) -> Result<usize, Status> {
+fn parse_prefix(prefix: [u8; PREFIX_BYTES], length_max: usize) -> Result<usize, Status> {
     let [format, length @ ..] = prefix;
     match format {
         0 => {}
@@ -79,6 +79,6 @@ fn announced(prefix: [u8; PREFIX_BYTES], length_max: usize) -> Result<usize, Sta
 }
 
 /// The status of a call whose response body ended in the middle of a message.
-pub(crate) fn cut_short() -> Status {
+pub(crate) fn unexpected_eof() -> Status {
     Status::fixed(Code::Internal, "unexpected EOF")
 }
