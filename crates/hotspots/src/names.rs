@@ -5,7 +5,7 @@ pub const NAME_BYTES_MAX: usize = 256;
 
 /// Truncates a name after one byte more than [`NAME_BYTES_MAX`], so that a reader can tell that it
 /// was longer.
-pub(crate) fn cut(name: &[u8]) -> &[u8] {
+pub(crate) fn truncate_name(name: &[u8]) -> &[u8] {
     name.get(..=NAME_BYTES_MAX).unwrap_or(name)
 }
 
@@ -13,7 +13,7 @@ pub(crate) fn cut(name: &[u8]) -> &[u8] {
 /// slash.
 #[must_use]
 pub fn prefix(key: &[u8]) -> &[u8] {
-    let key = cut(key);
+    let key = truncate_name(key);
     let slashes = (1..).zip(key).filter(|(_, byte)| **byte == b'/');
     let count = if key.starts_with(b"/") { 3 } else { 2 };
     &key[..slashes.take(count).last().map_or(0, |(end, _)| end)]
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_has_at_most_two_folders() {
+    fn a_prefix_has_at_most_two_segments() {
         for (key, expected) in [
             ("/registry/pods/default/web", "/registry/pods/"),
             ("/registry/pods/", "/registry/pods/"),

@@ -22,7 +22,7 @@ pub enum Cost {
 }
 
 impl Cost {
-    fn usual_interval(self) -> f64 {
+    fn target_interval(self) -> f64 {
         match self {
             Self::Low => 42.0,
             Self::High => 14.0,
@@ -36,29 +36,29 @@ impl Cost {
 pub struct Sampler {
     cost: Cost,
     /// The requests until the next sample.
-    left: u64,
+    countdown: u64,
     /// The mean distance between two samples.
     interval: u64,
-    /// The estimated number of requests since `period_begin`.
+    /// The estimated number of requests since `period_start`.
     requests: u64,
-    period_begin: Duration,
-    random: fastrand::Rng,
+    period_start: Duration,
+    rng: fastrand::Rng,
 }
 
 impl Sampler {
     /// A sampler that counts every request until it has seen a high rate.
     #[must_use]
     pub fn new(cost: Cost, seed: u64) -> Self {
-        let random = fastrand::Rng::with_seed(seed);
-        Self { cost, left: 1, interval: 1, requests: 0, period_begin: Duration::ZERO, random }
+        let rng = fastrand::Rng::with_seed(seed);
+        Self { cost, countdown: 1, interval: 1, requests: 0, period_start: Duration::ZERO, rng }
     }
 
     /// Skips one request, unless it is the next sample. In that case, call [`Sampler::sample`] for
     /// it.
     #[inline]
     pub fn skip(&mut self) -> bool {
-        let is_skipped = self.left > 1;
-        self.left -= u64::from(is_skipped);
+        let is_skipped = self.countdown > 1;
+        self.countdown -= u64::from(is_skipped);
         is_skipped
     }
 
@@ -66,23 +66,23 @@ impl Sampler {
     /// represents). `now` is called only for samples.
     #[inline]
     pub fn sample(&mut self, now: impl FnOnce() -> Duration) -> Option<u64> {
-        self.left -= 1;
-        (self.left == 0).then(|| self.take(now()))
+        self.countdown -= 1;
+        if self.countdown == 0 { Some(self.take_sample(now())) } else { None }
     }
 
     /// Returns the weight of a sample, and chooses the next one.
-    fn take(&mut self, now: Duration) -> u64 {
+    fn take_sample(&mut self, now: Duration) -> u64 {
         let weight = self.interval;
         self.requests += weight;
         self.adapt(now);
-        self.left = self.random.u64(1..2 * self.interval);
+        self.countdown = self.rng.u64(1..2 * self.interval);
         weight
     }
 
     /// Adapts the sampling interval to the request rate. Call it about once a second, so that all
     /// requests are counted again after a burst.
     pub fn adapt(&mut self, now: Duration) {
-        let elapsed = now.saturating_sub(self.period_begin);
+        let elapsed = now.saturating_sub(self.period_start);
         if elapsed < PERIOD && self.requests < PERIOD_SAMPLES * self.interval {
             return;
         }
@@ -90,11 +90,11 @@ impl Sampler {
         // be sampled.
         let rate = self.requests as f64 / elapsed.max(PERIOD).as_secs_f64();
         let interval =
-            (rate / EXACT_RATE).min(self.cost.usual_interval()).max(rate / SAMPLE_RATE_MAX);
+            (rate / EXACT_RATE).min(self.cost.target_interval()).max(rate / SAMPLE_RATE_MAX);
         self.interval = (interval.round() as u64).max(1);
-        self.left = self.left.min(2 * self.interval - 1);
+        self.countdown = self.countdown.min(2 * self.interval - 1);
         self.requests = 0;
-        self.period_begin = now;
+        self.period_start = now;
     }
 }
 

@@ -7,13 +7,13 @@ use std::ops::Range;
 use foldhash::fast::RandomState;
 use rustc_hash::FxHashMap;
 
-use crate::names::cut;
+use crate::names::truncate_name;
 use crate::{Load, Measure, RANKS_MAX};
 
 /// When a sketch has this many names, it drops the least busy ones.
 const NAMES_MAX: usize = 1024;
 /// The number of names per measure that survive an eviction.
-const KEPT: usize = 128;
+const RETAINED_PER_MEASURE: usize = 128;
 
 /// Accumulates load by name. An evicted name restarts from zero, so the sketch never overestimates,
 /// and a name that stays among the busiest is counted in full.
@@ -22,7 +22,7 @@ pub struct Sketch {
     /// All names, one after another. An allocation for each would scatter the short-lived
     /// allocations of requests.
     names: Vec<u8>,
-    /// The place in `names` and the load, by the hash of the name.
+    /// The byte range in `names` and the load, by the hash of the name.
     loads: FxHashMap<u64, (Range<usize>, Load)>,
     /// Clients choose the names, so the hash function has a random seed.
     hasher: RandomState,
@@ -31,12 +31,12 @@ pub struct Sketch {
 impl Sketch {
     pub(crate) fn add(&mut self, name: &[u8], load: Load) {
         if self.loads.len() >= NAMES_MAX {
-            self.shrink();
+            self.evict();
         }
-        self.add_exactly(cut(name), load);
+        self.add_without_eviction(truncate_name(name), load);
     }
 
-    fn add_exactly(&mut self, name: &[u8], load: Load) {
+    fn add_without_eviction(&mut self, name: &[u8], load: Load) {
         let (_, sum) = self.loads.entry(self.hasher.hash_one(name)).or_insert_with(|| {
             self.names.extend_from_slice(name);
             (self.names.len() - name.len()..self.names.len(), Load::default())
@@ -50,31 +50,32 @@ impl Sketch {
 
     /// Adds all names of another sketch, without dropping any.
     pub(crate) fn merge(&mut self, other: &Self) {
-        other.iter().for_each(|(name, load)| self.add_exactly(name, load));
+        other.iter().for_each(|(name, load)| self.add_without_eviction(name, load));
     }
 
     /// Releases spare memory once the sketch is complete.
     pub(crate) fn finish(&mut self) {
-        self.shrink();
+        self.evict();
         self.names.shrink_to_fit();
     }
 
     /// Keeps only the names that are among the busiest by some measure.
-    fn shrink(&mut self) {
+    fn evict(&mut self) {
         const MEASURES: [Measure; 3] = [Measure::Requests, Measure::Bytes, Measure::Time];
-        if self.loads.len() <= KEPT * MEASURES.len() {
+        if self.loads.len() <= RETAINED_PER_MEASURE * MEASURES.len() {
             return;
         }
         let mut loads: Vec<_> = self.loads.drain().collect();
-        for (first, measure) in (0..).step_by(KEPT).zip(MEASURES) {
-            loads[first..]
-                .select_nth_unstable_by_key(KEPT, |(_, (_, load))| Reverse(load.by(measure)));
+        for (first, measure) in (0..).step_by(RETAINED_PER_MEASURE).zip(MEASURES) {
+            loads[first..].select_nth_unstable_by_key(RETAINED_PER_MEASURE, |(_, (_, load))| {
+                Reverse(load.by(measure))
+            });
         }
         let names = std::mem::take(&mut self.names);
-        for (hash, (name, load)) in loads.into_iter().take(KEPT * MEASURES.len()) {
-            let begin = self.names.len();
+        for (hash, (name, load)) in loads.into_iter().take(RETAINED_PER_MEASURE * MEASURES.len()) {
+            let start = self.names.len();
             self.names.extend_from_slice(&names[name]);
-            self.loads.insert(hash, (begin..self.names.len(), load));
+            self.loads.insert(hash, (start..self.names.len(), load));
         }
     }
 

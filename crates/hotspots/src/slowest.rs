@@ -19,8 +19,8 @@ pub struct Slowest<T> {
 
 #[derive(Clone, Debug)]
 struct Request<T> {
-    ended: Duration,
-    took: Duration,
+    ended_at: Duration,
+    latency: Duration,
     description: T,
 }
 
@@ -34,27 +34,27 @@ impl<T> Slowest<T> {
     /// The latency that a request must exceed to be ranked at `now`.
     #[must_use]
     pub fn threshold(&self, now: Duration) -> Duration {
-        self.displaced(now).map_or(Duration::ZERO, |index| self.requests[index].took)
+        self.eviction_candidate(now).map_or(Duration::ZERO, |index| self.requests[index].latency)
     }
 
     /// The quickest request of the current slice, if that is full.
-    fn displaced(&self, now: Duration) -> Option<usize> {
+    fn eviction_candidate(&self, now: Duration) -> Option<usize> {
         let slice = |time: Duration| time.as_secs() / SLICE_SECONDS;
         let first = self.requests.len().checked_sub(RANKS_MAX)?;
-        if slice(self.requests[first].ended) != slice(now) {
+        if slice(self.requests[first].ended_at) != slice(now) {
             return None;
         }
-        (first..self.requests.len()).min_by_key(|index| self.requests[*index].took)
+        (first..self.requests.len()).min_by_key(|index| self.requests[*index].latency)
     }
 
     /// Adds a request that has ended at `now`, if it is slow enough. `now` must never go back.
-    pub fn add(&mut self, now: Duration, took: Duration, description: T) {
-        let request = Request { ended: now, took, description };
-        match self.displaced(now) {
-            Some(index) if self.requests[index].took < took => self.requests[index] = request,
+    pub fn add(&mut self, now: Duration, latency: Duration, description: T) {
+        let request = Request { ended_at: now, latency, description };
+        match self.eviction_candidate(now) {
+            Some(index) if self.requests[index].latency < latency => self.requests[index] = request,
             Some(_) => {}
             None => {
-                self.requests.retain(|request| request.ended + HOUR > now);
+                self.requests.retain(|request| request.ended_at + HOUR > now);
                 self.requests.push(request);
             }
         }
@@ -65,9 +65,9 @@ impl<T> Slowest<T> {
     #[must_use]
     pub fn ranking(lists: &[Self], now: Duration) -> Vec<(Duration, &T)> {
         let requests = lists.iter().flat_map(|list| &list.requests);
-        let recent = requests.filter(|request| request.ended + HOUR > now);
-        let mut ranking: Vec<_> = recent.map(|it| (it.took, &it.description)).collect();
-        ranking.sort_by_key(|(took, _)| Reverse(*took));
+        let recent = requests.filter(|request| request.ended_at + HOUR > now);
+        let mut ranking: Vec<_> = recent.map(|entry| (entry.latency, &entry.description)).collect();
+        ranking.sort_by_key(|(latency, _)| Reverse(*latency));
         ranking.truncate(RANKS_MAX);
         ranking
     }
@@ -85,9 +85,9 @@ mod tests {
         let mut first_at = |seconds: std::ops::Range<u64>| {
             for second in seconds.clone() {
                 // Requests get quicker from slice to slice, and slower within each.
-                let took = millis(100_000 - second / 300 * 1000 + second % 300);
-                if took > slowest.threshold(at(second)) {
-                    slowest.add(at(second), took, second);
+                let latency = millis(100_000 - second / 300 * 1000 + second % 300);
+                if latency > slowest.threshold(at(second)) {
+                    slowest.add(at(second), latency, second);
                 }
             }
             assert!(slowest.requests.len() <= 13 * RANKS_MAX);

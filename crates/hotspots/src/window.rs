@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::names::cut;
+use crate::names::truncate_name;
 use crate::{Load, Sketch, prefix};
 
 const SLICE_SECONDS: u64 = 5;
@@ -31,10 +31,10 @@ pub struct Summary {
 /// The load of the last 55 to 60 seconds. A clone is cheap, because it shares the finished slices.
 #[derive(Clone, Debug, Default)]
 pub struct Window {
-    /// With their numbers, the oldest first.
+    /// The finished slices with their indices, the oldest first.
     finished: VecDeque<(u64, Arc<Summary>)>,
     current: Summary,
-    current_number: u64,
+    current_index: u64,
     /// Samples of the current slice that are not in `current` yet.
     batch: Batch,
 }
@@ -43,14 +43,21 @@ pub struct Window {
 struct Batch {
     /// The key and the client of each sample.
     names: Vec<u8>,
-    /// The lengths of these two, and the load.
-    samples: Vec<(usize, usize, Load)>,
+    samples: Vec<Sample>,
+}
+
+/// A sample whose key and client are the next bytes of [`Batch::names`].
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    key_len: usize,
+    client_len: usize,
+    load: Load,
 }
 
 impl Batch {
     fn add_to(&self, summary: &mut Summary) {
         let mut names = self.names.as_slice();
-        for &(key_len, client_len, load) in &self.samples {
+        for &Sample { key_len, client_len, load } in &self.samples {
             let (key, client);
             (key, names) = names.split_at(key_len);
             (client, names) = names.split_at(client_len);
@@ -67,34 +74,34 @@ impl Batch {
 impl Window {
     /// Counts the load of a request. `key` is empty if the request is not about keys.
     pub fn add(&mut self, now: Duration, key: &[u8], client: &[u8], load: Load) {
-        if slice_at(now) > self.current_number {
-            self.begin_slice(now);
+        if slice_at(now) > self.current_index {
+            self.start_slice(now);
         }
-        let key = cut(key);
-        let client = cut(client);
+        let key = truncate_name(key);
+        let client = truncate_name(client);
         self.batch.names.extend_from_slice(key);
         self.batch.names.extend_from_slice(client);
-        self.batch.samples.push((key.len(), client.len(), load));
+        self.batch.samples.push(Sample { key_len: key.len(), client_len: client.len(), load });
         if self.batch.samples.len() == BATCH_SAMPLES {
-            self.finish_batch();
+            self.flush_batch();
         }
     }
 
-    fn finish_batch(&mut self) {
+    fn flush_batch(&mut self) {
         self.batch.add_to(&mut self.current);
         self.batch.names.clear();
         self.batch.samples.clear();
     }
 
-    fn begin_slice(&mut self, now: Duration) {
-        self.finish_batch();
+    fn start_slice(&mut self, now: Duration) {
+        self.flush_batch();
         let mut slice = std::mem::take(&mut self.current);
         for sketch in [&mut slice.keys, &mut slice.prefixes, &mut slice.clients] {
             sketch.finish();
         }
-        self.finished.push_back((self.current_number, Arc::new(slice)));
-        self.finished.retain(|(number, _)| *number >= oldest_slice(now));
-        self.current_number = slice_at(now);
+        self.finished.push_back((self.current_index, Arc::new(slice)));
+        self.finished.retain(|(index, _)| *index >= oldest_slice(now));
+        self.current_index = slice_at(now);
     }
 
     /// How much time a window covers at `now`.
@@ -118,12 +125,12 @@ impl Summary {
     pub fn of(windows: &[Window], now: Duration) -> Self {
         let mut sum = Self::default();
         for window in windows {
-            let finished = window.finished.iter().map(|(number, slice)| (*number, &**slice));
+            let finished = window.finished.iter().map(|(index, slice)| (*index, &**slice));
             let mut batch = Self::default();
             window.batch.add_to(&mut batch);
-            let current = [&window.current, &batch].map(|slice| (window.current_number, slice));
+            let current = [&window.current, &batch].map(|slice| (window.current_index, slice));
             let slices = finished.chain(current);
-            for (_, slice) in slices.filter(|(number, _)| *number >= oldest_slice(now)) {
+            for (_, slice) in slices.filter(|(index, _)| *index >= oldest_slice(now)) {
                 sum.total += slice.total;
                 sum.keys.merge(&slice.keys);
                 sum.prefixes.merge(&slice.prefixes);

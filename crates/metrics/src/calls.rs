@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prometheus::core::Desc;
 use prometheus::proto::{Counter, LabelPair, Metric, MetricFamily};
 
-use crate::family::About;
+use crate::family::Descriptor;
 
 /// The number of methods that are counted.
 const RPC_COUNT: usize = METHODS.len();
@@ -56,7 +56,7 @@ impl CallCounters {
         Self { rows: std::iter::repeat_with(Row::default).take(RPC_COUNT).collect() }
     }
 
-    /// Counts a call that has begun.
+    /// Counts a call that has started.
     #[inline]
     pub fn started(&self, rpc: Rpc) {
         self.rows[row(rpc)].started.add(1);
@@ -87,17 +87,17 @@ pub(crate) struct Collector {
     descs: Vec<Desc>,
 }
 
-const STARTED: About =
-    About::counter("grpc_server_started_total", "Total number of RPCs started on the server.");
-const RECEIVED: About = About::counter(
+const STARTED: Descriptor =
+    Descriptor::counter("grpc_server_started_total", "Total number of RPCs started on the server.");
+const RECEIVED: Descriptor = Descriptor::counter(
     "grpc_server_msg_received_total",
     "Total number of RPC stream messages received on the server.",
 );
-const SENT: About = About::counter(
+const SENT: Descriptor = Descriptor::counter(
     "grpc_server_msg_sent_total",
     "Total number of gRPC stream messages sent by the server.",
 );
-const HANDLED: About = About::counter(
+const HANDLED: Descriptor = Descriptor::counter(
     "grpc_server_handled_total",
     "Total number of RPCs completed on the server, regardless of success or failure.",
 );
@@ -106,13 +106,13 @@ impl Collector {
     pub(crate) fn new(
         reactors: Arc<Mutex<Vec<Arc<CallCounters>>>>,
     ) -> Result<Self, prometheus::Error> {
-        let plain = ["grpc_method", "grpc_service", "grpc_type"];
-        let coded = ["grpc_code", "grpc_method", "grpc_service", "grpc_type"];
+        let labels = ["grpc_method", "grpc_service", "grpc_type"];
+        let labels_with_code = ["grpc_code", "grpc_method", "grpc_service", "grpc_type"];
         let descs = [
-            STARTED.desc(&plain)?,
-            RECEIVED.desc(&plain)?,
-            SENT.desc(&plain)?,
-            HANDLED.desc(&coded)?,
+            STARTED.desc(&labels)?,
+            RECEIVED.desc(&labels)?,
+            SENT.desc(&labels)?,
+            HANDLED.desc(&labels_with_code)?,
         ];
         Ok(Self { reactors, descs: descs.into() })
     }
@@ -125,13 +125,13 @@ impl prometheus::core::Collector for Collector {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let reactors = self.reactors.lock().clone();
-        let plain = |about: About, count: fn(&Row) -> u64| {
+        let family = |descriptor: Descriptor, count: fn(&Row) -> u64| {
             let metrics = METHODS.iter().filter_map(|method| {
                 let total =
                     reactors.iter().map(|reactor| count(&reactor.rows[row(method.rpc)])).sum();
-                is_shown(method, total).then(|| metric(labels(method, None), total))
+                is_exported(method, total).then(|| metric(labels(method, None), total))
             });
-            about.family(metrics.collect())
+            descriptor.family(metrics.collect())
         };
         let mut handled = Vec::with_capacity(RPC_COUNT * CODES);
         for method in &METHODS {
@@ -140,30 +140,30 @@ impl prometheus::core::Collector for Collector {
                     reactor.rows[row(method.rpc)].handled[code as usize].get()
                 };
                 let total = reactors.iter().map(count).sum();
-                if is_shown(method, total) {
+                if is_exported(method, total) {
                     handled.push(metric(labels(method, Some(code.name())), total));
                 }
             }
         }
         vec![
-            plain(STARTED, |row| row.started.get()),
-            plain(RECEIVED, |row| row.received.get()),
-            plain(SENT, |row| row.sent.get()),
+            family(STARTED, |row| row.started.get()),
+            family(RECEIVED, |row| row.received.get()),
+            family(SENT, |row| row.sent.get()),
             HANDLED.family(handled),
         ]
     }
 }
 
-fn is_shown(method: &Method, total: u64) -> bool {
-    total > 0 || !is_late(method)
+fn is_exported(method: &Method, total: u64) -> bool {
+    total > 0 || !is_lazily_exported(method)
 }
 
 /// Whether the metrics of a method appear only with its first call. etcd registers locks and
 /// elections after it has created its counters, and reflection is not one of etcd's own services.
-pub(crate) fn is_late(method: &Method) -> bool {
-    const LATE: [&str; 3] =
+pub(crate) fn is_lazily_exported(method: &Method) -> bool {
+    const LAZY_SERVICES: [&str; 3] =
         ["v3lockpb.Lock", "v3electionpb.Election", "grpc.reflection.v1.ServerReflection"];
-    LATE.contains(&method.service)
+    LAZY_SERVICES.contains(&method.service)
 }
 
 /// The values of the labels `grpc_method`, `grpc_service` and `grpc_type`.

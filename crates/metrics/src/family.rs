@@ -5,13 +5,13 @@ use prometheus::proto::{Counter, Gauge, Metric, MetricFamily, MetricType};
 
 /// Name, help text and type of a metric.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct About {
+pub(crate) struct Descriptor {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
     pub(crate) kind: MetricType,
 }
 
-impl About {
+impl Descriptor {
     pub(crate) const fn counter(name: &'static str, help: &'static str) -> Self {
         Self { name, help, kind: MetricType::COUNTER }
     }

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 
-use crate::family::About;
+use crate::family::Descriptor;
 
-const DROPPED: About = About::counter(
+const DROPPED: Descriptor = Descriptor::counter(
     "etcd_log_dropped_lines_total",
     "The total number of log lines that a stalled or failing output has lost, summed over all outputs.",
 );

@@ -269,7 +269,7 @@ impl Metrics {
             );
             let labels = ["grpc_method", "grpc_service", "grpc_type"];
             let handling = HistogramVec::new(options, &labels).expect("a fixed description");
-            for method in METHODS.iter().filter(|method| !calls::is_late(method)) {
+            for method in METHODS.iter().filter(|method| !calls::is_lazily_exported(method)) {
                 handling.with_label_values(&calls::call_labels(method));
             }
             self.registry.register(Box::new(handling.clone())).expect("the histogram is registered only once");

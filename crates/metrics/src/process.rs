@@ -4,7 +4,7 @@ use platform::{Resources, Usage};
 use prometheus::core::Desc;
 use prometheus::proto::MetricFamily;
 
-use crate::family::About;
+use crate::family::Descriptor;
 use crate::go;
 
 /// Collects the metrics of this process. It queries the OS at every scrape.
@@ -15,7 +15,7 @@ pub struct ProcessCollector {
 
 /// A value that describes the process.
 #[derive(Clone, Copy)]
-pub(crate) enum Fact {
+pub(crate) enum Source {
     CpuSeconds,
     ResidentBytes,
     VirtualBytes,
@@ -33,25 +33,25 @@ pub(crate) enum Fact {
 }
 
 #[rustfmt::skip]
-const VALUES: [(Fact, About); 11] = [
-    (Fact::CpuSeconds, About::counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")),
-    (Fact::ResidentBytes, About::gauge("process_resident_memory_bytes", "Resident memory size in bytes.")),
-    (Fact::VirtualBytes, About::gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.")),
-    (Fact::VirtualMaxBytes, About::gauge("process_virtual_memory_max_bytes", "Maximum amount of virtual memory available in bytes.")),
-    (Fact::StartTime, About::gauge("process_start_time_seconds", "Start time of the process since unix epoch in seconds.")),
-    (Fact::OpenFiles, About::gauge("process_open_fds", "Number of open file descriptors.")),
-    (Fact::MaxFiles, About::gauge("process_max_fds", "Maximum number of open file descriptors.")),
-    (Fact::ReceivedBytes, About::counter("process_network_receive_bytes_total", "Number of bytes received by the process over the network.")),
-    (Fact::SentBytes, About::counter("process_network_transmit_bytes_total", "Number of bytes sent by the process over the network.")),
-    (Fact::OpenFiles, About::gauge("os_fd_used", "The number of used file descriptors.")),
-    (Fact::MaxFiles, About::gauge("os_fd_limit", "The file descriptor limit.")),
+const VALUES: [(Source, Descriptor); 11] = [
+    (Source::CpuSeconds, Descriptor::counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")),
+    (Source::ResidentBytes, Descriptor::gauge("process_resident_memory_bytes", "Resident memory size in bytes.")),
+    (Source::VirtualBytes, Descriptor::gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.")),
+    (Source::VirtualMaxBytes, Descriptor::gauge("process_virtual_memory_max_bytes", "Maximum amount of virtual memory available in bytes.")),
+    (Source::StartTime, Descriptor::gauge("process_start_time_seconds", "Start time of the process since unix epoch in seconds.")),
+    (Source::OpenFiles, Descriptor::gauge("process_open_fds", "Number of open file descriptors.")),
+    (Source::MaxFiles, Descriptor::gauge("process_max_fds", "Maximum number of open file descriptors.")),
+    (Source::ReceivedBytes, Descriptor::counter("process_network_receive_bytes_total", "Number of bytes received by the process over the network.")),
+    (Source::SentBytes, Descriptor::counter("process_network_transmit_bytes_total", "Number of bytes sent by the process over the network.")),
+    (Source::OpenFiles, Descriptor::gauge("os_fd_used", "The number of used file descriptors.")),
+    (Source::MaxFiles, Descriptor::gauge("os_fd_limit", "The file descriptor limit.")),
 ];
 
 impl ProcessCollector {
     /// Describes the metrics, for a registry.
     pub fn new() -> Result<Self, prometheus::Error> {
-        let values = VALUES.iter().chain(&go::VALUES).map(|(_, about)| about);
-        let descs = values.chain([&go::PAUSES]).map(|about| about.desc(&[]));
+        let values = VALUES.iter().chain(&go::VALUES).map(|(_, descriptor)| descriptor);
+        let descs = values.chain([&go::PAUSES]).map(|descriptor| descriptor.desc(&[]));
         Ok(Self { descs: descs.collect::<Result<_, _>>()? })
     }
 }
@@ -68,23 +68,26 @@ impl prometheus::core::Collector for ProcessCollector {
         let limits = Limits::read();
         // Go reports an unlimited resource as the maximum value.
         let limit = |limit: Option<u64>| limit.unwrap_or(u64::MAX) as f64;
-        let value = |fact| match fact {
-            Fact::CpuSeconds => usage.cpu_seconds,
-            Fact::ResidentBytes => usage.resident_bytes as f64,
-            Fact::VirtualBytes => usage.virtual_bytes as f64,
-            Fact::VirtualMaxBytes => limit(limits.virtual_bytes),
-            Fact::StartTime => usage.start_time,
-            Fact::OpenFiles => usage.open_files as f64,
-            Fact::MaxFiles => limit(limits.open_files),
-            Fact::ReceivedBytes => usage.received_bytes as f64,
-            Fact::SentBytes => usage.sent_bytes as f64,
-            Fact::Threads => usage.threads as f64,
-            Fact::Processors => resources.processors as f64,
-            Fact::MemoryLimit => resources.memory_bytes.unwrap_or(i64::MAX.unsigned_abs()) as f64,
-            Fact::None => 0.0,
+        let value = |source| match source {
+            Source::CpuSeconds => usage.cpu_seconds,
+            Source::ResidentBytes => usage.resident_bytes as f64,
+            Source::VirtualBytes => usage.virtual_bytes as f64,
+            Source::VirtualMaxBytes => limit(limits.virtual_bytes),
+            Source::StartTime => usage.start_time,
+            Source::OpenFiles => usage.open_files as f64,
+            Source::MaxFiles => limit(limits.open_files),
+            Source::ReceivedBytes => usage.received_bytes as f64,
+            Source::SentBytes => usage.sent_bytes as f64,
+            Source::Threads => usage.threads as f64,
+            Source::Processors => resources.processors as f64,
+            Source::MemoryLimit => resources.memory_bytes.unwrap_or(i64::MAX.unsigned_abs()) as f64,
+            Source::None => 0.0,
         };
         let values = VALUES.iter().chain(&go::VALUES);
-        values.map(|(fact, about)| about.value(value(*fact))).chain([go::pauses()]).collect()
+        values
+            .map(|(source, descriptor)| descriptor.value(value(*source)))
+            .chain([go::pauses()])
+            .collect()
     }
 }
 

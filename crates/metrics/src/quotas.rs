@@ -13,7 +13,7 @@ use crate::text::Series;
 const NAMESPACE: &str = "etcd_server_prefix_quota_";
 /// The byte budget of per-prefix series in a scrape. Tenants choose the prefix names, and our tools
 /// read responses of up to 16 MiB.
-const PAGE_BYTES_MAX: usize = 8 << 20;
+const SCRAPE_BYTES_MAX: usize = 8 << 20;
 /// The maximum length of a line in bytes, excluding the key prefix.
 const LINE_BYTES: usize = 90;
 /// A prefix with a longer label gets only the budget that the others leave.
@@ -43,7 +43,7 @@ pub struct PrefixQuota {
     pub written: Amount,
     /// False for a report-only quota.
     pub enforced: bool,
-    /// The requests that the member has refused.
+    /// The requests that the member has rejected.
     pub refused: u64,
 }
 
@@ -72,7 +72,8 @@ impl PrefixQuota {
     /// The highest share of a limit that is used, in percent and rounded down.
     #[must_use]
     pub fn percent(&self) -> u64 {
-        let percent = |(_, it): (_, Amount)| it.used.saturating_mul(100).checked_div(it.limit?);
+        let percent =
+            |(_, usage): (_, Amount)| usage.used.saturating_mul(100).checked_div(usage.limit?);
         self.amounts().into_iter().filter_map(percent).max().unwrap_or(0)
     }
 
@@ -81,8 +82,8 @@ impl PrefixQuota {
     }
 
     /// An upper bound on the size of its series in a scrape.
-    fn page_bytes(&self) -> usize {
-        let limits = self.amounts().iter().filter(|(_, amount)| amount.limit.is_some()).count();
+    fn scrape_bytes(&self) -> usize {
+        let limits = self.amounts().iter().filter(|(_, usage)| usage.limit.is_some()).count();
         (5 + limits) * (LINE_BYTES + self.label_bytes())
     }
 
@@ -92,16 +93,16 @@ impl PrefixQuota {
         path.rsplit_once('/').map_or("", |(parent, _)| parent)
     }
 
-    fn take(&mut self, name: &str, resource: Option<&str>, value: u64) {
-        let amount = match resource {
+    fn set_sample(&mut self, name: &str, resource: Option<&str>, value: u64) {
+        let usage = match resource {
             Some("bytes") => Some(&mut self.bytes),
             Some("keys") => Some(&mut self.keys),
             Some("written") => Some(&mut self.written),
             _ => None,
         };
-        match (name, amount) {
-            ("used", Some(amount)) => amount.used = value,
-            ("limit", Some(amount)) => amount.limit = Some(value),
+        match (name, usage) {
+            ("used", Some(usage)) => usage.used = value,
+            ("limit", Some(usage)) => usage.limit = Some(value),
             ("enforced", _) => self.enforced = value > 0,
             ("refused_total", _) => self.refused = value,
             _ => {}
@@ -112,21 +113,21 @@ impl PrefixQuota {
 impl Quotas {
     /// The prefixes that fit in a scrape. They are chosen round robin across parents, fullest
     /// first, so that one rule's children do not displace another's.
-    fn shown(&self) -> Vec<&PrefixQuota> {
+    fn exported(&self) -> Vec<&PrefixQuota> {
         let mut quotas: Vec<_> = self.prefixes.iter().collect();
         quotas.sort_by_cached_key(|quota| Reverse(quota.percent()));
-        let mut turns: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut rounds: BTreeMap<&str, usize> = BTreeMap::new();
         let mut ranked = Vec::new();
         for quota in quotas {
-            let turn = turns.entry(quota.parent()).or_default();
-            *turn += 1;
-            ranked.push(((quota.label_bytes() > SHORT_LABEL_BYTES_MAX, *turn), quota));
+            let round = rounds.entry(quota.parent()).or_default();
+            *round += 1;
+            ranked.push(((quota.label_bytes() > SHORT_LABEL_BYTES_MAX, *round), quota));
         }
         ranked.sort_by_key(|(rank, _)| *rank);
         let mut bytes = 0;
         let fits = |quota: &&PrefixQuota| {
-            bytes += quota.page_bytes();
-            bytes <= PAGE_BYTES_MAX
+            bytes += quota.scrape_bytes();
+            bytes <= SCRAPE_BYTES_MAX
         };
         ranked.into_iter().map(|(_, quota)| quota).take_while(fits).collect()
     }
@@ -134,24 +135,26 @@ impl Quotas {
     /// The metrics with these values.
     #[must_use]
     pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
-        const FIXED: &str = "a fixed description";
+        const VALID_DESCRIPTOR: &str = "a fixed description";
         let options = |name: &str, help: &str| Opts::new(format!("{NAMESPACE}{name}"), help);
-        let gauge =
-            |name, help, labels: &[&str]| GaugeVec::new(options(name, help), labels).expect(FIXED);
+        let gauge = |name, help, labels: &[&str]| {
+            GaugeVec::new(options(name, help), labels).expect(VALID_DESCRIPTOR)
+        };
         let labels = ["prefix", "resource"];
         let used = gauge("used", "The bytes, keys or written bytes of a prefix.", &labels);
         let limit = gauge("limit", "The limit of a prefix.", &labels);
         let enforced = gauge("enforced", "0 if the limits only report.", &["prefix"]);
         let help = "The total number of requests that this member has refused for a quota.";
-        let refused = CounterVec::new(options("refused_total", help), &["prefix"]).expect(FIXED);
-        let shown = self.shown();
+        let refused =
+            CounterVec::new(options("refused_total", help), &["prefix"]).expect(VALID_DESCRIPTOR);
+        let exported = self.exported();
         let omitted = gauge("omitted", "The prefixes for which this page has no room.", &[]);
-        omitted.with_label_values::<&str>(&[]).set((self.prefixes.len() - shown.len()) as f64);
-        for quota in shown {
+        omitted.with_label_values::<&str>(&[]).set((self.prefixes.len() - exported.len()) as f64);
+        for quota in exported {
             let prefix = quota.prefix.as_str();
-            for (resource, amount) in quota.amounts() {
-                used.with_label_values(&[prefix, resource]).set(amount.used as f64);
-                if let Some(value) = amount.limit {
+            for (resource, usage) in quota.amounts() {
+                used.with_label_values(&[prefix, resource]).set(usage.used as f64);
+                if let Some(value) = usage.limit {
                     limit.with_label_values(&[prefix, resource]).set(value as f64);
                 }
             }
@@ -179,15 +182,15 @@ impl Quotas {
                 ("counting", _) => counting = value > 0.0,
                 (_, Some(prefix)) => {
                     let quota = by_prefix.entry(prefix).or_default();
-                    quota.take(name, series.label("resource"), value as u64);
+                    quota.set_sample(name, series.label("resource"), value as u64);
                 }
                 _ => {}
             }
         }
         // The backslash is the only character of a prefix that a label escapes.
-        let named =
+        let with_prefix =
             |(label, quota): (&str, _)| PrefixQuota { prefix: label.replace(r"\\", r"\"), ..quota };
-        let mut prefixes: Vec<_> = by_prefix.into_iter().map(named).collect();
+        let mut prefixes: Vec<_> = by_prefix.into_iter().map(with_prefix).collect();
         prefixes.sort_by_key(|quota| Reverse(quota.percent()));
         Some(Self { rules_checksum: checksum?, counting, prefixes })
     }
@@ -199,7 +202,7 @@ mod tests {
     use crate::text;
 
     #[test]
-    fn a_page_gives_back_what_was_written_with_the_fullest_first() {
+    fn a_scrape_round_trips_with_the_fullest_first() {
         let quota = |prefix: &str, used| PrefixQuota {
             prefix: prefix.to_owned(),
             bytes: Amount { used: used << 33, limit: Some(10 << 33) },
@@ -210,23 +213,18 @@ mod tests {
         };
         let prefixes = vec![quota(r"/z\x20}resource=/", 12), quota("/a/*", 3)];
         let quotas = Quotas { rules_checksum: u32::MAX, counting: true, prefixes };
-        let families: Vec<_> = quotas.collectors().iter().flat_map(|it| it.collect()).collect();
+        let families: Vec<_> =
+            quotas.collectors().iter().flat_map(|usage| usage.collect()).collect();
         assert_eq!(quotas.prefixes[0].percent(), 120);
         assert_eq!(Quotas::read(text::samples(&text::encode(&families))), Some(quotas));
         assert_eq!(Quotas::read(text::samples("etcd_server_is_leader 1\n")), None);
     }
 
     #[test]
-    fn no_names_make_the_page_too_large_or_displace_other_tenants() {
+    fn no_names_make_the_scrape_too_large_or_displace_other_tenants() {
         let quota = |prefix: String, used| {
-            let amount = Amount { used, limit: Some(u64::MAX / 3) };
-            PrefixQuota {
-                prefix,
-                bytes: amount,
-                keys: amount,
-                written: amount,
-                ..Default::default()
-            }
+            let usage = Amount { used, limit: Some(u64::MAX / 3) };
+            PrefixQuota { prefix, bytes: usage, keys: usage, written: usage, ..Default::default() }
         };
         for (name, count) in [(r"\xff".repeat(250), 4096), ("n".repeat(200), 8192)] {
             let crowd = (0..count).map(|number| quota(format!("/j/{name}{number}/"), u64::MAX / 3));
@@ -235,11 +233,11 @@ mod tests {
             prefixes.push(quota("/t/b/".to_owned(), 0));
             let quotas = Quotas { prefixes, ..Quotas::default() };
             let families: Vec<_> = quotas.collectors().iter().flat_map(|it| it.collect()).collect();
-            let page = text::encode(&families);
-            assert!(page.len() < PAGE_BYTES_MAX + 2000, "{}", page.len());
-            let shown = Quotas::read(text::samples(&page)).expect("quotas").prefixes;
-            assert_eq!(shown.iter().filter(|it| it.prefix.starts_with("/t/")).count(), 2);
-            assert!(page.contains(&format!("quota_omitted {}\n", count + 2 - shown.len())));
+            let scrape = text::encode(&families);
+            assert!(scrape.len() < SCRAPE_BYTES_MAX + 2000, "{}", scrape.len());
+            let exported = Quotas::read(text::samples(&scrape)).expect("quotas").prefixes;
+            assert_eq!(exported.iter().filter(|it| it.prefix.starts_with("/t/")).count(), 2);
+            assert!(scrape.contains(&format!("quota_omitted {}\n", count + 2 - exported.len())));
         }
     }
 }

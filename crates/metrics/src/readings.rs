@@ -52,8 +52,8 @@ impl Readings {
 
     /// Parses a scrape, and skips the lines that are not samples.
     #[must_use]
-    pub fn parse(page: &str) -> Self {
-        let samples = text::samples(page).filter(|(series, _)| !series.0.starts_with(UNUSED));
+    pub fn parse(scrape: &str) -> Self {
+        let samples = text::samples(scrape).filter(|(series, _)| !series.0.starts_with(UNUSED));
         Self(samples.map(|(series, value)| (series.0.to_owned(), value)).collect())
     }
 
@@ -111,63 +111,68 @@ impl Readings {
     #[must_use]
     pub fn rate(&self, name: &str, before: &Self, elapsed: Duration) -> Option<f64> {
         let increase = self.sum(name)? - before.sum(name).unwrap_or_default();
-        (increase >= 0.0 && !elapsed.is_zero()).then(|| increase / elapsed.as_secs_f64())
+        if increase >= 0.0 && !elapsed.is_zero() {
+            Some(increase / elapsed.as_secs_f64())
+        } else {
+            None
+        }
     }
 
     /// The tail of a histogram above `bound`, which must be the bound of a bucket. Only the first
-    /// series that are `wanted` count.
+    /// series that match `filter` count.
     pub fn tail(
         &self,
         name: &str,
         bound: f64,
-        wanted: impl Fn(Series<'_>) -> bool,
+        filter: impl Fn(Series<'_>) -> bool,
     ) -> Option<Tail> {
-        let buckets = self.buckets(name, wanted);
+        let buckets = self.buckets(name, filter);
         let up_to = |bound: f64| {
             // Bounds are products, which a server may round differently.
-            let has_bound =
-                |it: &&Bucket| it.bound == bound || (it.bound / bound - 1.0).abs() < 1e-6;
+            let has_bound = |candidate: &&Bucket| {
+                candidate.bound == bound || (candidate.bound / bound - 1.0).abs() < 1e-6
+            };
             buckets.iter().find(has_bound).map(|bucket| bucket.count as u64)
         };
         let all = up_to(f64::INFINITY)?;
         Some(Tail { above: all.saturating_sub(up_to(bound)?), all })
     }
 
-    /// The quantile `part` of the values that all series of a histogram have observed since
+    /// The given `quantile` of the values that all series of a histogram have observed since
     /// `before`. As in Prometheus, values are assumed to be evenly distributed within a bucket.
     /// `None` if there were no observations.
     #[must_use]
-    pub fn quantile(&self, name: &str, before: Option<&Self>, part: f64) -> Option<f64> {
+    pub fn quantile(&self, name: &str, before: Option<&Self>, quantile: f64) -> Option<f64> {
         let now = self.summed_buckets(name);
         let before = before.map(|before| before.summed_buckets(name)).unwrap_or_default();
         let count = |bucket: &Bucket| {
             let old = before.iter().find(|old| old.bound == bucket.bound);
             // After a restart, the member counts from zero.
-            let since = bucket.count - old.map_or(0.0, |old| old.count);
-            if since < 0.0 { bucket.count } else { since }
+            let increase = bucket.count - old.map_or(0.0, |old| old.count);
+            if increase < 0.0 { bucket.count } else { increase }
         };
         let total = now.last().map(count).filter(|total| *total > 0.0)?;
         let mut low = 0.0;
         let mut below = 0.0;
         for bucket in &now {
-            let upto = count(bucket);
-            if upto >= part * total {
+            let cumulative = count(bucket);
+            if cumulative >= quantile * total {
                 if bucket.bound.is_infinite() {
                     return Some(low);
                 }
-                let within = (part * total - below) / (upto - below);
-                return Some(low + (bucket.bound - low) * within);
+                let fraction = (quantile * total - below) / (cumulative - below);
+                return Some(low + (bucket.bound - low) * fraction);
             }
             low = bucket.bound;
-            below = upto;
+            below = cumulative;
         }
         None
     }
 
-    /// The buckets of a histogram whose series are `wanted`, in the order of the scrape.
-    fn buckets(&self, name: &str, wanted: impl Fn(Series<'_>) -> bool) -> Vec<Bucket> {
+    /// The buckets of a histogram whose series match `filter`, in the order of the scrape.
+    fn buckets(&self, name: &str, filter: impl Fn(Series<'_>) -> bool) -> Vec<Bucket> {
         let name = format!("{name}_bucket");
-        let series = self.series(&name).filter(|(series, _)| wanted(*series));
+        let series = self.series(&name).filter(|(series, _)| filter(*series));
         let buckets = series.filter_map(|(series, count)| {
             Some(Bucket { bound: series.label("le")?.parse().ok()?, count })
         });
@@ -199,8 +204,8 @@ mod tests {
     #[test]
     fn only_a_successful_response_is_read() {
         let read = |status, body: &[u8]| Readings::from_response(status, body);
-        assert_eq!(read(200, b"\xff\na 3\n").map(|it| it.number("a")), Ok(Some(3)));
-        assert_eq!(read(200, b"<html>").map(|it| it.samples().count()), Ok(0));
+        assert_eq!(read(200, b"\xff\na 3\n").map(|bucket| bucket.number("a")), Ok(Some(3)));
+        assert_eq!(read(200, b"<html>").map(|bucket| bucket.samples().count()), Ok(0));
         assert_eq!(read(404, b"a 3\n").map(drop), Err("HTTP status 404".to_owned()));
     }
 
@@ -233,8 +238,8 @@ mod tests {
     #[test]
     fn the_compiler_tells_quorate_from_etcd() {
         let is_quorate = |compiler: &str| {
-            let page = format!("etcd_server_go_version{{server_go_version=\"{compiler}\"}} 1\n");
-            Readings::parse(&page).is_quorate()
+            let scrape = format!("etcd_server_go_version{{server_go_version=\"{compiler}\"}} 1\n");
+            Readings::parse(&scrape).is_quorate()
         };
         assert_eq!(is_quorate("go1.16.3"), Some(false));
         assert_eq!(is_quorate("rust1.90.0"), Some(true));
@@ -254,9 +259,9 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_is_that_of_the_wanted_series() {
+    fn a_tail_is_that_of_the_matching_series() {
         let readings = Readings::parse(PAGE);
-        let tail = |bound, t| readings.tail("h", bound, |it| it.label("t") == Some(t));
+        let tail = |bound, t| readings.tail("h", bound, |bucket| bucket.label("t") == Some(t));
         let later = Tail { above: 50, all: 100 };
         let earlier = Tail { above: 0, all: 50 };
         assert_eq!(tail(0.002, "p"), Some(later));

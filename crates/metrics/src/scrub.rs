@@ -5,7 +5,7 @@ use prometheus::{IntCounter, IntGauge};
 
 use crate::Metrics;
 
-const FIXED: &str = "a fixed description";
+const VALID_DESCRIPTOR: &str = "a fixed description";
 
 /// The metrics `etcd_server_scrub_*`.
 #[derive(Debug)]
@@ -30,12 +30,13 @@ impl ScrubMetrics {
     #[must_use]
     pub fn new(metrics: &Metrics) -> Self {
         let gauge = |name: &str, help: &str| {
-            let gauge = IntGauge::new(name, help).expect(FIXED);
+            let gauge = IntGauge::new(name, help).expect(VALID_DESCRIPTOR);
             metrics.show(vec![Box::new(gauge.clone())]);
             gauge
         };
         let help = "The total number of bytes that the scrub has read.";
-        let read_bytes = IntCounter::new("etcd_server_scrub_read_bytes_total", help).expect(FIXED);
+        let read_bytes =
+            IntCounter::new("etcd_server_scrub_read_bytes_total", help).expect(VALID_DESCRIPTOR);
         metrics.show(vec![Box::new(read_bytes.clone())]);
         Self {
             is_sealed: gauge(

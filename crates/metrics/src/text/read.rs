@@ -32,13 +32,13 @@ pub enum Line<'a> {
 }
 
 /// The lines of a scrape. A trailing newline yields a final empty line.
-pub fn lines(page: &str) -> impl Iterator<Item = Line<'_>> {
-    page.split('\n').map(Line::parse)
+pub fn lines(scrape: &str) -> impl Iterator<Item = Line<'_>> {
+    scrape.split('\n').map(Line::parse)
 }
 
 /// The series of a scrape, each with its value.
-pub fn samples(page: &str) -> impl Iterator<Item = (Series<'_>, f64)> {
-    lines(page).filter_map(|line| match line {
+pub fn samples(scrape: &str) -> impl Iterator<Item = (Series<'_>, f64)> {
+    lines(scrape).filter_map(|line| match line {
         Line::Sample { series, value } => Some((series, value)),
         _ => None,
     })
@@ -82,26 +82,26 @@ impl<'a> Series<'a> {
     /// The value of a label.
     #[must_use]
     pub fn label(self, name: &str) -> Option<&'a str> {
-        self.find_label(name).map(|place| &self.0[place])
+        self.find_label(name).map(|range| &self.0[range])
     }
 
     /// The series with another value for a label. Without that label, it is unchanged.
     #[must_use]
     pub fn with_label(self, name: &str, value: &str) -> String {
         let mut series = self.0.to_owned();
-        if let Some(place) = self.find_label(name) {
-            series.replace_range(place, value);
+        if let Some(range) = self.find_label(name) {
+            series.replace_range(range, value);
         }
         series
     }
 
-    /// The place of a label's value, between its quotation marks.
-    fn find_label(self, wanted: &str) -> Option<Range<usize>> {
+    /// The position of a label's value, between its quotation marks.
+    fn find_label(self, label: &str) -> Option<Range<usize>> {
         let (_, mut rest) = self.0.split_once('{')?;
         loop {
             let (name, quoted) = rest.split_once("=\"")?;
             let len = closing_quote(quoted)?;
-            if name.trim_start_matches([',', ' ']) == wanted {
+            if name.trim_start_matches([',', ' ']) == label {
                 let start = self.0.len() - quoted.len();
                 return Some(start..start + len);
             }
@@ -110,7 +110,7 @@ impl<'a> Series<'a> {
     }
 }
 
-/// The place of the first quotation mark that is not escaped.
+/// The position of the first quotation mark that is not escaped.
 fn closing_quote(text: &str) -> Option<usize> {
     let mut is_escaped = false;
     text.bytes().position(|byte| {
