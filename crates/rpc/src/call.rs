@@ -35,7 +35,7 @@ pub(crate) struct CallKey {
 pub(crate) struct CallInfo {
     pub(crate) key: CallKey,
     pub(crate) rpc: Rpc,
-    pub(crate) begun: Instant,
+    pub(crate) started_at: Instant,
     /// The client's deadline.
     pub(crate) deadline: Option<Instant>,
     /// Whether the client wants the stream to end when there is no leader.
@@ -44,7 +44,7 @@ pub(crate) struct CallInfo {
     /// is then deferred.
     pub(crate) is_congested: bool,
     /// Whether a put with `ignore_value` may get a [`mvcc::quota::PinnedValue`].
-    pub(crate) may_be_pinned: bool,
+    pub(crate) allow_pinning: bool,
     /// The credentials with which the RPC is made.
     pub(crate) credentials: CredentialsId,
     pub(crate) flow: Flow,
@@ -61,13 +61,13 @@ impl CallInfo {
         Self {
             key,
             rpc: head.rpc,
-            begun: now,
+            started_at: now,
             // `now` is the start of the iteration. The client may have sent the call much later, if
             // the process was paused since.
             deadline: head.timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             requires_leader: head.requires_leader,
             is_congested: false,
-            may_be_pinned: true,
+            allow_pinning: true,
             credentials,
             flow,
         }
@@ -79,7 +79,7 @@ impl CallInfo {
     }
 
     /// Whether the client's deadline has passed.
-    pub(crate) fn is_late(&self, now: Instant) -> bool {
+    pub(crate) fn is_expired(&self, now: Instant) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
 
@@ -101,11 +101,11 @@ mod tests {
     fn a_deadline_does_not_count_from_before_the_call_was_sent() {
         let timeout = Duration::from_millis(400);
         let sent = Instant::now();
-        let turn = sent - timeout;
+        let iteration_start = sent - timeout;
         let connection = ConnectionKey { index: 0, generation: 0 };
         let key = CallKey { connection, stream: StreamId(1) };
         let head = Head { timeout: Some(timeout), ..Head::new(Rpc::KvPut) };
-        let call = CallInfo::new(key, &head, CredentialsId::NONE, Flow::default(), turn);
+        let call = CallInfo::new(key, &head, CredentialsId::NONE, Flow::default(), iteration_start);
         assert!(call.deadline >= Some(sent + timeout));
     }
 }

@@ -12,7 +12,7 @@
 //!            |                                                      +-> batch of proposals ----+           |
 //!            |                                                      +-> batch of reads --------+-> submit ----> consensus
 //!            |                                                      +-> command, watch request --------------> apply, hub
-//!            | Inbox (replies, reads, answers, watch responses) -> the call that waits -> http2::Server    |
+//!            | Inbox (replies, reads, results, watch responses) -> the call that waits -> http2::Server    |
 //!  socket <- | end of iteration: every connection with output is written once                              |
 //!            +---------------------------------------------------------------------------------------------+
 //! ```
@@ -75,11 +75,11 @@ mod task;
 mod transport;
 
 pub use limits::Limits;
-pub use member::debug_pages::DebugPages;
+pub use member::authenticator::{Login, LoginError, LoginOptions};
+pub use member::debug_endpoints::DebugPages;
 pub use member::id::{PEER_REACTOR, RequestIds, SERVER_REACTOR, Token, reactor_of};
 pub use member::inbox::{ConnectionPermit, Handshake, Inbox, ReactorMessage, Socket};
 pub use member::link::{AskLeader, LeaderAnswer, LeaderRequest, Link, WatchInput};
-pub use member::login::{Login, LoginError, LoginOptions};
 pub use member::peer_releases::PeerReleases;
 pub use member::port::Port;
 pub use member::range_memory::RangeMemory;

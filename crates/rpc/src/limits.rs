@@ -17,7 +17,7 @@ pub struct Limits {
     pub max_concurrent_streams: u32,
     /// `--grpc-keepalive-min-time`: a client that sends PINGs more often than this is disconnected.
     pub keepalive_min_time: Duration,
-    /// `--grpc-keepalive-interval`: a client that is silent for this long gets a PING; zero means
+    /// `--grpc-keepalive-interval`: a client that is idle for this long gets a PING; zero means
     /// never.
     pub keepalive_interval: Duration,
     /// `--grpc-keepalive-timeout`: a client that does not acknowledge that PING in this time is
@@ -81,7 +81,7 @@ pub struct Limits {
     pub extra: ExtraSettings,
 }
 
-/// How much larger than `max_request_bytes` a message may be before gRPC itself refuses it, as in
+/// How much larger than `max_request_bytes` a message may be before gRPC itself rejects it, as in
 /// etcd.
 const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 

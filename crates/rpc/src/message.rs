@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mvcc::Row;
 
 /// The capacity in bytes that a buffer may keep between messages.
-const SPARE_MAX: usize = 64 << 10;
+const RETAINED_CAPACITY_MAX: usize = 64 << 10;
 
 /// A buffer for one message or several of the same stream, in their frames. It is reused from
 /// response to response.
@@ -25,10 +25,10 @@ pub(crate) struct Frame {
     /// The length of the last message.
     message_len: usize,
     splices: Splices,
-    /// Whether the frame refers to memory of the database file, which must be given back soon.
+    /// Whether the frame refers to memory of the database file, which must be released soon.
     is_borrowed: bool,
     /// The result of the range, if this is the response to one.
-    pub(crate) found: RangeCounts,
+    pub(crate) range_counts: RangeCounts,
     /// The time spent reading the store for this response, which the iteration's timestamp does not
     /// include.
     pub(crate) took: Duration,
@@ -50,27 +50,38 @@ pub(crate) struct RangeCounts {
 
 /// Headroom for the frame's prefix, for the tag and the length of the header, and for the longest
 /// header.
-const FRONT_BYTES: usize = PREFIX_BYTES + 2 + 4 * 11;
+const HEADROOM_BYTES: usize = PREFIX_BYTES + 2 + 4 * 11;
 /// A frame without large key-value pairs is copied to the output if it is shorter than this.
-const LARGE: usize = 32 << 10;
+const COPY_BYTES_MAX: usize = 32 << 10;
 /// Key-value pairs are collected in buffers of this size. One buffer for all would be copied
 /// whenever it grows, and the allocator may make other threads wait meanwhile.
-const ROWS_BYTES: usize = 128 << 10;
+const CHUNK_BYTES: usize = 128 << 10;
 /// Space for a key-value pair that is copied, with its tag and length.
 const ROW_BYTES_MAX: usize = SPLICE_MIN + 16;
 /// Giving a buffer of this size back to the system takes about a millisecond.
-const HUGE: usize = 8 << 20;
+const BACKGROUND_FREE_BYTES: usize = 8 << 20;
+
+/// The protobuf field number of the header, which is the same in all responses.
+const HEADER_FIELD: u8 = 1;
+const WIRE_VARINT: u8 = 0;
+const WIRE_LENGTH_DELIMITED: u8 = 2;
+
+/// The one-byte protobuf tag of a field whose number is below 16.
+#[inline]
+const fn tag(field: u8, wire_type: u8) -> u8 {
+    field << 3 | wire_type
+}
 
 /// A buffer that a worker thread frees, so that the reactor's other calls don't wait for that.
-struct HugeBuffer(Vec<u8>);
+struct BackgroundFreeBuffer(Vec<u8>);
 
-impl AsRef<[u8]> for HugeBuffer {
+impl AsRef<[u8]> for BackgroundFreeBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Drop for HugeBuffer {
+impl Drop for BackgroundFreeBuffer {
     fn drop(&mut self) {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let bytes = std::mem::take(&mut self.0);
@@ -80,27 +91,27 @@ impl Drop for HugeBuffer {
 }
 
 impl Frame {
-    /// Begins an empty message, to which fields can be appended.
-    pub(crate) fn begin(&mut self) {
+    /// Starts an empty message, to which fields can be appended.
+    pub(crate) fn start_message(&mut self) {
         self.clear();
-        self.bytes.resize(FRONT_BYTES, 0);
-        self.start = FRONT_BYTES;
+        self.bytes.resize(HEADROOM_BYTES, 0);
+        self.start = HEADROOM_BYTES;
     }
 
     /// Appends a field with a number. Zero is left out.
     pub(crate) fn number(&mut self, field: u8, value: u64) {
         if value != 0 {
-            self.bytes.push(field << 3);
+            self.bytes.push(tag(field, WIRE_VARINT));
             append_varint(&mut self.bytes, value);
         }
     }
 
     /// Appends a field with a key-value pair. A long key-value pair is not copied.
     pub(crate) fn row(&mut self, field: u8, row: &Row<'_>) {
-        if self.bytes.len() > ROWS_BYTES - ROW_BYTES_MAX {
-            self.begin_buffer();
+        if self.bytes.len() > CHUNK_BYTES - ROW_BYTES_MAX {
+            self.start_chunk();
         }
-        self.bytes.push(field << 3 | 2);
+        self.bytes.push(tag(field, WIRE_LENGTH_DELIMITED));
         append_varint(&mut self.bytes, row.len() as u64);
         if row.len() < SPLICE_MIN {
             return self.bytes.extend_from_slice(row);
@@ -111,10 +122,10 @@ impl Frame {
 
     /// Keeps the fields so far without a copy, and continues in a new buffer.
     #[cold]
-    fn begin_buffer(&mut self) {
-        let full = std::mem::replace(&mut self.bytes, Vec::with_capacity(ROWS_BYTES));
-        self.bytes.resize(FRONT_BYTES, 0);
-        self.splices.absorb(&full.into(), FRONT_BYTES);
+    fn start_chunk(&mut self) {
+        let full = std::mem::replace(&mut self.bytes, Vec::with_capacity(CHUNK_BYTES));
+        self.bytes.resize(HEADROOM_BYTES, 0);
+        self.splices.absorb(&full.into(), HEADROOM_BYTES);
     }
 
     /// Puts the frame's prefix and the header in front of the appended fields. Returns the
@@ -123,15 +134,15 @@ impl Frame {
         let end = self.bytes.len();
         // The header is encoded at the end, because its length is not known before, and then moved
         // to the front.
-        self.bytes.push(1 << 3 | 2);
+        self.bytes.push(tag(HEADER_FIELD, WIRE_LENGTH_DELIMITED));
         self.bytes.push(u8::try_from(header.encoded_len()).unwrap_or(u8::MAX));
         header.encode(&mut self.bytes);
-        let head_len = self.bytes.len() - end;
-        assert!(head_len + PREFIX_BYTES <= FRONT_BYTES, "four varints fit into the front");
-        self.bytes.copy_within(end.., FRONT_BYTES - head_len);
+        let header_len = self.bytes.len() - end;
+        assert!(header_len + PREFIX_BYTES <= HEADROOM_BYTES, "four varints fit into the front");
+        self.bytes.copy_within(end.., HEADROOM_BYTES - header_len);
         self.bytes.truncate(end);
-        let len = head_len + end - FRONT_BYTES + self.splices.bytes();
-        self.start = FRONT_BYTES - head_len - PREFIX_BYTES;
+        let len = header_len + end - HEADROOM_BYTES + self.splices.bytes();
+        self.start = HEADROOM_BYTES - header_len - PREFIX_BYTES;
         self.bytes[self.start..self.start + PREFIX_BYTES].copy_from_slice(&prefix(len)?);
         self.message_len = len;
         Ok(len)
@@ -158,8 +169,8 @@ impl Frame {
 
     /// Compresses the single message in the frame. An empty message stays as it is, as in grpc-go.
     pub(crate) fn compress(&mut self) {
-        let pieces = self.splices.pieces(&self.bytes, self.start + PREFIX_BYTES);
-        let Some(compressed) = grpc::server::compress(pieces) else { return };
+        let chunks = self.splices.pieces(&self.bytes, self.start + PREFIX_BYTES);
+        let Some(compressed) = grpc::server::compress(chunks) else { return };
         self.clear();
         self.bytes = compressed;
     }
@@ -182,41 +193,41 @@ impl Frame {
     /// The whole content, if it is contiguous and short enough to be copied.
     pub(crate) fn small(&self) -> Option<&[u8]> {
         let bytes = self.bytes.get(self.start..).unwrap_or_default();
-        (self.splices.is_empty() && bytes.len() < LARGE).then_some(bytes)
+        if self.splices.is_empty() && bytes.len() < COPY_BYTES_MAX { Some(bytes) } else { None }
     }
 
     /// Removes and returns the whole content, without copying it.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Bytes> + use<> {
         let bytes = match std::mem::take(&mut self.bytes) {
-            bytes if bytes.len() < HUGE => bytes.into(),
-            bytes => Bytes::from_owner(HugeBuffer(bytes)),
+            bytes if bytes.len() < BACKGROUND_FREE_BYTES => bytes.into(),
+            bytes => Bytes::from_owner(BackgroundFreeBuffer(bytes)),
         };
-        let pieces = self.splices.take(bytes, self.start);
+        let chunks = self.splices.take(bytes, self.start);
         self.clear();
-        pieces
+        chunks
     }
 
     /// Removes and returns the single message, without its prefix.
     pub(crate) fn take_message(&mut self) -> Bytes {
         let message = self.start + PREFIX_BYTES;
-        let whole = if self.splices.is_empty() && self.len() >= LARGE {
+        let bytes = if self.splices.is_empty() && self.len() >= COPY_BYTES_MAX {
             Bytes::from(std::mem::take(&mut self.bytes)).slice(message..)
         } else {
-            let pieces: Vec<&[u8]> = self.splices.pieces(&self.bytes, message).collect();
-            pieces.concat().into()
+            let chunks: Vec<&[u8]> = self.splices.pieces(&self.bytes, message).collect();
+            chunks.concat().into()
         };
         self.clear();
-        whole
+        bytes
     }
 
     /// Removes and returns the single message, without its prefix, in chunks. A long one is not
     /// copied.
     pub(crate) fn take_message_chunks(&mut self) -> Vec<Bytes> {
-        if self.is_borrowed || self.len() < ROWS_BYTES {
+        if self.is_borrowed || self.len() < CHUNK_BYTES {
             return vec![self.take_message()];
         }
         self.start += PREFIX_BYTES;
-        self.take().filter(|piece| !piece.is_empty()).collect()
+        self.take().filter(|chunk| !chunk.is_empty()).collect()
     }
 
     /// Replaces the chunks that hold all but the last key-value pairs. `wrap` gets the sum of their
@@ -225,15 +236,15 @@ impl Frame {
         self.splices.wrap_runs(wrap(self.splices.bytes()));
     }
 
-    /// Whether the frame refers to memory that must be given back soon, because [`Row::lend`] has
-    /// lent it.
+    /// Whether the frame refers to memory that must be released soon, because it was borrowed with
+    /// [`Row::lend`].
     pub(crate) fn is_borrowed(&self) -> bool {
         self.is_borrowed
     }
 
     /// Releases memory that was borrowed for an unsent response, because the RPC has ended or the
     /// response was too large.
-    pub(crate) fn give_back(&mut self) {
+    pub(crate) fn release_borrowed(&mut self) {
         if self.is_borrowed {
             self.clear();
         }
@@ -242,7 +253,7 @@ impl Frame {
     /// Removes the whole content.
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(SPARE_MAX);
+        self.bytes.shrink_to(RETAINED_CAPACITY_MAX);
         self.start = 0;
         self.message_len = 0;
         self.splices.clear();
@@ -265,7 +276,7 @@ mod tests {
     use prost::Message as _;
 
     #[test]
-    fn answers_are_compressed_but_for_empty_ones() {
+    fn responses_are_compressed_unless_empty() {
         for len in [0, 1, 100_000] {
             let message = RangeResponse { count: 1, ..RangeResponse::default() };
             let message = if len == 0 { RangeResponse::default() } else { message };
@@ -296,7 +307,7 @@ mod tests {
                 raft_term: number.cast_unsigned(),
             };
             let mut frame = Frame::default();
-            frame.begin();
+            frame.start_message();
             frame.number(4, 7);
             let len = frame.finish(&header).expect("small");
             let expected =
@@ -318,10 +329,10 @@ mod tests {
         let kvs = (0..1000).map(row).collect();
         let expected = RangeResponse { header: Some(header), kvs, more: false, count: 1000 };
         let mut frame = Frame::default();
-        frame.begin();
+        frame.start_message();
         for row in &expected.kvs {
             frame.row(2, &Row::Memory(&row.encode_to_vec().into()));
-            assert!(frame.bytes.len() <= ROWS_BYTES);
+            assert!(frame.bytes.len() <= CHUNK_BYTES);
         }
         frame.number(4, 1000);
         assert_eq!(frame.finish(&header).expect("small"), prost::Message::encoded_len(&expected));
@@ -339,7 +350,7 @@ mod tests {
         let batch = backend.freeze().expect("a row");
         backend.handle_committed(committer.commit(batch).expect("memory"));
         let mut frame = Frame::default();
-        frame.begin();
+        frame.start_message();
         let visit = |_, row: Option<Row<'_>>| {
             frame.row(2, &row.expect("it is there"));
             ControlFlow::Continue(())
@@ -347,13 +358,13 @@ mod tests {
         backend.reader().get_many(&[(Bucket::Key, b"k")], visit).expect("memory");
         frame.finish(&ResponseHeader::default()).expect("small");
         assert!(frame.is_borrowed() && frame.small().is_none());
-        frame.give_back();
+        frame.release_borrowed();
         assert_eq!((frame.is_borrowed(), frame.len()), (false, 0));
         // A key-value pair that is not borrowed stays in the frame.
-        frame.begin();
+        frame.start_message();
         frame.row(2, &Row::Memory(&row));
         frame.finish(&ResponseHeader::default()).expect("small");
-        frame.give_back();
-        assert!(frame.take().any(|piece| piece.as_ptr() == row.as_ptr()), "without a copy");
+        frame.release_borrowed();
+        assert!(frame.take().any(|chunk| chunk.as_ptr() == row.as_ptr()), "without a copy");
     }
 }

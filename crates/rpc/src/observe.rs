@@ -14,9 +14,9 @@
 pub(crate) mod activity;
 mod calls;
 mod durations;
-mod kept;
-mod refusals;
+mod rejections;
 mod requests;
+mod retained;
 mod slow_requests;
 mod slow_steps;
 pub(crate) mod trace;
@@ -33,12 +33,12 @@ use tokio::time::Instant;
 use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey};
 use crate::{Limits, Link, Metrics};
-pub(crate) use activity::KeptMessage;
 use activity::Recorder;
+pub(crate) use activity::RetainedMessage;
 pub(crate) use calls::{EndedCall, Source, Stage};
 use durations::Durations;
-pub(crate) use kept::{Kept, RequestPlace, WaitingRequests};
-pub(crate) use requests::{ProposalFailure, ReadEnd, Reply};
+pub(crate) use requests::{ProposalFailure, ReadOutcome, Reply};
+pub(crate) use retained::{RequestLocation, Retained, WaitingRequests};
 use slow_requests::SlowRequests;
 use slow_steps::{LONG_STEP, SlowSteps};
 use trace::Traces;
@@ -49,7 +49,7 @@ use versions::Versions;
 /// clock for a call that is neither traced nor logged.
 #[derive(Debug)]
 pub(crate) struct Observer {
-    /// The time at which the iteration began.
+    /// The time at which the iteration started.
     now: Instant,
     limits: Arc<Limits>,
     metrics: Arc<Metrics>,
@@ -62,14 +62,14 @@ pub(crate) struct Observer {
     durations: Durations,
     traces: Traces,
     /// `slow_requests` and `slow_steps` ignore requests up to this latency, except at debug level.
-    quick: Duration,
+    slow_threshold: Duration,
     slow_requests: SlowRequests,
     slow_steps: SlowSteps,
     activity: Recorder,
-    warned_at: refusals::WarnedAt,
-    space_refusals: Arc<Notify>,
+    warned_at: rejections::WarnedAt,
+    no_space_notify: Arc<Notify>,
     /// Where the latest request that waits for consensus is, with its call.
-    last_place: Option<(CallKey, RequestPlace)>,
+    last_location: Option<(CallKey, RequestLocation)>,
 }
 
 impl Observer {
@@ -85,28 +85,28 @@ impl Observer {
             versions: Versions::new(&link.metrics),
             durations: Durations::new(&link.metrics),
             traces: Traces::new(link.tracer.clone()),
-            quick: quick(&link.limits),
+            slow_threshold: slow_threshold(&link.limits),
             slow_requests: SlowRequests::new(&link.state, &link.metrics),
             slow_steps: SlowSteps::default(),
             activity: Recorder::new(&link.activity, &link.state, u64::from(reactor)),
-            warned_at: refusals::WarnedAt::new(),
-            space_refusals: Arc::clone(&link.state.space_refusals),
-            last_place: None,
+            warned_at: rejections::WarnedAt::new(),
+            no_space_notify: Arc::clone(&link.state.no_space_notify),
+            last_location: None,
         }
     }
 
     #[inline]
-    pub(crate) fn begin_iteration(&mut self, now: Instant) {
+    pub(crate) fn start_iteration(&mut self, now: Instant) {
         self.now = now;
     }
 
     /// Applies changed settings.
     pub(crate) fn set_limits(&mut self, limits: Arc<Limits>) {
-        self.quick = quick(&limits);
+        self.slow_threshold = slow_threshold(&limits);
         self.limits = limits;
     }
 
-    /// Whether the access log has so many lines to write that further writes must be refused.
+    /// Whether the access log has so many lines to write that further writes must be rejected.
     #[inline]
     pub(crate) fn is_behind(&self) -> bool {
         self.activity.logger.as_ref().is_some_and(|logger| logger.is_behind())
@@ -131,7 +131,7 @@ impl Observer {
     /// Drops the state of finished requests whose calls had already ended. Must be called at the
     /// end of an event loop iteration, unless failures are still to be delivered to their calls.
     #[inline]
-    pub(crate) fn forget_ended_requests(&mut self) {
+    pub(crate) fn clear_ended_requests(&mut self) {
         self.slow_requests.clear();
     }
 
@@ -151,21 +151,21 @@ impl Observer {
         }
     }
 
-    /// How long a call had taken when this iteration began.
+    /// How long a call had taken when this iteration started.
     #[inline]
     fn age(&self, call: &CallInfo) -> Duration {
-        self.now.saturating_duration_since(call.begun)
+        self.now.saturating_duration_since(call.started_at)
     }
 
     /// Whether a request with this latency may be logged.
     #[inline]
-    fn is_notable(&self, took: Duration) -> bool {
-        took > self.quick || tracing::enabled!(tracing::Level::DEBUG)
+    fn may_log(&self, took: Duration) -> bool {
+        took > self.slow_threshold || tracing::enabled!(tracing::Level::DEBUG)
     }
 }
 
 /// The lowest latency threshold above which a request is recorded or logged.
-fn quick(limits: &Limits) -> Duration {
+fn slow_threshold(limits: &Limits) -> Duration {
     LONG_STEP.min(limits.warning_apply_duration).min(limits.warning_unary_request_duration)
 }
 
@@ -180,5 +180,5 @@ fn user_name(users: &mut Users, call: &CallInfo) -> Option<Arc<str>> {
         return None;
     }
     let user = users.identify(call.credentials).ok()?;
-    (!user.is_nobody()).then(|| Arc::clone(&user.name))
+    if user.is_nobody() { None } else { Some(Arc::clone(&user.name)) }
 }

@@ -19,8 +19,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 
 use crate::call::ConnectionKey;
-use crate::http::pages::HttpEndpoints;
-use crate::member::load_board::Reporter;
+use crate::http::endpoints::HttpEndpoints;
+use crate::member::shared_load::Reporter;
 use crate::reactor_state::{Failure, ReactorState};
 use crate::service;
 use crate::task::{TaskMessage, Tasks};
@@ -35,9 +35,9 @@ use ready::ReadyList;
 const TICK_SHORT: Duration = Duration::from_millis(100);
 /// How often deadlines are checked while proposals wait for a leader.
 const TICK_LEADERLESS: Duration = Duration::from_millis(10);
-/// How often held writes are polled. The writes that they wait for may complete on another reactor,
-/// which sends no wake-up.
-const TICK_HELD: Duration = Duration::from_millis(1);
+/// How often writes in the quota queue are polled. The writes that they wait for may complete on
+/// another reactor, which sends no wake-up.
+const TICK_QUOTA_WAIT: Duration = Duration::from_millis(1);
 /// How often deadlines are checked otherwise. Keep-alive and the deadlines of streams are always
 /// checked at this interval.
 const TICK_LONG: Duration = Duration::from_secs(1);
@@ -95,13 +95,13 @@ struct EventLoop {
     connections: Connections,
     internal_calls: InternalCalls,
     ready: Arc<ReadyList>,
-    pages: HttpEndpoints,
+    endpoints: HttpEndpoints,
     task_messages: mpsc::UnboundedReceiver<TaskMessage>,
     timer: Pin<Box<Sleep>>,
     /// Whether the timer is registered to wake this reactor.
     is_timer_armed: bool,
-    /// Begins the next iteration while writes are held.
-    held_timer: Pin<Box<Sleep>>,
+    /// Starts the next iteration while writes wait in the quota queue.
+    quota_wait_timer: Pin<Box<Sleep>>,
     next_long_tick: Instant,
     /// When the reactor stops even if calls are still open.
     stop_at: Option<Instant>,
@@ -121,8 +121,8 @@ impl EventLoop {
     fn new(Reactor { link, ids, inbox }: Reactor) -> Self {
         let now = Instant::now();
         let (tasks, task_messages) = Tasks::new();
-        let reporter = Reporter::open(&link.state.load_board, &inbox);
-        let pages = HttpEndpoints::new(&link, &tasks);
+        let reporter = Reporter::open(&link.state.shared_load, &inbox);
+        let endpoints = HttpEndpoints::new(&link, &tasks);
         let reactor = ReactorState::new(link, ids, tasks, now);
         Self {
             inbox,
@@ -131,11 +131,11 @@ impl EventLoop {
             connections: Connections::default(),
             internal_calls: InternalCalls::default(),
             ready: Arc::new(ReadyList::default()),
-            pages,
+            endpoints,
             task_messages,
             timer: Box::pin(tokio::time::sleep(TICK_LONG)),
             is_timer_armed: false,
-            held_timer: Box::pin(tokio::time::sleep(TICK_HELD)),
+            quota_wait_timer: Box::pin(tokio::time::sleep(TICK_QUOTA_WAIT)),
             next_long_tick: now + TICK_LONG,
             stop_at: None,
             buffer: vec![0; READ_BYTES],
@@ -149,9 +149,9 @@ impl EventLoop {
 
     /// One event loop iteration: receives results and requests, handles them, and sends the output.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.reactor.begin_iteration(Instant::now());
-        self.reactor.is_visited = self.inbox.reactor.is_visited();
-        if self.reactor.becomes_superseded() {
+        self.reactor.start_iteration(Instant::now());
+        self.reactor.is_inline = self.inbox.reactor.is_visited();
+        if self.reactor.check_superseded() {
             self.end_superseded_calls();
         }
         let paused = std::mem::take(&mut self.reactor.pending.paused);
@@ -163,8 +163,8 @@ impl EventLoop {
         if self.reactor.pending.has_failures() {
             self.end_failed_calls();
         }
-        if self.reactor.pending.held.is_waiting() {
-            self.resume_held_writes();
+        if self.reactor.pending.quota_queue.is_waiting() {
+            self.resume_quota_waiters();
         }
         self.read_connections(cx);
         self.tick_if_due();
@@ -187,7 +187,7 @@ impl EventLoop {
     fn end_superseded_calls(&mut self) {
         self.end_failed_calls();
         self.internal_calls.tick(&mut self.reactor);
-        self.for_all(Connection::tick);
+        self.for_each_connection(Connection::tick);
     }
 
     /// Handles the messages of other threads: replies, read indexes, watch responses, new
@@ -224,31 +224,31 @@ impl EventLoop {
         socket: Socket,
         permit: ConnectionPermit,
         port: Port,
-        first: Option<Handshake>,
+        tls: Option<Handshake>,
     ) {
         if self.reactor.is_draining {
             return;
         }
-        match (Transport::new(socket, permit), first) {
+        match (Transport::new(socket, permit), tls) {
             (Ok(transport), None) => self.add(transport, port),
-            (Ok(transport), Some(first)) => {
-                let done = self.reactor.tasks.to_reactor.clone();
-                tokio::spawn(handshake::run(transport, first, move |transport| {
-                    let _ = done.send(TaskMessage::Secured(transport, port));
+            (Ok(transport), Some(tls)) => {
+                let to_reactor = self.reactor.tasks.to_reactor.clone();
+                tokio::spawn(handshake::run(transport, tls, move |transport| {
+                    let _ = to_reactor.send(TaskMessage::HandshakeDone(transport, port));
                 }));
             }
             (Err(error), _) => tracing::warn!(%error, "failed to take a client's connection"),
         }
     }
 
-    /// Begins to serve a connection.
+    /// Starts to serve a connection.
     fn add(&mut self, transport: Transport, port: Port) {
         if self.reactor.is_draining {
             return;
         }
         let key = self.connections.insert(|key| {
             let waker = ready::waker(&self.ready, key.index);
-            Connection::new(key, waker, transport, port, &self.pages, &self.reactor)
+            Connection::new(key, waker, transport, port, &self.endpoints, &self.reactor)
         });
         self.ready_connections.push(key.index);
     }
@@ -261,7 +261,7 @@ impl EventLoop {
         self.stop_at = Some(self.reactor.now + self.reactor.link.limits.drain_timeout);
         self.reactor.pending.stop_leaderless(&self.reactor.link, &mut self.reactor.observer);
         self.internal_calls.drain(&mut self.reactor);
-        self.for_all(Connection::drain);
+        self.for_each_connection(Connection::drain);
     }
 
     /// Reads the connections that have input. Their requests go to the handlers at once.
@@ -276,9 +276,10 @@ impl EventLoop {
             let action = connection.read(&mut self.buffer, &mut self.reactor);
             let key = connection.key;
             self.mark_dirty(key);
-            self.perform(key, action);
+            self.apply_action(key, action);
         }
-        // This keeps the connections that `perform` has added meanwhile, and the larger allocation.
+        // This keeps the connections that `apply_action` has added meanwhile, and the larger
+        // allocation.
         ready.append(&mut self.ready_connections);
         self.ready_connections = ready;
     }
@@ -297,8 +298,8 @@ impl EventLoop {
             self.next_long_tick = self.reactor.now + TICK_LONG;
             self.reactor.observer.tick();
             self.internal_calls.tick(&mut self.reactor);
-            self.for_all(Connection::tick);
-            self.reactor.load.end_stalled_claims(&self.reactor.link.limits, self.reactor.now);
+            self.for_each_connection(Connection::tick);
+            self.reactor.load.revoke_stalled_responses(&self.reactor.link.limits, self.reactor.now);
             self.reporter.report(self.reactor.load.usage());
         }
         self.timer.as_mut().reset(self.reactor.now + TICK_LONG);
@@ -308,7 +309,7 @@ impl EventLoop {
     /// Sends the iteration's requests to the other threads, and writes the iteration's responses to
     /// the sockets.
     fn end_iteration(&mut self) {
-        self.end_incomplete();
+        self.abort_incomplete();
         self.reactor.submit();
         if self.reactor.pending.has_failures() {
             self.end_failed_calls();
@@ -325,16 +326,16 @@ impl EventLoop {
             let Some(connection) = self.connections.get(key) else { continue };
             connection.is_dirty = false;
             let action = connection.write(&mut self.reactor);
-            self.perform(key, action);
+            self.apply_action(key, action);
         }
         dirty.append(&mut self.dirty);
         self.dirty = dirty;
         self.internal_calls.acknowledge(&mut self.reactor);
-        self.reactor.frame.give_back();
+        self.reactor.frame.release_borrowed();
         // Writing can cause new requests, such as acknowledgements for the watch hub.
         self.reactor.submit();
         if !self.reactor.pending.has_failures() {
-            self.reactor.observer.forget_ended_requests();
+            self.reactor.observer.clear_ended_requests();
         }
         let load = &self.reactor.load;
         if self.reporter.is_report_due(load.calls, load.incomplete_bytes, load.unwritten_bytes) {
@@ -351,36 +352,36 @@ impl EventLoop {
     }
 
     /// Ends the oldest incomplete requests if all of them together hold too much memory.
-    fn end_incomplete(&mut self) {
+    fn abort_incomplete(&mut self) {
         let Self { connections, reactor, .. } = self;
         reactor.load.prune(|call| {
             let http2 = connections.get(call.connection).and_then(Connection::http2);
             http2.is_some_and(|http2| http2.is_incomplete(call.stream))
         });
-        if reactor.load.is_incomplete_too_much(&reactor.link.limits) {
-            self.end_oldest_incomplete();
+        if reactor.load.is_incomplete_over_limit(&reactor.link.limits) {
+            self.abort_oldest_incomplete();
         }
     }
 
     /// Aborts incomplete requests while this reactor holds the member's oldest one, then wakes the
     /// reactor that holds the next oldest.
     #[cold]
-    fn end_oldest_incomplete(&mut self) {
+    fn abort_oldest_incomplete(&mut self) {
         self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
-        while let Some(call) = self.reactor.load.next_to_end(&self.reactor.link.limits) {
+        while let Some(call) = self.reactor.load.next_to_evict(&self.reactor.link.limits) {
             let http2 = self.connections.get(call.connection).and_then(Connection::http2);
             if let Some(http2) = http2
                 && http2.is_incomplete(call.stream)
             {
-                http2.end_incomplete(call.stream, &mut self.reactor);
+                http2.abort_incomplete(call.stream, &mut self.reactor);
                 self.mark_dirty(call.connection);
             }
         }
         let load = &self.reactor.load;
         let limits = &self.reactor.link.limits;
         self.reporter.report(load.usage());
-        if load.is_incomplete_too_much(limits) {
-            load.wake_next_to_end(&self.reporter, limits);
+        if load.is_incomplete_over_limit(limits) {
+            load.wake_next_evictor(&self.reporter, limits);
         }
     }
 
@@ -390,17 +391,18 @@ impl EventLoop {
         if is_unfinished || self.reactor.pending.has_failures() {
             cx.waker().wake_by_ref();
         }
-        if self.reactor.pending.held.is_waiting() {
-            self.held_timer.as_mut().reset(self.reactor.now + TICK_HELD);
-            if self.held_timer.as_mut().poll(cx).is_ready() {
+        if self.reactor.pending.quota_queue.is_waiting() {
+            self.quota_wait_timer.as_mut().reset(self.reactor.now + TICK_QUOTA_WAIT);
+            if self.quota_wait_timer.as_mut().poll(cx).is_ready() {
                 cx.waker().wake_by_ref();
             }
         }
         let waits_for_leader = self.reactor.pending.proposals.waits_for_leader();
-        let soon = self.reactor.now + if waits_for_leader { TICK_LEADERLESS } else { TICK_SHORT };
+        let next_tick =
+            self.reactor.now + if waits_for_leader { TICK_LEADERLESS } else { TICK_SHORT };
         let is_busy = self.reactor.pending.is_waiting() || self.stop_at.is_some();
-        if is_busy && self.timer.deadline() > soon {
-            self.timer.as_mut().reset(soon);
+        if is_busy && self.timer.deadline() > next_tick {
+            self.timer.as_mut().reset(next_tick);
             self.is_timer_armed = false;
         }
         if !std::mem::replace(&mut self.is_timer_armed, true)
@@ -412,7 +414,7 @@ impl EventLoop {
 
     /// Ends the calls that are still open at shutdown, so that their writes reach the access log.
     fn abandon_all(&mut self) {
-        self.for_all(|_, _| NextAction::Close);
+        self.for_each_connection(|_, _| NextAction::Close);
         self.internal_calls.abandon(&mut self.reactor);
         self.reactor.observer.close();
     }
@@ -425,13 +427,16 @@ impl EventLoop {
         self.reactor.now >= stop_at || is_idle
     }
 
-    fn for_all(&mut self, mut act: impl FnMut(&mut Connection, &mut ReactorState) -> NextAction) {
-        for index in 0..self.connections.places() {
+    fn for_each_connection(
+        &mut self,
+        mut f: impl FnMut(&mut Connection, &mut ReactorState) -> NextAction,
+    ) {
+        for index in 0..self.connections.slot_count() {
             let Some(connection) = self.connections.at(index) else { continue };
-            let action = act(connection, &mut self.reactor);
+            let action = f(connection, &mut self.reactor);
             let key = connection.key;
             self.mark_dirty(key);
-            self.perform(key, action);
+            self.apply_action(key, action);
         }
     }
 
@@ -444,11 +449,11 @@ impl EventLoop {
     }
 
     /// Does what a connection has requested.
-    fn perform(&mut self, key: ConnectionKey, action: NextAction) {
+    fn apply_action(&mut self, key: ConnectionKey, action: NextAction) {
         match action {
             NextAction::Wait => {}
             NextAction::Continue => self.ready_connections.push(key.index),
-            NextAction::WriteNextTurn => self.dirty_next_iteration.push(key),
+            NextAction::WriteNextIteration => self.dirty_next_iteration.push(key),
             NextAction::Close => {
                 if let Some(mut connection) = self.connections.remove(key) {
                     connection.abandon(&mut self.reactor);
@@ -457,7 +462,7 @@ impl EventLoop {
             NextAction::ServeHttp1(prefix) => {
                 if let Some(connection) = self.connections.remove(key) {
                     let port = connection.port;
-                    self.pages.serve(connection.into_transport(), prefix, port);
+                    self.endpoints.serve(connection.into_transport(), prefix, port);
                 }
             }
         }

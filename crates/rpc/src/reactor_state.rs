@@ -35,23 +35,23 @@ pub(crate) struct ReactorState {
     pub(crate) link: Link,
     /// Which of the member's reactors this is.
     pub(crate) number: u8,
-    /// The time at which the iteration began.
+    /// The time at which the iteration started.
     pub(crate) now: Instant,
     /// The same time in milliseconds since `origin`.
     pub(crate) now_ms: u64,
-    /// The time at which the reactor began.
+    /// The time at which the reactor started.
     origin: Instant,
     /// Whether the cluster's version is known, without which no call is served.
     is_capable: bool,
-    /// Whether an alarm was raised when the iteration began.
+    /// Whether an alarm was raised when the iteration started.
     pub(crate) has_alarm: bool,
-    /// Whether the member was [fenced](crate::State::is_superseded) when the iteration began.
+    /// Whether the member was [fenced](crate::State::is_superseded) when the iteration started.
     is_superseded: bool,
     /// Whether the reactor is shutting down.
     pub(crate) is_draining: bool,
     /// Whether another thread runs this iteration inline. It must not wait for the database's file,
     /// so even short ranges go to a worker.
-    pub(crate) is_visited: bool,
+    pub(crate) is_inline: bool,
     /// The buffer in which handlers write the response.
     pub(crate) frame: Frame,
     pub(crate) pending: Pending,
@@ -73,7 +73,7 @@ impl ReactorState {
             has_alarm: false,
             is_superseded: false,
             is_draining: false,
-            is_visited: false,
+            is_inline: false,
             frame: Frame::default(),
             pending: Pending::new(ids, &link.state, now),
             tasks,
@@ -85,20 +85,21 @@ impl ReactorState {
     }
 
     #[inline]
-    pub(crate) fn begin_iteration(&mut self, now: Instant) {
+    pub(crate) fn start_iteration(&mut self, now: Instant) {
         self.now = now;
         let elapsed = now.saturating_duration_since(self.origin);
         self.now_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         self.has_alarm = !self.link.state.alarms.read().is_empty();
-        self.observer.begin_iteration(now);
+        self.observer.start_iteration(now);
     }
 
     /// Records whether the member is fenced. Returns whether that is new, so that open calls must
     /// end.
     #[inline]
-    pub(crate) fn becomes_superseded(&mut self) -> bool {
-        let was = std::mem::replace(&mut self.is_superseded, self.link.state.is_superseded());
-        self.is_superseded && !was
+    pub(crate) fn check_superseded(&mut self) -> bool {
+        let was_superseded =
+            std::mem::replace(&mut self.is_superseded, self.link.state.is_superseded());
+        self.is_superseded && !was_superseded
     }
 
     /// Whether calls must pass the [gate](crate::State::gate).
@@ -119,20 +120,21 @@ impl ReactorState {
         self.link.state.header(revision)
     }
 
-    /// Checks whether a call may begin, in etcd's order. This comes before any handler.
+    /// Checks whether a call may start, in etcd's order. This comes before any handler.
     pub(crate) fn admit(&mut self, head: &Head, api_version: Option<&[u8]>) -> Result<(), Error> {
         if !self.is_capable {
             self.is_capable = self.link.state.cluster_version.read().is_some();
             if !self.is_capable {
                 // An empty standby has opened its ports early. This error would end a watch that
                 // reconnects, and the gate's does not.
-                let is_starting = self.link.state.standby().is_some_and(|it| !it.has_started());
+                let is_starting =
+                    self.link.state.standby().is_some_and(|standby| !standby.has_started());
                 let is_gated = is_starting && Need::of(head.rpc, false) != Need::Nothing;
                 return if is_gated { Ok(()) } else { Err(Error::NotCapable) };
             }
         }
         let kind = head.rpc.method().kind;
-        if kind == Kind::Bidi && self.link.state.is_plain_learner() {
+        if kind == Kind::Bidi && self.link.state.is_regular_learner() {
             return Err(Error::NotSupportedForLearner);
         }
         self.observer.count_version(kind, api_version)?;
@@ -144,8 +146,8 @@ impl ReactorState {
 
     /// Why an open call must end now: its deadline has passed, the member is fenced, or its stream
     /// requires a leader and the leader is lost.
-    pub(crate) fn reason_to_end(&self, call: &CallInfo) -> Option<Status> {
-        if call.is_late(self.now - deadline_grace(call.rpc)) {
+    pub(crate) fn termination_status(&self, call: &CallInfo) -> Option<Status> {
+        if call.is_expired(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
         }
         if self.is_superseded && Need::of(call.rpc, false) != Need::Nothing {
@@ -153,7 +155,7 @@ impl ReactorState {
         }
         let needs_leader = call.requires_leader && !call.is_unary();
         let is_lost = needs_leader && self.pending.leader.is_lost(&self.link.limits, self.now);
-        is_lost.then(|| Error::NoLeader.into())
+        if is_lost { Some(Error::NoLeader.into()) } else { None }
     }
 
     /// Sends what the iteration has produced to the other threads.

@@ -2,11 +2,10 @@
 //! read, a command or a stream.
 //!
 //! A handler is a plain function. It makes the checks that need no state, in etcd's order, and
-//! returns in [`Next`] what its call waits for: another thread (`ask`), or a task or a worker
+//! returns in [`Next`] what its call waits for: another thread (`submit`), or a task or a worker
 //! (`spawn`).
 
 mod access;
-mod ask;
 pub(crate) mod auth;
 mod call_state;
 pub(crate) mod cluster;
@@ -27,6 +26,7 @@ pub(crate) mod range_stream;
 pub(crate) mod reflection;
 mod spawn;
 mod standby;
+mod submit;
 pub(crate) mod txn;
 pub(crate) mod watch;
 
@@ -39,14 +39,14 @@ use api::{Code, Error, Status};
 
 use crate::call::CallInfo;
 use crate::reactor_state::{PendingRead, ReactorState, ReadOp};
-pub(crate) use ask::on_prepared;
 pub(crate) use call_state::{CallState, CallStream, Next, StreamProgress};
+pub(crate) use submit::on_prepared;
 
 /// The result of a handler. An error is the status of the RPC.
 pub(crate) type Result<T> = std::result::Result<T, Status>;
 
 /// Rejects a request as etcd's learners do, which makes clients try another endpoint.
-fn refuse_any_learner(reactor: &ReactorState) -> Result<()> {
+fn reject_any_learner(reactor: &ReactorState) -> Result<()> {
     let is_learner = reactor.link.state.is_learner.load(Ordering::Relaxed);
     if is_learner { Err(Error::NotSupportedForLearner.into()) } else { Ok(()) }
 }
@@ -58,7 +58,7 @@ pub(crate) fn dispatch(
     request: &[u8],
 ) -> Result<Next> {
     if standby::must_catch_up(reactor, call.rpc, request)? {
-        return ask::read_request(reactor, call, request, ReadOp::Again);
+        return submit::read_request(reactor, call, request, ReadOp::Retry);
     }
     if reactor.users.is_enabled()
         && let Some(next) = access::authorize(reactor, call, request, false)?
@@ -72,7 +72,7 @@ pub(crate) fn dispatch(
 pub(crate) fn handle(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     match call.rpc {
         Rpc::KvRange => kv::range(reactor, call, request),
-        Rpc::KvRangeStream => range_stream::begin(reactor, call, request),
+        Rpc::KvRangeStream => range_stream::start(reactor, call, request),
         Rpc::KvPut => kv::put(reactor, call, request),
         Rpc::KvDeleteRange => kv::delete_range(reactor, call, request),
         Rpc::KvTxn => txn::txn(reactor, call, request),
@@ -97,8 +97,8 @@ pub(crate) fn handle(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
         Rpc::Authenticate => auth::authenticate(reactor, call, request),
         Rpc::AuthUserAdd => auth::user_add(reactor, call, request),
         Rpc::AuthUserChangePassword => auth::change_password(reactor, call, request),
-        Rpc::AuthRoleGrantPermission => auth::grant::begin(reactor, call, request),
-        rpc if auth::is_of_service(rpc) => auth::propose(reactor, call, request),
+        Rpc::AuthRoleGrantPermission => auth::grant::start(reactor, call, request),
+        rpc if auth::is_auth_rpc(rpc) => auth::propose(reactor, call, request),
         Rpc::Lock => lock::lock(reactor, call, request),
         Rpc::LockUnlock => lock::unlock(reactor, call, request),
         Rpc::ElectionCampaign => election::campaign(reactor, call, request),
@@ -128,30 +128,34 @@ pub(crate) fn read_ready(
     arena: &[u8],
 ) -> Result<Next> {
     let PendingRead { call, op } = waiter;
-    let request = |part| arena.get(part).unwrap_or_default();
+    let request = |range| arena.get(range).unwrap_or_default();
     match op {
-        ReadOp::Range(part) => kv::serve_range(reactor, &call, request(part)),
-        ReadOp::RangeStream(part) => range_stream::serve(reactor, &call, request(part)),
+        ReadOp::Range(range) => kv::serve_range(reactor, &call, request(range)),
+        ReadOp::RangeStream(range) => range_stream::serve(reactor, &call, request(range)),
         ReadOp::Txn(request) => txn::serve_read_only(reactor, &call, &request),
         ReadOp::MemberList => cluster::serve_member_list(reactor),
         ReadOp::MemberChange(change, attachment) => {
             cluster::propose_if_safe(reactor, &call, *change, attachment)
         }
-        ReadOp::Prepare(draft, attachment) => ask::prepare_now(reactor, &call, draft, attachment),
+        ReadOp::Prepare(draft, attachment) => {
+            submit::prepare_now(reactor, &call, draft, attachment)
+        }
         ReadOp::Downgrade(action) => downgrade::serve(reactor, &call, action),
-        ReadOp::LeaseRenew(id, position) => keep_alive::check_again(reactor, &call, id, position),
+        ReadOp::LeaseRenew { id, position } => {
+            keep_alive::recheck_permission(reactor, &call, id, position)
+        }
         ReadOp::LeaseKeys(id) => lease::time_to_live_if_permitted(reactor, &call, id),
-        ReadOp::Authenticate(login) => auth::check_password(reactor, &call, login),
-        ReadOp::Again(part) => {
-            let request = request(part);
+        ReadOp::Authenticate(attempt) => auth::check_password(reactor, &call, attempt),
+        ReadOp::Retry(range) => {
+            let request = request(range);
             access::authorize(reactor, &call, request, true)?;
             match call.rpc {
                 Rpc::AuthRoleGrantPermission => auth::grant::propose(reactor, &call, request),
                 _ => handle(reactor, &call, request),
             }
         }
-        ReadOp::WatchAgain(stream, part) => {
-            watch::request_again(reactor, &call, stream, request(part))
+        ReadOp::WatchRetry(stream, range) => {
+            watch::handle_request(reactor, &call, stream, request(range))
         }
     }
 }
@@ -163,8 +167,8 @@ fn unimplemented(rpc: Rpc) -> Status {
 
 /// Rejects a request if this member is a learner, and not a standby. Learners serve only a few
 /// kinds of requests.
-pub(crate) fn refuse_learner(reactor: &ReactorState) -> Result<()> {
-    if reactor.link.state.is_plain_learner() {
+pub(crate) fn reject_learner(reactor: &ReactorState) -> Result<()> {
+    if reactor.link.state.is_regular_learner() {
         return Err(Error::NotSupportedForLearner.into());
     }
     Ok(())
@@ -176,13 +180,13 @@ fn decode<M: prost::Message + Default>(request: &[u8]) -> Result<M> {
     M::decode(request).map_err(|_| transport::error_unmarshalling_request())
 }
 
-/// Decodes a request that a learner refuses.
+/// Decodes a request that a learner rejects.
 fn decode_for_voter<M: prost::Message + Default>(
     reactor: &ReactorState,
     request: &[u8],
 ) -> Result<M> {
     let request = decode(request)?;
-    refuse_learner(reactor)?;
+    reject_learner(reactor)?;
     Ok(request)
 }
 
@@ -243,14 +247,14 @@ fn store_error(error: &mvcc::Error) -> Status {
         mvcc::Error::Retired => Status::new(Code::Unavailable, error.to_string()),
         mvcc::Error::Backend(_) | mvcc::Error::Damaged { .. } => {
             tracing::error!(%error, "failed to read the backend");
-            damaged()
+            corruption_status()
         }
     }
 }
 
 /// The status of a read that encountered corruption. Its code makes clients try another member.
 // DIFF(etcd): etcd cannot detect this, and responds with the corrupted bytes.
-pub(crate) fn damaged() -> Status {
+pub(crate) fn corruption_status() -> Status {
     Status::new(
         Code::Unavailable,
         "etcdserver: this member's database is damaged; use another member",

@@ -68,8 +68,12 @@ impl SettingsRights {
     /// If the member is a learner and the client is not root. A client cannot write there, but a
     /// quota that is reached stops the writes of the whole cluster.
     pub fn check_lower_quota(self) -> Result<(), SettingsRefusal> {
-        let why = "only root may lower the quota of a learner, and authentication is off; change its configuration file and reload it, or promote the member first unless it is a standby";
-        if self.may_lower_quota { Ok(()) } else { Err(SettingsRefusal::Forbidden(why.to_owned())) }
+        let reason = "only root may lower the quota of a learner, and authentication is off; change its configuration file and reload it, or promote the member first unless it is a standby";
+        if self.may_lower_quota {
+            Ok(())
+        } else {
+            Err(SettingsRefusal::Forbidden(reason.to_owned()))
+        }
     }
 }
 
@@ -97,8 +101,8 @@ impl SettingsReply {
 }
 
 impl From<SettingsAnswer> for SettingsReply {
-    fn from(answer: SettingsAnswer) -> Self {
-        Self { answer, unknown_keys: Vec::new(), warnings: Vec::new() }
+    fn from(response: SettingsAnswer) -> Self {
+        Self { answer: response, unknown_keys: Vec::new(), warnings: Vec::new() }
     }
 }
 
@@ -113,15 +117,15 @@ pub enum SettingsRefusal {
 }
 
 impl From<String> for SettingsRefusal {
-    fn from(why: String) -> Self {
-        Self::Invalid(why)
+    fn from(reason: String) -> Self {
+        Self::Invalid(reason)
     }
 }
 
 impl fmt::Display for SettingsRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Invalid(why) | Self::Forbidden(why)) = self;
-        f.write_str(why)
+        let (Self::Invalid(reason) | Self::Forbidden(reason)) = self;
+        f.write_str(reason)
     }
 }
 

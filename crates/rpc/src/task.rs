@@ -1,11 +1,11 @@
 //! Work that runs outside a reactor's event loop, on tasks and worker threads, and the messages
 //! that report its results.
 
-pub(crate) mod claim;
 pub(crate) mod internal_client;
 mod job;
-pub(crate) mod page_part;
 pub(crate) mod password;
+pub(crate) mod reservation;
+pub(crate) mod response_part;
 pub(crate) mod snapshot;
 
 use std::convert::Infallible;
@@ -21,11 +21,11 @@ use crate::Port;
 use crate::call::{CallInfo, CallKey, ConnectionKey};
 use crate::message::Frame;
 use crate::transport::Transport;
-use claim::ClaimReport;
 use internal_client::{InternalCallCommand, InternalClient};
-pub(crate) use job::{Demand, Job};
-use page_part::HttpResponsePart;
+pub(crate) use job::{Job, ResponseBudget};
 use password::PasswordResult;
+use reservation::ReservationUpdate;
+use response_part::HttpResponsePart;
 use snapshot::SnapshotCursor;
 
 /// How the tasks and worker threads of a reactor reach it.
@@ -51,8 +51,8 @@ pub(crate) enum TaskMessage {
     HttpRead(oneshot::Sender<Result<(), Error>>),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
-    /// A range has proved too large for its [trial](Job::start_trial), or for the free memory. It
-    /// has at least `bytes`.
+    /// A range has turned out too large for its [speculative read](Job::start_trial), or for the
+    /// free memory. It has at least `bytes`.
     LargeRange { call: CallInfo, request: Bytes, bytes: usize },
     /// Another thread has hashed or compared a password.
     Password(Box<PasswordResult>),
@@ -65,11 +65,11 @@ pub(crate) enum TaskMessage {
     /// A task makes an internal call, or continues one.
     InternalCall(InternalCallCommand),
     /// A client has completed the TLS handshake.
-    Secured(Transport, Port),
+    HandshakeDone(Transport, Port),
     /// A task that serves an HTTP request over HTTP/2 has made progress.
     HttpResponsePart(ConnectionKey, HttpResponsePart),
     /// A task's memory reservation for an HTTP client has changed size.
-    Claim(ClaimReport),
+    TaskReservation(ReservationUpdate),
 }
 
 /// The result of an RPC that another thread has worked on.
@@ -125,7 +125,7 @@ impl CancelFlag {
 impl Drop for CancelFlag {
     fn drop(&mut self) {
         self.0.is_set.store(true, Ordering::Relaxed);
-        self.0.news.notify_one();
+        self.0.notify.notify_one();
     }
 }
 
@@ -133,7 +133,7 @@ impl Drop for CancelFlag {
 #[derive(Debug, Default)]
 pub(crate) struct Cancellation {
     is_set: AtomicBool,
-    news: Notify,
+    notify: Notify,
 }
 
 impl Cancellation {
@@ -143,7 +143,7 @@ impl Cancellation {
 
     /// Waits until the RPC has ended. Only one task may do so.
     async fn wait(&self) {
-        self.news.notified().await;
+        self.notify.notified().await;
     }
 }
 

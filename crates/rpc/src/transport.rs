@@ -19,7 +19,7 @@ use crate::{ConnectionPermit, Socket};
 /// connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Remote {
-    texts: Arc<RemoteStrings>,
+    strings: Arc<RemoteStrings>,
     /// Inline, because following a pointer to it would be a cache miss for each request that the
     /// hot spots sample.
     name: SmallVec<[u8; 40]>,
@@ -37,7 +37,7 @@ impl Remote {
     /// `address` is `None` for a Unix socket.
     pub(crate) fn new(address: Option<SocketAddr>, common_name: Option<&str>) -> Self {
         // On a port for IPv4 and IPv6, an IPv4 client has a mapped IPv6 address.
-        let address = address.map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
+        let address = address.map(|addr| SocketAddr::new(addr.ip().to_canonical(), addr.port()));
         let host = address.map_or("unix".to_owned(), |address| address.ip().to_string());
         let name = common_name.map_or(host.clone(), |name| format!("{name}@{host}"));
         // Go writes an unnamed Unix socket like this.
@@ -46,8 +46,8 @@ impl Remote {
             client: Flow::number(name.as_bytes()),
             connection: Flow::number(address.as_bytes()),
         };
-        let texts = RemoteStrings { address, host, common_name: common_name.map(str::to_owned) };
-        Self { texts: Arc::new(texts), name: SmallVec::from_slice(name.as_bytes()), flow }
+        let strings = RemoteStrings { address, host, common_name: common_name.map(str::to_owned) };
+        Self { strings: Arc::new(strings), name: SmallVec::from_slice(name.as_bytes()), flow }
     }
 
     /// How the hot spots name the client if it has no user: `host`, or `certificate@host`.
@@ -62,17 +62,17 @@ impl Remote {
 
     /// The address with its port.
     pub(crate) fn address(&self) -> &str {
-        &self.texts.address
+        &self.strings.address
     }
 
     /// The address without its port.
     pub(crate) fn host(&self) -> &str {
-        &self.texts.host
+        &self.strings.host
     }
 
     /// See [`Transport::common_name`].
     pub(crate) fn common_name(&self) -> Option<&str> {
-        self.texts.common_name.as_deref()
+        self.strings.common_name.as_deref()
     }
 }
 
@@ -136,7 +136,7 @@ impl Transport {
 
     /// Whether the client begins with a TLS handshake. A client that sends nothing for a long time
     /// counts as one that does not.
-    pub(crate) async fn begins_with_tls(&self) -> bool {
+    pub(crate) async fn starts_with_tls(&self) -> bool {
         match &self.stream {
             Stream::Tcp(stream) => tls::begins_handshake(stream).await,
             Stream::Unix(stream) => tls::begins_handshake(stream).await,

@@ -21,14 +21,18 @@ use auth::Identity;
 use tokio::time::Instant;
 
 use crate::State;
-use crate::member::login::TokenOwner;
+use crate::member::authenticator::TokenOwner;
 use crate::member::pool::Reservation;
-use credentials::ProvenUser;
-pub(crate) use credentials::{ConnectionCredentials, Credentials, CredentialsId, without_scheme};
+use credentials::VerifiedUser;
+pub(crate) use credentials::{
+    ConnectionCredentials, Credentials, CredentialsId, strip_bearer_prefix,
+};
 
 /// How long the user of an ID is cached. Simple tokens must be looked up while they are used,
 /// because they expire otherwise.
-const CACHE_TIME: Duration = Duration::from_millis(500);
+const CACHE_TTL: Duration = Duration::from_millis(500);
+/// The longest time for which the user of a signed token is cached.
+const SIGNED_CACHE_TTL_MAX: Duration = Duration::from_secs(60);
 /// The memory limit, in bytes, for the credentials of all in-flight RPCs.
 const BYTES_MAX: usize = 64 << 20;
 
@@ -46,7 +50,7 @@ pub(crate) enum UnknownUser {
 struct Entry {
     generation: u32,
     /// The number of calls and connections that use them.
-    uses: usize,
+    ref_count: usize,
     credentials: Arc<Credentials>,
     cached: Option<CachedIdentity>,
     /// Counts the credentials while they are used.
@@ -57,7 +61,7 @@ struct Entry {
 #[derive(Debug)]
 struct CachedIdentity {
     identity: Result<Identity, UnknownUser>,
-    until: Instant,
+    expires_at: Instant,
     /// The value of [`State::auth_version`] at the time of the lookup.
     version: u64,
 }
@@ -124,7 +128,8 @@ impl Users {
             // were not valid.
             return self.add(Arc::new(Credentials::Token(Box::default())));
         }
-        let entry = |generation| Entry { generation, uses: 1, credentials, cached: None, memory };
+        let entry =
+            |generation| Entry { generation, ref_count: 1, credentials, cached: None, memory };
         if let Some(index) = self.free.pop()
             && let Some(free) = self.entries.get_mut(index as usize)
         {
@@ -139,13 +144,13 @@ impl Users {
 
     fn entry(&mut self, id: CredentialsId) -> Option<&mut Entry> {
         let entry = self.entries.get_mut(id.index as usize)?;
-        (entry.generation == id.generation && entry.uses > 0).then_some(entry)
+        if entry.generation == id.generation && entry.ref_count > 0 { Some(entry) } else { None }
     }
 
     /// Records that another call uses these credentials.
     pub(crate) fn share(&mut self, id: CredentialsId) -> CredentialsId {
         if let Some(entry) = self.entry(id) {
-            entry.uses += 1;
+            entry.ref_count += 1;
         }
         id
     }
@@ -156,8 +161,8 @@ impl Users {
             return;
         }
         let Some(entry) = self.entry(id) else { return };
-        entry.uses -= 1;
-        if entry.uses == 0 {
+        entry.ref_count -= 1;
+        if entry.ref_count == 0 {
             entry.credentials = Arc::new(Credentials::Token(Box::default()));
             entry.cached = None;
             entry.memory = None;
@@ -168,14 +173,14 @@ impl Users {
     /// The credentials with this ID.
     pub(crate) fn credentials(&self, id: CredentialsId) -> Option<Arc<Credentials>> {
         let entry = self.entries.get(id.index as usize)?;
-        (entry.generation == id.generation).then(|| Arc::clone(&entry.credentials))
+        if entry.generation == id.generation { Some(Arc::clone(&entry.credentials)) } else { None }
     }
 
     /// The token with this ID, for a request to another member.
     pub(crate) fn token(&self, id: CredentialsId) -> Option<auth::Token> {
         match &*self.credentials(id)? {
             Credentials::Token(token) => std::str::from_utf8(token).ok().map(auth::Token::new),
-            Credentials::CommonName(_) | Credentials::Steps { .. } => None,
+            Credentials::CommonName(_) | Credentials::Delegated { .. } => None,
         }
     }
 
@@ -193,15 +198,16 @@ impl Users {
         let entry = entries.get_mut(id.index as usize);
         let entry = entry.filter(|entry| entry.generation == id.generation);
         let entry = entry.ok_or(UnknownUser::InvalidToken)?;
-        let is_known = |known: &CachedIdentity| known.version == version && now < known.until;
-        if !entry.cached.as_ref().is_some_and(is_known) {
+        let is_fresh =
+            |cached: &CachedIdentity| cached.version == version && now < cached.expires_at;
+        if !entry.cached.as_ref().is_some_and(is_fresh) {
             entry.cached = None;
         }
-        let known = entry.cached.get_or_insert_with(|| {
-            let (identity, kept) = look_up(&entry.credentials, state, reader);
-            CachedIdentity { identity, until: now + kept, version }
+        let cached = entry.cached.get_or_insert_with(|| {
+            let (identity, ttl) = look_up(&entry.credentials, state, reader);
+            CachedIdentity { identity, expires_at: now + ttl, version }
         });
-        known.identity.as_ref().map_err(|unknown| *unknown)
+        cached.identity.as_ref().map_err(|error| *error)
     }
 
     fn user(&mut self, id: CredentialsId) -> Result<&Identity, Error> {
@@ -279,8 +285,8 @@ impl Users {
         // The call of `user` has cached the identity here.
         let entry =
             if id == CredentialsId::NONE { None } else { self.entries.get(id.index as usize) };
-        let known = entry.and_then(|entry| entry.cached.as_ref());
-        match known.map(|known| &known.identity) {
+        let cached = entry.and_then(|entry| entry.cached.as_ref());
+        match cached.map(|cached| &cached.identity) {
             Some(Ok(user)) => check(&self.reader, user),
             _ => check(&self.reader, &Identity::default()),
         }
@@ -325,36 +331,38 @@ fn look_up(
 ) -> (Result<Identity, UnknownUser>, Duration) {
     match credentials {
         Credentials::CommonName(name) => {
-            (Ok(Identity::new(Arc::clone(name), reader.revision())), CACHE_TIME)
+            (Ok(Identity::new(Arc::clone(name), reader.revision())), CACHE_TTL)
         }
         Credentials::Token(token) => look_up_token(token, state, reader.revision()),
-        Credentials::Steps { token, user } => look_up_for_step(token, user, state, reader),
+        Credentials::Delegated { token, user } => {
+            look_up_for_internal_call(token, user, state, reader)
+        }
     }
 }
 
-/// As [`look_up`], for [`Credentials::Steps`].
-fn look_up_for_step(
+/// As [`look_up`], for [`Credentials::Delegated`].
+fn look_up_for_internal_call(
     token: &[u8],
-    proven: &OnceLock<ProvenUser>,
+    verified: &OnceLock<VerifiedUser>,
     state: &State,
     reader: &auth::Reader,
 ) -> (Result<Identity, UnknownUser>, Duration) {
     let revision = reader.revision();
-    if let Some(user) = proven.get()
+    if let Some(user) = verified.get()
         && reader.password_hash(&user.name).is_ok_and(|hash| hash == user.password_hash)
     {
         state.login.renew(token);
-        return (Ok(Identity::new(Arc::clone(&user.name), revision)), CACHE_TIME);
+        return (Ok(Identity::new(Arc::clone(&user.name), revision)), CACHE_TTL);
     }
-    let (identity, kept) = look_up_token(token, state, revision);
+    let (identity, ttl) = look_up_token(token, state, revision);
     // A signed token of another revision may have been issued for another password.
     if let Ok(user) = &identity
         && user.revision == revision
         && let Ok(password_hash) = reader.password_hash(&user.name)
     {
-        proven.get_or_init(|| ProvenUser { name: Arc::clone(&user.name), password_hash });
+        verified.get_or_init(|| VerifiedUser { name: Arc::clone(&user.name), password_hash });
     }
-    (identity, kept)
+    (identity, ttl)
 }
 
 /// As [`look_up`], for a token. `revision` is the auth revision.
@@ -364,16 +372,16 @@ fn look_up_token(
     revision: u64,
 ) -> (Result<Identity, UnknownUser>, Duration) {
     match state.login.read(token, state.applied.load(Ordering::Acquire)) {
-        TokenOwner::User(name) => (Ok(Identity::new(name, revision)), CACHE_TIME),
+        TokenOwner::User(name) => (Ok(Identity::new(name, revision)), CACHE_TTL),
         TokenOwner::Signed { identity, remaining } => {
-            (Ok(identity), remaining.unwrap_or(Duration::MAX).min(Duration::from_secs(60)))
+            (Ok(identity), remaining.unwrap_or(Duration::MAX).min(SIGNED_CACHE_TTL_MAX))
         }
         // This is not cached, because the next applied entry may change it.
         TokenOwner::NotYetKnown => (Err(UnknownUser::NotYetKnown), Duration::ZERO),
         TokenOwner::Invalid => {
             let fingerprint = auth::Token::fingerprint(&String::from_utf8_lossy(token));
             tracing::warn!("token-fingerprint" = fingerprint, "invalid auth token");
-            (Err(UnknownUser::InvalidToken), CACHE_TIME)
+            (Err(UnknownUser::InvalidToken), CACHE_TTL)
         }
     }
 }

@@ -17,8 +17,8 @@ use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, WWW_AUTHENTICATE};
 use http::{HeaderMap, Method, Response, StatusCode};
 
 use crate::Limits;
-use crate::task::claim::TOO_MANY_INCOMPLETE;
 use crate::task::internal_client::{InternalClient, Origin, Pause, Requests, Responses};
+use crate::task::reservation::TOO_MANY_INCOMPLETE;
 use crate::transport::Remote;
 use body::Lines;
 pub(crate) use body::{AbortOnDrop, Body, error_line};
@@ -33,7 +33,7 @@ pub(crate) const PREFIX: &str = "/v3/";
 const JSON_FACTOR: usize = 4;
 
 /// A long list is converted in chunks of this size, as fast as its client reads.
-const PART_BYTES: usize = 128 << 10;
+const CHUNK_BYTES: usize = 128 << 10;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
@@ -62,27 +62,28 @@ impl Gateway {
     pub(crate) async fn serve(&self, request: Request<impl Source>) -> Response<Body> {
         let method = head::method(&request.method, &request.headers);
         let Some(route) = schema::route(&request.path) else {
-            return failure(&Status::fixed(Code::NotFound, "Not Found"));
+            return error_response(&Status::fixed(Code::NotFound, "Not Found"));
         };
         if method != "POST" {
-            return failure(&Status::fixed(Code::Unimplemented, "Method Not Allowed"));
+            return error_response(&Status::fixed(Code::Unimplemented, "Method Not Allowed"));
         }
         let origin = match head::origin(route.rpc, &request.headers, request.remote) {
             Ok(origin) => origin,
-            Err(status) => return failure(&status),
+            Err(status) => return error_response(&status),
         };
         let body = Reader::new(route, request.body, self.body_max());
         match route.rpc.method().kind {
-            Kind::Unary => {
-                self.unary(route, origin, body).await.unwrap_or_else(|status| failure(&status))
-            }
-            Kind::ServerStream | Kind::ClientStream => match body.only().await {
+            Kind::Unary => self
+                .unary(route, origin, body)
+                .await
+                .unwrap_or_else(|status| error_response(&status)),
+            Kind::ServerStream | Kind::ClientStream => match body.single_message().await {
                 Ok((message, body)) => {
                     drop(body);
                     let responses = self.client.server_stream(origin, message);
                     stream(route.output, responses, None).await
                 }
-                Err(status) => failure(&status),
+                Err(status) => error_response(&status),
             },
             Kind::Bidi => self.bidi(route, origin, body).await,
         }
@@ -94,7 +95,7 @@ impl Gateway {
         origin: Origin,
         body: Reader<impl Source>,
     ) -> Result<Response<Body>, Status> {
-        let (request, body) = body.only().await?;
+        let (request, body) = body.single_message().await?;
         let response = match (route.rpc, body.permits()) {
             (rpc @ (Rpc::KvRange | Rpc::KvTxn), Some(permits)) => {
                 self.call_with_permits(rpc, origin, request, &body, permits).await?
@@ -110,7 +111,7 @@ impl Gateway {
             }
         };
         let body = if response.len() > 1 {
-            let parts = Box::new(json::Parts::new(route.output, response, PART_BYTES));
+            let parts = Box::new(json::Parts::new(route.output, response, CHUNK_BYTES));
             Body::Parts { parts, must_yield: false }
         } else {
             let mut text = String::new();
@@ -118,10 +119,10 @@ impl Gateway {
                 .map_err(|error| Status::new(Code::Internal, error.to_string()))?;
             Body::from(text)
         };
-        let mut answer = Response::new(body);
-        answer.headers_mut().insert(CONTENT_TYPE, JSON);
-        answer.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
-        Ok(answer)
+        let mut http_response = Response::new(body);
+        http_response.headers_mut().insert(CONTENT_TYPE, JSON);
+        http_response.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
+        Ok(http_response)
     }
 
     /// Executes a `Range` or a `Txn`, which holds a permit except while it waits for consensus.
@@ -134,28 +135,28 @@ impl Gateway {
         permits: &Permits,
     ) -> Result<VecDeque<Bytes>, Status> {
         let request_bytes = request.len();
-        let first = wait_queued(body, permits.take(rpc, false)).await?;
+        let first = wait_for_permit(body, permits.take(rpc, false)).await?;
         let mut permit = Some(first.permit);
-        let mut call = self.client.pausing(origin, request, first.is_trial);
+        let mut call = self.client.pausing(origin, request, first.is_speculative);
         while let Some(pause) = call.next_pause().await {
             permit = None;
             if pause == Pause::Consensus {
                 continue;
             }
-            body.claim().add(request_bytes);
+            body.reservation().add(request_bytes);
             let next = tokio::select! {
                 biased;
-                taken = wait_queued(body, permits.take(rpc, pause == Pause::Large)) => taken?,
+                admission = wait_for_permit(body, permits.take(rpc, pause == Pause::Large)) => admission?,
                 // The call has ended, for example at its deadline.
                 _ = call.next_pause() => break,
             };
             permit = Some(next.permit);
-            call.resume(next.is_trial);
+            call.resume(next.is_speculative);
         }
-        if let Some(permit) = permit.or_else(|| permits.try_ordinary()) {
+        if let Some(permit) = permit.or_else(|| permits.try_acquire_ordinary()) {
             body.hold_permit(permit);
         }
-        call.pieces().await
+        call.chunks().await
     }
 
     /// The maximum length of a JSON value, in bytes.
@@ -171,10 +172,10 @@ impl Gateway {
         body: Reader<impl Source>,
     ) -> Response<Body> {
         let (requests, mut responses) = self.client.bidi(origin);
-        let (refused, refusal) = tokio::sync::oneshot::channel();
+        let (error_tx, error_rx) = tokio::sync::oneshot::channel();
         let sender = AbortOnDrop(tokio::spawn(async move {
             if let Err(status) = send_requests(body, &requests).await {
-                let _ = refused.send(status);
+                let _ = error_tx.send(status);
             }
         }));
         if route.rpc != Rpc::Watch {
@@ -184,16 +185,19 @@ impl Gateway {
         tokio::select! {
             biased;
             first = responses.next() => respond(route.output, first, responses, Some(sender)),
-            Ok(status) = refusal => failure(&status),
+            Ok(status) = error_rx => error_response(&status),
         }
     }
 }
 
 /// Waits for a permit. Until then the request counts as incomplete, and is ended if such requests
 /// hold too much memory.
-async fn wait_queued<T>(body: &impl Source, permit: impl Future<Output = T>) -> Result<T, Status> {
-    let permit = body.claim().unless_ended(permit).await.ok_or(TOO_MANY_INCOMPLETE)?;
-    body.claim().update(|_| 0);
+async fn wait_for_permit<T>(
+    body: &impl Source,
+    permit: impl Future<Output = T>,
+) -> Result<T, Status> {
+    let permit = body.reservation().unless_revoked(permit).await.ok_or(TOO_MANY_INCOMPLETE)?;
+    body.reservation().update(|_| 0);
     Ok(permit)
 }
 
@@ -201,12 +205,12 @@ async fn wait_queued<T>(body: &impl Source, permit: impl Future<Output = T>) -> 
 /// call, unless it is the first.
 async fn send_requests(mut body: Reader<impl Source>, requests: &Requests) -> Result<(), Status> {
     let mut is_first = true;
-    while !body.claim().is_ended() {
+    while !body.reservation().is_revoked() {
         match body.next().await {
             Ok(Some(request)) => {
-                body.claim().unless_ended(requests.send(request)).await;
+                body.reservation().unless_revoked(requests.send(request)).await;
             }
-            Err(_) if body.claim().is_ended() => {}
+            Err(_) if body.reservation().is_revoked() => {}
             Err(status) if is_first => {
                 let text = format!("Failed to decode request: {}", status.message);
                 return Err(Status::new(status.code, text));
@@ -239,33 +243,33 @@ fn respond(
     match first {
         Some(Ok(first)) => {
             let lines = Lines::new(output, first, responses, requests);
-            let mut answer = Response::new(Body::Lines(Box::new(lines)));
-            answer.headers_mut().insert(CONTENT_TYPE, JSON);
-            answer.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
-            answer
+            let mut response = Response::new(Body::Lines(Box::new(lines)));
+            response.headers_mut().insert(CONTENT_TYPE, JSON);
+            response.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
+            response
         }
         Some(Err(status)) => {
-            let mut answer = Response::new(Body::from(error_line(&status)));
-            *answer.status_mut() = http_status(&status);
-            answer.headers_mut().insert(CONTENT_TYPE, JSON);
-            answer
+            let mut response = Response::new(Body::from(error_line(&status)));
+            *response.status_mut() = http_status(&status);
+            response.headers_mut().insert(CONTENT_TYPE, JSON);
+            response
         }
         None => Response::new(Body::Lines(Box::new(Lines::empty(output, responses)))),
     }
 }
 
-fn failure(status: &Status) -> Response<Body> {
+fn error_response(status: &Status) -> Response<Body> {
     let mut text = String::new();
     json::encode_status(status, false, &mut text);
-    let mut answer = Response::new(Body::from(text));
-    *answer.status_mut() = http_status(status);
-    answer.headers_mut().insert(CONTENT_TYPE, JSON);
+    let mut response = Response::new(Body::from(text));
+    *response.status_mut() = http_status(status);
+    response.headers_mut().insert(CONTENT_TYPE, JSON);
     if status.code == Code::Unauthenticated
         && let Ok(message) = HeaderValue::from_str(&status.message)
     {
-        answer.headers_mut().insert(WWW_AUTHENTICATE, message);
+        response.headers_mut().insert(WWW_AUTHENTICATE, message);
     }
-    answer
+    response
 }
 
 fn http_status(status: &Status) -> StatusCode {

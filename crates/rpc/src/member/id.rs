@@ -10,7 +10,10 @@ pub const PEER_REACTOR: u8 = 62;
 
 const MEMBER_SHIFT: u32 = 48;
 const REACTOR_SHIFT: u32 = 42;
+const REACTOR_MASK: u64 = 0x3f;
 const COUNTER_BITS: u32 = 42;
+/// The position of the start time within the counter.
+const TIMESTAMP_SHIFT: u32 = 8;
 
 /// Generates request IDs that are unique across members, reactors and restarts.
 ///
@@ -20,43 +23,44 @@ const COUNTER_BITS: u32 = 42;
 /// The time repeats after 198 days, long after any request has ended.
 #[derive(Clone, Debug)]
 pub struct RequestIds {
-    high: u64,
-    low: u64,
+    prefix: u64,
+    suffix: u64,
 }
 
 impl RequestIds {
-    /// Creates the IDs of `reactor` (0 to 63) of a member. `wall` is the time since the Unix epoch.
+    /// Creates the IDs of `reactor` (0 to 63) of a member. `unix_time` is the time since the Unix
+    /// epoch.
     ///
     /// # Panics
     /// If `reactor` does not fit into six bits.
     #[must_use]
-    pub fn new(member_id: u64, reactor: u8, wall: Duration) -> Self {
+    pub fn new(member_id: u64, reactor: u8, unix_time: Duration) -> Self {
         assert!(reactor <= SERVER_REACTOR, "a reactor number has six bits");
-        let millis = u64::try_from(wall.as_millis()).unwrap_or(u64::MAX);
+        let millis = u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX);
         Self {
-            high: (member_id << MEMBER_SHIFT) | (u64::from(reactor) << REACTOR_SHIFT),
-            low: (millis << 8) & low_mask(),
+            prefix: (member_id << MEMBER_SHIFT) | (u64::from(reactor) << REACTOR_SHIFT),
+            suffix: (millis << TIMESTAMP_SHIFT) & counter_mask(),
         }
     }
 
     /// The next ID; never 0.
     pub fn next_id(&mut self) -> u64 {
-        self.low = self.low.wrapping_add(1) & low_mask();
-        let id = self.high | self.low;
+        self.suffix = self.suffix.wrapping_add(1) & counter_mask();
+        let id = self.prefix | self.suffix;
         if id == 0 { self.next_id() } else { id }
     }
 
     /// The reactor these IDs belong to.
     #[must_use]
     pub fn reactor(&self) -> u8 {
-        reactor_of(self.high)
+        reactor_of(self.prefix)
     }
 }
 
 /// The reactor that waits for this request ID.
 #[must_use]
 pub fn reactor_of(id: u64) -> u8 {
-    u8::try_from((id >> REACTOR_SHIFT) & 0x3f).unwrap_or(SERVER_REACTOR)
+    u8::try_from((id >> REACTOR_SHIFT) & REACTOR_MASK).unwrap_or(SERVER_REACTOR)
 }
 
 /// Identifies what a reactor waits for: a read index, the response to a command or to a request for
@@ -93,7 +97,7 @@ impl Token {
     }
 }
 
-const fn low_mask() -> u64 {
+const fn counter_mask() -> u64 {
     (1 << COUNTER_BITS) - 1
 }
 

@@ -13,7 +13,7 @@ use crate::{Activity, Limits, Metrics, SettingsRequest, SharedTask, State, Trace
 /// The queues and the shared state that a reactor uses. Each reactor has its own clone.
 #[derive(Clone, Debug)]
 pub struct Link {
-    /// To consensus. If this queue is full, requests are refused with "too many requests".
+    /// To consensus. If this queue is full, requests are rejected with "too many requests".
     pub consensus: tokio::sync::mpsc::Sender<replica::Event>,
     /// The task behind that queue. A lightly loaded reactor runs it inline.
     pub consensus_task: SharedTask,
@@ -23,7 +23,7 @@ pub struct Link {
     /// To the watch hub. If this queue is full, watch requests wait in the reactor.
     pub watch: SyncSender<WatchInput>,
     /// To the task that forwards requests to the leader, which may be this member. If this queue is
-    /// full, requests are refused with "too many requests".
+    /// full, requests are rejected with "too many requests".
     pub leader: tokio::sync::mpsc::Sender<AskLeader>,
     /// Reads the key space with everything that was applied.
     pub reader: mvcc::Reader,

@@ -36,7 +36,7 @@ fn model(preemptions: usize, test: impl Fn() + Send + Sync + 'static) {
 /// messages.
 fn start(
     inbox: &Arc<Inbox>,
-    mut turn: impl FnMut(usize, &Context<'_>) -> Poll<()> + Send + 'static,
+    mut iteration: impl FnMut(usize, &Context<'_>) -> Poll<()> + Send + 'static,
 ) {
     let inbox = Arc::clone(inbox);
     thread::spawn(move || {
@@ -45,7 +45,7 @@ fn start(
             assert_eq!(inbox.reactor.is_visited(), thread::current().id() != home);
             let mut messages = Vec::new();
             inbox.take(&mut messages, cx.waker());
-            turn(messages.len(), cx)
+            iteration(messages.len(), cx)
         })));
     });
 }
@@ -62,7 +62,7 @@ fn push(inbox: &Inbox) {
     inbox.push(ReactorMessage::Lost(Vec::new()));
 }
 
-fn visit_and_push(inbox: &Inbox) {
+fn push_inline(inbox: &Inbox) {
     let _visit = inbox.visit();
     push(inbox);
 }
@@ -79,24 +79,24 @@ fn check_pair(messages: usize, first: fn(&Inbox), second: fn(&Inbox)) {
 }
 
 #[test]
-fn no_message_is_lost_between_two_visitors() {
-    check_pair(2, visit_and_push, visit_and_push);
+fn no_message_is_lost_between_two_inline_pollers() {
+    check_pair(2, push_inline, push_inline);
 }
 
 #[test]
-fn no_message_is_lost_beside_a_visit() {
-    check_pair(2, visit_and_push, push);
+fn no_message_is_lost_during_an_inline_poll() {
+    check_pair(2, push_inline, push);
 }
 
 #[test]
-fn no_message_is_lost_beside_a_visit_without_news() {
+fn no_message_is_lost_during_an_inline_guard_without_messages() {
     check_pair(1, |inbox| drop(inbox.visit()), push);
 }
 
 /// Consensus does this to end an event loop iteration, and a reactor if a connection has more to
 /// read.
 #[test]
-fn a_task_that_wakes_itself_gets_another_turn() {
+fn a_task_that_wakes_itself_is_polled_again() {
     model(4, || {
         let inbox = Arc::new(Inbox::new());
         let mut has_updates = false;
@@ -110,18 +110,18 @@ fn a_task_that_wakes_itself_gets_another_turn() {
             }
             Poll::Pending
         });
-        visit_and_push(&inbox);
+        push_inline(&inbox);
     });
 }
 
 /// The timer wakes consensus in the first way, and apply wakes the reactors in the second.
 #[test]
 fn a_wake_up_without_a_message_is_not_lost() {
-    let visit_and_wake = |inbox: &Inbox| {
+    let wake_inline = |inbox: &Inbox| {
         let _visit = inbox.visit();
         inbox.reactor.wake();
     };
-    for wake in [visit_and_wake, Inbox::wake] {
+    for wake in [wake_inline, Inbox::wake] {
         model(2, move || {
             let inbox = Arc::new(Inbox::new());
             let is_due = Arc::new(AtomicBool::new(false));
@@ -132,7 +132,7 @@ fn a_wake_up_without_a_message_is_not_lost() {
                 _ => Poll::Pending,
             });
             let other = Arc::clone(&inbox);
-            thread::spawn(move || visit_and_push(&other));
+            thread::spawn(move || push_inline(&other));
             is_due.store(true, Ordering::Relaxed);
             wake(&inbox);
         });
@@ -141,22 +141,22 @@ fn a_wake_up_without_a_message_is_not_lost() {
 
 /// Apply runs a reactor inline, which runs consensus inline, which responds to the reactor.
 #[test]
-fn no_message_is_lost_in_a_visit_within_a_visit() {
+fn no_message_is_lost_in_nested_inline_polls() {
     model(2, || {
         let reactor = Arc::new(Inbox::new());
         let consensus = Arc::new(Inbox::new());
         let to_consensus = Arc::clone(&consensus);
         let mut messages = receive(2);
-        let mut has_asked = false;
+        let mut has_requested = false;
         start(&reactor, move |new, cx| {
-            if new > 0 && !std::mem::replace(&mut has_asked, true) {
-                visit_and_push(&to_consensus);
+            if new > 0 && !std::mem::replace(&mut has_requested, true) {
+                push_inline(&to_consensus);
             }
             messages(new, cx)
         });
         let to_reactor = Arc::clone(&reactor);
-        let mut question = receive(1);
-        start(&consensus, move |new, cx| question(new, cx).map(|()| push(&to_reactor)));
-        visit_and_push(&reactor);
+        let mut request = receive(1);
+        start(&consensus, move |new, cx| request(new, cx).map(|()| push(&to_reactor)));
+        push_inline(&reactor);
     });
 }

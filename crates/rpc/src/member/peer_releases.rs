@@ -12,27 +12,27 @@ use tokio::sync::Notify;
 /// The releases of the other members, by ID.
 #[derive(Debug, Default)]
 pub struct PeerReleases {
-    known: RwLock<BTreeMap<u64, PeerRelease>>,
+    releases: RwLock<BTreeMap<u64, PeerRelease>>,
     /// The number of requested refreshes, and the number of those that are complete.
-    wanted: AtomicU64,
-    given: AtomicU64,
+    requested_refreshes: AtomicU64,
+    completed_refreshes: AtomicU64,
     has_nested_transactions: AtomicBool,
     changed: Notify,
     /// The same notification for failover detection.
-    changed_for_lookout: Notify,
+    changed_for_failover: Notify,
 }
 
 impl PeerReleases {
     /// What each member has last reported.
     #[must_use]
     pub fn known(&self) -> BTreeMap<u64, PeerRelease> {
-        self.known.read().clone()
+        self.releases.read().clone()
     }
 
     /// The ID and the release of an etcd member that is safe only as long as the cluster does not
     /// meet `condition`.
     pub(crate) fn first_depending_on(&self, condition: Condition) -> Option<(u64, Version)> {
-        self.known.read().iter().find_map(|(id, release)| match *release {
+        self.releases.read().iter().find_map(|(id, release)| match *release {
             PeerRelease::Other(version) if Verdict::depends_on(version, condition) => {
                 Some((*id, version))
             }
@@ -62,29 +62,33 @@ impl PeerReleases {
     }
 
     /// Triggers a new query of all members.
-    pub(crate) fn renew(&self) {
-        self.wanted.fetch_add(1, Ordering::SeqCst);
+    pub(crate) fn request_refresh(&self) {
+        self.requested_refreshes.fetch_add(1, Ordering::SeqCst);
         self.notify();
     }
 
     /// The number of the last requested refresh, unless it is complete.
     #[must_use]
     pub fn pending_renewal(&self) -> Option<u64> {
-        Some(self.wanted.load(Ordering::SeqCst))
-            .filter(|wanted| *wanted > self.given.load(Ordering::SeqCst))
+        let requested = self.requested_refreshes.load(Ordering::SeqCst);
+        if requested > self.completed_refreshes.load(Ordering::SeqCst) {
+            Some(requested)
+        } else {
+            None
+        }
     }
 
-    /// Publishes the responses. `renewal` was pending when the members were queried.
-    pub fn publish(&self, releases: BTreeMap<u64, PeerRelease>, renewal: Option<u64>) {
-        *self.known.write() = releases;
-        self.given.fetch_max(renewal.unwrap_or(0), Ordering::SeqCst);
+    /// Publishes the responses. `refresh` was pending when the members were queried.
+    pub fn publish(&self, releases: BTreeMap<u64, PeerRelease>, refresh: Option<u64>) {
+        *self.releases.write() = releases;
+        self.completed_refreshes.fetch_max(refresh.unwrap_or(0), Ordering::SeqCst);
     }
 
     /// Wakes the tasks that query other members, because the members or the connections to them
     /// have changed.
     pub fn notify(&self) {
         self.changed.notify_one();
-        self.changed_for_lookout.notify_one();
+        self.changed_for_failover.notify_one();
     }
 
     /// Waits until there may be a member to query.
@@ -96,6 +100,6 @@ impl PeerReleases {
     /// this.
     #[doc(hidden)]
     pub async fn members_changed(&self) {
-        self.changed_for_lookout.notified().await;
+        self.changed_for_failover.notified().await;
     }
 }

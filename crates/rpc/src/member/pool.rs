@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Counts the bytes that all reactors hold for one purpose. Each reservation writes to memory that
-/// the reactors share, so this suits what is rare or large; [`crate::member::load_board`] counts
+/// the reactors share, so this suits what is rare or large; [`crate::member::shared_load`] counts
 /// what every request changes.
 #[derive(Debug, Default)]
 pub(crate) struct Pool(Arc<AtomicUsize>);

@@ -91,7 +91,7 @@ impl RangeMemory {
 
     /// An empty reservation.
     pub(crate) fn empty_reservation(&self) -> RangeReservation {
-        let permit = self.try_take(0).expect("the semaphore is never closed");
+        let permit = self.try_acquire(0).expect("the semaphore is never closed");
         RangeReservation { memory: self.clone(), permit }
     }
 
@@ -100,21 +100,21 @@ impl RangeMemory {
         // The range may have grown meanwhile, and gets no more memory while others wait.
         let bytes = bytes.saturating_add(bytes / 16).min(self.bytes);
         let fits_spare = bytes <= self.bytes / SPARE_DIVISOR / SPARE_DIVISOR;
-        let take = |free: &Arc<Semaphore>| Arc::clone(free).acquire_many_owned(permits(bytes));
-        let giving_up = async {
+        let acquire = |free: &Arc<Semaphore>| Arc::clone(free).acquire_many_owned(permits(bytes));
+        let timeout = async {
             self.warn();
             sleep(WAIT_MAX).await;
         };
         let permit = tokio::select! {
             biased;
-            Ok(permit) = take(&self.free) => permit,
-            Ok(permit) = take(&self.spare), if fits_spare => permit,
-            () = giving_up => return Err(NO_MEMORY),
+            Ok(permit) = acquire(&self.free) => permit,
+            Ok(permit) = acquire(&self.spare), if fits_spare => permit,
+            () = timeout => return Err(NO_MEMORY),
         };
         Ok(RangeReservation { memory: self.clone(), permit })
     }
 
-    fn try_take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    fn try_acquire(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.free).try_acquire_many_owned(permits(bytes)).ok()
     }
 
@@ -139,25 +139,25 @@ impl RangeReservation {
     /// Reserves memory for a response of this size, and returns whether it was available. Small
     /// responses need none. A reservation from the spare budget cannot grow.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
-        let all = self.memory.bytes;
-        let held = self.permit.num_permits();
-        if bytes <= Account::SMALL_BYTES_MAX || bytes.min(all) <= held {
+        let capacity = self.memory.bytes;
+        let reserved = self.permit.num_permits();
+        if bytes <= Account::SMALL_BYTES_MAX || bytes.min(capacity) <= reserved {
             return true;
         }
         if !Arc::ptr_eq(self.permit.semaphore(), &self.memory.free) {
             return false;
         }
-        let more = bytes.next_multiple_of(STEP_BYTES).min(all) - held;
-        self.memory.try_take(more).map(|permit| self.permit.merge(permit)).is_some()
+        let additional = bytes.next_multiple_of(STEP_BYTES).min(capacity) - reserved;
+        self.memory.try_acquire(additional).map(|permit| self.permit.merge(permit)).is_some()
     }
 
     /// Returns a function that distributes this reservation over the chunks of a response, which
     /// total `bytes`, so that memory is released as the client reads.
-    pub(crate) fn spread_over(mut self, mut bytes: usize) -> impl FnMut(Bytes) -> Bytes {
-        move |piece| {
-            bytes = bytes.saturating_sub(piece.len());
+    pub(crate) fn distribute_over(mut self, mut bytes: usize) -> impl FnMut(Bytes) -> Bytes {
+        move |chunk| {
+            bytes = bytes.saturating_sub(chunk.len());
             let permit = self.permit.split(self.permit.num_permits().saturating_sub(bytes));
-            Bytes::from_owner(CountedChunk { bytes: piece, permit })
+            Bytes::from_owner(CountedChunk { bytes: chunk, permit })
         }
     }
 }
@@ -184,17 +184,18 @@ mod tests {
     }
 
     #[test]
-    fn memory_becomes_free_piece_by_piece() {
+    fn memory_is_released_chunk_by_chunk() {
         // The second response is larger than the memory.
-        for (pieces, expected) in [(3, vec![2, 3, 4]), (6, vec![0, 0, 1, 2, 3, 4])] {
+        for (chunks, expected) in [(3, vec![2, 3, 4]), (6, vec![0, 0, 1, 2, 3, 4])] {
             let memory = RangeMemory::new(4 * MIB);
             let mut share = memory.empty_reservation();
-            assert!(share.grow_to(pieces * MIB));
-            let response = vec![Bytes::from(vec![7; MIB]); pieces];
-            let counted = Vec::from_iter(response.into_iter().map(share.spread_over(pieces * MIB)));
-            let free = counted.into_iter().map(|piece| {
-                assert_eq!(piece.len(), MIB);
-                drop(piece);
+            assert!(share.grow_to(chunks * MIB));
+            let response = vec![Bytes::from(vec![7; MIB]); chunks];
+            let counted =
+                Vec::from_iter(response.into_iter().map(share.distribute_over(chunks * MIB)));
+            let free = counted.into_iter().map(|chunk| {
+                assert_eq!(chunk.len(), MIB);
+                drop(chunk);
                 memory.free.available_permits() / MIB
             });
             assert_eq!(Vec::from_iter(free), expected);

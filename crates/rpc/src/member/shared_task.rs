@@ -17,10 +17,10 @@ use super::sync::{AtomicBool, Handle, Mutex};
 /// A handle to a task that other threads may run inline. Like a queue, it exists before the threads
 /// that use it.
 #[derive(Clone, Default)]
-pub struct SharedTask(Arc<Place>);
+pub struct SharedTask(Arc<Shared>);
 
 #[derive(Default)]
-struct Place {
+struct Shared {
     state: Mutex<State>,
     /// Whether the current poll runs inline on another thread. Only the thread that holds the task
     /// uses this.
@@ -29,8 +29,8 @@ struct Place {
 
 #[derive(Default)]
 struct State {
-    /// The task, unless a thread has taken it, or it has not begun or has ended.
-    waiting: Option<Task>,
+    /// The task, unless a thread has taken it, or it has not started or has ended.
+    parked: Option<Task>,
     is_woken: bool,
     has_ended: bool,
     /// Wakes the home thread.
@@ -49,7 +49,7 @@ struct Task {
 ///
 /// The task cannot run until then, so the holder must not do anything slow.
 pub struct Visit {
-    place: Arc<Place>,
+    shared: Arc<Shared>,
     task: Option<Task>,
 }
 
@@ -59,12 +59,12 @@ impl SharedTask {
     /// The future must not use tokio's `yield_now`, which would leave it with the runtime of the
     /// thread that runs it inline.
     pub async fn run(self, future: impl Future<Output = ()> + Send + 'static) {
-        let home = Home(&self.0);
+        let home = HomeGuard(&self.0);
         let future = Box::pin(tokio::task::coop::unconstrained(future));
         let waker = Waker::from(Arc::clone(&self.0));
         let mut next = Some(Task { future, waker, runtime: Handle::current() });
         while let Some(task) = next {
-            if self.0.run_turn(task, false) {
+            if self.0.poll_once(task, false) {
                 // Let the runtime poll the sockets, however busy the task is.
                 tokio::task::yield_now().await;
             }
@@ -77,8 +77,8 @@ impl SharedTask {
     #[must_use]
     pub fn visit(&self) -> Option<Visit> {
         let mut state = self.0.state.lock();
-        let task = if state.is_woken { None } else { state.waiting.take() }?;
-        Some(Visit { place: Arc::clone(&self.0), task: Some(task) })
+        let task = if state.is_woken { None } else { state.parked.take() }?;
+        Some(Visit { shared: Arc::clone(&self.0), task: Some(task) })
     }
 
     /// Whether the task is currently being run inline by another thread.
@@ -94,13 +94,13 @@ impl SharedTask {
     }
 }
 
-impl Place {
+impl Shared {
     /// Polls the task once, and puts it back. Returns whether it was woken meanwhile.
-    fn run_turn(&self, mut task: Task, is_visited: bool) -> bool {
-        self.is_visited.store(is_visited, Ordering::Relaxed);
+    fn poll_once(&self, mut task: Task, is_inline: bool) -> bool {
+        self.is_visited.store(is_inline, Ordering::Relaxed);
         self.state.lock().is_woken = false;
         if task.future.as_mut().poll(&mut Context::from_waker(&task.waker)).is_pending() {
-            return self.put_back(task);
+            return self.park(task);
         }
         drop(task);
         let mut state = self.state.lock();
@@ -113,12 +113,12 @@ impl Place {
 
     /// Parks the task, and wakes its home thread if the task was woken meanwhile. Returns whether
     /// it was.
-    fn put_back(&self, task: Task) -> bool {
+    fn park(&self, task: Task) -> bool {
         let mut state = self.state.lock();
         if state.has_ended {
             return false;
         }
-        state.waiting = Some(task);
+        state.parked = Some(task);
         let is_woken = state.is_woken;
         let home = state.home.take_if(|_| is_woken);
         drop(state);
@@ -127,7 +127,7 @@ impl Place {
     }
 }
 
-impl Wake for Place {
+impl Wake for Shared {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -135,8 +135,8 @@ impl Wake for Place {
     fn wake_by_ref(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.is_woken = true;
-        let is_waiting = state.waiting.is_some();
-        let home = state.home.take_if(|_| is_waiting);
+        let is_parked = state.parked.is_some();
+        let home = state.home.take_if(|_| is_parked);
         drop(state);
         home.inspect(Waker::wake_by_ref);
     }
@@ -145,37 +145,37 @@ impl Wake for Place {
 impl Drop for Visit {
     fn drop(&mut self) {
         let Some(task) = self.task.take() else { return };
-        if self.place.state.lock().is_woken {
+        if self.shared.state.lock().is_woken {
             let runtime = task.runtime.clone();
             let _entered = runtime.enter();
-            self.place.run_turn(task, true);
+            self.shared.poll_once(task, true);
         } else {
-            self.place.put_back(task);
+            self.shared.park(task);
         }
     }
 }
 
 /// The home thread's guard, which drops the task if its runtime shuts down first.
-struct Home<'a>(&'a Place);
+struct HomeGuard<'a>(&'a Shared);
 
-impl Home<'_> {
+impl HomeGuard<'_> {
     /// Takes the task once it is woken. `None` if it has ended.
     fn poll_woken(&self, cx: &Context<'_>) -> Poll<Option<Task>> {
         let mut state = self.0.state.lock();
-        if state.has_ended || (state.is_woken && state.waiting.is_some()) {
+        if state.has_ended || (state.is_woken && state.parked.is_some()) {
             state.home = None;
-            return Poll::Ready(state.waiting.take());
+            return Poll::Ready(state.parked.take());
         }
         state.home = Some(cx.waker().clone());
         Poll::Pending
     }
 }
 
-impl Drop for Home<'_> {
+impl Drop for HomeGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.has_ended = true;
-        let task = state.waiting.take();
+        let task = state.parked.take();
         // Dropping a task can wake it.
         drop(state);
         drop(task);

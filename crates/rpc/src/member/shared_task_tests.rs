@@ -18,16 +18,16 @@ fn start(future: impl Future<Output = ()> + Send + 'static) -> (SharedTask, Join
 /// A task that answers each number with that number and the thread that has taken it.
 fn echo() -> (impl Future<Output = ()>, UnboundedSender<u32>, Receiver<(u32, ThreadId)>) {
     let (queue, mut numbers) = unbounded_channel();
-    let (answer, answers) = channel();
+    let (response, responses) = channel();
     let future = async move {
         while let Some(number) = numbers.recv().await {
-            answer.send((number, thread::current().id())).expect("the test listens");
+            response.send((number, thread::current().id())).expect("the test listens");
         }
     };
-    (future, queue, answers)
+    (future, queue, responses)
 }
 
-fn visit_when_waiting(task: &SharedTask) -> Visit {
+fn acquire_when_parked(task: &SharedTask) -> Visit {
     loop {
         match task.visit() {
             Some(visit) => return visit,
@@ -37,19 +37,19 @@ fn visit_when_waiting(task: &SharedTask) -> Visit {
 }
 
 #[test]
-fn a_visitor_runs_the_turn_and_others_wake_the_home() {
-    let (future, queue, answers) = echo();
+fn the_guard_holder_polls_inline_and_others_wake_the_home_thread() {
+    let (future, queue, responses) = echo();
     let (task, home) = start(future);
-    let visit = visit_when_waiting(&task);
+    let visit = acquire_when_parked(&task);
     assert!(task.visit().is_none(), "one visitor at a time");
     queue.send(1).expect("the task runs");
-    assert!(answers.try_recv().is_err(), "the turn comes at the end of the visit");
+    assert!(responses.try_recv().is_err(), "the turn comes at the end of the visit");
     drop(visit);
-    assert_eq!(answers.try_recv(), Ok((1, thread::current().id())));
+    assert_eq!(responses.try_recv(), Ok((1, thread::current().id())));
     queue.send(2).expect("the task runs");
-    assert_eq!(answers.recv(), Ok((2, home.thread().id())));
+    assert_eq!(responses.recv(), Ok((2, home.thread().id())));
 
-    let visit = visit_when_waiting(&task);
+    let visit = acquire_when_parked(&task);
     drop(queue);
     drop(visit);
     home.join().expect("the home learns that the task has ended on another thread");
@@ -57,48 +57,49 @@ fn a_visitor_runs_the_turn_and_others_wake_the_home() {
 }
 
 #[test]
-fn a_visitor_runs_one_turn_and_leaves_the_rest_to_the_home() {
-    let (turn, turns) = channel();
+fn the_guard_holder_polls_once_and_leaves_the_rest_to_the_home_thread() {
+    let (iteration, polls) = channel();
     let mut count = 0;
     let (task, home) = start(poll_fn(move |cx| {
-        turn.send(thread::current().id()).expect("the test listens");
+        iteration.send(thread::current().id()).expect("the test listens");
         count += 1;
         if count > 1 {
             cx.waker().wake_by_ref();
         }
         if count == 4 { Poll::Ready(()) } else { Poll::Pending }
     }));
-    drop(visit_when_waiting(&task));
-    let visit = visit_when_waiting(&task);
+    drop(acquire_when_parked(&task));
+    let visit = acquire_when_parked(&task);
     task.wake();
     drop(visit);
     let at_home = home.thread().id();
     let here = thread::current().id();
-    assert_eq!(turns.iter().collect::<Vec<_>>(), [at_home, here, at_home, at_home]);
+    assert_eq!(polls.iter().collect::<Vec<_>>(), [at_home, here, at_home, at_home]);
 }
 
 #[test]
-fn no_wake_up_is_lost_among_many_visitors() {
+fn no_wake_up_is_lost_among_many_inline_pollers() {
     const ROUNDS: u32 = 2000;
     const SENDERS: u32 = 4;
-    let (queue, mut questions) = unbounded_channel::<std::sync::mpsc::Sender<()>>();
+    let (queue, mut requests) = unbounded_channel::<std::sync::mpsc::Sender<()>>();
     let (task, home) = start(async move {
-        while let Some(answer) = questions.recv().await {
-            answer.send(()).expect("the sender waits");
+        while let Some(response) = requests.recv().await {
+            response.send(()).expect("the sender waits");
         }
     });
-    let ask = |sender: u32| {
-        let (answer, answers) = channel();
-        let answered = (0..ROUNDS).filter(|round| {
+    let submit = |sender: u32| {
+        let (response, responses) = channel();
+        let responded = (0..ROUNDS).filter(|round| {
             let visit = (round % SENDERS != sender).then(|| task.visit());
-            queue.send(answer.clone()).expect("the task runs");
+            queue.send(response.clone()).expect("the task runs");
             drop(visit);
-            answers.recv().is_ok()
+            responses.recv().is_ok()
         });
-        answered.count()
+        responded.count()
     };
     thread::scope(|scope| {
-        let senders: Vec<_> = (0..SENDERS).map(|sender| scope.spawn(move || ask(sender))).collect();
+        let senders: Vec<_> =
+            (0..SENDERS).map(|sender| scope.spawn(move || submit(sender))).collect();
         for sender in senders {
             assert_eq!(sender.join().expect("no panic"), ROUNDS as usize);
         }
@@ -108,9 +109,9 @@ fn no_wake_up_is_lost_among_many_visitors() {
 }
 
 #[test]
-fn a_task_ends_with_its_runtime_even_during_a_visit() {
+fn a_task_ends_with_its_runtime_even_while_acquired_inline() {
     for is_visited in [false, true] {
-        let (future, queue, _answers) = echo();
+        let (future, queue, _responses) = echo();
         let task = SharedTask::default();
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         runtime.spawn(task.clone().run(future));
@@ -123,21 +124,21 @@ fn a_task_ends_with_its_runtime_even_during_a_visit() {
 }
 
 #[test]
-fn a_task_knows_whether_a_visitor_runs_its_turn() {
+fn a_task_knows_whether_it_is_polled_inline() {
     let task = SharedTask::default();
-    let (turn, turns) = channel();
-    let own = task.clone();
+    let (iteration, polls) = channel();
+    let this_thread = task.clone();
     let mut count = 0;
     let run = task.clone().run(poll_fn(move |_| {
-        turn.send(own.is_visited()).expect("the test listens");
+        iteration.send(this_thread.is_visited()).expect("the test listens");
         count += 1;
         if count == 3 { Poll::Ready(()) } else { Poll::Pending }
     }));
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     thread::spawn(move || runtime.block_on(run));
-    let visit = visit_when_waiting(&task);
+    let visit = acquire_when_parked(&task);
     task.wake();
     drop(visit);
     task.wake();
-    assert_eq!(turns.iter().collect::<Vec<_>>(), [false, true, false]);
+    assert_eq!(polls.iter().collect::<Vec<_>>(), [false, true, false]);
 }

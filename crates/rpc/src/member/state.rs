@@ -12,9 +12,9 @@ use parking_lot::RwLock;
 use replica::heal;
 use tokio::sync::{Notify, watch};
 
-use crate::member::load_board::LoadBoard;
-use crate::member::login::TokenOwner;
+use crate::member::authenticator::TokenOwner;
 use crate::member::pool::Pool;
+use crate::member::shared_load::SharedLoad;
 use crate::{DebugPages, Login, PeerReleases, RangeMemory, Standby};
 
 /// Whether, at any time since startup, the cluster could tolerate the loss of another member.
@@ -64,7 +64,7 @@ pub struct State {
     is_superseded: AtomicBool,
     redundancy: watch::Sender<Redundancy>,
     /// Notified when a call ends with "database space exceeded".
-    pub(crate) space_refusals: Arc<Notify>,
+    pub(crate) no_space_notify: Arc<Notify>,
     /// The cluster version, such as `3.7.0`, once it is decided.
     pub cluster_version: RwLock<Option<String>>,
     /// The storage version in the backend, such as `3.7.0`, once it is written.
@@ -88,7 +88,7 @@ pub struct State {
     self_heal: RwLock<Option<heal::Status>>,
     repairs: RwLock<heal::Repairs>,
     /// What the clients of each reactor use.
-    pub(crate) load_board: Arc<LoadBoard>,
+    pub(crate) shared_load: Arc<SharedLoad>,
     /// The memory of the credentials of open calls.
     pub(crate) credentials_memory: Pool,
     /// The memory of proposals whose calls wait.
@@ -119,7 +119,7 @@ impl State {
             standby: None,
             is_superseded: AtomicBool::new(false),
             redundancy: watch::Sender::new(Redundancy::Unasked),
-            space_refusals: Arc::default(),
+            no_space_notify: Arc::default(),
             cluster_version: RwLock::default(),
             storage_version: RwLock::default(),
             defragmenting: AtomicBool::new(false),
@@ -132,7 +132,7 @@ impl State {
             apply_nanos: AtomicU64::new(0),
             self_heal: RwLock::default(),
             repairs: RwLock::default(),
-            load_board: Arc::default(),
+            shared_load: Arc::default(),
             credentials_memory: Pool::default(),
             proposals_memory: Pool::default(),
             reads_memory: Pool::default(),
@@ -168,7 +168,7 @@ impl State {
     pub(crate) fn gate(&self) -> Gate {
         let standby = self.standby();
         Gate {
-            lag: standby.map(|it| *it.lag()),
+            lag: standby.map(|standby| *standby.lag()),
             now: standby.map(Standby::now).unwrap_or_default(),
             is_superseded: self.is_superseded(),
             has_started: standby.is_none_or(Standby::has_started),
@@ -179,7 +179,7 @@ impl State {
 
     /// Whether this member is a learner without `--standby`, which serves only a few kinds of
     /// requests.
-    pub(crate) fn is_plain_learner(&self) -> bool {
+    pub(crate) fn is_regular_learner(&self) -> bool {
         self.is_learner.load(Ordering::Relaxed) && self.standby.is_none()
     }
 
@@ -228,11 +228,11 @@ impl State {
     /// Publishes that tokens were issued or revoked. This must happen before any client can learn
     /// of the log entry that caused it.
     pub fn change_tokens(&self, changes: Vec<auth::TokenChange>) {
-        let is_new =
+        let is_assignment =
             |change: &auth::TokenChange| matches!(change, auth::TokenChange::Assigned { .. });
-        let are_new = changes.iter().all(is_new);
+        let only_assignments = changes.iter().all(is_assignment);
         self.login.change_tokens(changes);
-        if !are_new {
+        if !only_assignments {
             self.auth_version.fetch_add(1, Ordering::Release);
         }
     }
@@ -282,7 +282,7 @@ impl State {
     /// server calls this.
     #[doc(hidden)]
     pub async fn space_refusal(&self) {
-        self.space_refusals.notified().await;
+        self.no_space_notify.notified().await;
     }
 
     /// Whether this member leads, as far as it knows.

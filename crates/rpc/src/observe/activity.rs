@@ -6,12 +6,12 @@
 //! made, and its logger to the queue of the [`AccessLog`].
 
 mod access_log;
-mod budget;
+mod fast_calls;
 mod fields;
 mod line;
 mod logger;
-mod open_writes;
-mod quick_calls;
+mod pending_writes;
+mod rate_limiter;
 mod recorder;
 mod text;
 
@@ -26,8 +26,8 @@ use tokio::time::Instant;
 pub use access_log::{AccessLog, Lines, Requester};
 pub(super) use fields::{is_recorded_on_stream, revision as response_revision};
 pub(super) use line::Applied;
-pub(crate) use recorder::KeptMessage;
-pub(super) use recorder::{KeptRequest, Recorder};
+pub(crate) use recorder::RetainedMessage;
+pub(super) use recorder::{Recorder, RetainedRequest};
 pub(crate) use text::name_text;
 
 /// The client activity of a member, shared by all reactors.
@@ -59,7 +59,7 @@ pub(crate) struct SlowRequest {
 }
 
 impl Activity {
-    /// Begins to count. Without an `access_log`, no lines are made.
+    /// Starts to count. Without an `access_log`, no lines are made.
     #[must_use]
     pub fn new(access_log: Option<Arc<AccessLog>>) -> Self {
         Self { origin: Instant::now(), reactors: Mutex::default(), access_log }
@@ -80,7 +80,7 @@ impl Activity {
         reactors
             .iter()
             .map(|reactor| reactor.lock().clone())
-            .map(|it| (it.window, it.slowest))
+            .map(|spots| (spots.window, spots.slowest))
             .unzip()
     }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use api::service::{Kind, Rpc};
 use api::{Code, Error, Status};
 
-use super::activity::{KeptRequest, is_recorded_on_stream};
+use super::activity::{RetainedRequest, is_recorded_on_stream};
 use super::trace::Context;
-use super::{Kept, Observer, WaitingRequests, user_name};
+use super::{Observer, Retained, WaitingRequests, user_name};
 use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
@@ -44,33 +44,33 @@ pub(crate) struct EndedCall<'a> {
     pub(crate) remote: &'a Remote,
     pub(crate) source: Source,
     pub(crate) stage: Stage,
-    pub(crate) kept: Option<Kept>,
+    pub(crate) retained: Option<Retained>,
 }
 
 impl Observer {
-    /// Begins a client's call, which has arrived at `local`. `parent` is only called if tracing is
+    /// Starts a client's call, which has arrived at `local`. `parent` is only called if tracing is
     /// on.
     #[inline]
-    pub(crate) fn begin_call(
+    pub(crate) fn start_call(
         &mut self,
         call: CallKey,
         rpc: Rpc,
         local: Option<SocketAddr>,
         parent: impl FnOnce() -> Option<Context>,
     ) {
-        self.traces.begin_call(call, rpc, local, parent);
+        self.traces.start_call(call, rpc, local, parent);
         self.counters.started(rpc);
     }
 
-    /// Begins an internal call that is a step of `parent`. Returns the method and the client of
+    /// Starts an internal call that is a step of `parent`. Returns the method and the client of
     /// `parent` if the access log is on.
-    pub(crate) fn begin_step(&mut self, call: CallKey, parent: CallKey) -> Option<(Rpc, Remote)> {
-        self.traces.begin_step(call, parent);
+    pub(crate) fn start_step(&mut self, call: CallKey, parent: CallKey) -> Option<(Rpc, Remote)> {
+        self.traces.start_step(call, parent);
         self.activity.logger.as_ref()?.task(parent)
     }
 
     /// Records an RPC with invalid headers.
-    pub(crate) fn refuse_call(&self, rpc: Rpc, code: Code) {
+    pub(crate) fn reject_call(&self, rpc: Rpc, code: Code) {
         self.counters.started(rpc);
         self.counters.handled(rpc, code);
     }
@@ -113,7 +113,7 @@ impl Observer {
         if is_recorded_on_stream(call.rpc, request)
             && let Some(request) = self.activity.classify(call.rpc, request, &self.limits)
         {
-            let call = CallInfo { begun: self.now, ..*call };
+            let call = CallInfo { started_at: self.now, ..*call };
             let user = || user_name(users, &call);
             self.activity.record(&call, remote, request, Ok(None), self.now, user);
         }
@@ -121,10 +121,10 @@ impl Observer {
 
     /// Records the last message in `response`, which is about to be sent on a client's stream.
     #[inline]
-    pub(crate) fn on_sent(&mut self, rpc: Rpc, response: &Frame, kept: Option<&mut Kept>) {
+    pub(crate) fn on_sent(&mut self, rpc: Rpc, response: &Frame, retained: Option<&mut Retained>) {
         self.counters.sent(rpc);
         self.sent_bytes += response.message_len() as u64;
-        if let Some(Kept::Request(request)) = kept {
+        if let Some(Retained::Request(request)) = retained {
             request.bytes += response.message_len();
         }
     }
@@ -154,13 +154,13 @@ impl Observer {
         response: &Frame,
         users: &mut Users,
     ) {
-        let EndedCall { info, remote, source, stage, kept } = call;
-        match kept {
-            Some(Kept::Request(request)) => {
+        let EndedCall { info, remote, source, stage, retained } = call;
+        match retained {
+            Some(Retained::Request(request)) => {
                 self.record_response(info, remote, request, response, users);
             }
-            Some(Kept::Place(_, bytes)) => {
-                let request = KeptRequest::counted(request, bytes);
+            Some(Retained::Location(_, bytes)) => {
+                let request = RetainedRequest::counted(request, bytes);
                 self.record_response(info, remote, request, response, users);
             }
             None => {}
@@ -185,9 +185,10 @@ impl Observer {
         users: &mut Users,
         waiting: &impl WaitingRequests,
     ) {
-        let EndedCall { info, remote, source, stage, kept } = call;
-        if let Some(kept) = kept {
-            let request = self.activity.hold_write(info, remote, kept.resolve(waiting), status);
+        let EndedCall { info, remote, source, stage, retained } = call;
+        if let Some(retained) = retained {
+            let request =
+                self.activity.defer_write(info, remote, retained.resolve(waiting), status);
             let user = || user_name(users, info);
             self.activity.record(info, remote, request, Err(status), self.now, user);
         }
@@ -199,7 +200,7 @@ impl Observer {
         self.slow_steps.forget(info.key);
         self.traces.end_call(info.key, status);
         if status.message == Error::NoSpace.message() {
-            self.space_refusals.notify_one();
+            self.no_space_notify.notify_one();
         }
         if source == Source::Server {
             return;
@@ -223,7 +224,7 @@ impl Observer {
         &mut self,
         call: &CallInfo,
         remote: &Remote,
-        request: KeptRequest<impl AsRef<[u8]>>,
+        request: RetainedRequest<impl AsRef<[u8]>>,
         response: &Frame,
         users: &mut Users,
     ) {

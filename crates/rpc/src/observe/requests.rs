@@ -12,29 +12,29 @@ use apply::{Outcome, SideEffect, TxnOutcome};
 use super::activity::Applied;
 use super::durations::RequestType;
 use super::operation::Operation;
-use super::{LONG_STEP, Observer, RequestPlace, user_name};
+use super::{LONG_STEP, Observer, RequestLocation, user_name};
 use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
 
 /// How a range or a read-only transaction ended.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ReadEnd {
+pub(crate) enum ReadOutcome {
     /// The reactor read the store in this iteration, which took the given time.
-    InTurn(Duration),
+    Inline(Duration),
     /// A worker thread has read the store. The request may have failed after that.
     OnWorker { took: Duration, is_success: bool },
     /// The read index request failed.
-    Refused,
+    Rejected,
     /// The client's deadline has passed while it waited for a read index.
     Expired,
 }
 
-impl ReadEnd {
-    /// The time that has passed since the iteration began.
+impl ReadOutcome {
+    /// The time that has passed since the iteration started.
     #[inline]
-    fn in_turn(self) -> Duration {
-        if let Self::InTurn(took) = self { took } else { Duration::ZERO }
+    fn inline_time(self) -> Duration {
+        if let Self::Inline(took) = self { took } else { Duration::ZERO }
     }
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Reply {
     pub(crate) outcome: Option<Outcome>,
     pub(crate) side_effect: Option<Box<SideEffect>>,
     /// Whether the handler has accepted the outcome.
-    pub(crate) is_answered: bool,
+    pub(crate) has_response: bool,
 }
 
 /// Why a proposal ends without a reply from apply.
@@ -54,8 +54,8 @@ pub(crate) enum ProposalFailure {
     /// It has waited too long in the queue of writes, the queue to consensus was full, or the
     /// member stops.
     NotSent,
-    /// Consensus has refused it.
-    Refused,
+    /// Consensus has rejected it.
+    Rejected,
     /// Its call has ended while it waited for a leader or in the queue of writes.
     Withdrawn,
     /// It has timed out while it waited for one of these.
@@ -65,18 +65,18 @@ pub(crate) enum ProposalFailure {
 }
 
 impl Observer {
-    /// Begins a request that has passed its handler's checks. `operation` is only called if the
+    /// Starts a request that has passed its handler's checks. `operation` is only called if the
     /// call is traced. The request ends with its call at the latest.
     #[inline]
-    pub(crate) fn begin_request(&mut self, call: &CallInfo, operation: impl FnOnce() -> Operation) {
-        self.traces.begin(call.key, operation);
+    pub(crate) fn start_request(&mut self, call: &CallInfo, operation: impl FnOnce() -> Operation) {
+        self.traces.start(call.key, operation);
     }
 
     /// Records that a request waits in this part of the arena of a batch of reads.
     #[inline]
-    pub(crate) fn on_read_batched(&mut self, call: &CallInfo, batch_id: u64, part: Range<usize>) {
+    pub(crate) fn on_read_batched(&mut self, call: &CallInfo, batch_id: u64, range: Range<usize>) {
         if call.rpc == Rpc::KvRange {
-            self.record_location(call, RequestPlace::Reads(batch_id, part));
+            self.record_location(call, RequestLocation::Reads(batch_id, range));
         }
     }
 
@@ -85,7 +85,7 @@ impl Observer {
     pub(crate) fn on_proposed(&mut self, call: &CallInfo, id: u64, users: &mut Users) {
         // Other entries differ from their requests.
         if matches!(call.rpc, Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn) {
-            self.record_location(call, RequestPlace::Proposal(id));
+            self.record_location(call, RequestLocation::Proposal(id));
         }
         self.on_change_requested(call, users);
         self.traces.add_event(call.key, "Send raft proposal");
@@ -111,7 +111,7 @@ impl Observer {
     /// not have ended.
     pub(crate) fn on_late_read_index(&mut self, call: &CallInfo) {
         let waited = self.age(call);
-        self.slow_steps.on_agreement(call.key, waited);
+        self.slow_steps.on_read_index(call.key, waited);
     }
 
     /// Ends a `Range`.
@@ -120,25 +120,25 @@ impl Observer {
         &mut self,
         call: &CallInfo,
         request: &[u8],
-        end: ReadEnd,
+        end: ReadOutcome,
         result: Result<&Frame, &Status>,
     ) {
-        let took = self.age(call) + end.in_turn();
-        if self.is_notable(took) {
+        let took = self.age(call) + end.inline_time();
+        if self.may_log(took) {
             self.slow_requests.on_range(call.key, request, took, result, &self.limits);
             self.slow_steps.on_range(call.key, request, took, end, result.ok());
         }
         match end {
-            ReadEnd::InTurn(in_store) => {
-                self.durations.record_range(result.is_ok(), in_store);
+            ReadOutcome::Inline(store_time) => {
+                self.durations.record_range(result.is_ok(), store_time);
                 self.durations.record_request(RequestType::Range, result.is_ok(), took);
             }
-            ReadEnd::OnWorker { took, is_success } => {
+            ReadOutcome::OnWorker { took, is_success } => {
                 self.durations.record_range(is_success, took);
                 self.durations.record_request(RequestType::Range, is_success, took);
             }
-            ReadEnd::Refused => self.durations.record_request(RequestType::Range, false, took),
-            ReadEnd::Expired => {}
+            ReadOutcome::Rejected => self.durations.record_request(RequestType::Range, false, took),
+            ReadOutcome::Expired => {}
         }
     }
 
@@ -147,61 +147,61 @@ impl Observer {
         &mut self,
         call: &CallInfo,
         request: &TxnRequest,
-        end: ReadEnd,
+        end: ReadOutcome,
         result: Result<(&Frame, TxnOutcome), &Status>,
     ) {
-        let took = self.age(call) + end.in_turn();
-        if self.is_notable(took) {
+        let took = self.age(call) + end.inline_time();
+        if self.may_log(took) {
             let borrowed = result.as_ref().map(|(response, outcome)| (*response, outcome));
             let borrowed = borrowed.map_err(|status| *status);
             self.slow_requests.on_txn(call.key, request, took, borrowed, &self.limits);
             self.slow_steps.on_txn(call.key, took, end, borrowed.ok().map(|(_, outcome)| outcome));
         }
-        if !matches!(end, ReadEnd::Expired) {
+        if !matches!(end, ReadOutcome::Expired) {
             self.durations.record_request(RequestType::ReadonlyTxn, result.is_ok(), took);
         }
         if self.limits.access_log_reads
             && let Ok((_, outcome)) = result
         {
             let outcome = Some(Outcome::Txn(outcome));
-            self.record_reply(call.key, Reply { outcome, side_effect: None, is_answered: true });
+            self.record_reply(call.key, Reply { outcome, side_effect: None, has_response: true });
         }
     }
 
     /// Ends a proposal that was applied. `entry` is the data of its log entry, and `response` what
-    /// the handler has written. `in_apply` is how long it took to apply, if that was long.
+    /// the handler has written. `apply_time` is how long it took to apply, if that was long.
     #[inline]
     pub(crate) fn end_proposal(
         &mut self,
         call: &CallInfo,
         entry: &[u8],
         reply: Reply,
-        in_apply: Duration,
+        apply_time: Duration,
         response: &Frame,
     ) {
         let took = self.age(call);
         self.traces.add_event(call.key, "Receive raft result");
         self.durations.record_applied(call.rpc, took);
-        if self.is_notable(took) {
+        if self.may_log(took) {
             let applied = reply.outcome.as_ref().map(|outcome| (response, outcome));
             self.slow_requests.on_write(call.key, entry, took, applied, &self.limits);
             if let Some(outcome) = &reply.outcome {
-                self.slow_steps.on_write(entry, took, in_apply, outcome);
+                self.slow_steps.on_write(entry, took, apply_time, outcome);
             }
         }
         self.record_reply(call.key, reply);
     }
 
     /// Ends a proposal that has got no reply from apply.
-    pub(crate) fn fail_proposal(&mut self, call: &CallInfo, entry: &[u8], why: ProposalFailure) {
+    pub(crate) fn fail_proposal(&mut self, call: &CallInfo, entry: &[u8], reason: ProposalFailure) {
         let took = self.age(call);
         self.durations.record_failed(call.rpc, took);
-        if !matches!(why, ProposalFailure::NotSent | ProposalFailure::Withdrawn) {
+        if !matches!(reason, ProposalFailure::NotSent | ProposalFailure::Withdrawn) {
             self.slow_requests.on_write(call.key, entry, took, None, &self.limits);
         }
         let Some(logger) = &mut self.activity.logger else { return };
-        match why {
-            ProposalFailure::NotSent | ProposalFailure::Refused => {}
+        match reason {
+            ProposalFailure::NotSent | ProposalFailure::Rejected => {}
             ProposalFailure::Withdrawn | ProposalFailure::ExpiredUnsent => {
                 logger.on_withdrawn(call.key, self.now);
             }
@@ -219,7 +219,7 @@ impl Observer {
     ) {
         let Some(logger) = &mut self.activity.logger else { return };
         let status = result.as_ref().map_or_else(|error| (*error).into(), |_| Status::OK);
-        let applied = Applied::new(result.ok(), side_effect.map(|it| *it));
+        let applied = Applied::new(result.ok(), side_effect.map(|effect| *effect));
         logger.on_late_result(proposal_id, applied, &status, self.now);
     }
 
@@ -229,7 +229,7 @@ impl Observer {
         self.traces.end_operation(call);
     }
 
-    /// Ends the requests of a watch stream whose watchers these responses refuse or cancel.
+    /// Ends the requests of a watch stream whose watchers these responses reject or cancel.
     #[inline]
     pub(crate) fn on_watch_responses(
         &mut self,
@@ -242,10 +242,10 @@ impl Observer {
     /// Tells the access log what a request has done, unless its response shows that.
     #[inline]
     fn record_reply(&mut self, call: CallKey, reply: Reply) {
-        let Reply { outcome, side_effect, is_answered } = reply;
+        let Reply { outcome, side_effect, has_response } = reply;
         if let Some(logger) = &mut self.activity.logger
-            && (!is_answered || side_effect.is_some() || matches!(outcome, Some(Outcome::Txn(_))))
-            && let Some(applied) = Applied::new(outcome, side_effect.map(|it| *it))
+            && (!has_response || side_effect.is_some() || matches!(outcome, Some(Outcome::Txn(_))))
+            && let Some(applied) = Applied::new(outcome, side_effect.map(|effect| *effect))
         {
             logger.record_outcome(call, applied);
         }

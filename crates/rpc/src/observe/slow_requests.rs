@@ -63,14 +63,18 @@ impl SlowRequests {
         limits: &Limits,
     ) {
         let is_slow = took > limits.warning_apply_duration;
-        if !is_slow && !has_stats(took, limits) {
+        if !is_slow && !should_log_stats(took, limits) {
             return;
         }
         let content = loggable::range(request);
         let size = result.map_or(0, Frame::message_len);
         if is_slow {
             let response = result.map_or(String::new(), |frame| {
-                format!("range_response_count:{} size:{}", frame.found.rows, self.bare_size(size))
+                format!(
+                    "range_response_count:{} size:{}",
+                    frame.range_counts.rows,
+                    self.logged_size(size)
+                )
             });
             let prefix = "read-only range ";
             let error = result.err();
@@ -80,11 +84,11 @@ impl SlowRequests {
             took,
             request_count: 0,
             request_size: request.len() as i64,
-            response_count: result.map_or(0, |frame| frame.found.count),
+            response_count: result.map_or(0, |frame| frame.range_counts.count),
             response_size: size as i64,
             content,
         };
-        self.keep_stats(call, stats, limits);
+        self.store_stats(call, stats, limits);
     }
 
     /// The same for a read-only transaction.
@@ -97,7 +101,7 @@ impl SlowRequests {
         limits: &Limits,
     ) {
         let is_slow = took > limits.warning_apply_duration;
-        if !is_slow && !has_stats(took, limits) {
+        if !is_slow && !should_log_stats(took, limits) {
             return;
         }
         let content = loggable::txn(&request.encode_to_vec());
@@ -111,14 +115,14 @@ impl SlowRequests {
                     _ => None,
                 });
                 let ranges = ranges.collect::<Vec<_>>().join(" ");
-                format!("responses:<{ranges}> size:{}", self.bare_size(size))
+                format!("responses:<{ranges}> size:{}", self.logged_size(size))
             });
             let prefix = "read-only txn ";
             let error = result.err();
             self.warn(SlowRead { prefix, took, content: &content, response, error }, limits);
         }
         let branch = result.ok().map(|(_, outcome)| branch(request, outcome.succeeded));
-        self.keep_stats(call, txn_stats(took, branch, size, content), limits);
+        self.store_stats(call, txn_stats(took, branch, size, content), limits);
     }
 
     /// Keeps the statistics of a proposal with this log entry. `applied` is its response and its
@@ -131,7 +135,7 @@ impl SlowRequests {
         applied: Option<(&Frame, &Outcome)>,
         limits: &Limits,
     ) {
-        if !has_stats(took, limits) {
+        if !should_log_stats(took, limits) {
             return;
         }
         let Ok(InternalRequestRef { op: Some(op), .. }) = InternalRequestRef::decode(entry) else {
@@ -166,12 +170,12 @@ impl SlowRequests {
             }
             _ => return,
         };
-        self.keep_stats(call, stats, limits);
+        self.store_stats(call, stats, limits);
     }
 
     /// The size of a response as etcd logs it: the revision is the only field of its header that
     /// counts.
-    fn bare_size(&self, size: usize) -> usize {
+    fn logged_size(&self, size: usize) -> usize {
         size.saturating_sub(prost::Message::encoded_len(&self.state.header(0)))
     }
 
@@ -194,8 +198,8 @@ impl SlowRequests {
         );
     }
 
-    fn keep_stats(&mut self, call: CallKey, stats: RequestStats, limits: &Limits) {
-        if has_stats(stats.took, limits) {
+    fn store_stats(&mut self, call: CallKey, stats: RequestStats, limits: &Limits) {
+        if should_log_stats(stats.took, limits) {
             self.stats.insert(call, stats);
         }
     }
@@ -222,7 +226,7 @@ impl SlowRequests {
         }
         let stats = if self.stats.is_empty() { None } else { self.stats.remove(&call.key) };
         let took = stats.as_ref().map_or(took, |stats| stats.took);
-        if !has_stats(took, limits) {
+        if !should_log_stats(took, limits) {
             return;
         }
         let stats = stats.unwrap_or(RequestStats {
@@ -258,7 +262,7 @@ impl SlowRequests {
 
 /// Whether a call with this latency is logged with "request stats".
 #[inline]
-fn has_stats(took: Duration, limits: &Limits) -> bool {
+fn should_log_stats(took: Duration, limits: &Limits) -> bool {
     took > limits.warning_unary_request_duration || tracing::enabled!(Level::DEBUG)
 }
 

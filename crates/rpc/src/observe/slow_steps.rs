@@ -15,9 +15,9 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustc_hash::FxHashMap;
 
-use super::ReadEnd;
+use super::ReadOutcome;
 use super::activity::response_revision;
-use super::operation::shortened;
+use super::operation::truncate_lossy;
 use crate::call::CallKey;
 use crate::message::Frame;
 
@@ -43,7 +43,7 @@ type Step = (&'static str, Duration);
 #[derive(Debug, Default)]
 pub(super) struct SlowSteps {
     /// The age of each read when its read index arrived, if that exceeded [`LONG_STEP`].
-    agreements: FxHashMap<CallKey, Duration>,
+    read_index_waits: FxHashMap<CallKey, Duration>,
     /// The number of lines since the last tick.
     lines: u32,
 }
@@ -51,17 +51,17 @@ pub(super) struct SlowSteps {
 impl SlowSteps {
     /// Keeps how long a read has waited for its read index, until it ends or [`SlowSteps::forget`]
     /// is called.
-    pub(super) fn on_agreement(&mut self, call: CallKey, took: Duration) {
+    pub(super) fn on_read_index(&mut self, call: CallKey, took: Duration) {
         if took > LONG_STEP {
-            self.agreements.insert(call, took);
+            self.read_index_waits.insert(call, took);
         }
     }
 
     /// Drops what is kept for a call that has failed.
     #[inline]
     pub(super) fn forget(&mut self, call: CallKey) {
-        if !self.agreements.is_empty() {
-            self.agreements.remove(&call);
+        if !self.read_index_waits.is_empty() {
+            self.read_index_waits.remove(&call);
         }
     }
 
@@ -76,22 +76,22 @@ impl SlowSteps {
         call: CallKey,
         request: &[u8],
         took: Duration,
-        end: ReadEnd,
+        end: ReadOutcome,
         response: Option<&Frame>,
     ) {
-        let steps = self.steps_of_read(call, took, end);
-        if !self.takes_line(took) {
+        let steps = self.read_steps(call, took, end);
+        if !self.should_log(took) {
             return;
         }
         let Ok(range) = RangeRequestRef::decode(request) else { return };
         let mut detail = format!(
             "range_begin:{}; range_end:{}; ",
-            shortened(range.key),
-            shortened(range.range_end)
+            truncate_lossy(range.key),
+            truncate_lossy(range.range_end)
         );
         if let Some(response) = response {
             let revision = response_revision(response.message_head());
-            let rows = response.found.rows;
+            let rows = response.range_counts.rows;
             detail += &format!("response_count:{rows}; response_revision:{revision}; ");
         }
         log("range", &detail, took, &steps);
@@ -102,33 +102,34 @@ impl SlowSteps {
         &mut self,
         call: CallKey,
         took: Duration,
-        end: ReadEnd,
+        end: ReadOutcome,
         outcome: Option<&TxnOutcome>,
     ) {
-        let steps = self.steps_of_read(call, took, end);
-        if self.takes_line(took) {
+        let steps = self.read_steps(call, took, end);
+        if self.should_log(took) {
             log("transaction", &txn_detail(true, outcome), took, &steps);
         }
     }
 
-    /// Ends a write with this log entry, which has spent `in_apply` of its time being applied. As
+    /// Ends a write with this log entry, which has spent `apply_time` of its time being applied. As
     /// in etcd, a deletion gets no line.
     pub(super) fn on_write(
         &mut self,
         entry: &[u8],
         took: Duration,
-        in_apply: Duration,
+        apply_time: Duration,
         outcome: &Outcome,
     ) {
-        if !matches!(outcome, Outcome::Put(_) | Outcome::Txn(_)) || !self.takes_line(took) {
+        if !matches!(outcome, Outcome::Put(_) | Outcome::Txn(_)) || !self.should_log(took) {
             return;
         }
-        let in_apply = in_apply.min(took);
-        let steps = [(RAFT, took - in_apply), (APPLY, in_apply)];
+        let apply_time = apply_time.min(took);
+        let steps = [(RAFT, took - apply_time), (APPLY, apply_time)];
         let op = InternalRequestRef::decode(entry).ok().and_then(|request| request.op);
         match (outcome, op) {
             (Outcome::Put(put), Some(OpRef::Put(request))) => {
-                let key = PutRequestRef::decode(request).map(|it| shortened(it.key));
+                let key = PutRequestRef::decode(request)
+                    .map(|request_ref| truncate_lossy(request_ref.key));
                 let detail = format!(
                     "key:{}; req_size:{}; response_revision:{}; ",
                     key.unwrap_or_default(),
@@ -145,21 +146,21 @@ impl SlowSteps {
     }
 
     /// Breaks down the latency of a finished read into steps.
-    fn steps_of_read(&mut self, call: CallKey, took: Duration, end: ReadEnd) -> [Step; 3] {
-        let agreement = self.agreements.remove(&call).unwrap_or_default();
-        let (agreement, in_store) = match end {
-            ReadEnd::InTurn(in_store) | ReadEnd::OnWorker { took: in_store, .. } => {
-                (agreement, in_store)
+    fn read_steps(&mut self, call: CallKey, took: Duration, end: ReadOutcome) -> [Step; 3] {
+        let read_index_wait = self.read_index_waits.remove(&call).unwrap_or_default();
+        let (read_index_wait, store_time) = match end {
+            ReadOutcome::Inline(store_time) | ReadOutcome::OnWorker { took: store_time, .. } => {
+                (read_index_wait, store_time)
             }
-            ReadEnd::Refused | ReadEnd::Expired => (took, Duration::ZERO),
+            ReadOutcome::Rejected | ReadOutcome::Expired => (took, Duration::ZERO),
         };
-        let waited = took.saturating_sub(agreement + in_store);
-        [(AGREEMENT, agreement), (WAIT, waited), (READ, in_store)]
+        let waited = took.saturating_sub(read_index_wait + store_time);
+        [(AGREEMENT, read_index_wait), (WAIT, waited), (READ, store_time)]
     }
 
     /// Whether a request with this latency is logged. If so, the line counts towards the rate
     /// limit.
-    fn takes_line(&mut self, took: Duration) -> bool {
+    fn should_log(&mut self, took: Duration) -> bool {
         let is_logged = took > SLOW && self.lines < LINES_PER_TICK_MAX;
         self.lines += u32::from(is_logged);
         is_logged
@@ -218,28 +219,28 @@ mod tests {
     #[test]
     fn a_wait_after_the_read_index_is_not_blamed_on_raft() {
         let mut slow = SlowSteps::default();
-        slow.on_agreement(CALL, ms(30));
-        let end = ReadEnd::OnWorker { took: ms(70), is_success: true };
+        slow.on_read_index(CALL, ms(30));
+        let end = ReadOutcome::OnWorker { took: ms(70), is_success: true };
         assert_eq!(
-            format_steps(&slow.steps_of_read(CALL, ms(500), end)),
+            format_steps(&slow.read_steps(CALL, ms(500), end)),
             [
                 "'agreement among raft nodes before linearized reading'  (duration: 30ms)",
                 "'wait to be served'  (duration: 400ms)",
                 "'read keys from the index and the database'  (duration: 70ms)",
             ]
         );
-        assert!(slow.agreements.is_empty());
+        assert!(slow.read_index_waits.is_empty());
     }
 
     #[test]
     fn a_read_shows_only_the_steps_in_which_it_has_spent_time() {
         let mut slow = SlowSteps::default();
         assert_eq!(
-            format_steps(&slow.steps_of_read(CALL, ms(201), ReadEnd::InTurn(ms(200)))),
+            format_steps(&slow.read_steps(CALL, ms(201), ReadOutcome::Inline(ms(200)))),
             ["'read keys from the index and the database'  (duration: 200ms)"]
         );
         assert_eq!(
-            format_steps(&slow.steps_of_read(CALL, ms(7000), ReadEnd::Refused)),
+            format_steps(&slow.read_steps(CALL, ms(7000), ReadOutcome::Rejected)),
             ["'agreement among raft nodes before linearized reading'  (duration: 7s)"]
         );
     }
@@ -248,8 +249,8 @@ mod tests {
     fn a_flood_of_slow_requests_gets_few_lines_in_each_second() {
         let mut slow = SlowSteps::default();
         for _ in 0..2 {
-            assert!((0..1000).all(|_| !slow.takes_line(SLOW)));
-            let lines = (0..1000).filter(|_| slow.takes_line(ms(101))).count();
+            assert!((0..1000).all(|_| !slow.should_log(SLOW)));
+            let lines = (0..1000).filter(|_| slow.should_log(ms(101))).count();
             assert_eq!(lines, LINES_PER_TICK_MAX as usize);
             slow.tick();
         }

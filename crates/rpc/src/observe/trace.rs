@@ -58,9 +58,9 @@ impl Traces {
         Self { tracer, calls: FxHashMap::default() }
     }
 
-    /// Begins a client's call, which has arrived at `local`. `parent` is only called if tracing is
+    /// Starts a client's call, which has arrived at `local`. `parent` is only called if tracing is
     /// on.
-    pub(super) fn begin_call(
+    pub(super) fn start_call(
         &mut self,
         call: CallKey,
         rpc: Rpc,
@@ -70,13 +70,13 @@ impl Traces {
         let Some(tracer) = &self.tracer else { return };
         let parent = parent().unwrap_or_else(|| Context::root(tracer.samples_per_million));
         if parent.is_sampled {
-            let (span, context) = span::begin(&parent, Span::SERVER, operation::call(rpc, local));
+            let (span, context) = span::start(&parent, Span::SERVER, operation::call(rpc, local));
             self.insert(call, context, Some(span));
         }
     }
 
-    /// Begins an internal call that is a step of `parent`.
-    pub(super) fn begin_step(&mut self, call: CallKey, parent: CallKey) {
+    /// Starts an internal call that is a step of `parent`.
+    pub(super) fn start_step(&mut self, call: CallKey, parent: CallKey) {
         if let Some(parent) = self.calls.get(&parent) {
             self.insert(call, parent.context.clone(), None);
         }
@@ -88,10 +88,10 @@ impl Traces {
         self.calls.insert(key, CallSpans { context, call, operations, watchers });
     }
 
-    /// Begins an operation. It ends with its call at the latest.
-    pub(super) fn begin(&mut self, call: CallKey, operation: impl FnOnce() -> Operation) {
+    /// Starts an operation. It ends with its call at the latest.
+    pub(super) fn start(&mut self, call: CallKey, operation: impl FnOnce() -> Operation) {
         if let Some(spans) = self.calls.get_mut(&call) {
-            spans.operations.push_back(span::begin(&spans.context, Span::INTERNAL, operation()).0);
+            spans.operations.push_back(span::start(&spans.context, Span::INTERNAL, operation()).0);
         }
     }
 

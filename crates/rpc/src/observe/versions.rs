@@ -28,24 +28,24 @@ impl Versions {
 
     /// Counts a request. It is an error if the version is not valid UTF-8.
     pub(super) fn count(&mut self, kind: Kind, version: Option<&[u8]>) -> Result<(), Error> {
-        let (known, label) = match kind {
+        let (cached, label) = match kind {
             Kind::Unary => (&mut self.unary, "unary"),
             _ => (&mut self.stream, "stream"),
         };
         let mut version = version.unwrap_or(UNKNOWN);
-        if let Some((_, counter)) = known.iter().find(|(name, _)| name == version) {
+        if let Some((_, counter)) = cached.iter().find(|(name, _)| name == version) {
             counter.inc();
             return Ok(());
         }
         let mut text = std::str::from_utf8(version).map_err(|_| Error::InvalidClientApiVersion)?;
-        if known.len() >= NAMES_MAX {
+        if cached.len() >= NAMES_MAX {
             version = UNKNOWN;
             text = "unknown";
         }
         let counter = self.counters.with_label_values(&[label, text]);
         counter.inc();
-        if known.len() < NAMES_MAX {
-            known.push((version.to_vec(), counter));
+        if cached.len() < NAMES_MAX {
+            cached.push((version.to_vec(), counter));
         }
         Ok(())
     }

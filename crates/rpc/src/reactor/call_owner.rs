@@ -5,9 +5,9 @@ use api::Status;
 use mvcc::watch::Response;
 
 use crate::call::CallInfo;
-use crate::observe::KeptMessage;
+use crate::observe::RetainedMessage;
 use crate::reactor_state::{PendingRead, ReactorState};
-use crate::service::keep_alive::Renewed;
+use crate::service::keep_alive::KeepAliveResult;
 use crate::service::maintenance::respond_with_snapshot;
 use crate::service::{CallState, CallStream, Next, StreamProgress};
 use crate::task::Job;
@@ -19,7 +19,7 @@ use crate::transport::Remote;
 pub(crate) enum CallEvent<'a> {
     /// The response of another part of the member, as a handler has processed it. The request comes
     /// with it if the reactor has held that until now.
-    Result(Result<Next, Status>, Option<KeptMessage>),
+    Result(Result<Next, Status>, Option<RetainedMessage>),
     /// This member's state is now fresh enough for a linearizable read. Its request is in the
     /// batch's arena.
     ReadReady(PendingRead, &'a [u8]),
@@ -52,7 +52,7 @@ pub(crate) trait CallOwner {
     fn finish(&mut self, id: Self::Id, status: Status, reactor: &mut ReactorState);
 
     /// Whether the client keeps up with the responses of a stream, so that it gets more.
-    fn takes_responses(&self, id: Self::Id) -> bool;
+    fn can_send(&self, id: Self::Id) -> bool;
 
     /// Lets the client of a stream send more requests, unless too many requests or responses are
     /// pending.
@@ -138,7 +138,7 @@ pub(crate) trait CallOwner {
             }
             Ok(Next::Respond) if info.is_unary() => self.send_unary_response(id, reactor),
             Ok(Next::Respond) => self.send(id, reactor),
-            Ok(Next::Renewed(position, result)) => {
+            Ok(Next::KeepAliveDone(position, result)) => {
                 self.continue_keep_alives(id, Some((position, result)), reactor);
             }
             Ok(Next::Resumed) => self.continue_keep_alives(id, None, reactor),
@@ -154,7 +154,7 @@ pub(crate) trait CallOwner {
     fn continue_keep_alives(
         &mut self,
         id: Self::Id,
-        result: Option<(u64, Renewed)>,
+        result: Option<(u64, KeepAliveResult)>,
         reactor: &mut ReactorState,
     ) {
         if let Some((info, CallState::Stream(CallStream::LeaseKeepAlive(stream)))) = self.call(id) {
@@ -162,7 +162,7 @@ pub(crate) trait CallOwner {
                 Some((position, result)) => stream.on_result(position, result),
                 None => stream.resume(),
             }
-            if let Err(status) = stream.begin_waiting(reactor, info) {
+            if let Err(status) = stream.start_queued(reactor, info) {
                 return self.finish(id, status, reactor);
             }
         }
@@ -171,7 +171,7 @@ pub(crate) trait CallOwner {
         {
             match stream.respond(reactor, info) {
                 Ok(true) => self.send(id, reactor),
-                Ok(false) if stream.is_over() => return self.finish(id, Status::OK, reactor),
+                Ok(false) if stream.is_finished() => return self.finish(id, Status::OK, reactor),
                 Ok(false) => return self.allow_requests(id, reactor),
                 Err(status) => return self.finish(id, status, reactor),
             }
@@ -201,7 +201,7 @@ pub(crate) trait CallOwner {
     /// Sends the next responses of a stream until it has none for now, or the client does not keep
     /// up.
     fn send_stream(&mut self, id: Self::Id, reactor: &mut ReactorState) {
-        while self.takes_responses(id) {
+        while self.can_send(id) {
             let Some((info, CallState::Stream(stream))) = self.call(id) else { return };
             let progress = match stream.advance(reactor, info.key) {
                 Ok(progress) => progress,

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::Port;
 use crate::call::ConnectionKey;
-use crate::http::page_streams::HttpStreams;
-use crate::http::pages::HttpEndpoints;
+use crate::http::endpoints::HttpEndpoints;
+use crate::http::streams::HttpStreams;
 use crate::reactor_state::ReactorState;
 use crate::transport::Transport;
 pub(crate) use http2::Http2;
@@ -34,13 +34,13 @@ const ITERATION_BYTES_MAX: usize = 256 << 10;
 
 /// Whether the first line is that of an HTTP/1 request; `None` while it is incomplete. A connection
 /// that begins otherwise is closed without a response, as in etcd.
-fn speaks_http1(prefix: &[u8]) -> Option<bool> {
+fn is_http1(prefix: &[u8]) -> Option<bool> {
     let Some(end) = prefix.iter().position(|byte| *byte == b'\n') else {
         return if prefix.len() < FIRST_LINE_MAX { None } else { Some(false) };
     };
     let line = prefix.get(..end).unwrap_or_default().trim_ascii_end();
-    let mut words = line.splitn(3, |byte| *byte == b' ');
-    let version = words.nth(2).unwrap_or_default();
+    let mut parts = line.splitn(3, |byte| *byte == b' ');
+    let version = parts.nth(2).unwrap_or_default();
     Some(end < FIRST_LINE_MAX && matches!(version, b"HTTP/1.0" | b"HTTP/1.1"))
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Connection {
     pub(crate) port: Port,
     /// Serves HTTP/2 requests that are not gRPC calls. `None` without TLS, as in etcd, and on ports
     /// for gRPC only.
-    pages: Option<HttpEndpoints>,
+    endpoints: Option<HttpEndpoints>,
     pub(crate) phase: Phase,
     /// Whether this connection is on the reactor's list of connections to write.
     pub(crate) is_dirty: bool,
@@ -83,7 +83,7 @@ pub(crate) enum NextAction {
     /// The connection continues in the next iteration.
     Continue,
     /// Its output is written at the end of the next iteration.
-    WriteNextTurn,
+    WriteNextIteration,
     /// The connection has ended.
     Close,
     /// The client speaks HTTP/1: the HTTP server takes over the socket and these bytes, which were
@@ -97,14 +97,14 @@ impl Connection {
         waker: Waker,
         transport: Transport,
         port: Port,
-        pages: &HttpEndpoints,
+        endpoints: &HttpEndpoints,
         reactor: &ReactorState,
     ) -> Self {
         let deadline = reactor.now + reactor.link.limits.handshake_timeout;
         let phase = Phase::Sniff { prefix: Vec::new(), deadline };
         let has_http_endpoints = transport.is_secure() && port != Port::Grpc;
-        let pages = has_http_endpoints.then(|| pages.clone());
-        Self { key, waker, transport, port, pages, phase, is_dirty: false }
+        let endpoints = if has_http_endpoints { Some(endpoints.clone()) } else { None };
+        Self { key, waker, transport, port, endpoints, phase, is_dirty: false }
     }
 
     /// Consumes the connection and returns its socket.
@@ -157,12 +157,12 @@ impl Connection {
             Phase::Linger { .. } => {}
             Phase::Sniff { prefix, deadline } => {
                 prefix.extend_from_slice(data);
-                if self.port == Port::Metrics && self.pages.is_none() {
+                if self.port == Port::Metrics && self.endpoints.is_none() {
                     return NextAction::ServeHttp1(std::mem::take(prefix));
                 }
-                let seen = prefix.len().min(PREFACE.len());
-                if prefix.get(..seen) != PREFACE.get(..seen) {
-                    return match speaks_http1(prefix) {
+                let preface_len = prefix.len().min(PREFACE.len());
+                if prefix.get(..preface_len) != PREFACE.get(..preface_len) {
+                    return match is_http1(prefix) {
                         _ if self.port == Port::Grpc => NextAction::Close,
                         _ if self.port == Port::Metrics => {
                             NextAction::ServeHttp1(std::mem::take(prefix))
@@ -172,21 +172,22 @@ impl Connection {
                         Some(false) => NextAction::Close,
                     };
                 }
-                if seen < PREFACE.len() {
+                if preface_len < PREFACE.len() {
                     return NextAction::Continue;
                 }
-                if !self.port.has_grpc() && self.pages.is_none() {
+                if !self.port.has_grpc() && self.endpoints.is_none() {
                     return NextAction::Close;
                 }
                 let prefix = std::mem::take(prefix);
                 let deadline = *deadline;
                 let remote = self.transport.remote();
-                let pages = self.pages.take();
-                let pages =
-                    pages.map(|pages| HttpStreams::new(pages, self.port, self.key, remote.clone()));
-                let local = reactor.link.tracer.as_ref().and_then(|_| self.transport.local());
+                let http_streams = self.endpoints.take().map(|endpoints| {
+                    HttpStreams::new(endpoints, self.port, self.key, remote.clone())
+                });
+                let local =
+                    if reactor.link.tracer.is_some() { self.transport.local() } else { None };
                 let mut http2 =
-                    Box::new(Http2::new(self.key, remote, local, pages, deadline, reactor));
+                    Box::new(Http2::new(self.key, remote, local, http_streams, deadline, reactor));
                 if let Some(name) = self.transport.common_name() {
                     http2.on_certificate_name(name, reactor);
                 }
@@ -202,7 +203,7 @@ impl Connection {
         let action = if let Phase::Http2(http2) = &mut self.phase
             && http2.may_write_later(reactor)
         {
-            NextAction::WriteNextTurn
+            NextAction::WriteNextIteration
         } else {
             self.write_some(reactor)
         };
@@ -277,7 +278,7 @@ impl Connection {
         }
     }
 
-    /// Begins a graceful shutdown.
+    /// Starts a graceful shutdown.
     pub(crate) fn drain(&mut self, reactor: &mut ReactorState) -> NextAction {
         match &mut self.phase {
             Phase::Sniff { .. } => NextAction::Close,

@@ -6,12 +6,12 @@ use crate::call::ConnectionKey;
 /// Connections by index. An index is reused with another generation, so that no key is used twice.
 #[derive(Debug, Default)]
 pub(super) struct Connections {
-    places: Vec<Place>,
+    slots: Vec<Slot>,
     free: Vec<u32>,
 }
 
 #[derive(Debug)]
-struct Place {
+struct Slot {
     generation: u32,
     connection: Option<Box<Connection>>,
 }
@@ -22,19 +22,19 @@ impl Connections {
         make: impl FnOnce(ConnectionKey) -> Connection,
     ) -> ConnectionKey {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.places.push(Place { generation: 0, connection: None });
-            u32::try_from(self.places.len() - 1).expect("fewer connections than file descriptors")
+            self.slots.push(Slot { generation: 0, connection: None });
+            u32::try_from(self.slots.len() - 1).expect("fewer connections than file descriptors")
         });
-        let place = &mut self.places[index as usize];
-        place.generation = place.generation.wrapping_add(1);
-        let key = ConnectionKey { index, generation: place.generation };
-        place.connection = Some(Box::new(make(key)));
+        let slot = &mut self.slots[index as usize];
+        slot.generation = slot.generation.wrapping_add(1);
+        let key = ConnectionKey { index, generation: slot.generation };
+        slot.connection = Some(Box::new(make(key)));
         key
     }
 
     /// The connection that has this index now.
     pub(super) fn at(&mut self, index: u32) -> Option<&mut Connection> {
-        self.places.get_mut(index as usize)?.connection.as_deref_mut()
+        self.slots.get_mut(index as usize)?.connection.as_deref_mut()
     }
 
     pub(super) fn get(&mut self, key: ConnectionKey) -> Option<&mut Connection> {
@@ -44,15 +44,15 @@ impl Connections {
     pub(super) fn remove(&mut self, key: ConnectionKey) -> Option<Box<Connection>> {
         self.get(key)?;
         self.free.push(key.index);
-        self.places.get_mut(key.index as usize)?.connection.take()
+        self.slots.get_mut(key.index as usize)?.connection.take()
     }
 
     /// The number of indexes that exist, free ones included.
-    pub(super) fn places(&self) -> u32 {
-        u32::try_from(self.places.len()).unwrap_or(u32::MAX)
+    pub(super) fn slot_count(&self) -> u32 {
+        u32::try_from(self.slots.len()).unwrap_or(u32::MAX)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.free.len() == self.places.len()
+        self.free.len() == self.slots.len()
     }
 }

@@ -3,14 +3,19 @@
 use crate::Handshake;
 use crate::transport::Transport;
 
-/// Performs the handshake and passes the connection to `take`. A client that is refused is logged.
-pub(super) async fn run(transport: Transport, first: Handshake, take: impl FnOnce(Transport)) {
-    if first.is_optional && !transport.begins_with_tls().await {
-        return take(transport);
+/// Performs the handshake and passes the connection to `on_ready`. A client that is rejected is
+/// logged.
+pub(super) async fn run(
+    transport: Transport,
+    handshake: Handshake,
+    on_ready: impl FnOnce(Transport),
+) {
+    if handshake.is_optional && !transport.starts_with_tls().await {
+        return on_ready(transport);
     }
     let remote = transport.remote();
-    match transport.secure(&first.acceptor).await {
-        Ok(transport) => take(transport),
-        Err(refused) => refused.log(&remote, "rejected connection on client endpoint"),
+    match transport.secure(&handshake.acceptor).await {
+        Ok(transport) => on_ready(transport),
+        Err(error) => error.log(&remote, "rejected connection on client endpoint"),
     }
 }

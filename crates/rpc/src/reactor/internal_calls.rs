@@ -13,7 +13,7 @@ use super::call_owner::CallOwner;
 use crate::call::users::CredentialsId;
 use crate::call::{CANCELED, CallInfo, CallKey};
 use crate::message::Frame;
-use crate::observe::{EndedCall, Kept, Source, Stage};
+use crate::observe::{EndedCall, Retained, Source, Stage};
 use crate::reactor_state::{PendingRead, ReactorState};
 use crate::service::{self, CallState, CallStream, Next, watch};
 use crate::task::Job;
@@ -22,7 +22,7 @@ use crate::transport::Remote;
 
 /// The backpressure threshold: a call produces no new responses while its task has more unconsumed
 /// bytes than this.
-const UNTAKEN_MAX: usize = 64 << 10;
+const UNCONSUMED_BYTES_MAX: usize = 64 << 10;
 
 /// The internal calls of one reactor.
 #[derive(Debug, Default)]
@@ -42,9 +42,9 @@ struct InternalCall {
     /// The method of the client's call of which this is a step, if the access log is on.
     step_of: Option<Rpc>,
     /// What is recorded when the call ends; `None` until the one request has arrived.
-    kept: Option<Kept>,
+    retained: Option<Retained>,
     /// Bytes of responses that the task has not taken.
-    untaken: usize,
+    unconsumed_bytes: usize,
     /// Tells the task that there is capacity for another request.
     ready_for_more: Option<oneshot::Sender<()>>,
     /// Reports to a task that must reserve capacity for the response before the store is read.
@@ -57,7 +57,7 @@ struct InternalCall {
 enum Paused {
     /// A linearizable read that may be served, and its request.
     Read(Box<PendingRead>, Vec<u8>),
-    /// A range that has proved large.
+    /// A range that has turned out large.
     Job(Job),
 }
 
@@ -69,12 +69,12 @@ impl InternalCall {
     }
 
     /// Gives the message in the frame to the task.
-    fn pass_response(&mut self, frame: &mut Frame) {
-        self.untaken += frame.message_len();
+    fn deliver_response(&mut self, frame: &mut Frame) {
+        self.unconsumed_bytes += frame.message_len();
         if self.source == Source::Gateway && self.info.rpc == Rpc::KvRange {
             // See `InternalClient::range`.
-            for piece in frame.take_message_chunks() {
-                let _ = self.responses.send(Ok(piece));
+            for chunk in frame.take_message_chunks() {
+                let _ = self.responses.send(Ok(chunk));
             }
         } else {
             let _ = self.responses.send(Ok(frame.take_message()));
@@ -84,7 +84,7 @@ impl InternalCall {
     /// The state of a watch stream, and what its task has not taken.
     fn watch(&mut self) -> Option<(&mut watch::WatchStream, Unsent)> {
         let CallState::Stream(CallStream::Watch(watch)) = &mut self.state else { return None };
-        Some((watch, Unsent { stream: self.untaken, connection: 0 }))
+        Some((watch, Unsent { stream: self.unconsumed_bytes, connection: 0 }))
     }
 
     /// What the observer needs to end the call.
@@ -94,7 +94,7 @@ impl InternalCall {
             remote: &self.remote,
             source: self.source,
             stage: self.state.stage(),
-            kept: self.kept.take(),
+            retained: self.retained.take(),
         }
     }
 
@@ -120,21 +120,24 @@ impl InternalCalls {
                 request,
                 responses,
             } => {
-                let task = step_of.and_then(|parent| reactor.observer.begin_step(call, parent));
+                let parent_call =
+                    step_of.and_then(|parent| reactor.observer.start_step(call, parent));
                 let credentials =
-                    credentials.map_or(CredentialsId::NONE, |shown| reactor.users.add(shown));
-                self.open(call, *origin, task, credentials, responses, reactor);
+                    credentials.map_or(CredentialsId::NONE, |provided| reactor.users.add(provided));
+                self.open(call, *origin, parent_call, credentials, responses, reactor);
                 if let Some(request) = request {
                     self.on_request(call, &request, reactor);
                 }
             }
-            InternalCallCommand::Begin { call: key, request, is_trial, pauses } => {
+            InternalCallCommand::Start { call: key, request, is_speculative, pauses } => {
                 let Some(call) = self.calls.get_mut(&key) else { return };
-                call.info.is_congested = is_trial;
+                call.info.is_congested = is_speculative;
                 call.pauses = Some(pauses);
                 self.on_request(key, &request, reactor);
             }
-            InternalCallCommand::Resume { call, is_trial } => self.resume(call, is_trial, reactor),
+            InternalCallCommand::Resume { call, is_speculative } => {
+                self.resume(call, is_speculative, reactor)
+            }
             InternalCallCommand::Request { call: key, request, ready_for_more } => {
                 let Some(call) = self.calls.get_mut(&key) else { return };
                 call.ready_for_more = Some(ready_for_more);
@@ -143,24 +146,24 @@ impl InternalCalls {
             }
             InternalCallCommand::HalfClose { call } => self.on_half_close(call, reactor),
             InternalCallCommand::Fail { call, status } => self.finish(call, status, reactor),
-            InternalCallCommand::Taken { call: key, bytes } => {
+            InternalCallCommand::Consumed { call: key, bytes } => {
                 let Some(call) = self.calls.get_mut(&key) else { return };
-                call.untaken = call.untaken.saturating_sub(bytes);
-                self.send_waiting_events(key, reactor);
+                call.unconsumed_bytes = call.unconsumed_bytes.saturating_sub(bytes);
+                self.send_queued_events(key, reactor);
                 self.send_stream(key, reactor);
                 self.allow_requests(key, reactor);
             }
-            InternalCallCommand::Close { call } => self.forget(call, &CANCELED, reactor),
+            InternalCallCommand::Close { call } => self.remove_call(call, &CANCELED, reactor),
         }
     }
 
-    /// Begins a call. `task` is the method and the client of the call of which it is a step, if the
-    /// access log is on.
+    /// Starts a call. `parent_call` is the method and the client of the call of which it is a step,
+    /// if the access log is on.
     fn open(
         &mut self,
         key: CallKey,
         origin: Origin,
-        task: Option<(Rpc, Remote)>,
+        parent_call: Option<(Rpc, Remote)>,
         credentials: CredentialsId,
         responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
         reactor: &mut ReactorState,
@@ -169,10 +172,10 @@ impl InternalCalls {
             Origin::Client { .. } => Source::Gateway,
             Origin::Internal(_) => Source::Server,
         };
-        let (step_of, client) = task.unzip();
+        let (step_of, client) = parent_call.unzip();
         let (head, remote, admitted) = match origin {
             Origin::Client { head, api_version, remote, trace_parent, .. } => {
-                reactor.observer.begin_call(key, head.rpc, None, || trace_parent);
+                reactor.observer.start_call(key, head.rpc, None, || trace_parent);
                 let admitted = reactor.admit(&head, api_version.as_deref());
                 (head, remote, admitted)
             }
@@ -185,8 +188,8 @@ impl InternalCalls {
             remote,
             source,
             step_of,
-            kept: None,
-            untaken: 0,
+            retained: None,
+            unconsumed_bytes: 0,
             ready_for_more: None,
             pauses: None,
             paused: None,
@@ -211,10 +214,10 @@ impl InternalCalls {
             let stage = call.state.stage();
             observer.on_received(&call.info, &call.remote, stage, request, users);
             if stage == Stage::Opened {
-                call.kept = observer.keep(&call.info, request, users, pending);
+                call.retained = observer.retain(&call.info, request, users, pending);
             }
-        } else if let Some(of) = call.step_of {
-            call.kept = observer.keep_step(&call.info, request, of, users);
+        } else if let Some(parent_rpc) = call.step_of {
+            call.retained = observer.retain_step(&call.info, request, parent_rpc, users);
         }
         let result = match &mut call.state {
             CallState::Request => Some(service::dispatch(reactor, &call.info, request)),
@@ -226,12 +229,12 @@ impl InternalCalls {
         }
     }
 
-    fn resume(&mut self, key: CallKey, is_trial: bool, reactor: &mut ReactorState) {
+    fn resume(&mut self, key: CallKey, is_speculative: bool, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&key) else { return };
-        call.info.is_congested = is_trial;
+        call.info.is_congested = is_speculative;
         match call.paused.take() {
             Some(Paused::Read(mut read, request)) => {
-                read.call.is_congested = is_trial;
+                read.call.is_congested = is_speculative;
                 let result = service::read_ready(reactor, *read, &request);
                 self.on_handled(key, result, reactor);
             }
@@ -261,7 +264,7 @@ impl InternalCalls {
         }
     }
 
-    fn forget(&mut self, key: CallKey, status: &Status, reactor: &mut ReactorState) {
+    fn remove_call(&mut self, key: CallKey, status: &Status, reactor: &mut ReactorState) {
         let Some(mut call) = self.calls.remove(&key) else { return };
         reactor.observer.end_with_status(call.end(), status, &mut reactor.users, &reactor.pending);
         call.release(reactor);
@@ -274,7 +277,7 @@ impl InternalCalls {
     /// Encodes the responses of the watch hub that have waited, as far as the task has capacity.
     /// Until then all watchers share their events, so a client that does not read costs little
     /// memory.
-    fn send_waiting_events(&mut self, key: CallKey, reactor: &mut ReactorState) {
+    fn send_queued_events(&mut self, key: CallKey, reactor: &mut ReactorState) {
         while let Some((watch, unsent)) = self.watch(key)
             && let Some(response) = watch.outbox.pop(unsent)
         {
@@ -308,7 +311,7 @@ impl InternalCalls {
     /// Checks deadlines and whether the leader is lost. Called about once a second.
     pub(crate) fn tick(&mut self, reactor: &mut ReactorState) {
         let ended = |(key, call): (&CallKey, &InternalCall)| {
-            Some((*key, reactor.reason_to_end(&call.info)?))
+            Some((*key, reactor.termination_status(&call.info)?))
         };
         let ended: Vec<(CallKey, Status)> = self.calls.iter().filter_map(ended).collect();
         for (key, status) in ended {
@@ -322,9 +325,9 @@ impl InternalCalls {
 
     /// Ends streams, which would never end by themselves.
     pub(crate) fn drain(&mut self, reactor: &mut ReactorState) {
-        let endless = |call: &&InternalCall| !call.info.is_unary();
+        let is_streaming = |call: &&InternalCall| !call.info.is_unary();
         let keys: Vec<CallKey> =
-            self.calls.values().filter(endless).map(|call| call.info.key).collect();
+            self.calls.values().filter(is_streaming).map(|call| call.info.key).collect();
         for key in keys {
             self.finish(key, Error::Stopped.into(), reactor);
         }
@@ -333,7 +336,7 @@ impl InternalCalls {
     /// Drops all calls, because the reactor is shutting down.
     pub(crate) fn abandon(&mut self, reactor: &mut ReactorState) {
         for key in self.calls.keys().copied().collect::<Vec<_>>() {
-            self.forget(key, &CANCELED, reactor);
+            self.remove_call(key, &CANCELED, reactor);
         }
     }
 
@@ -357,33 +360,33 @@ impl CallOwner for InternalCalls {
     fn send_unary_response(&mut self, key: CallKey, reactor: &mut ReactorState) {
         let Some(mut call) = self.calls.remove(&key) else { return };
         reactor.observer.end_with_response(call.end(), &[][..], &reactor.frame, &mut reactor.users);
-        call.pass_response(&mut reactor.frame);
+        call.deliver_response(&mut reactor.frame);
         call.release(reactor);
     }
 
     fn send(&mut self, key: CallKey, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&key) else { return };
         if call.source == Source::Gateway {
-            reactor.observer.on_sent(call.info.rpc, &reactor.frame, call.kept.as_mut());
+            reactor.observer.on_sent(call.info.rpc, &reactor.frame, call.retained.as_mut());
         }
-        call.pass_response(&mut reactor.frame);
+        call.deliver_response(&mut reactor.frame);
     }
 
     fn finish(&mut self, key: CallKey, mut status: Status, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get(&key) else { return };
         // Only the gateway's calls have deadlines here. They end with 504 as in etcd, because a 503
         // would invite a retry.
-        if call.info.is_late(reactor.now) && status == Error::Timeout.into() {
+        if call.info.is_expired(reactor.now) && status == Error::Timeout.into() {
             status = Error::ContextDeadlineExceeded.into();
         }
         if status.code != Code::Ok {
             let _ = call.responses.send(Err(status.clone()));
         }
-        self.forget(key, &status, reactor);
+        self.remove_call(key, &status, reactor);
     }
 
-    fn takes_responses(&self, key: CallKey) -> bool {
-        self.calls.get(&key).is_some_and(|call| call.untaken <= UNTAKEN_MAX)
+    fn can_send(&self, key: CallKey) -> bool {
+        self.calls.get(&key).is_some_and(|call| call.unconsumed_bytes <= UNCONSUMED_BYTES_MAX)
     }
 
     fn allow_requests(&mut self, key: CallKey, reactor: &mut ReactorState) {
@@ -394,7 +397,7 @@ impl CallOwner for InternalCalls {
             _ => true,
         };
         if has_capacity
-            && call.untaken <= UNTAKEN_MAX
+            && call.unconsumed_bytes <= UNCONSUMED_BYTES_MAX
             && let Some(ready_for_more) = call.ready_for_more.take()
         {
             let _ = ready_for_more.send(());
@@ -409,7 +412,7 @@ impl CallOwner for InternalCalls {
         reactor: &mut ReactorState,
     ) {
         let Some(call) = self.calls.get_mut(&key) else { return };
-        if call.pauses.is_some() && !read.is_change() {
+        if call.pauses.is_some() && !read.precedes_write() {
             let (read, request) = read.detach(arena);
             call.paused = Some(Paused::Read(Box::new(read), request));
             return call.report(Pause::ReadReady);
@@ -422,8 +425,8 @@ impl CallOwner for InternalCalls {
         let Some(call) = self.calls.get_mut(&key) else { return };
         if !call.info.is_congested {
             job.start();
-        } else if job.proven_bytes.is_none() {
-            job.start_trial();
+        } else if job.known_bytes_min.is_none() {
+            job.start_speculative();
         } else {
             call.paused = Some(Paused::Job(job));
             call.report(Pause::Large);

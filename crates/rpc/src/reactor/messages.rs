@@ -9,7 +9,7 @@ use super::call_owner::{CallEvent, CallOwner as _};
 use super::connection::Connection;
 use crate::call::CallKey;
 use crate::message::Frame;
-use crate::observe::{KeptMessage, ProposalFailure, Reply};
+use crate::observe::{ProposalFailure, Reply, RetainedMessage};
 use crate::reactor_state::{Attachment, PendingCommand, PendingProposal, ReadBatch, ReadOp};
 use crate::service::kv::pinned;
 use crate::service::{self, Next};
@@ -22,15 +22,15 @@ impl EventLoop {
     pub(super) fn on_message(&mut self, message: ReactorMessage) {
         match message {
             ReactorMessage::Replies(replies) => self.on_replies(replies),
-            ReactorMessage::Refused(ids, error) => self.on_refused(&ids, error),
+            ReactorMessage::Refused(ids, error) => self.on_rejected(&ids, error),
             ReactorMessage::Lost(ids) => self.on_lost(&ids),
-            ReactorMessage::InDoubt(ids) => self.on_doubt(&ids),
+            ReactorMessage::InDoubt(ids) => self.on_in_doubt(&ids),
             ReactorMessage::ReadReady { id, result } => self.on_read_index(id, result),
             ReactorMessage::Watch(responses) => {
                 for responses in responses.chunk_by(|a, b| a.stream == b.stream) {
                     let call = responses
                         .first()
-                        .and_then(|it| self.reactor.pending.watches.call_of(it.stream));
+                        .and_then(|response| self.reactor.pending.watches.call_of(response.stream));
                     let Some(call) = call else { continue };
                     self.reactor.observer.on_watch_responses(call, responses);
                     self.continue_call(call, CallEvent::Watch(responses));
@@ -39,7 +39,7 @@ impl EventLoop {
             ReactorMessage::Limits(limits) => self.reactor.set_limits(limits),
             ReactorMessage::Answer { token, answer } => self.on_apply_response(token, answer),
             ReactorMessage::Restored(reader) => {
-                self.pages.handle_restore(reader.clone());
+                self.endpoints.handle_restore(reader.clone());
                 self.reactor.link.reader = reader;
             }
             ReactorMessage::Leader { token, result } => self.on_leader_response(token, result),
@@ -53,19 +53,19 @@ impl EventLoop {
 
     /// Responds to the RPCs whose proposals were applied.
     fn on_replies(&mut self, replies: Vec<apply::Reply>) {
-        let mut counted = 0;
+        let mut completed = 0;
         let may_have_orphans = self.reactor.pending.proposals.may_have_orphans();
         for mut reply in replies {
             let apply::Reply { id, took, .. } = reply;
             let reactor = &mut self.reactor;
-            let taken =
+            let applied =
                 reactor.pending.proposals.take_applied(id, took, &reactor.link, reactor.now);
-            let Some(mut proposal) = taken else {
+            let Some(mut proposal) = applied else {
                 self.on_unawaited_reply(reply);
                 continue;
             };
             let call = proposal.call;
-            counted += i64::from(proposal.is_counted());
+            completed += i64::from(proposal.is_counted());
             // As in etcd, a proposal has failed if its client has given up, even if it takes
             // effect.
             if may_have_orphans && proposal.is_counted() && !self.is_open(call.key) {
@@ -81,7 +81,7 @@ impl EventLoop {
             let next = match &result {
                 Ok(outcome) => service::outcome::respond(&mut self.reactor, &mut proposal, outcome),
                 Err(Error::NoSpace) if call.rpc == Rpc::KvCompact => {
-                    Err(service::maintenance::compaction_unwritten())
+                    Err(service::maintenance::compaction_not_persisted())
                 }
                 Err(error) => {
                     service::cluster::on_failed(&self.reactor, &call, *error);
@@ -89,10 +89,10 @@ impl EventLoop {
                 }
             };
             let is_over_quota = matches!(side_effect.as_deref(), Some(SideEffect::OverQuota(_)));
-            let reply = Reply { outcome: result.ok(), side_effect, is_answered: next.is_ok() };
+            let reply = Reply { outcome: result.ok(), side_effect, has_response: next.is_ok() };
             let reactor = &mut self.reactor;
             reactor.observer.end_proposal(&call, &proposal.data, reply, took, &reactor.frame);
-            let request = Some(KeptMessage::Entry(proposal.data));
+            let request = Some(RetainedMessage::Entry(proposal.data));
             if is_over_quota {
                 // Apply has proposed the alarm.
                 self.reactor.pending.no_space.add(
@@ -105,8 +105,8 @@ impl EventLoop {
                 self.complete(call.key, next, request);
             }
         }
-        self.reactor.link.metrics.server_proposals_pending.sub(counted);
-        self.reactor.pending.proposals.forget_orphans();
+        self.reactor.link.metrics.server_proposals_pending.sub(completed);
+        self.reactor.pending.proposals.reset_orphan_flag();
     }
 
     #[cold]
@@ -124,8 +124,8 @@ impl EventLoop {
         let call = proposal.call;
         self.reactor.observer.fail_proposal(&call, &proposal.data, ProposalFailure::Withdrawn);
         if self.is_open(call.key) {
-            let request = Some(KeptMessage::Entry(proposal.data.clone()));
-            let result = if call.is_late(self.reactor.now) {
+            let request = Some(RetainedMessage::Entry(proposal.data.clone()));
+            let result = if call.is_expired(self.reactor.now) {
                 Err(Error::ContextDeadlineExceeded.into())
             } else {
                 pinned::retry(&mut self.reactor, proposal)
@@ -136,11 +136,11 @@ impl EventLoop {
 
     /// Retries the writes that were waiting for earlier writes to their prefixes.
     #[cold]
-    pub(super) fn resume_held_writes(&mut self) {
+    pub(super) fn resume_quota_waiters(&mut self) {
         let now = self.reactor.now;
-        for prefix in self.reactor.pending.held.due_prefixes() {
-            while let Some((call, request)) = self.reactor.pending.held.resume(&prefix) {
-                if call.is_late(now) {
+        for prefix in self.reactor.pending.quota_queue.due_prefixes() {
+            while let Some((call, request)) = self.reactor.pending.quota_queue.resume(&prefix) {
+                if call.is_expired(now) {
                     self.complete(call.key, Err(Error::ContextDeadlineExceeded.into()), None);
                 } else if self.reactor.is_draining && !self.reactor.link.state.has_leader() {
                     self.complete(call.key, Err(Error::Stopped.into()), None);
@@ -157,27 +157,27 @@ impl EventLoop {
         if is_internal(call) {
             return self.internal_calls.call(call).is_some();
         }
-        let http2 = self.connections.get(call.connection).and_then(|it| it.http2());
+        let http2 = self.connections.get(call.connection).and_then(|connection| connection.http2());
         http2.is_some_and(|http2| http2.call(call.stream).is_some())
     }
 
     /// Ends the calls whose proposals did not enter the Raft log.
-    fn on_refused(&mut self, ids: &[u64], error: Error) {
+    fn on_rejected(&mut self, ids: &[u64], error: Error) {
         let cause = "the writes that consensus holds back have reached their limit";
-        let error = self.reactor.observer.explain(error, cause);
+        let error = self.reactor.observer.log_overload(error, cause);
         for id in ids {
             match self.reactor.pending.proposals.take(*id) {
-                Some(proposal) => self.refuse(proposal, error),
+                Some(proposal) => self.reject(proposal, error),
                 None => self.reactor.observer.on_late_result(*id, Err(error), None),
             }
         }
     }
 
-    fn refuse(&mut self, proposal: PendingProposal, error: Error) {
-        proposal.report(ProposalFailure::Refused, &self.reactor.link, &mut self.reactor.observer);
+    fn reject(&mut self, proposal: PendingProposal, error: Error) {
+        proposal.report(ProposalFailure::Rejected, &self.reactor.link, &mut self.reactor.observer);
         let call = proposal.call;
         service::cluster::on_failed(&self.reactor, &call, error);
-        self.complete(call.key, Err(error.into()), Some(KeptMessage::Entry(proposal.data)));
+        self.complete(call.key, Err(error.into()), Some(RetainedMessage::Entry(proposal.data)));
     }
 
     /// Re-proposes the proposals that a former leader lost, if their calls are still waiting.
@@ -193,18 +193,23 @@ impl EventLoop {
             if let Some(ended) =
                 reactor.pending.proposals.on_lost(id, is_open, &reactor.link, reactor.now)
             {
-                self.refuse(ended, error);
+                self.reject(ended, error);
             }
         }
     }
 
-    /// Lets other writes take the place of proposals that will most likely get no reply.
-    fn on_doubt(&mut self, ids: &[u64]) {
+    /// Frees the admission slots of proposals that will most likely get no reply.
+    fn on_in_doubt(&mut self, ids: &[u64]) {
         for &id in ids {
             let Some(call) = self.reactor.pending.proposals.call_of(id) else { continue };
             let is_open = self.is_open(call);
             let reactor = &mut self.reactor;
-            reactor.pending.proposals.on_doubt(id, is_open, &reactor.link, &mut reactor.observer);
+            reactor.pending.proposals.on_in_doubt(
+                id,
+                is_open,
+                &reactor.link,
+                &mut reactor.observer,
+            );
         }
     }
 
@@ -212,15 +217,19 @@ impl EventLoop {
     fn on_read_index(&mut self, id: u64, result: Result<(), Error>) {
         let Some(mut batch) = self.reactor.pending.reads.take(id) else { return };
         if let Err(error) = result {
-            return self.reactor.pending.refuse_reads(batch, error, &mut self.reactor.observer);
+            return self.reactor.pending.reject_reads(batch, error, &mut self.reactor.observer);
         }
         // The first read of a batch has waited longest.
-        if batch.waiters.first().is_some_and(|it| self.reactor.observer.has_waited_long(&it.call)) {
+        if batch
+            .waiters
+            .first()
+            .is_some_and(|waiter| self.reactor.observer.has_waited_long(&waiter.call))
+        {
             self.report_late_read_index(&batch);
         }
-        let ReadBatch { arena, waiters, pages, .. } = &mut batch;
-        for page in pages.drain(..) {
-            let _ = page.send(Ok(()));
+        let ReadBatch { arena, waiters, http_waiters, .. } = &mut batch;
+        for sender in http_waiters.drain(..) {
+            let _ = sender.send(Ok(()));
         }
         for read in waiters.drain(..) {
             self.continue_call(read.call.key, CallEvent::ReadReady(read, arena));
@@ -252,12 +261,12 @@ impl EventLoop {
     }
 
     /// Passes the apply thread's response to a command on to the handler.
-    fn on_apply_response(&mut self, token: u64, answer: apply::Answer) {
+    fn on_apply_response(&mut self, token: u64, response: apply::Answer) {
         let Some(waiter) = self.take_pending_command(token) else { return };
         let PendingCommand { call, attachment, .. } = waiter;
         let is_open = self.is_open(call.key);
         let reactor = &mut self.reactor;
-        let result = match answer {
+        let result = match response {
             apply::Answer::View(view) => service::maintenance::on_view(reactor, &call, view),
             apply::Answer::DiskFull => Err(service::maintenance::disk_full()),
             apply::Answer::Defragmented(result) => {
@@ -280,11 +289,11 @@ impl EventLoop {
     /// The same for the response of the leader.
     fn on_leader_response(&mut self, token: u64, result: Result<LeaderAnswer, Error>) {
         let Some(waiter) = self.take_pending_command(token) else { return };
-        let PendingCommand { call, lease: id, renewal, .. } = waiter;
+        let PendingCommand { call, lease: id, keep_alive_position, .. } = waiter;
         let reactor = &mut self.reactor;
-        let result = match (result, renewal) {
+        let result = match (result, keep_alive_position) {
             (Ok(LeaderAnswer::Renewed(ttl)), Some(position)) => {
-                Ok(Next::Renewed(position, Ok(ttl)))
+                Ok(Next::KeepAliveDone(position, Ok(ttl)))
             }
             (Ok(LeaderAnswer::Renewed(_)), None) => unreachable!("a renewal has a position"),
             (Ok(LeaderAnswer::LeaseTtl(lease)), _) => {
@@ -294,7 +303,7 @@ impl EventLoop {
             (Ok(LeaderAnswer::Members(members)), _) => {
                 service::cluster::on_promoted(reactor, &members)
             }
-            (Err(error), Some(position)) => Ok(Next::Renewed(position, Err(error))),
+            (Err(error), Some(position)) => Ok(Next::KeepAliveDone(position, Err(error))),
             (Err(error), None) => Err(error.into()),
         };
         self.complete(call.key, result, None);
@@ -303,7 +312,7 @@ impl EventLoop {
     /// Handles a message from a task or a worker thread of this reactor.
     pub(super) fn on_task_message(&mut self, message: TaskMessage) {
         match message {
-            TaskMessage::HttpRead(page) => self.reactor.pending.reads.add_http_read(page),
+            TaskMessage::HttpRead(sender) => self.reactor.pending.reads.add_http_read(sender),
             TaskMessage::WorkerResult(result) => self.on_worker_result(result),
             TaskMessage::LargeRange { call, request, bytes } => {
                 let next = service::kv::defer_range(&self.reactor, &call, request, bytes);
@@ -325,8 +334,10 @@ impl EventLoop {
             TaskMessage::InternalCall(command) => {
                 self.internal_calls.on_command(command, &mut self.reactor);
             }
-            TaskMessage::Secured(transport, port) => self.add(transport, port),
-            TaskMessage::Claim(report) => self.reactor.load.count_claim(report, self.reactor.now),
+            TaskMessage::HandshakeDone(transport, port) => self.add(transport, port),
+            TaskMessage::TaskReservation(report) => {
+                self.reactor.load.on_reservation_update(report, self.reactor.now)
+            }
             TaskMessage::HttpResponsePart(key, part) => {
                 let http2 = self.connections.get(key).and_then(Connection::http2);
                 if let Some(http2) = http2 {
@@ -338,12 +349,12 @@ impl EventLoop {
     }
 
     /// Sends the response that a worker thread has computed.
-    fn on_worker_result(&mut self, worked: WorkerResult) {
-        let call = worked.call;
+    fn on_worker_result(&mut self, worker_result: WorkerResult) {
+        let call = worker_result.call;
         let result = match call.rpc {
-            Rpc::KvRange => service::kv::on_worker_result(&mut self.reactor, worked),
-            Rpc::KvTxn => service::txn::on_worker_result(&mut self.reactor, worked),
-            _ => worked.result.map(|frame| self.respond_with(frame)),
+            Rpc::KvRange => service::kv::on_worker_result(&mut self.reactor, worker_result),
+            Rpc::KvTxn => service::txn::on_worker_result(&mut self.reactor, worker_result),
+            _ => worker_result.result.map(|frame| self.respond_with(frame)),
         };
         self.complete(call.key, result, None);
     }
@@ -361,7 +372,7 @@ impl EventLoop {
         &mut self,
         call: CallKey,
         result: Result<Next, Status>,
-        request: Option<KeptMessage>,
+        request: Option<RetainedMessage>,
     ) {
         match &result {
             Ok(Next::Respond) => self.reactor.observer.on_result(call, Ok(&self.reactor.frame)),

@@ -15,7 +15,7 @@ pub(super) struct ReadyList {
 
 #[derive(Debug, Default)]
 struct List {
-    indexes: Vec<Arc<Entry>>,
+    entries: Vec<Arc<Entry>>,
     /// The reactor's waker, from when the reactor has emptied the list until the next connection is
     /// woken.
     reactor: Option<Waker>,
@@ -32,11 +32,11 @@ impl ReadyList {
     /// Moves all indexes into `into`. The next connection that is woken wakes `reactor`.
     pub(super) fn take(&self, into: &mut Vec<u32>, reactor: &Waker) {
         let mut list = self.list.lock();
-        for entry in &list.indexes {
+        for entry in &list.entries {
             entry.is_listed.store(false, Ordering::Release);
             into.push(entry.index);
         }
-        list.indexes.clear();
+        list.entries.clear();
         list.reactor = Some(reactor.clone());
     }
 }
@@ -58,7 +58,7 @@ impl Wake for Entry {
         }
         let reactor = {
             let mut list = self.ready.list.lock();
-            list.indexes.push(Arc::clone(self));
+            list.entries.push(Arc::clone(self));
             list.reactor.take()
         };
         if let Some(reactor) = reactor {

@@ -1,7 +1,7 @@
 //! Tracks the resource usage of a reactor's connections, and limits each to its fair share under
 //! overload.
 
-mod claims;
+mod reservations;
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::Limits;
 use crate::call::CallKey;
-use crate::member::load_board::{Others, Reporter, Usage};
+use crate::member::shared_load::{OtherReactors, Reporter, Usage};
 
 /// Totals over the connections of a reactor. Each connection may always use its fair share, so that
 /// clients that stay within theirs are served whatever others do.
@@ -26,26 +26,26 @@ pub(crate) struct Load {
     /// Bytes that wait to be written.
     pub(crate) unwritten_bytes: usize,
     /// What the other reactors use. The limits hold for the sum.
-    pub(crate) others: Others,
+    pub(crate) others: OtherReactors,
     /// Requests that were incomplete at some time, the oldest first, with that time. Some of them
     /// are complete by now.
-    incomplete: VecDeque<(Instant, Holder)>,
+    incomplete: VecDeque<(Instant, Owner)>,
     /// The length at which complete requests are removed from that list.
     prune_at: usize,
     /// The memory reservations of tasks, by their IDs. Their bytes are part of the totals above.
-    request_claims: FxHashMap<usize, claims::Counted>,
-    buffer_claims: FxHashMap<usize, claims::Counted>,
-    response_claims: FxHashMap<usize, claims::Counted>,
-    last_claim: u64,
-    /// The part of `incomplete_bytes` that is in `buffer_claims`.
+    request_reservations: FxHashMap<usize, reservations::TrackedReservation>,
+    buffer_reservations: FxHashMap<usize, reservations::TrackedReservation>,
+    response_reservations: FxHashMap<usize, reservations::TrackedReservation>,
+    last_generation: u64,
+    /// The part of `incomplete_bytes` that is in `buffer_reservations`.
     buffer_bytes: usize,
 }
 
 /// What holds the memory of an incomplete request.
 #[derive(Debug)]
-enum Holder {
+enum Owner {
     Call(CallKey),
-    Claim { id: usize, number: u64 },
+    TaskReservation { id: usize, generation: u64 },
 }
 
 /// The list of incomplete requests may grow to this length before complete ones are removed from
@@ -57,7 +57,7 @@ impl Load {
     pub(crate) fn usage(&self) -> Usage {
         Usage {
             connections: self.connections,
-            response_claims: self.response_claims.len(),
+            response_reservations: self.response_reservations.len(),
             calls: self.calls,
             incomplete_bytes: self.incomplete_bytes,
             buffer_bytes: self.buffer_bytes,
@@ -69,67 +69,68 @@ impl Load {
     /// The maximum number of streams that a connection may have open.
     pub(crate) fn streams_max(&self, limits: &Limits) -> usize {
         let calls = self.calls + self.others.total.calls;
-        if calls < limits.calls_max { usize::MAX } else { self.share(limits.calls_max) }
+        if calls < limits.calls_max { usize::MAX } else { self.fair_share(limits.calls_max) }
     }
 
     /// Whether unwritten bytes have reached their limit.
-    pub(crate) fn is_unwritten_too_much(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_unwritten_over_limit(&self, limits: &Limits) -> bool {
         self.unwritten_bytes + self.others.total.unwritten_bytes >= limits.unwritten_bytes_max
     }
 
     /// A connection's limit on unwritten bytes: `max`, or, under memory pressure, its fair share if
     /// that is lower.
     pub(crate) fn unwritten_max(&self, limits: &Limits, max: usize) -> usize {
-        if self.is_unwritten_too_much(limits) {
-            max.min(self.share(limits.unwritten_bytes_max))
+        if self.is_unwritten_over_limit(limits) {
+            max.min(self.fair_share(limits.unwritten_bytes_max))
         } else {
             max
         }
     }
 
-    fn share(&self, of: usize) -> usize {
-        of / (self.connections + self.others.total.connections).max(1)
+    fn fair_share(&self, limit: usize) -> usize {
+        limit / (self.connections + self.others.total.connections).max(1)
     }
 
-    /// Updates the total after an incomplete request has changed its size from `before` to `now`.
-    pub(crate) fn count_incomplete(&mut self, call: CallKey, before: usize, now: usize) {
-        self.incomplete_bytes = self.incomplete_bytes + now - before;
-        if before == 0 && now > 0 {
-            self.incomplete.push_back((Instant::now(), Holder::Call(call)));
+    /// Updates the total after an incomplete request has changed its size from `old_bytes` to
+    /// `new_bytes`.
+    pub(crate) fn count_incomplete(&mut self, call: CallKey, old_bytes: usize, new_bytes: usize) {
+        self.incomplete_bytes = self.incomplete_bytes + new_bytes - old_bytes;
+        if old_bytes == 0 && new_bytes > 0 {
+            self.incomplete.push_back((Instant::now(), Owner::Call(call)));
         }
     }
 
     /// Whether the incomplete requests of all reactors use too much memory.
-    pub(crate) fn is_incomplete_too_much(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_incomplete_over_limit(&self, limits: &Limits) -> bool {
         self.incomplete_bytes + self.others.total.incomplete_bytes > limits.incomplete_bytes_max
     }
 
     /// Buffers that connections merely retain are normally spared, because their clients are not
     /// waiting for anything. Under memory pressure, however, they are capped at half of the limit,
     /// so that idle connections cannot starve large requests.
-    fn are_buffers_too_much(&self, limits: &Limits) -> bool {
+    fn are_buffers_over_limit(&self, limits: &Limits) -> bool {
         self.buffer_bytes + self.others.total.buffer_bytes > limits.incomplete_bytes_max / 2
     }
 
     /// Whether this reactor must free memory even if another reactor should be first. That reactor
     /// may be slow, so the total is bounded here: at one and a half times the limit, no reactor
     /// keeps more than its fair share.
-    fn cannot_wait(&self, limits: &Limits) -> bool {
-        let own = self.incomplete_bytes;
+    fn must_evict_now(&self, limits: &Limits) -> bool {
+        let local = self.incomplete_bytes;
         let max = limits.incomplete_bytes_max;
-        let excess = (own + self.others.total.incomplete_bytes).saturating_sub(max);
-        own > max || excess > max / 2 && own > max / (self.others.reactors + 1)
+        let excess = (local + self.others.total.incomplete_bytes).saturating_sub(max);
+        local > max || excess > max / 2 && local > max / (self.others.reactors + 1)
     }
 
     /// Removes and returns the oldest call of the list of incomplete requests, if these use too
     /// much memory. Older reservations are revoked first. Returns `None` if another reactor has an
-    /// older request, or larger buffers; see [`Load::wake_next_to_end`].
-    pub(crate) fn next_to_end(&mut self, limits: &Limits) -> Option<CallKey> {
-        while self.is_incomplete_too_much(limits) {
-            let cannot_wait = self.cannot_wait(limits);
-            let is_next = if self.are_buffers_too_much(limits) {
-                let has_most = self.buffer_bytes >= self.others.buffer_bytes_max;
-                if (has_most || cannot_wait) && self.end_largest_buffer_claim().is_some() {
+    /// older request, or larger buffers; see [`Load::wake_next_evictor`].
+    pub(crate) fn next_to_evict(&mut self, limits: &Limits) -> Option<CallKey> {
+        while self.is_incomplete_over_limit(limits) {
+            let must_evict_now = self.must_evict_now(limits);
+            let is_next = if self.are_buffers_over_limit(limits) {
+                let has_largest = self.buffer_bytes >= self.others.buffer_bytes_max;
+                if (has_largest || must_evict_now) && self.revoke_largest_buffer().is_some() {
                     continue;
                 }
                 false
@@ -137,20 +138,22 @@ impl Load {
                 let (since, _) = self.incomplete.front()?;
                 self.others.total.oldest.is_none_or(|oldest| *since <= oldest)
             };
-            if !is_next && !cannot_wait {
+            if !is_next && !must_evict_now {
                 break;
             }
             match self.incomplete.pop_front()?.1 {
-                Holder::Call(call) => return Some(call),
-                Holder::Claim { id, number } => self.end_request_claim(id, number),
+                Owner::Call(call) => return Some(call),
+                Owner::TaskReservation { id, generation } => {
+                    self.revoke_request_reservation(id, generation)
+                }
             }
         }
         None
     }
 
     /// Wakes the reactor that is next to free memory of incomplete requests.
-    pub(crate) fn wake_next_to_end(&self, reporter: &Reporter, limits: &Limits) {
-        if self.are_buffers_too_much(limits) {
+    pub(crate) fn wake_next_evictor(&self, reporter: &Reporter, limits: &Limits) {
+        if self.are_buffers_over_limit(limits) {
             reporter.wake_first(|usage| Some(Reverse(usage.buffer_bytes)));
         } else {
             reporter.wake_first(|usage| usage.oldest);
@@ -163,9 +166,11 @@ impl Load {
             self.incomplete.clear();
         } else if self.incomplete.len() > self.prune_at.max(PRUNE_MIN) {
             let mut incomplete = std::mem::take(&mut self.incomplete);
-            incomplete.retain(|(_, holder)| match *holder {
-                Holder::Call(call) => is_incomplete(&call),
-                Holder::Claim { id, number } => self.has_request_claim(id, number),
+            incomplete.retain(|(_, owner)| match *owner {
+                Owner::Call(call) => is_incomplete(&call),
+                Owner::TaskReservation { id, generation } => {
+                    self.has_request_reservation(id, generation)
+                }
             });
             self.prune_at = 2 * incomplete.len();
             self.incomplete = incomplete;

@@ -4,10 +4,10 @@
 //! matches results to waiting RPCs by ID.
 
 mod commands;
-mod held;
 mod leader;
 mod no_space;
 mod proposals;
+mod quota_queue;
 mod reads;
 mod watches;
 
@@ -15,24 +15,24 @@ use api::{Error, Status};
 use tokio::time::Instant;
 
 use crate::call::CallKey;
-use crate::observe::{KeptMessage, Observer, RequestPlace, WaitingRequests};
+use crate::observe::{Observer, RequestLocation, RetainedMessage, WaitingRequests};
 use crate::{Link, RequestIds, State};
 use commands::Commands;
 pub(crate) use commands::PendingCommand;
-use held::Held;
 use leader::Leader;
 pub(crate) use no_space::NoSpace;
 use proposals::Proposals;
 pub(crate) use proposals::{Attachment, PendingProposal};
+use quota_queue::QuotaQueue;
 use reads::Reads;
 pub(crate) use reads::{Downgrade, PendingRead, ReadBatch, ReadOp};
 use watches::Watches;
 
 /// With up to this many requests, a reactor runs consensus inline. A busier one leaves it to the
 /// `peers` thread.
-const VISIT_REQUESTS_MAX: usize = 4;
+const INLINE_REQUESTS_MAX: usize = 4;
 
-/// The cause of a refusal by [`Link::send_to_consensus`].
+/// The cause of a rejection by [`Link::send_to_consensus`].
 pub(crate) const CONSENSUS_IS_FULL: &str = "the queue of consensus is full";
 
 /// An error that has not been delivered to its call yet.
@@ -40,12 +40,12 @@ pub(crate) const CONSENSUS_IS_FULL: &str = "the queue of consensus is full";
 pub(crate) struct Failure {
     pub(crate) call: CallKey,
     pub(crate) status: Status,
-    /// The request, if that has left its [`RequestPlace`].
-    pub(crate) request: Option<KeptMessage>,
+    /// The request, if that has left its [`RequestLocation`].
+    pub(crate) request: Option<RetainedMessage>,
 }
 
 impl Failure {
-    fn new(call: CallKey, error: Error, request: Option<KeptMessage>) -> Self {
+    fn new(call: CallKey, error: Error, request: Option<RetainedMessage>) -> Self {
         Self { call, status: error.into(), request }
     }
 }
@@ -54,7 +54,7 @@ impl Failure {
 #[derive(Debug)]
 pub(crate) struct Pending {
     pub(crate) proposals: Proposals,
-    pub(crate) held: Held,
+    pub(crate) quota_queue: QuotaQueue,
     pub(crate) reads: Reads,
     pub(crate) commands: Commands,
     pub(crate) watches: Watches,
@@ -70,7 +70,7 @@ impl Pending {
         let reactor = ids.reactor();
         Self {
             proposals: Proposals::new(ids),
-            held: Held::default(),
+            quota_queue: QuotaQueue::default(),
             reads: Reads::new(reactor, now),
             commands: Commands::new(reactor),
             watches: Watches::new(reactor),
@@ -91,8 +91,8 @@ impl Pending {
         let proposals = self.proposals.batch_len();
         let reads = self.reads.batch_len();
         if proposals + reads > 0 {
-            let is_short = proposals + reads <= VISIT_REQUESTS_MAX;
-            let _visit = is_short.then(|| link.consensus_task.visit());
+            let run_inline = proposals + reads <= INLINE_REQUESTS_MAX;
+            let _inline_guard = if run_inline { link.consensus_task.visit() } else { None };
             if proposals > 0 {
                 self.proposals.submit(link, now, observer, &mut self.failures);
             }
@@ -111,7 +111,7 @@ impl Pending {
     /// Whether calls or requests wait, so that [`Pending::tick`] must be called soon.
     pub(crate) fn is_waiting(&self) -> bool {
         self.proposals.is_waiting()
-            || self.held.is_waiting()
+            || self.quota_queue.is_waiting()
             || self.reads.is_waiting()
             || self.leader.has_transfers()
             || self.commands.has_unsent()
@@ -129,7 +129,7 @@ impl Pending {
     pub(crate) fn tick(&mut self, link: &Link, now: Instant, observer: &mut Observer) {
         self.leader.refresh(&link.state, now);
         self.proposals.expire(&self.leader, link, now, observer, &mut self.failures);
-        self.held.expire(link, now, observer, &mut self.failures);
+        self.quota_queue.expire(link, now, observer, &mut self.failures);
         self.reads.expire(now, observer, &mut self.failures);
         self.no_space.release(&link.state, now, &mut self.failures);
         self.watches.tick();
@@ -137,8 +137,8 @@ impl Pending {
     }
 
     /// Fails all reads of a batch.
-    pub(crate) fn refuse_reads(&mut self, batch: ReadBatch, error: Error, observer: &mut Observer) {
-        self.reads.refuse(batch, error, observer, &mut self.failures);
+    pub(crate) fn reject_reads(&mut self, batch: ReadBatch, error: Error, observer: &mut Observer) {
+        self.reads.reject(batch, error, observer, &mut self.failures);
     }
 
     /// Fails the calls whose proposals wait for a leader, because the reactor is shutting down.
@@ -158,11 +158,11 @@ impl Pending {
 
 impl WaitingRequests for Pending {
     #[inline]
-    fn request_at(&self, place: RequestPlace) -> Option<KeptMessage> {
-        match place {
-            RequestPlace::Proposal(id) => self.proposals.entry(id).map(KeptMessage::Entry),
-            RequestPlace::Reads(id, part) => {
-                self.reads.arena(id)?.get(part).map(KeptMessage::copy_of)
+    fn request_at(&self, location: RequestLocation) -> Option<RetainedMessage> {
+        match location {
+            RequestLocation::Proposal(id) => self.proposals.entry(id).map(RetainedMessage::Entry),
+            RequestLocation::Reads(id, range) => {
+                self.reads.arena(id)?.get(range).map(RetainedMessage::copy_of)
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use api::service::Rpc;
 
-use super::{Next, Result, ask, refuse_learner};
+use super::{Next, Result, reject_learner, submit};
 use crate::call::CallInfo;
 use crate::call::users::UnknownUser;
 use crate::reactor_state::{ReactorState, ReadOp};
@@ -13,8 +13,8 @@ pub(crate) enum RequiredAccess {
     /// Nothing. The caller's token is not looked at, even if it is invalid.
     Nothing,
     /// The permissions depend on the keys or on the rest of the request. The handler checks them,
-    /// or the apply thread when it applies the change. The handler also refuses an invalid token.
-    Rights,
+    /// or the apply thread when it applies the change. The handler also rejects an invalid token.
+    Permissions,
     /// The caller must be authenticated.
     User,
     /// The caller must have the root role.
@@ -50,7 +50,7 @@ pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
         | Rpc::AuthRoleList
         | Rpc::AuthRoleDelete
         | Rpc::AuthRoleGrantPermission
-        | Rpc::AuthRoleRevokePermission => RequiredAccess::Rights,
+        | Rpc::AuthRoleRevokePermission => RequiredAccess::Permissions,
         Rpc::LeaseGrant
         | Rpc::LeaseRevoke
         | Rpc::LeaseTimeToLive
@@ -102,21 +102,21 @@ pub(crate) fn authorize(
     if required == RequiredAccess::Nothing {
         return Ok(None);
     }
-    let may_ask_learner = matches!(
+    let is_served_by_learner = matches!(
         call.rpc,
         Rpc::KvRange
             | Rpc::MaintenanceStatus
             | Rpc::MaintenanceSnapshot
             | Rpc::MaintenanceDefragment
     );
-    if !may_ask_learner {
-        refuse_learner(reactor)?;
+    if !is_served_by_learner {
+        reject_learner(reactor)?;
     }
     if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !is_fresh {
-        return ask::read_request(reactor, call, request, ReadOp::Again).map(Some);
+        return submit::read_request(reactor, call, request, ReadOp::Retry).map(Some);
     }
     match required {
-        RequiredAccess::Nothing | RequiredAccess::Rights => {}
+        RequiredAccess::Nothing | RequiredAccess::Permissions => {}
         RequiredAccess::User => reactor.users.check_identified(call.credentials)?,
         RequiredAccess::Root => reactor.users.check_admin(call.credentials)?,
     }

@@ -22,11 +22,11 @@ use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 pub(crate) use self::password_check::PasswordCheck;
-use super::{Next, Result, ask, decode, decode_for_voter, refuse_learner, write_response};
+use super::{Next, Result, decode, decode_for_voter, reject_learner, submit, write_response};
 use crate::call::CallInfo;
-use crate::member::login::{PasswordClient, random};
+use crate::member::authenticator::{PasswordClient, random};
 use crate::reactor_state::{Attachment, PendingProposal, ReactorState, ReadOp};
-use crate::task::password::{CheckedPassword, LoginAttempt, PasswordResult};
+use crate::task::password::{AuthAttempt, CheckedPassword, PasswordResult};
 use crate::task::{CancelFlag, TaskMessage};
 
 /// The longest password in bytes. bcrypt ignores anything beyond this length.
@@ -69,14 +69,14 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
         }
         rpc => Err(super::unimplemented(rpc)),
     }?;
-    refuse_learner(reactor)?;
+    reject_learner(reactor)?;
     if matches!(op, OpRef::AuthEnable(_)) && !reactor.users.is_enabled() {
         check_releases(reactor)?;
     }
-    ask::propose(reactor, call, op)
+    submit::propose(reactor, call, op)
 }
 
-/// Refuses to enable authentication while a peer runs an etcd release that is safe only without it.
+/// Rejects enabling authentication while a peer runs an etcd release that is safe only without it.
 ///
 /// DIFF(etcd): etcd enables it whatever its peers run.
 fn check_releases(reactor: &ReactorState) -> Result<()> {
@@ -113,7 +113,7 @@ pub(crate) fn user_add(
     check_length(&add.name)?;
     if add.options.is_some_and(|options| options.no_password) {
         add.hashed_password.clear();
-        return ask::propose(reactor, call, OpRef::AuthUserAdd(&add.encode_to_vec()));
+        return submit::propose(reactor, call, OpRef::AuthUserAdd(&add.encode_to_vec()));
     }
     hash(reactor, call, request.len(), password, move |hash| {
         add.hashed_password = hash;
@@ -131,8 +131,12 @@ pub(crate) fn change_password(
     let mut change: pb::AuthUserChangePasswordRequest = decode_for_voter(reactor, request)?;
     let password = Zeroizing::new(std::mem::take(&mut change.password));
     if password.is_empty() {
-        change.hashed_password = unambiguous(&change.hashed_password);
-        return ask::propose(reactor, call, OpRef::AuthUserChangePassword(&change.encode_to_vec()));
+        change.hashed_password = canonical_hash(&change.hashed_password);
+        return submit::propose(
+            reactor,
+            call,
+            OpRef::AuthUserChangePassword(&change.encode_to_vec()),
+        );
     }
     hash(reactor, call, request.len(), password, move |hash| {
         change.hashed_password = hash;
@@ -143,7 +147,7 @@ pub(crate) fn change_password(
 /// Normalises a client's hash so that members running the first build of 0.2.0, which accept
 /// different base64 forms from etcd, decode it as etcd does. Apply still rejects an invalid hash,
 /// after the checks that come first in etcd.
-fn unambiguous(hashed: &str) -> String {
+fn canonical_hash(hashed: &str) -> String {
     let Some(hash) = auth::decode_hash(hashed.as_bytes()) else { return "!".to_owned() };
     let mut text = String::new();
     encode_base64(&hash, &mut text);
@@ -167,7 +171,7 @@ fn hash(
     let cost = reactor.link.state.login.bcrypt_cost;
     let mut salt = [0; 16];
     random(&mut salt)?;
-    let next = work(reactor, call, request_bytes, move || {
+    let next = spawn_hash_job(reactor, call, request_bytes, move || {
         let hash = bcrypt::hash_with_salt(password.as_bytes(), cost, salt)
             .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
         let mut text = String::new();
@@ -180,7 +184,7 @@ fn hash(
 }
 
 /// `Authenticate`: the password is checked when this member knows the current users.
-// DIFF(etcd): etcd's learners refuse it, so a client with a password cannot make even the calls
+// DIFF(etcd): etcd's learners reject it, so a client with a password cannot make even the calls
 // that they serve.
 pub(crate) fn authenticate(
     reactor: &mut ReactorState,
@@ -188,12 +192,17 @@ pub(crate) fn authenticate(
     request: &[u8],
 ) -> Result<Next> {
     let pb::AuthenticateRequest { name, password } = decode(request)?;
-    let login = LoginAttempt { name, password: Zeroizing::new(password), checked: 0 };
+    let attempt = AuthAttempt { name, password: Zeroizing::new(password), checked_revision: 0 };
     if !reactor.link.state.has_leader() {
         // A partitioned learner sends the client to its other endpoints at once.
-        super::refuse_any_learner(reactor)?;
+        super::reject_any_learner(reactor)?;
     }
-    ask::read_holding(reactor, call, request.len(), ReadOp::Authenticate(Box::new(login)))
+    submit::read_with_reservation(
+        reactor,
+        call,
+        request.len(),
+        ReadOp::Authenticate(Box::new(attempt)),
+    )
 }
 
 /// Compares a password with that of the user, on another thread. This takes the same time if the
@@ -201,37 +210,37 @@ pub(crate) fn authenticate(
 pub(crate) fn check_password(
     reactor: &mut ReactorState,
     call: &CallInfo,
-    mut login: Box<LoginAttempt>,
+    mut attempt: Box<AuthAttempt>,
 ) -> Result<Next> {
-    let known = match reactor.users.password_hash(&login.name) {
+    let stored_hash = match reactor.users.password_hash(&attempt.name) {
         Ok(hash) => Some(hash),
         Err(Error::AuthFailed) => None,
         Err(Error::AuthNotEnabled) => return Err(Error::AuthNotEnabled.into()),
-        Err(error) => return Err(refuse(&login.name, error)),
+        Err(error) => return Err(log_auth_failure(&attempt.name, error)),
     };
-    login.checked = reactor.users.revision();
+    attempt.checked_revision = reactor.users.revision();
     let check = PasswordCheck::new(
-        known,
+        stored_hash,
         reactor.users.password_hash(ROOT).ok(),
         &reactor.link.state.login,
     );
-    let request_bytes = login.name.len() + login.password.len();
-    work(reactor, call, request_bytes, move || {
-        if check.accepts(&login.password) {
-            return Ok(CheckedPassword::Correct(login));
+    let request_bytes = attempt.name.len() + attempt.password.len();
+    spawn_hash_job(reactor, call, request_bytes, move || {
+        if check.accepts(&attempt.password) {
+            return Ok(CheckedPassword::Correct(attempt));
         }
-        info!("user-name" = login.name, "invalid password");
-        Err(refuse(&login.name, Error::AuthFailed))
+        info!("user-name" = attempt.name, "invalid password");
+        Err(log_auth_failure(&attempt.name, Error::AuthFailed))
     })
 }
 
-fn refuse(user: &str, error: Error) -> Status {
+fn log_auth_failure(user: &str, error: Error) -> Status {
     warn!(user, error = error.internal_message(), "invalid authentication was requested");
     error.into()
 }
 
 /// Runs a job on the password hashing pool.
-fn work(
+fn spawn_hash_job(
     reactor: &ReactorState,
     call: &CallInfo,
     request_bytes: usize,
@@ -240,12 +249,12 @@ fn work(
     let (flag, cancellation) = CancelFlag::new();
     let to_reactor = reactor.tasks.to_reactor.clone();
     let call = *call;
-    reactor.link.state.login.passwords().work(
+    reactor.link.state.login.password_pool().submit(
         PasswordClient::of(reactor.number, &call),
         request_bytes,
-        move |place| {
+        move |admitted| {
             if !cancellation.is_set() {
-                let result = place.and_then(|()| job());
+                let result = admitted.and_then(|()| job());
                 let _ = to_reactor
                     .send(TaskMessage::Password(Box::new(PasswordResult { call, result })));
             }
@@ -255,7 +264,7 @@ fn work(
 }
 
 /// Whether a method belongs to this service.
-pub(crate) fn is_of_service(rpc: Rpc) -> bool {
+pub(crate) fn is_auth_rpc(rpc: Rpc) -> bool {
     rpc.method().service == "etcdserverpb.Auth"
 }
 
@@ -264,23 +273,23 @@ pub(crate) fn on_password(reactor: &mut ReactorState, password: PasswordResult) 
     let PasswordResult { call, result } = password;
     match result? {
         CheckedPassword::Hashed(request) if call.rpc == Rpc::AuthUserAdd => {
-            ask::propose(reactor, &call, OpRef::AuthUserAdd(&request))
+            submit::propose(reactor, &call, OpRef::AuthUserAdd(&request))
         }
         CheckedPassword::Hashed(request) => {
-            ask::propose(reactor, &call, OpRef::AuthUserChangePassword(&request))
+            submit::propose(reactor, &call, OpRef::AuthUserChangePassword(&request))
         }
-        CheckedPassword::Correct(login) => {
+        CheckedPassword::Correct(attempt) => {
             let request = pb::InternalAuthenticateRequest {
-                name: login.name.clone(),
+                name: attempt.name.clone(),
                 password: String::new(),
                 simple_token: reactor.link.state.login.token_prefix()?,
             };
             let request = Zeroizing::new(request.encode_to_vec());
-            ask::propose_with(
+            submit::propose_with(
                 reactor,
                 &call,
                 OpRef::Authenticate(&request),
-                Attachment::Login(login),
+                Attachment::Auth(attempt),
             )
         }
     }
@@ -290,17 +299,17 @@ pub(crate) fn on_password(reactor: &mut ReactorState, password: PasswordResult) 
 /// the password was checked, it is checked again; otherwise the user gets a token.
 pub(crate) fn on_authenticated(
     reactor: &mut ReactorState,
-    proposed: &mut PendingProposal,
+    proposal: &mut PendingProposal,
     revision: i64,
     user: &str,
     auth_revision: u64,
     token: &auth::Token,
 ) -> Result<Next> {
-    if let Attachment::Login(login) = std::mem::take(&mut proposed.attachment)
-        && login.checked != auth_revision
+    if let Attachment::Auth(attempt) = std::mem::take(&mut proposal.attachment)
+        && attempt.checked_revision != auth_revision
     {
         info!("revision when password checked became stale; retrying");
-        return check_password(reactor, &proposed.call, login);
+        return check_password(reactor, &proposal.call, attempt);
     }
     let token = reactor.link.state.login.token(user, auth_revision, token)?;
     let fingerprint = auth::Token::fingerprint(&token);
@@ -322,13 +331,13 @@ mod tests {
     /// The first build of 0.2.0 decodes a hash as the JSON gateway does.
     #[test]
     fn a_proposed_hash_means_the_same_to_every_member() {
-        for given in ["", "YQ==", "YR==", "YQ==\n", "\n", "YQ", "YQ=", "-_-_", "+/+/"] {
-            let proposed = unambiguous(given);
+        for input in ["", "YQ==", "YR==", "YQ==\n", "\n", "YQ", "YQ=", "-_-_", "+/+/"] {
+            let proposal = canonical_hash(input);
             let mut hash = Vec::new();
-            let lenient = api::json::decode_base64(&proposed, &mut hash).map(|()| hash);
-            let expected = auth::decode_hash(given.as_bytes());
-            assert_eq!(auth::decode_hash(proposed.as_bytes()), expected, "{given:?}");
-            assert_eq!(lenient, expected, "{given:?}");
+            let lenient = api::json::decode_base64(&proposal, &mut hash).map(|()| hash);
+            let expected = auth::decode_hash(input.as_bytes());
+            assert_eq!(auth::decode_hash(proposal.as_bytes()), expected, "{input:?}");
+            assert_eq!(lenient, expected, "{input:?}");
         }
     }
 }

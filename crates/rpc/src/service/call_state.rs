@@ -5,7 +5,7 @@ use api::service::Rpc;
 
 #[cfg(feature = "interop")]
 use super::interop;
-use super::keep_alive::{KeepAlive, Renewed};
+use super::keep_alive::{KeepAlive, KeepAliveResult};
 use super::spawn::TaskStream;
 use super::{health, maintenance, range_stream, reflection, watch};
 use crate::call::{CallInfo, CallKey};
@@ -21,8 +21,8 @@ pub(crate) enum Next {
     /// The response comes later, through the reactor.
     Wait,
     /// The keep-alive at this position of a LeaseKeepAlive stream has its result.
-    Renewed(u64, Renewed),
-    /// A LeaseKeepAlive stream that has paused may begin further keep-alives.
+    KeepAliveDone(u64, KeepAliveResult),
+    /// A LeaseKeepAlive stream that has paused may start further keep-alives.
     Resumed,
     /// The RPC goes on as a stream of responses.
     Stream(CallStream),
@@ -140,7 +140,7 @@ impl CallStream {
         Ok(match self {
             Self::Watch(_) | Self::LeaseKeepAlive(_) | Self::Reflection(_) => StreamProgress::Idle,
             Self::Snapshot(snapshot) => {
-                snapshot.read_on(reactor, call);
+                snapshot.read_next(reactor, call);
                 StreamProgress::Idle
             }
             Self::Range(range) => range.advance(reactor, call)?,
@@ -169,7 +169,7 @@ pub(crate) enum StreamProgress {
     End,
     /// There is nothing to send for now.
     Idle,
-    /// The stream has proved too large for its congested connection. It is idle until its owner
+    /// The stream has turned out too large for its congested connection. It is idle until its owner
     /// resumes it.
     Paused,
 }

@@ -14,7 +14,7 @@ use cluster::{Cluster, Connected, Member, ProposalError, ReconfigurationError};
 use raft::{ConfChange, ConfChangeType};
 use tracing::{info, warn};
 
-use super::{Next, Result, ask, decode_for_voter, write_response};
+use super::{Next, Result, decode_for_voter, submit, write_response};
 use crate::call::CallInfo;
 use crate::reactor_state::{Attachment, PendingCommand, PendingProposal, ReactorState, ReadOp};
 use crate::{LeaderRequest, State};
@@ -31,8 +31,8 @@ pub(crate) fn member_list(
     if request.linearizable {
         // Clients sync their endpoints with this call and keep only the voters, so they would leave
         // a standby for the primary site.
-        super::refuse_any_learner(reactor)?;
-        return Ok(ask::read(reactor, call, ReadOp::MemberList));
+        super::reject_any_learner(reactor)?;
+        return Ok(submit::read(reactor, call, ReadOp::MemberList));
     }
     serve_member_list(reactor)
 }
@@ -78,7 +78,7 @@ pub(crate) fn member_add(
                 "requested-member-add" = member.to_json(),
                 %error,
                 "rejecting member add request; {}",
-                why(*error, "majority")
+                rejection_reason(*error, "majority")
             );
         })?;
     }
@@ -90,8 +90,8 @@ pub(crate) fn member_remove(
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    let RemovalRequest { id, is_for_good } = decode_for_voter(reactor, request)?;
-    let change = cluster::removal(id, is_for_good);
+    let RemovalRequest { id, is_for_good: is_permanent } = decode_for_voter(reactor, request)?;
+    let change = cluster::removal(id, is_permanent);
     if reactor.link.limits.strict_reconfig_check {
         check(&reactor.link.state, &change).inspect_err(|error| {
             warn!(
@@ -99,7 +99,7 @@ pub(crate) fn member_remove(
                 "requested-member-remove-id" = format!("{id:x}"),
                 %error,
                 "rejecting member remove request; {}",
-                why(*error, "all")
+                rejection_reason(*error, "all")
             );
         })?;
     }
@@ -108,7 +108,7 @@ pub(crate) fn member_remove(
     if reactor.link.state.cluster().is_last_voter(id) {
         return Err(Error::MemberNotEnoughStarted.into());
     }
-    ask::propose_conf_change(reactor, call, change, Attachment::None)
+    submit::propose_conf_change(reactor, call, change, Attachment::None)
 }
 
 /// Proposes a change. If its safety depends on the membership, this member first catches up on the
@@ -120,14 +120,14 @@ fn propose(
     attachment: Attachment,
 ) -> Result<Next> {
     if !reactor.link.state.cluster().must_check_proposal(&change) {
-        return ask::propose_conf_change(reactor, call, change, attachment);
+        return submit::propose_conf_change(reactor, call, change, attachment);
     }
-    reactor.link.state.peer_releases().renew();
-    await_members(reactor, call, change, attachment)
+    reactor.link.state.peer_releases().request_refresh();
+    wait_for_read_index(reactor, call, change, attachment)
 }
 
 /// Holds a change until this member has applied all that is committed.
-fn await_members(
+fn wait_for_read_index(
     reactor: &mut ReactorState,
     call: &CallInfo,
     change: ConfChange,
@@ -135,7 +135,12 @@ fn await_members(
 ) -> Result<Next> {
     // The attachment has a second copy of the URLs.
     let bytes = 2 * change.context.len();
-    ask::read_holding(reactor, call, bytes, ReadOp::MemberChange(Box::new(change), attachment))
+    submit::read_with_reservation(
+        reactor,
+        call,
+        bytes,
+        ReadOp::MemberChange(Box::new(change), attachment),
+    )
 }
 
 /// Proposes a change, once this member knows the current members.
@@ -152,11 +157,11 @@ pub(crate) fn propose_if_safe(
     if state.peer_releases().pending_renewal().is_some() && cluster.needs_releases(&change) {
         // Querying the peers' releases takes about as long as a read index, and the membership must
         // be current when their responses arrive.
-        return await_members(reactor, call, change, attachment);
+        return wait_for_read_index(reactor, call, change, attachment);
     }
     let checked = cluster.check_proposal(&change, &state.peer_releases().known());
     let Err(error) = checked else {
-        return ask::propose_conf_change(reactor, call, change, attachment);
+        return submit::propose_conf_change(reactor, call, change, attachment);
     };
     warn!(
         "local-member-id" = cluster::hex(state.member_id),
@@ -171,8 +176,8 @@ pub(crate) fn propose_if_safe(
     })
 }
 
-/// Why a membership change is refused, for the log.
-fn why(error: Error, peers: &str) -> String {
+/// Why a membership change is rejected, for the log.
+fn rejection_reason(error: Error, peers: &str) -> String {
     match error {
         Error::Unhealthy => format!(
             "local member has not been connected to {peers} peers, reconfigure breaks active quorum"
@@ -212,7 +217,7 @@ pub(crate) fn member_promote(
 ) -> Result<Next> {
     let pb::MemberPromoteRequest { id } = decode_for_voter(reactor, request)?;
     if !reactor.link.state.is_leader() {
-        return ask::leader(reactor, PendingCommand::of(call), LeaderRequest::Promote(id));
+        return submit::leader(reactor, PendingCommand::of(call), LeaderRequest::Promote(id));
     }
     promote(reactor, call, id)
 }
@@ -226,10 +231,10 @@ fn promote(reactor: &mut ReactorState, call: &CallInfo, id: u64) -> Result<Next>
         context: cluster::promote_context(id),
         ..ConfChange::default()
     };
-    ask::propose_conf_change(reactor, call, change, Attachment::None)
+    submit::propose_conf_change(reactor, call, change, Attachment::None)
 }
 
-/// Counts a promotion that was refused. Other changes are not counted.
+/// Counts a promotion that was rejected. Other changes are not counted.
 pub(crate) fn on_failed(reactor: &ReactorState, call: &CallInfo, error: Error) {
     if call.rpc == Rpc::ClusterMemberPromote {
         let failed = &reactor.link.metrics.server_learner_promote_failures;
@@ -245,19 +250,19 @@ pub(crate) fn on_promoted(reactor: &mut ReactorState, members: &[Member]) -> Res
 }
 
 /// Responds to a change that was applied, with the members as they are now.
-pub(crate) fn on_changed(reactor: &mut ReactorState, proposed: &PendingProposal) -> Result<Next> {
+pub(crate) fn on_changed(reactor: &mut ReactorState, proposal: &PendingProposal) -> Result<Next> {
     let header = Some(reactor.header(0));
     let members = members(reactor);
-    let added = match &proposed.attachment {
+    let added = match &proposal.attachment {
         Attachment::Member(member) => Some(&**member),
         _ => None,
     };
     info!(
-        "raft-conf-change" = proposed.call.rpc.method().name,
+        "raft-conf-change" = proposal.call.rpc.method().name,
         "raft-conf-change-node-id" = added.map(Member::id_text),
         "applied a configuration change through raft"
     );
-    match proposed.call.rpc {
+    match proposal.call.rpc {
         Rpc::ClusterMemberAdd => {
             let member = added.map(to_proto);
             write_response(reactor, &pb::MemberAddResponse { header, member, members })

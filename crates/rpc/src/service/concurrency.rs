@@ -42,13 +42,14 @@ impl Client {
     }
 
     /// The client with which a contender that has failed or given up leaves the wait queue.
-    pub(super) fn for_leaving(&self) -> Self {
-        Self::new(self.calls.for_undoing())
+    pub(super) fn for_cleanup(&self) -> Self {
+        Self::new(self.calls.for_rollback())
     }
 
     async fn call<M: Message + Default>(&self, rpc: Rpc, request: &impl Message) -> Result<M> {
         let request = Bytes::from(request.encode_to_vec());
-        let response = self.calls.unary(Origin::Internal(rpc), request).await.map_err(inner)?;
+        let response =
+            self.calls.unary(Origin::Internal(rpc), request).await.map_err(as_unknown_status)?;
         decode(&response)
     }
 
@@ -89,8 +90,8 @@ impl Client {
     }
 
     /// Waits until `key`, which was created at `revision`, is the oldest with `prefix`. Returns the
-    /// header of the read that has shown it, or `None` if the key has lost its place: it is gone,
-    /// or was created again.
+    /// header of the read that has shown it, or `None` if the key has lost its queue position: it
+    /// is gone, or was created again.
     // DIFF(etcd): etcd's Campaign does not look at its own key again, and its Lock accepts one that
     // was created again.
     pub(super) async fn wait_for_predecessors(
@@ -100,8 +101,9 @@ impl Client {
         revision: i64,
     ) -> Result<Option<pb::ResponseHeader>> {
         self.wait_deletes(prefix, revision - 1).await?;
-        let found = self.range(&get(key)).await?;
-        Ok(found.kv.filter(|kv| kv.create_revision == revision).map(|_| found.header))
+        let result = self.range(&get(key)).await?;
+        let is_same_key = result.kv.is_some_and(|kv| kv.create_revision == revision);
+        Ok(if is_same_key { Some(result.header) } else { None })
     }
 
     /// Waits until all keys with `prefix` that were created at this revision or before it are
@@ -117,9 +119,9 @@ impl Client {
                 max_create_revision,
                 ..Default::default()
             };
-            let found = self.range(&request).await?;
-            let Some(last) = found.kv else { return Ok(()) };
-            self.wait_delete(last.key, found.header.revision).await?;
+            let result = self.range(&request).await?;
+            let Some(last) = result.kv else { return Ok(()) };
+            self.wait_delete(last.key, result.header.revision).await?;
         }
     }
 
@@ -148,7 +150,7 @@ impl Watch {
     pub(super) async fn next(&mut self) -> Result<pb::WatchResponse> {
         loop {
             let response = match self.responses.next().await {
-                Some(response) => response.map_err(inner)?,
+                Some(response) => response.map_err(as_unknown_status)?,
                 None => return Err(Error::Stopped.inner_status()),
             };
             let response: pb::WatchResponse = decode(&response)?;
@@ -226,7 +228,7 @@ pub(super) fn first_key_value(response: &pb::TxnResponse, op: usize) -> Option<&
     }
 }
 
-fn inner(status: Status) -> Status {
+fn as_unknown_status(status: Status) -> Status {
     Status { code: Code::Unknown, ..status }
 }
 

@@ -13,7 +13,7 @@ use cluster::{Cluster, Version};
 use prost::Message as _;
 use tracing::warn;
 
-use super::{Next, Result, ask, decode_for_voter, write_response};
+use super::{Next, Result, decode_for_voter, submit, write_response};
 use crate::call::CallInfo;
 use crate::reactor_state::{Downgrade, ReactorState, ReadOp};
 
@@ -33,7 +33,7 @@ pub(crate) fn downgrade(
             DowngradeAction::Enable => Downgrade::Enable(target.inspect_err(log_rejection)?),
             DowngradeAction::Cancel => Downgrade::Cancel,
         };
-    Ok(ask::read(reactor, call, ReadOp::Downgrade(action)))
+    Ok(submit::read(reactor, call, ReadOp::Downgrade(action)))
 }
 
 /// Serves the request, once this member knows the current state of the cluster.
@@ -59,7 +59,7 @@ pub(crate) fn serve(
             return respond(reactor);
         }
     };
-    ask::propose(reactor, call, OpRef::DowngradeInfoSet(&change.encode_to_vec()))
+    submit::propose(reactor, call, OpRef::DowngradeInfoSet(&change.encode_to_vec()))
 }
 
 /// Responds with the current cluster version.

@@ -26,7 +26,9 @@ pub(crate) fn campaign(
     request: &[u8],
 ) -> Result<Next> {
     let request: CampaignRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |calls, cancelled| win(Client::new(calls), cancelled, request)))
+    Ok(spawn::unary(reactor, call, |calls, cancelled| {
+        run_campaign(Client::new(calls), cancelled, request)
+    }))
 }
 
 /// `Proclaim`: changes the value of the leader's key.
@@ -49,9 +51,9 @@ pub(crate) fn leader(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     let request: LeaderRequest = decode_for_voter(reactor, request)?;
     Ok(spawn::unary(reactor, call, |calls, _| async move {
         let prefix = concurrency::prefix_of(&request.name);
-        let found = Client::new(calls).range(&concurrency::first_created(&prefix)).await?;
-        match found.kv {
-            Some(kv) => Ok(LeaderResponse { header: Some(found.header), kv: Some(kv) }),
+        let oldest = Client::new(calls).range(&concurrency::first_created(&prefix)).await?;
+        match oldest.kv {
+            Some(kv) => Ok(LeaderResponse { header: Some(oldest.header), kv: Some(kv) }),
             None => Err(Error::ElectionNoLeader.into()),
         }
     }))
@@ -64,9 +66,9 @@ pub(crate) fn observe(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
         let prefix = concurrency::prefix_of(&request.name);
         let client = Client::new(calls);
         // If the first read fails, the stream ends as if it had succeeded, as in etcd.
-        let Ok(found) = client.range(&concurrency::first_created(&prefix)).await else { return };
+        let Ok(oldest) = client.range(&concurrency::first_created(&prefix)).await else { return };
         // DIFF(etcd): etcd hides later errors, too.
-        if let Err(status) = follow(&client, &prefix, found, &messages).await {
+        if let Err(status) = observe_leaders(&client, &prefix, oldest, &messages).await {
             messages.fail(status).await;
         }
     }))
@@ -78,7 +80,7 @@ pub(crate) fn resign(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     Ok(spawn::unary(reactor, call, |calls, _| async move {
         let client = Client::new(calls);
         let leader = leader_key(&client, request.leader).await?;
-        let header = give_up(&client, &leader.key, leader.rev).await?;
+        let header = delete_leader_key(&client, &leader.key, leader.rev).await?;
         Ok(ResignResponse { header: Some(header) })
     }))
 }
@@ -90,7 +92,7 @@ async fn leader_key(client: &Client, leader: Option<LeaderKey>) -> Result<Leader
     Ok(leader)
 }
 
-async fn win(
+async fn run_campaign(
     client: Client,
     mut cancelled: Cancelled,
     request: CampaignRequest,
@@ -114,12 +116,12 @@ async fn win(
         if kv.value != request.value
             && let Err(status) = proclaim_value(&client, &leader, request.value).await
         {
-            let _ = give_up(&client, &leader.key, leader.rev).await;
+            let _ = delete_leader_key(&client, &leader.key, leader.rev).await;
             return Err(status);
         }
     }
     let status = tokio::select! {
-        waited = client.wait_for_predecessors(&prefix, &leader.key, leader.rev) => match waited {
+        result = client.wait_for_predecessors(&prefix, &leader.key, leader.rev) => match result {
             Ok(Some(_)) => return Ok(CampaignResponse { header: Some(header), leader: Some(leader) }),
             Ok(None) => return Err(Status::fixed(Code::Unknown, "election: session is expired")),
             // An earlier call has created the key, and its client may rely on being the leader.
@@ -130,7 +132,7 @@ async fn win(
         },
         () = cancelled.wait() => Error::ContextCanceled.into(),
     };
-    let _ = give_up(&client.for_leaving(), &leader.key, leader.rev).await;
+    let _ = delete_leader_key(&client.for_cleanup(), &leader.key, leader.rev).await;
     Err(status)
 }
 
@@ -154,7 +156,11 @@ async fn proclaim_value(
 }
 
 /// Deletes a leader's key, unless the key was deleted or created again.
-async fn give_up(client: &Client, key: &Bytes, revision: i64) -> Result<pb::ResponseHeader> {
+async fn delete_leader_key(
+    client: &Client,
+    key: &Bytes,
+    revision: i64,
+) -> Result<pb::ResponseHeader> {
     let response = client
         .txn(&pb::TxnRequest {
             compare: vec![concurrency::created_at(key, revision)],
@@ -165,19 +171,19 @@ async fn give_up(client: &Client, key: &Bytes, revision: i64) -> Result<pb::Resp
     Ok(response.header.unwrap_or_default())
 }
 
-/// Sends each leader and its values until the client is gone. `found` is the oldest key with the
+/// Sends each leader and its values until the client is gone. `oldest` is the oldest key with the
 /// prefix.
-async fn follow(
+async fn observe_leaders(
     client: &Client,
     prefix: &Bytes,
-    mut found: FirstKeyValue,
+    mut oldest: FirstKeyValue,
     messages: &ResponseSender,
 ) -> Result<()> {
     loop {
-        let (header, kv) = match found {
+        let (header, kv) = match oldest {
             FirstKeyValue { header, kv: Some(kv) } => (header, kv),
             FirstKeyValue { header, kv: None } => {
-                first_put(client, prefix, header.revision).await?
+                wait_for_first_put(client, prefix, header.revision).await?
             }
         };
         let key = kv.key.clone();
@@ -199,12 +205,12 @@ async fn follow(
             }
         }
         drop(watch);
-        found = client.range(&concurrency::first_created(prefix)).await?;
+        oldest = client.range(&concurrency::first_created(prefix)).await?;
     }
 }
 
 /// Waits until there is a first key under a name.
-async fn first_put(
+async fn wait_for_first_put(
     client: &Client,
     prefix: &Bytes,
     revision: i64,

@@ -31,14 +31,14 @@ pub(crate) fn list(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
 /// A stream that reports every change of the status.
 #[derive(Debug)]
 pub(crate) struct HealthWatch {
-    is_known: bool,
+    is_known_service: bool,
     reported: Option<ServingStatus>,
 }
 
 /// `Watch`: sends the status, and sends it again whenever it changes.
 pub(crate) fn watch(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let request: pb::HealthCheckRequest = decode_for_voter(reactor, request)?;
-    let watch = HealthWatch { is_known: request.service.is_empty(), reported: None };
+    let watch = HealthWatch { is_known_service: request.service.is_empty(), reported: None };
     Ok(Next::Stream(CallStream::HealthWatch(watch)))
 }
 
@@ -46,8 +46,11 @@ impl HealthWatch {
     /// Writes a response into the reactor's frame if the status has changed. Returns whether it
     /// has.
     pub(crate) fn advance(&mut self, reactor: &mut ReactorState) -> Result<bool> {
-        let status =
-            if self.is_known { serving_status(reactor) } else { ServingStatus::ServiceUnknown };
+        let status = if self.is_known_service {
+            serving_status(reactor)
+        } else {
+            ServingStatus::ServiceUnknown
+        };
         if self.reported == Some(status) {
             return Ok(false);
         }

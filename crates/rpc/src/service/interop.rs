@@ -64,7 +64,7 @@ pub(crate) fn empty_call(reactor: &mut ReactorState, request: &[u8]) -> Result<N
 
 pub(crate) fn unary_call(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let request: pb::SimpleRequest = decode(request)?;
-    wanted_status(request.response_status)?;
+    echo_status(request.response_status)?;
     let payload = Some(payload(request.response_size)?);
     let id = request.fill_server_id.then(|| format!("{:x}", reactor.link.state.member_id));
     write_response(reactor, &pb::SimpleResponse { payload, server_id: id.unwrap_or_default() })
@@ -106,9 +106,9 @@ impl Duplex {
     pub(crate) fn open(reactor: &ReactorState, rpc: Rpc, call: CallKey) -> Self {
         let (requests, receiver) = mpsc::unbounded_channel();
         let waiting = Arc::new(AtomicUsize::new(0));
-        let taken = Arc::clone(&waiting);
+        let task_waiting = Arc::clone(&waiting);
         let responses = spawn::messages(reactor, call, move |messages| async move {
-            let mut requests = Requests { receiver, waiting: taken, messages };
+            let mut requests = Requests { receiver, waiting: task_waiting, messages };
             let result = if rpc == Rpc::TestServiceStreamingInputCall {
                 requests.count().await
             } else {
@@ -168,7 +168,7 @@ impl Requests {
     async fn serve_requests(&mut self) -> Result<()> {
         while let Some(request) = self.next::<pb::StreamingOutputCallRequest>().await {
             let mut request = request?;
-            wanted_status(request.response_status.take())?;
+            echo_status(request.response_status.take())?;
             respond(request, &self.messages).await?;
         }
         Ok(())
@@ -176,12 +176,12 @@ impl Requests {
 }
 
 async fn respond(request: pb::StreamingOutputCallRequest, messages: &ResponseSender) -> Result<()> {
-    for wanted in request.response_parameters {
-        let interval = u64::try_from(wanted.interval_us).unwrap_or(0);
+    for requested in request.response_parameters {
+        let interval = u64::try_from(requested.interval_us).unwrap_or(0);
         if interval > 0 {
             tokio::time::sleep(Duration::from_micros(interval)).await;
         }
-        let payload = Some(payload(wanted.size)?);
+        let payload = Some(payload(requested.size)?);
         messages.send(&pb::StreamingOutputCallResponse { payload }).await;
     }
     Ok(())
@@ -196,8 +196,8 @@ fn payload(size: i32) -> Result<pb::Payload> {
     }
 }
 
-fn wanted_status(wanted: Option<pb::EchoStatus>) -> Result<()> {
-    let Some(wanted) = wanted.filter(|wanted| wanted.code != 0) else { return Ok(()) };
-    let code = Code::ALL.into_iter().find(|code| *code as i32 == wanted.code);
-    Err(Status::new(code.unwrap_or(Code::Unknown), wanted.message))
+fn echo_status(requested: Option<pb::EchoStatus>) -> Result<()> {
+    let Some(requested) = requested.filter(|requested| requested.code != 0) else { return Ok(()) };
+    let code = Code::ALL.into_iter().find(|code| *code as i32 == requested.code);
+    Err(Status::new(code.unwrap_or(Code::Unknown), requested.message))
 }

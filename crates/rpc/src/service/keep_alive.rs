@@ -9,7 +9,7 @@ use api::response::LeaseKeepAliveResponseRef;
 use auth::Access;
 use known_bugs::known_bug;
 
-use super::{Direction, Next, Result, ask, kv, lease, standby, stream_failed, unary_too_large};
+use super::{Direction, Next, Result, kv, lease, standby, stream_failed, submit, unary_too_large};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
@@ -26,7 +26,7 @@ const REQUESTS_PER_ITERATION_MAX: usize = 256;
 const RETAINED_CAPACITY_MAX: usize = 256;
 
 /// The result of a keep-alive: the TTL in seconds, or `None` if the lease does not exist.
-pub(crate) type Renewed = std::result::Result<Option<i64>, Error>;
+pub(crate) type KeepAliveResult = std::result::Result<Option<i64>, Error>;
 
 /// An in-flight keep-alive.
 #[derive(Debug)]
@@ -35,9 +35,9 @@ struct PendingKeepAlive {
     /// The revision for the response. It is from before the keep-alive, as in etcd, so the lease
     /// did exist at that revision.
     revision: i64,
-    /// Whether it was refused at first.
+    /// Whether it was rejected at first.
     is_rechecked: bool,
-    result: Option<Renewed>,
+    result: Option<KeepAliveResult>,
 }
 
 /// The state of a LeaseKeepAlive stream.
@@ -45,17 +45,17 @@ struct PendingKeepAlive {
 pub(crate) struct KeepAlive {
     /// In the order of the requests. Results wait here behind a slow keep-alive, at most until that
     /// times out. They hold up no further keep-alives, whose leases must not expire meanwhile.
-    begun: VecDeque<PendingKeepAlive>,
-    /// The number of responses that were sent, which is the position of the first of `begun`.
-    responses: u64,
-    /// The number of keep-alives in `begun` without a result.
+    pending: VecDeque<PendingKeepAlive>,
+    /// The number of responses that were sent, which is the position of the first of `pending`.
+    responses_sent: u64,
+    /// The number of keep-alives in `pending` without a result.
     in_flight: usize,
-    /// The number of those that were refused at first.
+    /// The number of those that were rejected at first.
     rechecks: usize,
-    /// The number of keep-alives that have begun since the last pause.
+    /// The number of keep-alives that have started since the last pause.
     since_pause: usize,
-    /// The leases whose keep-alives have not begun; see [`KeepAlive::may_begin`].
-    waiting: VecDeque<i64>,
+    /// The leases whose keep-alives have not started; see [`KeepAlive::can_start`].
+    queued: VecDeque<i64>,
     /// Whether the client has sent its last keep-alive.
     is_half_closed: bool,
 }
@@ -69,18 +69,18 @@ impl KeepAlive {
         request: &[u8],
     ) -> Result<Next> {
         let id = decode_lease_keep_alive(request)
-            .map_err(kv::undecodable)
+            .map_err(kv::unmarshal_error)
             .inspect_err(|error| stream_failed(reactor, call.rpc, Direction::Receive, error))?;
-        if self.is_behind() || !self.may_begin(reactor, call) {
-            self.waiting.push_back(id);
+        if self.is_behind() || !self.can_start(reactor, call) {
+            self.queued.push_back(id);
             return Ok(Next::Wait);
         }
-        self.begin(reactor, call, id)
+        self.start(reactor, call, id)
     }
 
     /// Whether the CPU and memory budgets allow another keep-alive. One may always be in flight,
     /// because its result starts the next ones.
-    fn may_begin(&self, reactor: &ReactorState, call: &CallInfo) -> bool {
+    fn can_start(&self, reactor: &ReactorState, call: &CallInfo) -> bool {
         if self.since_pause >= REQUESTS_PER_ITERATION_MAX {
             return false;
         }
@@ -88,21 +88,21 @@ impl KeepAlive {
             return false;
         }
         self.in_flight == 0
-            || (self.rechecks < RECHECKS_MAX && ask::can_forward_to_leader(reactor, call))
+            || (self.rechecks < RECHECKS_MAX && submit::can_forward_to_leader(reactor, call))
     }
 
-    /// Begins a keep-alive. Its result always comes from another thread.
-    fn begin(&mut self, reactor: &mut ReactorState, call: &CallInfo, id: i64) -> Result<Next> {
+    /// Starts a keep-alive. Its result always comes from another thread.
+    fn start(&mut self, reactor: &mut ReactorState, call: &CallInfo, id: i64) -> Result<Next> {
         let must_catch_up = standby::must_catch_up(reactor, call.rpc, &[])?;
-        reactor.observer.begin_request(call, || operation::lease_renew(id));
-        let position = self.responses + self.begun.len() as u64;
+        reactor.observer.start_request(call, || operation::lease_renew(id));
+        let position = self.responses_sent + self.pending.len() as u64;
         let revision = reactor.link.reader.current_revision();
-        // A permitted keep-alive must not wait for apply. A refusal does, because this member may
+        // A permitted keep-alive must not wait for apply. A rejection does, because this member may
         // not know the token or a new permission yet.
         let is_rechecked = must_catch_up
-            || (lease::is_check_due(reactor, call)
+            || (lease::needs_permission_check(reactor, call)
                 && lease::check(reactor, call, id, Access::Write).is_err());
-        self.begun.push_back(PendingKeepAlive { id, revision, is_rechecked, result: None });
+        self.pending.push_back(PendingKeepAlive { id, revision, is_rechecked, result: None });
         self.in_flight += 1;
         self.since_pause += 1;
         if self.since_pause == REQUESTS_PER_ITERATION_MAX {
@@ -110,16 +110,16 @@ impl KeepAlive {
         }
         if is_rechecked {
             self.rechecks += 1;
-            return Ok(ask::read(reactor, call, ReadOp::LeaseRenew(id, position)));
+            return Ok(submit::read(reactor, call, ReadOp::LeaseRenew { id, position }));
         }
         forward_to_leader(reactor, call, id, position)
     }
 
     /// Records the result of a keep-alive.
-    pub(crate) fn on_result(&mut self, position: u64, result: Renewed) {
-        let renewal = &mut self.begun[(position - self.responses) as usize];
-        renewal.result = Some(result);
-        self.rechecks -= usize::from(renewal.is_rechecked);
+    pub(crate) fn on_result(&mut self, position: u64, result: KeepAliveResult) {
+        let entry = &mut self.pending[(position - self.responses_sent) as usize];
+        entry.result = Some(result);
+        self.rechecks -= usize::from(entry.is_rechecked);
         self.in_flight -= 1;
     }
 
@@ -128,36 +128,37 @@ impl KeepAlive {
         self.since_pause = 0;
     }
 
-    /// Begins the keep-alives that wait, as far as there is capacity.
-    pub(crate) fn begin_waiting(
+    /// Starts the keep-alives that wait, as far as there is capacity.
+    pub(crate) fn start_queued(
         &mut self,
         reactor: &mut ReactorState,
         call: &CallInfo,
     ) -> Result<()> {
-        while let Some(&id) = self.waiting.front() {
-            if !self.may_begin(reactor, call) {
+        while let Some(&id) = self.queued.front() {
+            if !self.can_start(reactor, call) {
                 return Ok(());
             }
-            self.waiting.pop_front();
-            self.begin(reactor, call, id)?;
+            self.queued.pop_front();
+            self.start(reactor, call, id)?;
         }
-        self.waiting.shrink_to(RETAINED_CAPACITY_MAX);
+        self.queued.shrink_to(RETAINED_CAPACITY_MAX);
         Ok(())
     }
 
     /// Writes the next response into the reactor's frame. Returns whether there is one yet.
     pub(crate) fn respond(&mut self, reactor: &mut ReactorState, call: &CallInfo) -> Result<bool> {
-        let Some(&PendingKeepAlive { id, revision, result: Some(result), .. }) = self.begun.front()
+        let Some(&PendingKeepAlive { id, revision, result: Some(result), .. }) =
+            self.pending.front()
         else {
-            let needed = self.begun.len().max(RETAINED_CAPACITY_MAX);
-            if self.begun.capacity() > 4 * needed {
-                self.begun.shrink_to(2 * needed);
+            let needed = self.pending.len().max(RETAINED_CAPACITY_MAX);
+            if self.pending.capacity() > 4 * needed {
+                self.pending.shrink_to(2 * needed);
             }
             return Ok(false);
         };
         let ttl = result?.unwrap_or(0);
-        self.begun.pop_front();
-        self.responses += 1;
+        self.pending.pop_front();
+        self.responses_sent += 1;
         let header = Some(reactor.header(revision));
         reactor
             .frame
@@ -170,21 +171,21 @@ impl KeepAlive {
     /// Records that no more keep-alives will come. Returns whether the RPC is over.
     pub(crate) fn on_half_close(&mut self) -> bool {
         self.is_half_closed = true;
-        self.is_over()
+        self.is_finished()
     }
 
     /// Whether keep-alives wait, so that the client must not send more.
     pub(crate) fn is_behind(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.queued.is_empty()
     }
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_half_closed && self.begun.is_empty() && self.waiting.is_empty()
+    pub(crate) fn is_finished(&self) -> bool {
+        self.is_half_closed && self.pending.is_empty() && self.queued.is_empty()
     }
 }
 
-/// Continues a keep-alive that was refused at first, now that this member is up to date.
-pub(super) fn check_again(
+/// Continues a keep-alive that was rejected at first, now that this member is up to date.
+pub(super) fn recheck_permission(
     reactor: &mut ReactorState,
     call: &CallInfo,
     id: i64,
@@ -192,7 +193,7 @@ pub(super) fn check_again(
 ) -> Result<Next> {
     match lease::check(reactor, call, id, Access::Write) {
         Ok(()) => forward_to_leader(reactor, call, id, position),
-        Err(error) => Ok(Next::Renewed(position, Err(error))),
+        Err(error) => Ok(Next::KeepAliveDone(position, Err(error))),
     }
 }
 
@@ -202,6 +203,6 @@ fn forward_to_leader(
     id: i64,
     position: u64,
 ) -> Result<Next> {
-    let waiter = PendingCommand { renewal: Some(position), ..PendingCommand::of(call) };
-    ask::leader(reactor, waiter, LeaderRequest::LeaseRenew(id))
+    let waiter = PendingCommand { keep_alive_position: Some(position), ..PendingCommand::of(call) };
+    submit::leader(reactor, waiter, LeaderRequest::LeaseRenew(id))
 }

@@ -16,27 +16,33 @@ use platform::Yielder;
 use tokio::time::Instant;
 
 use super::{
-    Next, Result, ask, decode_for_voter, quota, refuse_learner, spawn, store_error, unary_too_large,
+    Next, Result, decode_for_voter, quota, reject_learner, spawn, store_error, submit,
+    unary_too_large,
 };
 use crate::call::CallInfo;
 use crate::message::{Frame, RangeCounts};
-use crate::observe::{ReadEnd, operation};
+use crate::observe::{ReadOutcome, operation};
 use crate::reactor_state::{Attachment, ReactorState, ReadOp};
-use crate::task::{Demand, WorkerResult, cancelled};
+use crate::task::{ResponseBudget, WorkerResult, cancelled};
+
+// The protobuf field numbers of `RangeResponse`.
+const KVS_FIELD: u8 = 2;
+const MORE_FIELD: u8 = 3;
+const COUNT_FIELD: u8 = 4;
 
 /// `Range`: served at once if it is serializable, which means that this member's own state is good
 /// enough.
 pub(crate) fn range(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let range = RangeRequestRef::decode(request).map_err(undecodable)?;
+    let range = RangeRequestRef::decode(request).map_err(unmarshal_error)?;
     if !range.serializable {
-        refuse_learner(reactor)?;
+        reject_learner(reactor)?;
     }
     check_range(&range)?;
-    reactor.observer.begin_request(call, || operation::range(&range));
+    reactor.observer.start_request(call, || operation::range(&range));
     if range.serializable {
         return serve(reactor, call, request, &range);
     }
-    ask::read_request(reactor, call, request, ReadOp::Range)
+    submit::read_request(reactor, call, request, ReadOp::Range)
 }
 
 /// Serves a `Range`, once the state is fresh enough. The request was checked when it came.
@@ -45,7 +51,7 @@ pub(crate) fn serve_range(
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    let range = RangeRequestRef::decode(request).map_err(undecodable)?;
+    let range = RangeRequestRef::decode(request).map_err(unmarshal_error)?;
     serve(reactor, call, request, &range)
 }
 
@@ -58,10 +64,10 @@ fn serve(
     reactor.users.check_range(call.credentials, range.key, range.range_end)?;
     let args = range_args(range)?;
     reactor.link.metrics.mvcc_range_total.inc();
-    if reactor.is_visited || !reactor.link.reader.is_short(&args) {
+    if reactor.is_inline || !reactor.link.reader.is_short(&args) {
         return Ok(serve_on_worker(reactor, call, Bytes::copy_from_slice(request)));
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let header = reactor.header(0);
     let result = read(&reactor.link.reader, &mut reactor.frame, &args, header, None);
     let bytes = reactor.frame.message_len();
@@ -76,10 +82,10 @@ fn serve(
         Ok(()) => result,
         Err(error) => Err(error.into()),
     };
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     reactor.frame.took = took;
     let response = result.as_ref().map(|()| &reactor.frame);
-    reactor.observer.end_range(call, request, ReadEnd::InTurn(took), response);
+    reactor.observer.end_range(call, request, ReadOutcome::Inline(took), response);
     result.map(|_| Next::Respond)
 }
 
@@ -87,9 +93,9 @@ fn serve(
 fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: Bytes) -> Next {
     let reader = reactor.link.reader.clone();
     let header = reactor.header(0);
-    spawn::blocking(reactor, call, request.clone(), move |frame, demand| {
-        let range = RangeRequestRef::decode(&request).map_err(undecodable)?;
-        read(&reader, frame, &range_args(&range)?, header, Some((demand, &Yielder::default())))
+    spawn::blocking(reactor, call, request.clone(), move |frame, budget| {
+        let range = RangeRequestRef::decode(&request).map_err(unmarshal_error)?;
+        read(&reader, frame, &range_args(&range)?, header, Some((budget, &Yielder::default())))
     })
 }
 
@@ -104,15 +110,18 @@ pub(crate) fn defer_range(
 ) -> Next {
     let mut next = serve_on_worker(reactor, call, request);
     if let Next::Job(_, job) = &mut next {
-        job.proven_bytes = Some(bytes);
+        job.known_bytes_min = Some(bytes);
     }
     next
 }
 
 /// Responds to a range that another thread has read.
-pub(crate) fn on_worker_result(reactor: &mut ReactorState, worked: WorkerResult) -> Result<Next> {
-    let WorkerResult { call, request, took, result } = worked;
-    let end = ReadEnd::OnWorker { took, is_success: result.is_ok() };
+pub(crate) fn on_worker_result(
+    reactor: &mut ReactorState,
+    worker_result: WorkerResult,
+) -> Result<Next> {
+    let WorkerResult { call, request, took, result } = worker_result;
+    let end = ReadOutcome::OnWorker { took, is_success: result.is_ok() };
     let result = result.and_then(|frame| {
         reactor.frame = frame;
         check_permission_again(reactor, &call, &request)
@@ -128,7 +137,7 @@ fn check_permission_again(
     call: &CallInfo,
     request: &[u8],
 ) -> Result<()> {
-    let range = RangeRequestRef::decode(request).map_err(undecodable)?;
+    let range = RangeRequestRef::decode(request).map_err(unmarshal_error)?;
     reactor.users.check_unchanged(call.credentials)?;
     Ok(reactor.users.check_range(call.credentials, range.key, range.range_end)?)
 }
@@ -141,63 +150,65 @@ fn read(
     frame: &mut Frame,
     args: &RangeArgs<'_>,
     header: pb::ResponseHeader,
-    worker: Option<(&Demand, &Yielder)>,
+    worker: Option<(&ResponseBudget, &Yielder)>,
 ) -> Result<()> {
-    frame.begin();
+    frame.start_message();
     let mut rows = 0;
-    let is_over = |(demand, yielder): (&Demand, &Yielder)| {
+    let should_stop = |(budget, yielder): (&ResponseBudget, &Yielder)| {
         yielder.yield_if_due();
-        demand.is_over()
+        budget.is_exhausted()
     };
     let result = reader
         .range_until(
             args,
-            || worker.is_some_and(is_over),
+            || worker.is_some_and(should_stop),
             |row| {
                 rows += 1;
                 match worker {
-                    Some((demand, _)) if !demand.takes(row.len()) => frame.begin(),
-                    Some(_) if row.is_in_file() => frame.row(2, &Row::Made(&row)),
-                    _ => frame.row(2, &row),
+                    Some((budget, _)) if !budget.try_reserve(row.len()) => frame.start_message(),
+                    Some(_) if row.is_in_file() => frame.row(KVS_FIELD, &Row::Made(&row)),
+                    _ => frame.row(KVS_FIELD, &row),
                 }
             },
         )
         .map_err(|error| store_error(&error))?
         .ok_or_else(cancelled)?;
-    frame.found = RangeCounts { rows, count: result.count };
-    frame.number(3, u64::from(result.more));
-    frame.number(4, result.count.cast_unsigned());
+    frame.range_counts = RangeCounts { rows, count: result.count };
+    frame.number(MORE_FIELD, u64::from(result.more));
+    frame.number(COUNT_FIELD, result.count.cast_unsigned());
     let header = pb::ResponseHeader { revision: result.revision, ..header };
     frame.finish(&header).map_err(unary_too_large)?;
     Ok(())
 }
 
 pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let put = PutRequestRef::decode(request).map_err(undecodable)?;
-    refuse_learner(reactor)?;
+    let put = PutRequestRef::decode(request).map_err(unmarshal_error)?;
+    reject_learner(reactor)?;
     let attachment = if reactor.link.reader.has_quotas() {
         check_put(&put)?;
-        let pinned::QuotaCheck { verdict, wrapper } = if put.ignore_value {
+        let pinned::QuotaCheck { decision, wrapper } = if put.ignore_value {
             pinned::check_puts(reactor, call, request, put)?
         } else {
-            let verdict = quota::check_puts(reactor, call, std::slice::from_ref(&put))?;
-            pinned::QuotaCheck { verdict, wrapper: None }
+            let decision = quota::check_puts(reactor, call, std::slice::from_ref(&put))?;
+            pinned::QuotaCheck { decision, wrapper: None }
         };
-        match (verdict, wrapper) {
-            (Verdict::Go(claim), Some(wrapper)) => Attachment::pinned(wrapper, claim),
-            (Verdict::Go(Some(claim)), None) => Attachment::Claim(claim),
+        match (decision, wrapper) {
+            (Verdict::Go(reservation), Some(wrapper)) => Attachment::pinned(wrapper, reservation),
+            (Verdict::Go(Some(reservation)), None) => Attachment::Quota(reservation),
             (Verdict::Go(None), None) => Attachment::None,
-            (Verdict::Wait(place), _) => return quota::hold(reactor, call, request, place),
+            (Verdict::Wait(position), _) => {
+                return quota::enqueue(reactor, call, request, position);
+            }
         }
     } else {
         Attachment::None
     };
     if !quota::has_space(reactor, apply::quota::put_cost(put.key, put.value)) {
-        return quota::refuse(reactor, call);
+        return quota::reject_no_space(reactor, call);
     }
     check_put(&put)?;
-    reactor.observer.begin_request(call, || operation::put(put.key));
-    ask::propose_with(reactor, call, OpRef::Put(request), attachment)
+    reactor.observer.start_request(call, || operation::put(put.key));
+    submit::propose_with(reactor, call, OpRef::Put(request), attachment)
 }
 
 pub(crate) fn delete_range(
@@ -205,28 +216,31 @@ pub(crate) fn delete_range(
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    let delete = DeleteRangeRequestRef::decode(request).map_err(undecodable)?;
-    refuse_learner(reactor)?;
+    let delete = DeleteRangeRequestRef::decode(request).map_err(unmarshal_error)?;
+    reject_learner(reactor)?;
     if delete.key.is_empty() {
         return Err(Error::EmptyKey.into());
     }
-    reactor.observer.begin_request(call, || operation::delete_range(delete.key, delete.range_end));
+    reactor.observer.start_request(call, || operation::delete_range(delete.key, delete.range_end));
     let attachment = if delete.range_end.is_empty() {
         Attachment::None
     } else {
         let keys = RangeArgs { key: delete.key, range_end: delete.range_end, ..Default::default() };
         reactor.pending.proposals.range_attachment(call, || reactor.link.reader.is_short(&keys))
     };
-    ask::propose_with(reactor, call, OpRef::DeleteRange(request), attachment)
+    submit::propose_with(reactor, call, OpRef::DeleteRange(request), attachment)
 }
 
-/// `Compact`: a physical compaction returns when it is finished, any other one when it has begun.
+/// `Compact`: a physical compaction returns when it is finished, any other one when it has started.
 pub(crate) fn compact(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let compaction: pb::CompactionRequest = decode_for_voter(reactor, request)?;
-    let attachment =
-        if compaction.physical { Attachment::Purge(compaction.revision) } else { Attachment::None };
-    reactor.observer.begin_request(call, || operation::compact(&compaction));
-    ask::propose_with(reactor, call, OpRef::Compaction(request), attachment)
+    let attachment = if compaction.physical {
+        Attachment::PhysicalCompaction(compaction.revision)
+    } else {
+        Attachment::None
+    };
+    reactor.observer.start_request(call, || operation::compact(&compaction));
+    submit::propose_with(reactor, call, OpRef::Compaction(request), attachment)
 }
 
 /// Checks a range for errors that do not depend on the state.
@@ -270,6 +284,6 @@ fn range_args<'a>(range: &RangeRequestRef<'a>) -> Result<RangeArgs<'a>> {
     })
 }
 
-pub(crate) fn undecodable(_: DecodeError) -> Status {
+pub(crate) fn unmarshal_error(_: DecodeError) -> Status {
     transport::error_unmarshalling_request()
 }

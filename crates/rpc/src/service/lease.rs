@@ -6,7 +6,7 @@ use api::internal::OpRef;
 use auth::Access;
 use prost::Message as _;
 
-use super::{Next, Result, ask, decode_for_voter, quota, write_response};
+use super::{Next, Result, decode_for_voter, quota, submit, write_response};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
@@ -17,28 +17,28 @@ use crate::reactor_state::{CONSENSUS_IS_FULL, PendingCommand, ReactorState, Read
 const SHORT_LEASE_KEYS_MAX: usize = 128;
 
 /// `LeaseGrant`: this member chooses the ID if the client has not. A TTL that is too long is
-/// refused only when the entry is applied, as in etcd, so that the Raft index grows in the same
+/// rejected only when the entry is applied, as in etcd, so that the Raft index grows in the same
 /// way.
 pub(crate) fn grant(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let mut grant: pb::LeaseGrantRequest = decode_for_voter(reactor, request)?;
     quota::check_lease(reactor, call)?;
     if !quota::has_space(reactor, apply::quota::LEASE_COST) {
-        return quota::refuse(reactor, call);
+        return quota::reject_no_space(reactor, call);
     }
     while grant.id == 0 {
         grant.id = reactor.pending.proposals.next_lease_id();
     }
-    reactor.observer.begin_request(call, || operation::lease_grant(&grant));
-    ask::propose(reactor, call, OpRef::LeaseGrant(&grant.encode_to_vec()))
+    reactor.observer.start_request(call, || operation::lease_grant(&grant));
+    submit::propose(reactor, call, OpRef::LeaseGrant(&grant.encode_to_vec()))
 }
 
 pub(crate) fn revoke(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::LeaseRevokeRequest { id } = decode_for_voter(reactor, request)?;
-    reactor.observer.begin_request(call, || operation::lease_revoke(id));
+    reactor.observer.start_request(call, || operation::lease_revoke(id));
     let keys = reactor.link.leases.table().attached(id);
     let attachment =
         reactor.pending.proposals.range_attachment(call, || keys <= SHORT_LEASE_KEYS_MAX);
-    ask::propose_with(reactor, call, OpRef::LeaseRevoke(request), attachment)
+    submit::propose_with(reactor, call, OpRef::LeaseRevoke(request), attachment)
 }
 
 /// `LeaseTimeToLive`: only the leader knows the remaining TTL.
@@ -48,11 +48,11 @@ pub(crate) fn time_to_live(
     request: &[u8],
 ) -> Result<Next> {
     let pb::LeaseTimeToLiveRequest { id, keys } = decode_for_voter(reactor, request)?;
-    if keys && is_check_due(reactor, call) {
-        return Ok(ask::read(reactor, call, ReadOp::LeaseKeys(id)));
+    if keys && needs_permission_check(reactor, call) {
+        return Ok(submit::read(reactor, call, ReadOp::LeaseKeys(id)));
     }
     let waiter = PendingCommand { lease: id, ..PendingCommand::of(call) };
-    ask::leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys })
+    submit::leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys })
 }
 
 /// Continues `LeaseTimeToLive` for a user who may not read all keys, once this member knows the
@@ -65,18 +65,18 @@ pub(super) fn time_to_live_if_permitted(
     let checked_at = Some(reactor.users.revision());
     check(reactor, call, id, Access::Read)?;
     let waiter = PendingCommand { lease: id, checked_at, ..PendingCommand::of(call) };
-    ask::leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys: true })
+    submit::leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys: true })
 }
 
 /// `LeaseLeases`: lists all leases, if the user may read all of their keys.
 pub(crate) fn leases(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::LeaseLeasesRequest = decode_for_voter(reactor, request)?;
     let user = reactor.users.proposer(call.credentials)?;
-    ask::command(reactor, call, apply::Command::LeaseLeases(user))
+    submit::command(reactor, call, apply::Command::LeaseLeases(user))
 }
 
 /// Whether the user's permissions for a lease depend on its keys.
-pub(super) fn is_check_due(reactor: &mut ReactorState, call: &CallInfo) -> bool {
+pub(super) fn needs_permission_check(reactor: &mut ReactorState, call: &CallInfo) -> bool {
     reactor.users.is_enabled() && reactor.users.check_admin(call.credentials).is_err()
 }
 
@@ -123,8 +123,8 @@ pub(crate) fn on_listed(
     if ids.len() < 2 || !reactor.link.state.is_leader() {
         return on_sorted(reactor, ids);
     }
-    let asked = reactor.pending.commands.sort_leases(call, ids, &reactor.link);
-    asked.map_err(|error| reactor.observer.explain(error, CONSENSUS_IS_FULL))?;
+    let sent = reactor.pending.commands.sort_leases(call, ids, &reactor.link);
+    sent.map_err(|error| reactor.observer.log_overload(error, CONSENSUS_IS_FULL))?;
     Ok(Next::Wait)
 }
 

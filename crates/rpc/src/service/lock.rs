@@ -56,7 +56,7 @@ async fn acquire(
         return Ok(LockResponse { header: Some(header), key });
     }
     let header = tokio::select! {
-        waited = client.wait_for_predecessors(&prefix, &key, revision) => waited,
+        result = client.wait_for_predecessors(&prefix, &key, revision) => result,
         () = cancelled.wait() => Err(api::Error::ContextCanceled.into()),
     };
     match header {
@@ -64,7 +64,7 @@ async fn acquire(
         Ok(None) => Err(Status::fixed(Code::Unknown, "mutex: session is expired")),
         Err(status) => {
             // The key of a client that no longer waits must not block those that wait after it.
-            let _ = client.for_leaving().delete(&key).await;
+            let _ = client.for_cleanup().delete(&key).await;
             Err(status)
         }
     }

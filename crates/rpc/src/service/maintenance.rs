@@ -12,8 +12,8 @@ use pb::alarm_request::AlarmAction;
 use tokio::time::Instant;
 
 use super::{
-    CallStream, Next, Result, ask, decode, decode_for_voter, spawn, store_error, unary_too_large,
-    write_response,
+    CallStream, Next, Result, decode, decode_for_voter, spawn, store_error, submit,
+    unary_too_large, write_response,
 };
 use crate::call::{CallInfo, CallKey};
 use crate::reactor_state::ReactorState;
@@ -40,7 +40,7 @@ pub(crate) fn alarm(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
         let text = "etcdserver: unknown alarm type, which would stop members of etcd 3.5";
         return Err(Status::fixed(Code::InvalidArgument, text));
     }
-    ask::propose(reactor, call, OpRef::Alarm(request))
+    submit::propose(reactor, call, OpRef::Alarm(request))
 }
 
 /// `Status`: the state as this member sees it.
@@ -74,10 +74,12 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
         );
     }
     let cluster = state.cluster();
-    let downgrade = Some(cluster.downgrade()).filter(|downgrade| downgrade.enabled);
-    let downgrade_info = downgrade.map_or_else(pb::DowngradeInfo::default, |downgrade| {
+    let downgrade = cluster.downgrade();
+    let downgrade_info = if downgrade.enabled {
         pb::DowngradeInfo { enabled: true, target_version: downgrade.target_version.clone() }
-    });
+    } else {
+        pb::DowngradeInfo::default()
+    };
     let (committed, applied) = state.progress();
     let response = pb::StatusResponse {
         header: Some(header),
@@ -98,14 +100,14 @@ pub(crate) fn status(reactor: &mut ReactorState, request: &[u8]) -> Result<Next>
 }
 
 /// `Defragment`: returns when the backend's file was rewritten.
-// DIFF(etcd): etcd's learners refuse it, so their files never shrink.
+// DIFF(etcd): etcd's learners reject it, so their files never shrink.
 pub(crate) fn defragment(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
     let _: pb::DefragmentRequest = decode(request)?;
-    let next = ask::command(reactor, call, apply::Command::Defragment)?;
+    let next = submit::command(reactor, call, apply::Command::Defragment)?;
     reactor.observer.on_change_requested(call, &mut reactor.users);
     Ok(next)
 }
@@ -141,7 +143,7 @@ pub(crate) fn on_leader_moved(reactor: &mut ReactorState) -> Result<Next> {
 /// `Hash`: the hash of the whole backend.
 pub(crate) fn hash(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::HashRequest = decode_for_voter(reactor, request)?;
-    ask::command(reactor, call, apply::Command::View)
+    submit::command(reactor, call, apply::Command::View)
 }
 
 /// `HashKV`: computed on another thread, because it reads every key-value pair.
@@ -151,10 +153,10 @@ pub(crate) fn hash_kv(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
     let metrics = Arc::clone(&reactor.link.metrics);
     let header = reactor.header(0);
     Ok(spawn::blocking(reactor, call, Bytes::new(), move |frame, _| {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let (hash, revision) =
             reader.hash_kv(request.revision).map_err(|error| store_error(&error))?;
-        metrics.mvcc_hash_rev_duration_seconds.observe(begun.elapsed().as_secs_f64());
+        metrics.mvcc_hash_rev_duration_seconds.observe(started_at.elapsed().as_secs_f64());
         let response = pb::HashKvResponse {
             header: Some(pb::ResponseHeader { revision, ..header }),
             hash: hash.hash,
@@ -172,7 +174,7 @@ pub(crate) fn snapshot(
     request: &[u8],
 ) -> Result<Next> {
     let _: pb::SnapshotRequest = decode(request)?;
-    ask::command(reactor, call, apply::Command::View)
+    submit::command(reactor, call, apply::Command::View)
 }
 
 /// Continues a `Snapshot` or `Hash`, which has waited for a view of the backend.
@@ -189,12 +191,12 @@ pub(crate) fn on_view(
     let metrics = Arc::clone(&reactor.link.metrics);
     let header = Some(reactor.header(view.revision));
     Ok(spawn::blocking(reactor, call, Bytes::new(), move |frame, _| {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let hash = backend::hash(&view.tx, |bucket, key| {
             bucket == b"meta" && matches!(key, b"consistent_index" | b"term" | b"storageVersion")
         })
         .map_err(|error| Status::new(Code::Unknown, error.to_string()))?;
-        metrics.mvcc_hash_duration_seconds.observe(begun.elapsed().as_secs_f64());
+        metrics.mvcc_hash_duration_seconds.observe(started_at.elapsed().as_secs_f64());
         let response = pb::HashResponse { header, hash };
         frame.set_message(&response).map(|_| ()).map_err(unary_too_large)
     }))
@@ -208,7 +210,7 @@ pub(crate) fn disk_full() -> Status {
 }
 
 /// The error of a physical compaction whose commit waits for space.
-pub(crate) fn compaction_unwritten() -> Status {
+pub(crate) fn compaction_not_persisted() -> Status {
     let text = "etcdserver: the revision is compacted, but the member's disk is full, so its database file keeps the old rows; \
         enlarge that disk, or delete other files from it";
     Status::fixed(Code::ResourceExhausted, text)
@@ -219,7 +221,7 @@ pub(crate) fn on_defragmented(
     reactor: &mut ReactorState,
     result: std::result::Result<(), String>,
 ) -> Result<Next> {
-    result.map_err(|why| Status::new(Code::Unknown, why))?;
+    result.map_err(|reason| Status::new(Code::Unknown, reason))?;
     write_response(reactor, &pb::DefragmentResponse { header: None })
 }
 
@@ -232,7 +234,7 @@ pub(crate) struct SnapshotStream {
 
 impl SnapshotStream {
     /// Lets another thread read more, unless it is doing that already.
-    pub(crate) fn read_on(&mut self, reactor: &ReactorState, call: CallKey) {
+    pub(crate) fn read_next(&mut self, reactor: &ReactorState, call: CallKey) {
         let Some(mut cursor) = self.cursor.take() else { return };
         let to_reactor = reactor.tasks.to_reactor.clone();
         tokio::task::spawn_blocking(move || {

@@ -11,7 +11,7 @@ use crate::reactor_state::{PendingProposal, ReactorState};
 /// Writes the response to a proposal that was applied.
 pub(crate) fn respond(
     reactor: &mut ReactorState,
-    proposed: &mut PendingProposal,
+    proposal: &mut PendingProposal,
     outcome: &Outcome,
 ) -> Result<Next> {
     match outcome {
@@ -48,19 +48,19 @@ pub(crate) fn respond(
             return write_response(reactor, &pb::AlarmResponse { header, alarms });
         }
         Outcome::Auth { revision, auth_revision, answer: result } => {
-            return respond_to_auth(reactor, proposed, *revision, *auth_revision, result.clone());
+            return respond_to_auth(reactor, proposal, *revision, *auth_revision, result.clone());
         }
-        Outcome::Done { .. } if proposed.call.rpc == Rpc::MaintenanceDowngrade => {
+        Outcome::Done { .. } if proposal.call.rpc == Rpc::MaintenanceDowngrade => {
             return super::downgrade::respond(reactor);
         }
-        Outcome::Done { .. } => return super::cluster::on_changed(reactor, proposed),
+        Outcome::Done { .. } => return super::cluster::on_changed(reactor, proposal),
     }
     Ok(Next::Respond)
 }
 
 fn respond_to_auth(
     reactor: &mut ReactorState,
-    proposed: &mut PendingProposal,
+    proposal: &mut PendingProposal,
     revision: i64,
     auth_revision: u64,
     result: Answer,
@@ -70,7 +70,7 @@ fn respond_to_auth(
         // All responses that contain only a header have the same bytes.
         Answer::Done => write_response(reactor, &pb::AuthEnableResponse { header }),
         Answer::Authenticated { user, token } => {
-            super::auth::on_authenticated(reactor, proposed, revision, &user, auth_revision, &token)
+            super::auth::on_authenticated(reactor, proposal, revision, &user, auth_revision, &token)
         }
         Answer::Status { enabled } => {
             write_response(reactor, &pb::AuthStatusResponse { header, enabled, auth_revision })

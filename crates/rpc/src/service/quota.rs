@@ -25,7 +25,7 @@ pub(super) fn has_space(reactor: &ReactorState, cost: u64) -> bool {
 
 /// Raises NOSPACE for this member, unless it is already raised, and then fails the RPC.
 #[cold]
-pub(super) fn refuse(reactor: &mut ReactorState, call: &CallInfo) -> Result<Next> {
+pub(super) fn reject_no_space(reactor: &mut ReactorState, call: &CallInfo) -> Result<Next> {
     if !NoSpace::is_alarm_due(&reactor.link.state) {
         return Err(Error::NoSpace.into());
     }
@@ -34,7 +34,7 @@ pub(super) fn refuse(reactor: &mut ReactorState, call: &CallInfo) -> Result<Next
         member_id: reactor.link.state.member_id,
         alarm: pb::AlarmType::Nospace.into(),
     };
-    reactor.pending.proposals.add_silently(OpRef::Alarm(&request.encode_to_vec()));
+    reactor.pending.proposals.add_unawaited(OpRef::Alarm(&request.encode_to_vec()));
     reactor.pending.no_space.add(call, None, &reactor.link, reactor.now);
     Ok(Next::Wait)
 }
@@ -50,25 +50,26 @@ pub(super) fn check_puts(
     let members = link.state.cluster.read().members().len().max(1) as u64;
     let sharing = Sharing { members, request_bytes_max: link.limits.max_request_bytes as u64 };
     let check_write = |key: &[u8]| users.check_write(call.credentials, key);
-    Ok(link.reader.admit(puts, pending.held.resumed.take(), sharing, check_write)?)
+    Ok(link.reader.admit(puts, pending.quota_queue.resumed.take(), sharing, check_write)?)
 }
 
 /// Queues a request at its position in the prefix's queue, from which its handler retries it.
 #[cold]
-pub(super) fn hold(
+pub(super) fn enqueue(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
-    place: Place,
+    position: Place,
 ) -> Result<Next> {
-    let held = reactor.pending.held.add(call, request, place, &reactor.link, reactor.now);
+    let queued =
+        reactor.pending.quota_queue.add(call, request, position, &reactor.link, reactor.now);
     let cause =
         "the writes that wait near the quota of a prefix have reached their limit of memory";
-    held.map_err(|error| reactor.observer.explain(error, cause))?;
+    queued.map_err(|error| reactor.observer.log_overload(error, cause))?;
     Ok(Next::Wait)
 }
 
-/// Refuses a new lease to a user who may write only to full prefixes. No alarm is raised.
+/// Rejects a new lease to a user who may write only to full prefixes. No alarm is raised.
 pub(super) fn check_lease(reactor: &mut ReactorState, call: &CallInfo) -> Result<()> {
     if !reactor.link.reader.has_full_prefix() {
         return Ok(());

@@ -10,8 +10,8 @@ use mvcc::{RangeArgs, RangeResult, Reader, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::sync::oneshot;
 
-use super::kv::{check_range, undecodable};
-use super::{CallStream, Next, Result, StreamProgress, ask, refuse_learner, store_error};
+use super::kv::{check_range, unmarshal_error};
+use super::{CallStream, Next, Result, StreamProgress, reject_learner, store_error, submit};
 use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
@@ -27,7 +27,7 @@ pub(crate) struct RangeStream {
     cursor: Cursor,
     /// The chunk that a worker thread is reading.
     pending: Option<oneshot::Receiver<Result<Option<Chunk>>>>,
-    /// Whether the next chunk has proved too large, and the stream waits for
+    /// Whether the next chunk has turned out too large, and the stream waits for
     /// [`RangeStream::resume`].
     is_paused: bool,
     /// Whether the next chunk is counted in the metrics already.
@@ -53,15 +53,15 @@ struct Cursor {
     /// The field by which each chunk is sorted.
     sort_target: SortTarget,
     /// The number of key-value pairs that may still be sent.
-    left: usize,
+    remaining_rows: usize,
     chunk_rows: usize,
     /// The number of key-value pairs that were sent.
     count: usize,
     /// The store's current revision when the first chunk was read.
     header_revision: Option<i64>,
     /// The bytes of key-value pairs that may still be sent. This is a limit only for a stream that
-    /// began on a congested connection.
-    bytes_left: usize,
+    /// started on a congested connection.
+    remaining_bytes: usize,
 }
 
 /// The number of key-value pairs in the first chunk.
@@ -69,10 +69,10 @@ const CHUNK_ROWS: usize = 10;
 /// After this many key-value pairs, other threads get a chance to run.
 const YIELD_ROWS: usize = 200;
 
-/// `RangeStream`: sorting, except by key in ascending order, and filters by revision are refused.
-pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let range = RangeRequestRef::decode(request).map_err(undecodable)?;
-    refuse_learner(reactor)?;
+/// `RangeStream`: sorting, except by key in ascending order, and filters by revision are rejected.
+pub(crate) fn start(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+    let range = RangeRequestRef::decode(request).map_err(unmarshal_error)?;
+    reject_learner(reactor)?;
     check_range(&range)?;
     // A sort target without an order is accepted, and sorts each chunk by itself.
     let is_sorted = range.sort_order == SortOrder::Descend as i32
@@ -90,16 +90,16 @@ pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
     if filters != [0; 4] {
         return Err(Error::RangeStreamFilter.into());
     }
-    reactor.observer.begin_request(call, || operation::range_stream(&range));
+    reactor.observer.start_request(call, || operation::range_stream(&range));
     if range.serializable {
         return serve(reactor, call, request);
     }
-    ask::read_request(reactor, call, request, ReadOp::RangeStream)
+    submit::read_request(reactor, call, request, ReadOp::RangeStream)
 }
 
-/// Begins to send the response of a `RangeStream`, once the state is fresh enough.
+/// Starts to send the response of a `RangeStream`, once the state is fresh enough.
 pub(crate) fn serve(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
-    let range = RangeRequestRef::decode(request).map_err(undecodable)?;
+    let range = RangeRequestRef::decode(request).map_err(unmarshal_error)?;
     reactor.users.check_range(call.credentials, range.key, range.range_end)?;
     let cursor = Cursor {
         key: range.key.to_vec(),
@@ -108,11 +108,14 @@ pub(crate) fn serve(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
         keys_only: range.keys_only,
         count_only: range.count_only,
         sort_target: SortTarget::try_from(range.sort_target).unwrap_or_default(),
-        left: usize::try_from(range.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
+        remaining_rows: usize::try_from(range.limit)
+            .ok()
+            .filter(|limit| *limit > 0)
+            .unwrap_or(usize::MAX),
         chunk_rows: CHUNK_ROWS,
         count: 0,
         header_revision: None,
-        bytes_left: if call.is_congested { Account::SMALL_BYTES_MAX } else { usize::MAX },
+        remaining_bytes: if call.is_congested { Account::SMALL_BYTES_MAX } else { usize::MAX },
     };
     let stream = RangeStream {
         credentials: call.credentials,
@@ -131,12 +134,12 @@ impl RangeStream {
         reactor: &mut ReactorState,
         call: CallKey,
     ) -> Result<StreamProgress> {
-        // The user may have lost the permission since the stream began.
+        // The user may have lost the permission since the stream started.
         reactor.users.check_range(self.credentials, &self.cursor.key, &self.cursor.range_end)?;
         let chunk = match &mut self.pending {
             _ if self.is_paused => None,
             Some(pending) => pending.try_recv().ok(),
-            None => self.begin_chunk(reactor, call),
+            None => self.start_chunk(reactor, call),
         };
         let Some(chunk) = chunk.transpose()? else { return Ok(StreamProgress::Idle) };
         self.pending = None;
@@ -155,7 +158,7 @@ impl RangeStream {
     /// Lets a paused stream go on, whatever its size.
     pub(crate) fn resume(&mut self) {
         self.is_paused = false;
-        self.cursor.bytes_left = usize::MAX;
+        self.cursor.remaining_bytes = usize::MAX;
     }
 
     /// The bytes that the stream holds of its request.
@@ -164,7 +167,7 @@ impl RangeStream {
     }
 
     /// Returns the result of [`Cursor::read`] if the next chunk can be read at once.
-    fn begin_chunk(
+    fn start_chunk(
         &mut self,
         reactor: &ReactorState,
         call: CallKey,
@@ -176,14 +179,15 @@ impl RangeStream {
         let reader = reactor.link.reader.clone();
         let header = reactor.header(0);
         let chunk_bytes = reactor.link.limits.max_request_bytes;
-        if !reactor.is_visited && reader.is_short(&cursor.args()) {
+        if !reactor.is_inline && reader.is_short(&cursor.args()) {
             return Some(cursor.read(&reader, header, chunk_bytes));
         }
-        let (done, pending) = oneshot::channel();
+        let (sender, pending) = oneshot::channel();
         self.pending = Some(pending);
         let to_reactor = reactor.tasks.to_reactor.clone();
         tokio::task::spawn_blocking(move || {
-            if !done.is_closed() && done.send(cursor.read(&reader, header, chunk_bytes)).is_ok() {
+            if !sender.is_closed() && sender.send(cursor.read(&reader, header, chunk_bytes)).is_ok()
+            {
                 let _ = to_reactor.send(TaskMessage::StreamReady(call));
             }
         });
@@ -197,7 +201,7 @@ impl Cursor {
         RangeArgs {
             key: &self.key,
             range_end: &self.range_end,
-            limit: i64::try_from(self.chunk_rows.min(self.left)).unwrap_or(i64::MAX),
+            limit: i64::try_from(self.chunk_rows.min(self.remaining_rows)).unwrap_or(i64::MAX),
             revision: self.revision,
             keys_only: self.keys_only,
             // DIFF(etcd): in etcd, the next chunk begins after the key-value pair that is last by
@@ -207,7 +211,7 @@ impl Cursor {
         }
     }
 
-    /// Reads the next chunk; `None` if it exceeds `bytes_left`. Later chunks approach the size
+    /// Reads the next chunk; `None` if it exceeds `remaining_bytes`. Later chunks approach the size
     /// `chunk_bytes`.
     fn read(
         mut self,
@@ -216,7 +220,7 @@ impl Cursor {
         chunk_bytes: usize,
     ) -> Result<Option<Chunk>> {
         if self.count_only {
-            let RangeResult { revision, count, .. } = self.count_rest(reader)?;
+            let RangeResult { revision, count, .. } = self.count_remaining(reader)?;
             let header = Some(ResponseHeader { revision, ..header });
             let response = RangeResponseRef { header, count, ..Default::default() };
             return Chunk::new(response, None).map(Some);
@@ -227,7 +231,7 @@ impl Cursor {
         let chunk = reader
             .range_chunk(&self.args(), |row| {
                 bytes += row.len();
-                if bytes > self.bytes_left {
+                if bytes > self.remaining_bytes {
                     return;
                 }
                 rows.push(row.to_owned());
@@ -236,29 +240,31 @@ impl Cursor {
                 }
             })
             .map_err(|error| store_error(&error))?;
-        let Some(bytes_left) = self.bytes_left.checked_sub(bytes) else { return Ok(None) };
-        self.bytes_left = bytes_left;
+        let Some(remaining_bytes) = self.remaining_bytes.checked_sub(bytes) else {
+            return Ok(None);
+        };
+        self.remaining_bytes = remaining_bytes;
         let revision = *self.header_revision.get_or_insert(chunk.revision);
         if self.revision <= 0 {
             self.revision = revision;
         }
         self.count += chunk.rows;
-        self.left -= chunk.rows.min(self.left);
+        self.remaining_rows -= chunk.rows.min(self.remaining_rows);
         self.adapt(bytes, chunk_bytes);
         let more = chunk.next.is_some();
         self.key = chunk.next.unwrap_or_default();
         let response = RangeResponseRef { kvs: &rows, ..RangeResponseRef::default() };
-        if more && self.left > 0 {
+        if more && self.remaining_rows > 0 {
             return Chunk::new(response, Some(self)).map(Some);
         }
-        let rest = if more { self.count_rest(reader)?.count } else { 0 };
+        let rest = if more { self.count_remaining(reader)?.count } else { 0 };
         let count = i64::try_from(self.count).unwrap_or(i64::MAX) + rest;
         let header = Some(ResponseHeader { revision, ..header });
         Chunk::new(RangeResponseRef { header, more, count, ..response }, None).map(Some)
     }
 
     /// Counts the keys from `key` to the end of the range.
-    fn count_rest(&self, reader: &Reader) -> Result<RangeResult> {
+    fn count_remaining(&self, reader: &Reader) -> Result<RangeResult> {
         let args = RangeArgs { count_only: true, ..self.args() };
         reader.range(&args, |_| ()).map_err(|error| store_error(&error))
     }

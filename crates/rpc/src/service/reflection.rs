@@ -46,19 +46,19 @@ impl Reflection {
     }
 
     /// Returns a file, and those of its imports that the client does not have yet.
-    fn file(&mut self, place: Option<usize>) -> MessageResponse {
-        let Some(place) = place else { return not_found() };
-        let mut wanted = vec![place];
+    fn file(&mut self, index: Option<usize>) -> MessageResponse {
+        let Some(index) = index else { return not_found() };
+        let mut stack = vec![index];
         let mut descriptors = Vec::new();
-        while let Some(place) = wanted.pop() {
-            let (Some(file), Some(sent)) = (FILES.get(place), self.sent.get_mut(place)) else {
+        while let Some(index) = stack.pop() {
+            let (Some(file), Some(sent)) = (FILES.get(index), self.sent.get_mut(index)) else {
                 continue;
             };
             if std::mem::replace(sent, true) && !descriptors.is_empty() {
                 continue;
             }
             descriptors.push(file.descriptor.into());
-            wanted.extend(file.imports);
+            stack.extend(file.imports);
         }
         MessageResponse::FileDescriptorResponse(pb::FileDescriptorResponse {
             file_descriptor_proto: descriptors,

@@ -9,10 +9,10 @@ use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
 use crate::reactor_state::ReactorState;
 use crate::task::internal_client::InternalClient;
-use crate::task::{CancelOnDrop, Cancelled, Demand, Job, TaskMessage};
+use crate::task::{CancelOnDrop, Cancelled, Job, ResponseBudget, TaskMessage};
 
 /// The maximum number of stream responses that a task may produce ahead of the connection.
-const AHEAD_MAX: usize = 8;
+const BUFFERED_RESPONSES_MAX: usize = 8;
 
 /// Passes the responses of a streaming call from its task to the reactor.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ pub(crate) fn blocking(
     reactor: &ReactorState,
     call: &CallInfo,
     request: Bytes,
-    job: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
+    job: impl FnOnce(&mut Frame, &ResponseBudget) -> Result<(), Status> + Send + 'static,
 ) -> Next {
     let memory = reactor.link.state.range_memory.clone();
     let (flag, job) = Job::new(reactor.tasks.to_reactor.clone(), *call, request, memory, job);
@@ -87,7 +87,8 @@ where
     F: Future<Output = Result<M, Status>> + Send + 'static,
 {
     let (cancel, cancelled) = CancelOnDrop::new();
-    let client = reactor.tasks.client.of(call.key, reactor.users.credentials(call.credentials));
+    let client =
+        reactor.tasks.client.for_call(call.key, reactor.users.credentials(call.credentials));
     let to_reactor = reactor.tasks.to_reactor.clone();
     let call = call.key;
     let work = job(client, cancelled);
@@ -108,7 +109,8 @@ pub(crate) fn stream<F>(
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let client = reactor.tasks.client.of(call.key, reactor.users.credentials(call.credentials));
+    let client =
+        reactor.tasks.client.for_call(call.key, reactor.users.credentials(call.credentials));
     Next::Stream(CallStream::Task(messages(reactor, call.key, |messages| job(client, messages))))
 }
 
@@ -122,7 +124,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let (cancel, mut cancelled) = CancelOnDrop::new();
-    let (frames, taken) = mpsc::channel(AHEAD_MAX);
+    let (frames, receiver) = mpsc::channel(BUFFERED_RESPONSES_MAX);
     let to_reactor = reactor.tasks.to_reactor.clone();
     let work = job(ResponseSender { frames, to_reactor: to_reactor.clone(), call });
     tokio::spawn(async move {
@@ -132,7 +134,7 @@ where
         }
         let _ = to_reactor.send(TaskMessage::StreamReady(call));
     });
-    TaskStream { frames: taken, cancel }
+    TaskStream { frames: receiver, cancel }
 }
 
 fn frame(message: &impl prost::Message) -> Result<Frame, Status> {

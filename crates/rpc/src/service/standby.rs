@@ -17,19 +17,19 @@ use crate::reactor_state::ReactorState;
 /// If the member does not serve it.
 #[inline]
 pub(super) fn must_catch_up(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
-    if reactor.has_gate() { pass_gate(reactor, rpc, request) } else { Ok(false) }
+    if reactor.has_gate() { check_gate(reactor, rpc, request) } else { Ok(false) }
 }
 
-fn pass_gate(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
+fn check_gate(reactor: &ReactorState, rpc: Rpc, request: &[u8]) -> Result<bool> {
     let gate = reactor.link.state.gate();
-    let judge = |is_serializable| gate.judge(Need::of(rpc, is_serializable));
+    let evaluate = |is_serializable| gate.judge(Need::of(rpc, is_serializable));
     // The result rarely depends on whether the request is serializable, so it usually need not be
     // decoded twice.
-    let passage = match judge(false) {
-        passage if passage == judge(true) => passage,
-        _ => judge(is_serializable(reactor, rpc, request)),
+    let decision = match evaluate(false) {
+        decision if decision == evaluate(true) => decision,
+        _ => evaluate(is_serializable(reactor, rpc, request)),
     };
-    match passage {
+    match decision {
         Passage::Now => Ok(false),
         Passage::AfterRead => Ok(true),
         Passage::Denied(denial) => Err(denied(denial)),

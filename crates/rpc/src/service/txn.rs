@@ -19,9 +19,9 @@ use platform::Yielder;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{Next, Result, ask, kv, quota, refuse_learner, unary_too_large};
+use super::{Next, Result, kv, quota, reject_learner, submit, unary_too_large};
 use crate::call::CallInfo;
-use crate::observe::{ReadEnd, operation};
+use crate::observe::{ReadOutcome, operation};
 use crate::reactor_state::{Attachment, ReactorState, ReadOp};
 use crate::task::{Job, WorkerResult};
 
@@ -33,21 +33,21 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         DecodeError::TooDeep | DecodeError::TooManyOps => Error::TooManyOps.into(),
         _ => transport::error_unmarshalling_request(),
     })?;
-    refuse_learner(reactor)?;
+    reject_learner(reactor)?;
     let checked = check(&txn, max_ops);
-    let mut claim = None;
+    let mut reservation = None;
     if reactor.link.reader.has_quotas() && !apply::is_read_only(&txn) {
         checked.clone()?;
         match quota::check_puts(reactor, call, &mvcc::quota::puts(&txn))? {
-            Verdict::Go(claimed) => claim = claimed,
-            Verdict::Wait(place) => return quota::hold(reactor, call, request, place),
+            Verdict::Go(reserved) => reservation = reserved,
+            Verdict::Wait(position) => return quota::enqueue(reactor, call, request, position),
         }
     }
     if !quota::has_space(reactor, apply::quota::txn_cost(&txn)) {
-        return quota::refuse(reactor, call);
+        return quota::reject_no_space(reactor, call);
     }
     checked?;
-    reactor.observer.begin_request(call, || operation::txn(&txn));
+    reactor.observer.start_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
         let attachment = if has_range(&txn) {
             reactor
@@ -57,18 +57,18 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         } else {
             Attachment::None
         };
-        let attachment = attachment.with(claim);
+        let attachment = attachment.with(reservation);
         if needs_compatibility_checks(reactor, call, &txn) {
-            return ask::prepare(reactor, call, OpRef::Txn(request), attachment);
+            return submit::prepare(reactor, call, OpRef::Txn(request), attachment);
         }
-        return ask::propose_with(reactor, call, OpRef::Txn(request), attachment);
+        return submit::propose_with(reactor, call, OpRef::Txn(request), attachment);
     }
     if apply::is_serializable(&txn) {
         return serve_read_only(reactor, call, &txn);
     }
     let parts =
         size_of_val(&*txn.compare) + size_of_val(&*txn.success) + size_of_val(&*txn.failure);
-    ask::read_holding(reactor, call, request.len() + parts, ReadOp::Txn(Box::new(txn)))
+    submit::read_with_reservation(reactor, call, request.len() + parts, ReadOp::Txn(Box::new(txn)))
 }
 
 #[inline]
@@ -88,12 +88,12 @@ fn may_have_3_7_0(reactor: &ReactorState) -> bool {
     let state = &reactor.link.state;
     let cluster = state.cluster();
     let releases = state.peer_releases();
-    let is_away = |id: u64| {
+    let is_release_unknown = |id: u64| {
         let is_connected = state.active_since.read().contains_key(&id);
         id != state.member_id && !(is_connected && releases.known().contains_key(&id))
     };
     releases.first_depending_on(Condition::NestedTransactions).is_some()
-        || (reactor.has_alarm && cluster.members().any(|member| is_away(member.id)))
+        || (reactor.has_alarm && cluster.members().any(|member| is_release_unknown(member.id)))
 }
 
 /// Serves a read-only transaction, once the state is fresh enough.
@@ -103,20 +103,22 @@ pub(crate) fn serve_read_only(
     request: &pb::TxnRequest,
 ) -> Result<Next> {
     reactor.users.check_txn(call.credentials, request)?;
-    if reactor.is_visited || !apply::is_short(&reactor.link.reader, request) {
+    if reactor.is_inline || !apply::is_short(&reactor.link.reader, request) {
         return Ok(serve_on_worker(reactor, call, request));
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let outcome = apply::evaluate_read_only(&reactor.link.reader, request, &|| {});
-    let result = outcome.map_err(read_status).and_then(|it| respond(reactor, call, request, it));
-    let took = begun.elapsed();
+    let result = outcome
+        .map_err(read_status)
+        .and_then(|txn_outcome| respond(reactor, call, request, txn_outcome));
+    let took = started_at.elapsed();
     reactor.frame.took = took;
-    end(reactor, call, request, ReadEnd::InTurn(took), result)
+    end(reactor, call, request, ReadOutcome::Inline(took), result)
 }
 
 /// The status for an error of [`apply::evaluate_read_only`].
 fn read_status(error: Error) -> api::Status {
-    if error == Error::Corrupt { super::damaged() } else { error.into() }
+    if error == Error::Corrupt { super::corruption_status() } else { error.into() }
 }
 
 /// Runs a large read-only transaction on a worker thread. Its result does not count against the
@@ -137,10 +139,13 @@ fn serve_on_worker(reactor: &ReactorState, call: &CallInfo, request: &pb::TxnReq
 }
 
 /// Responds to a transaction that another thread has run.
-pub(crate) fn on_worker_result(reactor: &mut ReactorState, worked: WorkerResult) -> Result<Next> {
-    let WorkerResult { call, request, took, result } = worked;
+pub(crate) fn on_worker_result(
+    reactor: &mut ReactorState,
+    worker_result: WorkerResult,
+) -> Result<Next> {
+    let WorkerResult { call, request, took, result } = worker_result;
     let request = pb::TxnRequest::decode(request).expect("this reactor has encoded it");
-    let read_end = ReadEnd::OnWorker { took, is_success: result.is_ok() };
+    let read_end = ReadOutcome::OnWorker { took, is_success: result.is_ok() };
     let result = result.and_then(|frame| {
         // The user's permissions may have changed in the meantime.
         reactor.users.check_txn(call.credentials, &request)?;
@@ -154,7 +159,7 @@ fn end(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &pb::TxnRequest,
-    end: ReadEnd,
+    end: ReadOutcome,
     result: Result<TxnOutcome>,
 ) -> Result<Next> {
     match result {
@@ -229,11 +234,11 @@ fn check_ops(txn: &pb::TxnRequest, max_ops: usize) -> Result<()> {
         return Err(Error::EmptyKey.into());
     }
     // A nested transaction may have as many operations as the outer one has left.
-    let left = max_ops - ops;
-    txn.success.iter().chain(&txn.failure).try_for_each(|op| check_op(op, left))
+    let remaining_ops = max_ops - ops;
+    txn.success.iter().chain(&txn.failure).try_for_each(|op| check_op(op, remaining_ops))
 }
 
-fn check_op(op: &pb::RequestOp, left: usize) -> Result<()> {
+fn check_op(op: &pb::RequestOp, remaining_ops: usize) -> Result<()> {
     match &op.request {
         Some(Request::RequestRange(range)) => kv::check_range(&RangeRequestRef::from(range)),
         Some(Request::RequestPut(put)) => kv::check_put(&PutRequestRef::from(put)),
@@ -241,7 +246,7 @@ fn check_op(op: &pb::RequestOp, left: usize) -> Result<()> {
             Err(Error::EmptyKey.into())
         }
         Some(Request::RequestDeleteRange(_)) => Ok(()),
-        Some(Request::RequestTxn(txn)) => check_ops(txn, left),
+        Some(Request::RequestTxn(txn)) => check_ops(txn, remaining_ops),
         None => Err(Error::KeyNotFound.into()),
     }
 }
@@ -250,7 +255,7 @@ fn check_op(op: &pb::RequestOp, left: usize) -> Result<()> {
 #[derive(Debug, Default)]
 struct Intervals<'a> {
     puts: BTreeSet<&'a [u8]>,
-    deletes: Deletes<'a>,
+    deletes: DeletedRanges<'a>,
 }
 
 impl<'a> Intervals<'a> {
@@ -269,14 +274,14 @@ impl<'a> Intervals<'a> {
             let Some(Request::RequestTxn(txn)) = &op.request else { continue };
             // Only one of the two branches runs. Both may put the same key, but not a key that
             // other operations put.
-            let then = Self::of(&txn.success)?;
-            let other = Self::of(&txn.failure)?;
-            all.check_apart(&then.puts)?;
-            all.check_apart(&other.puts)?;
-            all.puts.extend(then.puts);
-            all.puts.extend(other.puts);
-            all.deletes.extend(then.deletes);
-            all.deletes.extend(other.deletes);
+            let success = Self::of(&txn.success)?;
+            let failure = Self::of(&txn.failure)?;
+            all.check_disjoint(&success.puts)?;
+            all.check_disjoint(&failure.puts)?;
+            all.puts.extend(success.puts);
+            all.puts.extend(failure.puts);
+            all.deletes.extend(success.deletes);
+            all.deletes.extend(failure.deletes);
         }
         for op in branch {
             let Some(Request::RequestPut(put)) = &op.request else { continue };
@@ -287,7 +292,7 @@ impl<'a> Intervals<'a> {
         Ok(all)
     }
 
-    fn check_apart(&self, puts: &BTreeSet<&'a [u8]>) -> Result<()> {
+    fn check_disjoint(&self, puts: &BTreeSet<&'a [u8]>) -> Result<()> {
         let overlaps = puts.iter().any(|key| self.puts.contains(key) || self.deletes.contains(key));
         if overlaps { Err(Error::DuplicateKey.into()) } else { Ok(()) }
     }
@@ -296,11 +301,11 @@ impl<'a> Intervals<'a> {
 /// Disjoint ranges of deleted keys: the first key of each, and its end. `None` is the end of the
 /// key space.
 #[derive(Debug, Default)]
-struct Deletes<'a> {
+struct DeletedRanges<'a> {
     ranges: BTreeMap<&'a [u8], Option<Cow<'a, [u8]>>>,
 }
 
-impl<'a> Deletes<'a> {
+impl<'a> DeletedRanges<'a> {
     /// Adds a range in the form in which etcd's requests have it.
     fn insert(&mut self, key: &'a [u8], range_end: &'a [u8]) {
         let end = match range_end {
@@ -319,7 +324,7 @@ impl<'a> Deletes<'a> {
         if end.as_deref().is_some_and(|end| end <= start) {
             return;
         }
-        while let Some(first) = self.touching(start, end.as_deref()) {
+        while let Some(first) = self.find_mergeable(start, end.as_deref()) {
             let last = self.ranges.remove(first).unwrap_or_default();
             start = start.min(first);
             end = match (end, last) {
@@ -331,7 +336,7 @@ impl<'a> Deletes<'a> {
     }
 
     /// The first key of a range that overlaps the one from `start` to `end`, or borders on it.
-    fn touching(&self, start: &[u8], end: Option<&[u8]>) -> Option<&'a [u8]> {
+    fn find_mergeable(&self, start: &[u8], end: Option<&[u8]>) -> Option<&'a [u8]> {
         let before = self.at_or_before(start).filter(|(_, last)| last.is_none_or(|l| l >= start));
         let mut after = self.ranges.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         let after = after.next().map(|(first, _)| *first);

@@ -15,7 +15,7 @@ use mvcc::{Event, EventKind};
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-use super::{Direction, Next, Result, ask, decode, standby, stream_failed};
+use super::{Direction, Next, Result, decode, standby, stream_failed, submit};
 use crate::call::CallInfo;
 use crate::call::users::UnknownUser;
 use crate::observe::operation;
@@ -24,12 +24,14 @@ use crate::reactor_state::{ReactorState, ReadOp};
 /// Fragments stay below this size even if larger requests are allowed, because gRPC's clients
 /// receive 4 MiB by default.
 const FRAGMENT_BYTES_MAX: usize = 2 << 20;
+/// The watch ID in the response to a rejected create request: etcd's `InvalidWatchID`.
+const INVALID_WATCH_ID: i64 = -1;
 
 /// The state of a watch stream.
 #[derive(Debug)]
 pub(crate) struct WatchStream {
     pub(crate) outbox: Outbox,
-    /// Whether the stream is on its owner's list of watch streams to look after.
+    /// Whether the stream is on its owner's list of watch streams that need attention.
     pub(crate) is_listed: bool,
 }
 
@@ -51,18 +53,21 @@ pub(crate) fn request(
         && is_create(request)
         && standby::must_catch_up(reactor, call.rpc, request)?;
     if must_catch_up || reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) {
-        return ask::read_request(reactor, call, request, |part| ReadOp::WatchAgain(stream, part));
+        return submit::read_request(reactor, call, request, |range| {
+            ReadOp::WatchRetry(stream, range)
+        });
     }
-    request_again(reactor, call, stream, request)
+    handle_request(reactor, call, stream, request)
 }
 
 fn is_create(request: &[u8]) -> bool {
     let request = decode::<pb::WatchRequest>(request);
-    request.is_ok_and(|it| matches!(it.request_union, Some(RequestUnion::CreateRequest(_))))
+    request
+        .is_ok_and(|decoded| matches!(decoded.request_union, Some(RequestUnion::CreateRequest(_))))
 }
 
 /// Handles a request after this member has caught up, if that was necessary.
-pub(crate) fn request_again(
+pub(crate) fn handle_request(
     reactor: &mut ReactorState,
     call: &CallInfo,
     stream: u64,
@@ -73,18 +78,22 @@ pub(crate) fn request_again(
     match request.request_union {
         Some(RequestUnion::CreateRequest(create)) => {
             if let Err(error) = check(reactor, call, &create) {
-                return refuse(reactor, error);
+                return reject_create(reactor, error);
             }
-            reactor.observer.begin_request(call, || operation::watch(&create));
+            reactor.observer.start_request(call, || operation::watch(&create));
             let user =
                 reactor.users.identify(call.credentials).ok().filter(|user| !user.is_nobody());
             let user = user.map(|user| Arc::clone(&user.name));
             // No user has the empty name, so the hub ends such a watcher when authentication is
             // turned on.
-            let user = user.or_else(|| {
-                (reactor.has_gate() && reactor.link.state.gate().ends_anonymous_watchers())
-                    .then(|| Arc::from(""))
-            });
+            let user = match user {
+                None if reactor.has_gate()
+                    && reactor.link.state.gate().ends_anonymous_watchers() =>
+                {
+                    Some(Arc::from(""))
+                }
+                user => user,
+            };
             let has = |filter: FilterType| create.filters.contains(&filter.into());
             reactor.pending.watches.commands.push(Command::Create(Create {
                 stream,
@@ -123,7 +132,7 @@ fn check(
     create: &pb::WatchCreateRequest,
 ) -> std::result::Result<(), Error> {
     if create.start_revision < 0 {
-        // The hub refuses this request in any case.
+        // The hub rejects this request in any case.
         return Ok(());
     }
     let key: &[u8] = if create.key.is_empty() { b"\0" } else { &create.key };
@@ -131,11 +140,11 @@ fn check(
 }
 
 /// Rejects a watch create request, with the reason. The stream stays open.
-fn refuse(reactor: &mut ReactorState, error: Error) -> Result<Next> {
+fn reject_create(reactor: &mut ReactorState, error: Error) -> Result<Next> {
     let reason = Status::from(error).to_string();
     let message: Message<'_> = Message {
         header: Some(reactor.header(reactor.link.reader.current_revision())),
-        watch_id: -1,
+        watch_id: INVALID_WATCH_ID,
         created: true,
         canceled: true,
         cancel_reason: &reason,
@@ -161,10 +170,10 @@ pub(crate) fn respond(
     let reason;
     match &response.kind {
         Kind::Created => message.created = true,
-        Kind::Refused(refusal) => {
+        Kind::Refused(rejection) => {
             message.created = true;
             message.canceled = true;
-            reason = refusal.to_string();
+            reason = rejection.to_string();
             message.cancel_reason = &reason;
         }
         Kind::Canceled => message.canceled = true,
@@ -177,7 +186,7 @@ pub(crate) fn respond(
             reason = Status::from(*error).to_string();
             message.cancel_reason = &reason;
         }
-        Kind::Damaged => return Err(super::damaged()),
+        Kind::Damaged => return Err(super::corruption_status()),
         Kind::Progress => {}
         Kind::Events { events, prev_kv, fragment } => {
             let max = reactor.link.limits.max_receive_bytes().min(FRAGMENT_BYTES_MAX);
@@ -188,10 +197,10 @@ pub(crate) fn respond(
                 send(reactor);
                 return Ok(());
             }
-            for piece in fragments(&message, events, *prev_kv, max) {
+            for chunk in fragments(&message, events, *prev_kv, max) {
                 let message = Message {
-                    fragment: piece.end < events.len(),
-                    events: event_refs(&events[piece], *prev_kv),
+                    fragment: chunk.end < events.len(),
+                    events: event_refs(&events[chunk], *prev_kv),
                     ..message_head(&message)
                 };
                 reactor.frame.add(&message).map_err(|error| too_large(reactor, error))?;
@@ -315,7 +324,7 @@ mod tests {
 
     fn cut(sizes: &[usize], max: usize) -> String {
         let fragments = fragments(&Message::default(), &events(sizes), false, max);
-        fragments.iter().map(|piece| format!("{}..{} ", piece.start, piece.end)).collect()
+        fragments.iter().map(|chunk| format!("{}..{} ", chunk.start, chunk.end)).collect()
     }
 
     #[test]

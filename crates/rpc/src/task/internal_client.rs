@@ -32,10 +32,11 @@ pub(crate) fn is_step(call: CallKey) -> bool {
     call.connection.index == STEP_INDEX
 }
 
-/// The key of the internal call with this number.
-fn key_of(index: u32, number: u64) -> CallKey {
-    let generation = u32::try_from(number >> 32).unwrap_or(u32::MAX);
-    let stream = StreamId(u32::try_from(number & u64::from(u32::MAX)).unwrap_or(u32::MAX));
+/// The key of the internal call with this ID. The ID's high half becomes the generation, and its
+/// low half the stream ID.
+fn key_of(index: u32, id: u64) -> CallKey {
+    let generation = u32::try_from(id >> u32::BITS).unwrap_or(u32::MAX);
+    let stream = StreamId(u32::try_from(id & u64::from(u32::MAX)).unwrap_or(u32::MAX));
     CallKey { connection: ConnectionKey { index, generation }, stream }
 }
 
@@ -72,11 +73,16 @@ pub(crate) enum InternalCallCommand {
         request: Option<Bytes>,
         responses: mpsc::UnboundedSender<Result<Bytes, Status>>,
     },
-    /// Send the request of an RPC that reports each [`Pause`]. A trial has capacity only for a
-    /// small response.
-    Begin { call: CallKey, request: Bytes, is_trial: bool, pauses: mpsc::UnboundedSender<Pause> },
+    /// Send the request of an RPC that reports each [`Pause`]. A speculative read has capacity only
+    /// for a small response.
+    Start {
+        call: CallKey,
+        request: Bytes,
+        is_speculative: bool,
+        pauses: mpsc::UnboundedSender<Pause>,
+    },
     /// There is capacity for the response of an RPC that has paused.
-    Resume { call: CallKey, is_trial: bool },
+    Resume { call: CallKey, is_speculative: bool },
     /// Send another request. `ready_for_more` is signalled when the next may follow.
     Request { call: CallKey, request: Bytes, ready_for_more: oneshot::Sender<()> },
     /// There will be no more requests.
@@ -84,7 +90,7 @@ pub(crate) enum InternalCallCommand {
     /// End the RPC with this error, because a request cannot be received.
     Fail { call: CallKey, status: Status },
     /// The task has taken a response of this many bytes.
-    Taken { call: CallKey, bytes: usize },
+    Consumed { call: CallKey, bytes: usize },
     /// The task waits for no more responses.
     Close { call: CallKey },
 }
@@ -105,7 +111,7 @@ pub(crate) enum Pause {
 #[derive(Clone, Debug)]
 pub(crate) struct InternalClient {
     to_reactor: mpsc::UnboundedSender<TaskMessage>,
-    last: Arc<AtomicU64>,
+    next_id: Arc<AtomicU64>,
     /// The credentials with which the server's own calls are made.
     credentials: Option<Arc<Credentials>>,
     /// The client's call of which they are steps.
@@ -114,19 +120,22 @@ pub(crate) struct InternalClient {
 
 impl InternalClient {
     pub(crate) fn new(to_reactor: mpsc::UnboundedSender<TaskMessage>) -> Self {
-        Self { to_reactor, last: Arc::default(), credentials: None, step_of: None }
+        Self { to_reactor, next_id: Arc::default(), credentials: None, step_of: None }
     }
 
     /// Returns a client whose own calls are steps of `call`, and are made with these credentials.
-    pub(crate) fn of(&self, call: CallKey, credentials: Option<Arc<Credentials>>) -> Self {
-        let credentials = credentials.map(Credentials::for_steps);
+    pub(crate) fn for_call(&self, call: CallKey, credentials: Option<Arc<Credentials>>) -> Self {
+        let credentials = credentials.map(Credentials::delegated);
         Self { credentials, step_of: Some(call), ..self.clone() }
     }
 
     /// Returns a client for steps that roll back earlier ones of this client; see
-    /// [`Credentials::for_undoing`].
-    pub(crate) fn for_undoing(&self) -> Self {
-        Self { credentials: self.credentials.clone().map(Credentials::for_undoing), ..self.clone() }
+    /// [`Credentials::for_rollback`].
+    pub(crate) fn for_rollback(&self) -> Self {
+        Self {
+            credentials: self.credentials.clone().map(Credentials::for_rollback),
+            ..self.clone()
+        }
     }
 
     /// Makes an RPC with one request and one response, both without gRPC framing.
@@ -143,15 +152,25 @@ impl InternalClient {
         origin: Origin,
         request: Bytes,
     ) -> Result<VecDeque<Bytes>, Status> {
-        self.open(origin, Some(request)).pieces().await
+        self.open(origin, Some(request)).chunks().await
     }
 
     /// Makes a unary call that reads the store only while the task has capacity for the response.
     /// The task must have that capacity when it calls this.
-    pub(crate) fn pausing(&self, origin: Origin, request: Bytes, is_trial: bool) -> PausingCall {
+    pub(crate) fn pausing(
+        &self,
+        origin: Origin,
+        request: Bytes,
+        is_speculative: bool,
+    ) -> PausingCall {
         let responses = self.open(origin, None);
         let (pauses, reported) = mpsc::unbounded_channel();
-        self.send(InternalCallCommand::Begin { call: responses.call, request, is_trial, pauses });
+        self.send(InternalCallCommand::Start {
+            call: responses.call,
+            request,
+            is_speculative,
+            pauses,
+        });
         PausingCall { responses, pauses: reported }
     }
 
@@ -172,7 +191,7 @@ impl InternalClient {
             Origin::Client { credentials, .. } => (GATEWAY_INDEX, credentials.clone()),
             Origin::Internal(_) => (STEP_INDEX, self.credentials.clone()),
         };
-        let call = key_of(index, self.last.fetch_add(1, Ordering::Relaxed));
+        let call = key_of(index, self.next_id.fetch_add(1, Ordering::Relaxed));
         self.send(InternalCallCommand::Open {
             call,
             origin: Box::new(origin),
@@ -205,14 +224,14 @@ impl PausingCall {
     }
 
     /// Lets the RPC read the store.
-    pub(crate) fn resume(&self, is_trial: bool) {
+    pub(crate) fn resume(&self, is_speculative: bool) {
         let Responses { call, client, .. } = &self.responses;
-        client.send(InternalCallCommand::Resume { call: *call, is_trial });
+        client.send(InternalCallCommand::Resume { call: *call, is_speculative });
     }
 
     /// The response, in chunks as for [`InternalClient::range`].
-    pub(crate) async fn pieces(self) -> Result<VecDeque<Bytes>, Status> {
-        self.responses.pieces().await
+    pub(crate) async fn chunks(self) -> Result<VecDeque<Bytes>, Status> {
+        self.responses.chunks().await
     }
 }
 
@@ -259,12 +278,12 @@ impl Responses {
     }
 
     /// All chunks of the response to a unary call. Only a client's `Range` has several.
-    async fn pieces(mut self) -> Result<VecDeque<Bytes>, Status> {
-        let mut pieces = VecDeque::new();
-        while let Some(piece) = self.next().await {
-            pieces.push_back(piece?);
+    async fn chunks(mut self) -> Result<VecDeque<Bytes>, Status> {
+        let mut chunks = VecDeque::new();
+        while let Some(chunk) = self.next().await {
+            chunks.push_back(chunk?);
         }
-        if pieces.is_empty() { Err(Error::Stopped.into()) } else { Ok(pieces) }
+        if chunks.is_empty() { Err(Error::Stopped.into()) } else { Ok(chunks) }
     }
 
     /// As [`Responses::next`], for callers that poll.
@@ -274,7 +293,8 @@ impl Responses {
     ) -> Poll<Option<Result<Bytes, Status>>> {
         let message = std::task::ready!(self.messages.poll_recv(cx));
         if let Some(Ok(message)) = &message {
-            self.client.send(InternalCallCommand::Taken { call: self.call, bytes: message.len() });
+            self.client
+                .send(InternalCallCommand::Consumed { call: self.call, bytes: message.len() });
         }
         Poll::Ready(message)
     }

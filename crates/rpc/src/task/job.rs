@@ -18,38 +18,38 @@ use crate::message::Frame;
 
 /// Work for a worker thread that has not started.
 pub(crate) struct Job {
-    work: Box<dyn FnOnce(Result<Demand, Status>) + Send>,
+    work: Box<dyn FnOnce(Result<ResponseBudget, Status>) + Send>,
     cancellation: Arc<Cancellation>,
     memory: Option<RangeMemory>,
     /// The size of the request that the job holds.
     pub(crate) request_bytes: usize,
     /// A lower bound on the response size, if the response is known to be large. A speculative read
     /// is then pointless.
-    pub(crate) proven_bytes: Option<usize>,
+    pub(crate) known_bytes_min: Option<usize>,
 }
 
 impl Job {
-    /// Prepares to compute a response, whose key-value pairs count in `memory`. When the [`Demand`]
-    /// is over, `compute` should return [`cancelled`]. It does not start at all if the call ends
-    /// while the job still waits.
+    /// Prepares to compute a response, whose key-value pairs count in `memory`. When the
+    /// [`ResponseBudget`] is exhausted, `compute` should return [`cancelled`]. It does not start at
+    /// all if the call ends while the job still waits.
     pub(crate) fn new(
         to_reactor: mpsc::UnboundedSender<TaskMessage>,
         call: CallInfo,
         request: Bytes,
         memory: Option<RangeMemory>,
-        compute: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
+        compute: impl FnOnce(&mut Frame, &ResponseBudget) -> Result<(), Status> + Send + 'static,
     ) -> (CancelFlag, Self) {
         let (flag, cancellation) = CancelFlag::new();
         let request_bytes = request.len();
-        let work = Box::new(move |demand: Result<Demand, Status>| {
-            let begun = Instant::now();
-            let outcome = match demand {
-                Ok(demand) => demand.meet(compute),
+        let work = Box::new(move |budget: Result<ResponseBudget, Status>| {
+            let started_at = Instant::now();
+            let outcome = match budget {
+                Ok(budget) => budget.run(compute),
                 Err(status) => Outcome::Done(Err(status)),
             };
             let message = match outcome {
                 Outcome::Done(result) => {
-                    let took = begun.elapsed();
+                    let took = started_at.elapsed();
                     TaskMessage::WorkerResult(WorkerResult { call, request, took, result })
                 }
                 Outcome::NeedsMemory(bytes) => TaskMessage::LargeRange { call, request, bytes },
@@ -57,40 +57,40 @@ impl Job {
             // The reactor may be gone.
             let _ = to_reactor.send(message);
         });
-        (flag, Self { work, cancellation, memory, request_bytes, proven_bytes: None })
+        (flag, Self { work, cancellation, memory, request_bytes, known_bytes_min: None })
     }
 
-    /// Starts the job. If its response has proved large, it first waits for the memory.
+    /// Starts the job. If its response has turned out large, it first waits for the memory.
     pub(crate) fn start(self) {
-        let Some((memory, bytes)) = self.memory.clone().zip(self.proven_bytes) else {
-            let share = self.memory.as_ref().map(RangeMemory::empty_reservation);
-            return self.run(usize::MAX, Ok(share));
+        let (Some(memory), Some(bytes)) = (self.memory.clone(), self.known_bytes_min) else {
+            let reservation = self.memory.as_ref().map(RangeMemory::empty_reservation);
+            return self.run(usize::MAX, Ok(reservation));
         };
         tokio::spawn(async move {
-            let share = tokio::select! {
-                share = memory.reserve(bytes) => share,
+            let reservation = tokio::select! {
+                reservation = memory.reserve(bytes) => reservation,
                 () = self.cancellation.wait() => return,
             };
-            self.run(usize::MAX, share.map(Some));
+            self.run(usize::MAX, reservation.map(Some));
         });
     }
 
     /// Starts the job with capacity only for a small response. A range that needs more ends with
     /// [`TaskMessage::LargeRange`]; the responses of all other jobs are small.
-    pub(crate) fn start_trial(self) {
+    pub(crate) fn start_speculative(self) {
         self.run(Account::SMALL_BYTES_MAX, Ok(None));
     }
 
-    fn run(self, bytes_max: usize, share: Result<Option<RangeReservation>, Status>) {
+    fn run(self, bytes_max: usize, reservation: Result<Option<RangeReservation>, Status>) {
         let Self { work, cancellation, memory, .. } = self;
-        let demand = share.map(|share| Demand {
+        let budget = reservation.map(|reservation| ResponseBudget {
             cancellation,
             bytes: Cell::new(0),
             bytes_max,
-            memory: if share.is_some() { memory } else { None },
-            share: RefCell::new(share),
+            memory: if reservation.is_some() { memory } else { None },
+            reservation: RefCell::new(reservation),
         });
-        spawn_blocking(move || work(demand));
+        spawn_blocking(move || work(budget));
     }
 }
 
@@ -106,37 +106,38 @@ enum Outcome {
     NeedsMemory(usize),
 }
 
-/// Tells a running job whether the rest of its response is still wanted.
+/// The size limit and cancellation state of a running job's response.
 #[derive(Debug)]
-pub(crate) struct Demand {
+pub(crate) struct ResponseBudget {
     cancellation: Arc<Cancellation>,
     bytes: Cell<usize>,
-    /// The size at which a trial ends.
+    /// The size at which a speculative read ends.
     bytes_max: usize,
     /// The memory in which the response counts, if any.
     memory: Option<RangeMemory>,
     /// The response's part of `memory`. Once that has run out, this is `None`, and the job only
     /// measures the rest.
-    share: RefCell<Option<RangeReservation>>,
+    reservation: RefCell<Option<RangeReservation>>,
 }
 
-impl Demand {
+impl ResponseBudget {
     /// Counts a part of the response, and returns whether there is capacity for it. If not, the job
     /// should drop the earlier parts.
-    pub(crate) fn takes(&self, bytes: usize) -> bool {
+    pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
         let bytes = self.bytes.get() + bytes;
         self.bytes.set(bytes);
         if self.memory.is_none() {
             return bytes <= self.bytes_max;
         }
-        let mut share = self.share.borrow_mut();
-        share.take_if(|share| self.check_size().is_err() || !share.grow_to(bytes));
-        share.is_some()
+        let mut reservation = self.reservation.borrow_mut();
+        reservation
+            .take_if(|reservation| self.check_size().is_err() || !reservation.grow_to(bytes));
+        reservation.is_some()
     }
 
-    /// Whether the RPC has ended, or the response has proved too large for a trial or for all of
-    /// the memory.
-    pub(crate) fn is_over(&self) -> bool {
+    /// Whether the RPC has ended, or the response has turned out too large for a speculative read
+    /// or for all of the memory.
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.cancellation.is_set()
             || self.bytes.get() > self.bytes_max
             || self.check_size().is_err()
@@ -147,15 +148,16 @@ impl Demand {
     }
 
     /// Computes the response, and attaches the memory reservation to it.
-    fn meet(self, compute: impl FnOnce(&mut Frame, &Self) -> Result<(), Status>) -> Outcome {
+    fn run(self, compute: impl FnOnce(&mut Frame, &Self) -> Result<(), Status>) -> Outcome {
         let mut frame = Frame::default();
-        let result = if self.is_over() { Err(cancelled()) } else { compute(&mut frame, &self) };
+        let result =
+            if self.is_exhausted() { Err(cancelled()) } else { compute(&mut frame, &self) };
         if let Err(status) = self.check_size() {
             return Outcome::Done(Err(status));
         }
         let bytes = self.bytes.get().max(frame.message_len());
-        match self.share.into_inner() {
-            Some(share) => frame.wrap_rows(|bytes| share.spread_over(bytes)),
+        match self.reservation.into_inner() {
+            Some(reservation) => frame.wrap_rows(|bytes| reservation.distribute_over(bytes)),
             None if self.memory.is_some() || bytes > self.bytes_max => {
                 return Outcome::NeedsMemory(bytes);
             }
@@ -198,7 +200,7 @@ mod tests {
     fn start(
         to_reactor: &mpsc::UnboundedSender<TaskMessage>,
         stream: u32,
-        work: impl FnOnce(&mut Frame, &Demand) -> Result<(), Status> + Send + 'static,
+        work: impl FnOnce(&mut Frame, &ResponseBudget) -> Result<(), Status> + Send + 'static,
     ) -> CancelFlag {
         let (flag, job) = Job::new(to_reactor.clone(), call(stream), Bytes::new(), None, work);
         job.start();
@@ -215,19 +217,19 @@ mod tests {
         }
     }
 
-    /// Starts work that signals when it has begun, and ends when it is told to.
+    /// Starts work that signals when it has started, and ends when it is told to.
     fn long(
         to_reactor: &mpsc::UnboundedSender<TaskMessage>,
     ) -> (CancelFlag, oneshot::Receiver<()>, oneshot::Sender<()>) {
-        let (begin, has_begun) = oneshot::channel();
+        let (begin, has_started) = oneshot::channel();
         let (end, may_end) = oneshot::channel();
-        let flag = start(to_reactor, 1, move |_, demand| {
-            assert!(!demand.is_over());
+        let flag = start(to_reactor, 1, move |_, budget| {
+            assert!(!budget.is_exhausted());
             begin.send(()).expect("the test waits");
             may_end.blocking_recv().expect("the test goes on");
-            if demand.is_over() { Err(cancelled()) } else { Ok(()) }
+            if budget.is_exhausted() { Err(cancelled()) } else { Ok(()) }
         });
-        (flag, has_begun, end)
+        (flag, has_started, end)
     }
 
     #[test]
@@ -235,18 +237,18 @@ mod tests {
         run(async {
             let (to_reactor, mut worked) = mpsc::unbounded_channel();
             for is_cancelled in [false, true] {
-                let (flag, has_begun, end) = long(&to_reactor);
-                has_begun.await.expect("begun");
-                let kept = (!is_cancelled).then_some(flag);
+                let (flag, has_started, end) = long(&to_reactor);
+                has_started.await.expect("begun");
+                let retained = (!is_cancelled).then_some(flag);
                 end.send(()).expect("it waits");
                 assert_eq!(outcome(&mut worked).await, (1, !is_cancelled));
-                drop(kept);
+                drop(retained);
             }
         });
     }
 
     #[test]
-    fn a_trial_is_judged_by_its_whole_message() {
+    fn a_speculative_read_is_limited_by_its_whole_message() {
         run(async {
             let (to_reactor, mut worked) = mpsc::unbounded_channel();
             // The second key-value pair is within the limit, but not with its tag, its length and
@@ -258,16 +260,16 @@ mod tests {
                     call(1),
                     Bytes::new(),
                     None,
-                    move |frame, demand| {
-                        assert!(demand.takes(row.len()));
-                        frame.begin();
+                    move |frame, budget| {
+                        assert!(budget.try_reserve(row.len()));
+                        frame.start_message();
                         frame.row(2, &mvcc::Row::Made(&row));
                         let header = api::etcdserverpb::ResponseHeader::default();
                         frame.finish(&header).expect("a small message");
                         Ok(())
                     },
                 );
-                job.start_trial();
+                job.start_speculative();
                 let message = worked.recv().await.expect("an outcome");
                 assert_eq!(matches!(message, TaskMessage::LargeRange { .. }), is_large);
             }
@@ -275,11 +277,11 @@ mod tests {
     }
 
     #[test]
-    fn work_does_not_begin_when_its_call_is_over() {
+    fn work_does_not_start_after_its_call_has_ended() {
         run(async {
             let (to_reactor, mut worked) = mpsc::unbounded_channel();
-            let (_first, has_begun, end) = long(&to_reactor);
-            has_begun.await.expect("begun");
+            let (_first, has_started, end) = long(&to_reactor);
+            has_started.await.expect("begun");
             drop(start(&to_reactor, 3, |_, _| panic!("nobody wants it")));
             let _last = start(&to_reactor, 5, |_, _| Ok(()));
             end.send(()).expect("it waits");

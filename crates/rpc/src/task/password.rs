@@ -6,15 +6,15 @@ use zeroize::Zeroizing;
 use crate::call::CallInfo;
 
 /// An authentication attempt.
-pub(crate) struct LoginAttempt {
+pub(crate) struct AuthAttempt {
     pub(crate) name: String,
     pub(crate) password: Zeroizing<String>,
     /// The auth revision at which the password was compared.
-    pub(crate) checked: u64,
+    pub(crate) checked_revision: u64,
 }
 
 /// Leaves out the password.
-impl std::fmt::Debug for LoginAttempt {
+impl std::fmt::Debug for AuthAttempt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("LoginAttempt").field("name", &self.name).finish_non_exhaustive()
     }
@@ -30,7 +30,7 @@ pub(crate) struct PasswordResult {
 #[derive(Debug)]
 pub(crate) enum CheckedPassword {
     /// The password is correct.
-    Correct(Box<LoginAttempt>),
+    Correct(Box<AuthAttempt>),
     /// The request with the hash in place of the password.
     Hashed(Zeroizing<Vec<u8>>),
 }

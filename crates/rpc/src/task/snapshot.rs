@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// The bytes of a snapshot that one message contains, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
 /// The number of messages that another thread reads in one go.
-const BLOBS_AHEAD: usize = 8;
+const READ_AHEAD_BLOBS: usize = 8;
 
 /// The position up to which a snapshot was read.
 pub(crate) struct SnapshotCursor {
@@ -23,10 +23,17 @@ pub(crate) struct SnapshotCursor {
     /// On a CPU without instructions for SHA-256, aws-lc hashes twice as fast as the crate `sha2`.
     sha: Context,
     version: String,
-    begun: Instant,
-    /// Chunks that were read but not sent, each with the number of bytes that remain after it.
-    blobs: Vec<(Bytes, u64)>,
+    started_at: Instant,
+    /// Chunks that were read but not sent.
+    blobs: Vec<Blob>,
     is_done: bool,
+}
+
+/// The content of one `SnapshotResponse`.
+struct Blob {
+    data: Bytes,
+    /// The bytes of the snapshot that follow this chunk.
+    remaining_bytes: u64,
 }
 
 impl fmt::Debug for SnapshotCursor {
@@ -36,14 +43,14 @@ impl fmt::Debug for SnapshotCursor {
 }
 
 impl SnapshotCursor {
-    /// Begins a snapshot of a backend with this storage version.
+    /// Starts a snapshot of a backend with this storage version.
     pub(crate) fn new(tx: &bolt::ReadTx, version: String, now: Instant) -> Box<Self> {
         Box::new(Self {
             image: tx.image(),
             offset: 0,
             sha: Context::new(&SHA256),
             version,
-            begun: now,
+            started_at: now,
             blobs: Vec::new(),
             is_done: false,
         })
@@ -53,12 +60,12 @@ impl SnapshotCursor {
     pub(crate) fn read(&mut self) -> Result<(), Status> {
         let size = self.image.size();
         let yielder = Yielder::default();
-        while self.blobs.len() < BLOBS_AHEAD && self.offset < size {
+        while self.blobs.len() < READ_AHEAD_BLOBS && self.offset < size {
             let mut blob = vec![0; BLOB_BYTES];
             let read = self.image.read_at(self.offset, &mut blob).map_err(|error| match error {
                 bolt::Error::Damaged(_) => {
                     tracing::error!(%error, "failed to read the backend for a snapshot");
-                    crate::service::damaged()
+                    crate::service::corruption_status()
                 }
                 _ => Status::new(Code::Unknown, error.to_string()),
             })?;
@@ -69,11 +76,13 @@ impl SnapshotCursor {
             self.sha.update(&blob);
             yielder.yield_if_due();
             self.offset += read as u64;
-            self.blobs.push((blob.into(), size.saturating_sub(self.offset)));
+            let remaining_bytes = size.saturating_sub(self.offset);
+            self.blobs.push(Blob { data: blob.into(), remaining_bytes });
         }
-        if self.offset >= size && self.blobs.len() < BLOBS_AHEAD {
+        if self.offset >= size && self.blobs.len() < READ_AHEAD_BLOBS {
             let sum = self.sha.clone().finish();
-            self.blobs.push((Bytes::copy_from_slice(sum.as_ref()), 0));
+            self.blobs
+                .push(Blob { data: Bytes::copy_from_slice(sum.as_ref()), remaining_bytes: 0 });
             self.is_done = true;
         }
         Ok(())
@@ -84,7 +93,7 @@ impl SnapshotCursor {
         let blobs = std::mem::take(&mut self.blobs).into_iter();
         let version = &self.version;
         blobs
-            .map(|(blob, remaining_bytes)| pb::SnapshotResponse {
+            .map(|Blob { data: blob, remaining_bytes }| pb::SnapshotResponse {
                 header: None,
                 remaining_bytes,
                 blob,
@@ -95,6 +104,6 @@ impl SnapshotCursor {
 
     /// How long the whole snapshot took; `None` before its last chunk, the hash, was read.
     pub(crate) fn took(&self) -> Option<Duration> {
-        self.is_done.then(|| self.begun.elapsed())
+        if self.is_done { Some(self.started_at.elapsed()) } else { None }
     }
 }

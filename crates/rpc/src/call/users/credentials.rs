@@ -11,7 +11,7 @@ use super::{Entry, Users};
 /// The length in bytes of the longest token that can be valid, as in crate `jwt`.
 const TOKEN_BYTES_MAX: usize = jwt::TOKEN_BYTES_MAX;
 /// A header field that only requests from a gRPC gateway have.
-const GATEWAY: &str = "grpcgateway-accept";
+const GATEWAY_HEADER: &str = "grpcgateway-accept";
 
 /// The credentials of a client. They are secret.
 #[derive(PartialEq, Eq)]
@@ -27,13 +27,13 @@ pub(crate) enum Credentials {
     /// So later steps run as that user, with the user's current permissions.
     // DIFF(etcd): etcd makes every step with the token. A waiter whose token has expired fails, and
     // its key blocks the other waiters.
-    Steps { token: Box<[u8]>, user: OnceLock<ProvenUser> },
+    Delegated { token: Box<[u8]>, user: OnceLock<VerifiedUser> },
 }
 
 /// A user who has presented a valid token. This remains valid until the user is deleted or the
 /// password changes.
 #[derive(PartialEq, Eq)]
-pub(crate) struct ProvenUser {
+pub(crate) struct VerifiedUser {
     pub(super) name: Arc<str>,
     pub(super) password_hash: Bytes,
 }
@@ -41,7 +41,7 @@ pub(crate) struct ProvenUser {
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Token(_) | Self::Steps { .. } => f.write_str("Token"),
+            Self::Token(_) | Self::Delegated { .. } => f.write_str("Token"),
             Self::CommonName(name) => f.debug_tuple("CommonName").field(name).finish(),
         }
     }
@@ -52,23 +52,23 @@ impl Credentials {
     pub(crate) fn token(value: &[u8]) -> Arc<Self> {
         // A longer value cannot be a valid token, so it can be truncated.
         let token = value.get(..TOKEN_BYTES_MAX + 1).unwrap_or(value);
-        Arc::new(Self::Token(without_scheme(token).into()))
+        Arc::new(Self::Token(strip_bearer_prefix(token).into()))
     }
 
     /// Derives the credentials for an RPC's internal steps.
-    pub(crate) fn for_steps(self: Arc<Self>) -> Arc<Self> {
+    pub(crate) fn delegated(self: Arc<Self>) -> Arc<Self> {
         match &*self {
             Self::Token(token) => {
-                Arc::new(Self::Steps { token: token.clone(), user: OnceLock::new() })
+                Arc::new(Self::Delegated { token: token.clone(), user: OnceLock::new() })
             }
-            Self::CommonName(_) | Self::Steps { .. } => self,
+            Self::CommonName(_) | Self::Delegated { .. } => self,
         }
     }
 
     /// The credentials for a step that rolls back an earlier one. They remain valid after a
     /// password change.
-    pub(crate) fn for_undoing(self: Arc<Self>) -> Arc<Self> {
-        if let Self::Steps { user, .. } = &*self
+    pub(crate) fn for_rollback(self: Arc<Self>) -> Arc<Self> {
+        if let Self::Delegated { user, .. } = &*self
             && let Some(user) = user.get()
         {
             return Arc::new(Self::CommonName(Arc::clone(&user.name)));
@@ -78,14 +78,14 @@ impl Credentials {
 
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Token(token) | Self::Steps { token, .. } => token.len(),
+            Self::Token(token) | Self::Delegated { token, .. } => token.len(),
             Self::CommonName(name) => name.len(),
         }
     }
 }
 
 /// The token in the value of an `authorization` header.
-pub(crate) fn without_scheme(value: &[u8]) -> &[u8] {
+pub(crate) fn strip_bearer_prefix(value: &[u8]) -> &[u8] {
     value.strip_prefix(b"Bearer ").unwrap_or(value)
 }
 
@@ -107,7 +107,7 @@ impl CredentialsId {
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionCredentials {
     /// The token of the last call that had one.
-    last: CredentialsId,
+    last_token: CredentialsId,
     /// The common name in the client's certificate.
     name: CredentialsId,
 }
@@ -116,38 +116,38 @@ impl ConnectionCredentials {
     /// Records the common name in the client's verified certificate, if the member accepts such
     /// names as user names.
     pub(crate) fn on_certificate_name(&mut self, name: &str, users: &mut Users) {
-        if users.state.login.takes_names {
+        if users.state.login.cert_auth_enabled {
             users.release(self.name);
             self.name = users.add(Arc::new(Credentials::CommonName(name.into())));
         }
     }
 
     /// Extracts an RPC's credentials from its headers.
-    pub(crate) fn of_call(&mut self, head: &HeaderList, users: &mut Users) -> CredentialsId {
+    pub(crate) fn for_call(&mut self, head: &HeaderList, users: &mut Users) -> CredentialsId {
         let value = head.get(Name::Token).or_else(|| head.get(Name::Authorization));
         let Some(value) = value else {
             if self.name == CredentialsId::NONE {
                 return CredentialsId::NONE;
             }
-            if head.find(GATEWAY).is_some() {
+            if head.find(GATEWAY_HEADER).is_some() {
                 // The certificate belongs to the gateway, not to the client that uses it.
                 tracing::warn!("ignoring common name in gRPC-gateway proxy request");
                 return CredentialsId::NONE;
             }
             return users.share(self.name);
         };
-        let token = without_scheme(value);
-        let is_last = |entry: &mut Entry| matches!(&*entry.credentials, Credentials::Token(last) if **last == *token);
-        if !users.entry(self.last).is_some_and(is_last) {
-            users.release(self.last);
-            self.last = users.add(Credentials::token(value));
+        let token = strip_bearer_prefix(value);
+        let is_last = |entry: &mut Entry| matches!(&*entry.credentials, Credentials::Token(last_token) if **last_token == *token);
+        if !users.entry(self.last_token).is_some_and(is_last) {
+            users.release(self.last_token);
+            self.last_token = users.add(Credentials::token(value));
         }
-        users.share(self.last)
+        users.share(self.last_token)
     }
 
     /// Releases the credentials of a connection that has ended.
-    pub(crate) fn leave(&mut self, users: &mut Users) {
-        users.release(std::mem::take(&mut self.last));
+    pub(crate) fn release_all(&mut self, users: &mut Users) {
+        users.release(std::mem::take(&mut self.last_token));
         users.release(std::mem::take(&mut self.name));
     }
 }

@@ -45,7 +45,7 @@ impl Body {
     pub(crate) fn joined(self) -> Self {
         match self {
             Self::Parts { parts, .. } => {
-                parts.collect::<Result<String, _>>().unwrap_or_else(damage_line).into()
+                parts.collect::<Result<String, _>>().unwrap_or_else(decode_error_line).into()
             }
             other => other,
         }
@@ -78,9 +78,9 @@ impl HttpBody for Body {
                 *must_yield = true;
                 // Only a corrupted record is an error. The status has been sent, so the truncated
                 // body is followed by the cause.
-                let part = parts
-                    .next()
-                    .map(|part| part.unwrap_or_else(|error| format!("\n{}", damage_line(error))));
+                let part = parts.next().map(|part| {
+                    part.unwrap_or_else(|error| format!("\n{}", decode_error_line(error)))
+                });
                 Poll::Ready(part.map(|part| Ok(Frame::data(part.into()))))
             }
         }
@@ -107,7 +107,7 @@ pub(crate) struct Lines {
     output: &'static Message,
     first: Option<Bytes>,
     responses: Responses,
-    is_over: bool,
+    is_finished: bool,
     /// The task that sends the requests at the same time.
     #[expect(dead_code, reason = "dropping it cancels the task")]
     requests: Option<AbortOnDrop>,
@@ -120,16 +120,16 @@ impl Lines {
         responses: Responses,
         requests: Option<AbortOnDrop>,
     ) -> Self {
-        Self { output, first: Some(first), responses, is_over: false, requests }
+        Self { output, first: Some(first), responses, is_finished: false, requests }
     }
 
     /// The body for a call that has ended without a response.
     pub(super) fn empty(output: &'static Message, responses: Responses) -> Self {
-        Self { output, first: None, responses, is_over: true, requests: None }
+        Self { output, first: None, responses, is_finished: true, requests: None }
     }
 
     pub(super) fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        if self.is_over {
+        if self.is_finished {
             return Poll::Ready(None);
         }
         let response = match self.first.take() {
@@ -139,11 +139,11 @@ impl Lines {
         Poll::Ready(match response {
             Some(Ok(response)) => Some(self.line(&response)),
             Some(Err(status)) => {
-                self.is_over = true;
+                self.is_finished = true;
                 Some(error_line(&status).into())
             }
             None => {
-                self.is_over = true;
+                self.is_finished = true;
                 None
             }
         })
@@ -157,8 +157,8 @@ impl Lines {
                 line.into()
             }
             Err(error) => {
-                self.is_over = true;
-                damage_line(error).into()
+                self.is_finished = true;
+                decode_error_line(error).into()
             }
         }
     }
@@ -173,7 +173,7 @@ pub(crate) fn error_line(status: &Status) -> String {
 }
 
 /// The last line of a body whose message cannot be converted.
-fn damage_line(error: DecodeError) -> String {
+fn decode_error_line(error: DecodeError) -> String {
     error_line(&Status::new(Code::Internal, error.to_string()))
 }
 
@@ -196,8 +196,8 @@ mod tests {
     /// A list with the key `a`, and then the key-value pair `last`, in two chunks.
     fn list(last: &'static [u8]) -> Body {
         let output = api::schema::route("/v3/kv/range").expect("a route").output;
-        let pieces = [Bytes::from_static(b"\x12\x03\x0a\x01a"), Bytes::from_static(last)];
-        let parts = Box::new(json::Parts::new(output, pieces.into(), 1));
+        let chunks = [Bytes::from_static(b"\x12\x03\x0a\x01a"), Bytes::from_static(last)];
+        let parts = Box::new(json::Parts::new(output, chunks.into(), 1));
         Body::Parts { parts, must_yield: false }
     }
 
@@ -212,19 +212,19 @@ mod tests {
     #[tokio::test]
     async fn a_joined_list_is_one_frame() {
         let row = b"\x12\x03\x0a\x01b";
-        let whole = r#"{"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#;
+        let joined = r#"{"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#;
         let parts = frames(list(row)).await;
         assert!(parts.len() > 1, "{parts:?}");
-        assert_eq!(parts.concat(), whole);
-        assert_eq!(frames(list(row).joined()).await, [whole]);
+        assert_eq!(parts.concat(), joined);
+        assert_eq!(frames(list(row).joined()).await, [joined]);
     }
 
     #[tokio::test]
-    async fn a_damaged_row_ends_a_list_with_an_error() {
+    async fn a_corrupted_row_ends_a_list_with_an_error() {
         let row = b"\x12\x03\x0a\x09b";
         let text = frames(list(row)).await.concat();
-        let (begun, error) = text.split_once('\n').expect("two lines");
-        assert_eq!(begun, r#"{"kvs":[{"key":"YQ=="}"#);
+        let (started_at, error) = text.split_once('\n').expect("two lines");
+        assert_eq!(started_at, r#"{"kvs":[{"key":"YQ=="}"#);
         assert!(error.starts_with(r#"{"error":{"code":13,"#), "{error}");
         assert_eq!(frames(list(row).joined()).await, [error]);
     }

@@ -21,7 +21,9 @@ const METADATA_PREFIX: &str = "grpc-metadata-";
 pub(super) fn method(method: &Method, headers: &HeaderMap) -> String {
     let is_form = header(headers, "content-type") == "application/x-www-form-urlencoded";
     match header(headers, "x-http-method-override") {
-        wanted if !wanted.is_empty() && method == Method::POST && is_form => wanted.to_uppercase(),
+        requested if !requested.is_empty() && method == Method::POST && is_form => {
+            requested.to_uppercase()
+        }
         _ => method.to_string(),
     }
 }
@@ -79,11 +81,11 @@ fn check_binary(headers: &HeaderMap) -> Result<(), Status> {
             name.as_str().starts_with(METADATA_PREFIX) && name.as_str().ends_with("-bin");
         let value = value.to_str().unwrap_or("\u{fffd}");
         if is_binary && json::decode_base64(value, &mut Vec::new()).is_none() {
-            let is_letter = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/');
-            let at = value.find(|c| !is_letter(c)).unwrap_or(value.len());
+            let is_base64_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/');
+            let offset = value.find(|c| !is_base64_char(c)).unwrap_or(value.len());
             let name = canonical(name.as_str());
             let text =
-                format!("invalid binary header {name}: illegal base64 data at input byte {at}");
+                format!("invalid binary header {name}: illegal base64 data at input byte {offset}");
             return Err(Status::new(Code::InvalidArgument, text));
         }
     }

@@ -18,7 +18,7 @@ const PERMITS_MAX: usize = 32;
 pub(super) struct Admission {
     pub(super) permit: OwnedSemaphorePermit,
     /// Whether the range must stop and wait for another permit if its response turns out large.
-    pub(super) is_trial: bool,
+    pub(super) is_speculative: bool,
 }
 
 /// The permits of one connection.
@@ -37,19 +37,19 @@ impl Default for Permits {
 
 impl Permits {
     /// Waits for a permit to read the store.
-    pub(super) async fn take(&self, rpc: Rpc, has_proved_large: bool) -> Admission {
+    pub(super) async fn take(&self, rpc: Rpc, is_known_large: bool) -> Admission {
         let is_range = rpc == Rpc::KvRange;
         if is_range && let Ok(permit) = Arc::clone(&self.large).try_acquire_owned() {
-            return Admission { permit, is_trial: false };
+            return Admission { permit, is_speculative: false };
         }
-        let kind = if has_proved_large { &self.large } else { &self.ordinary };
-        let permit = Arc::clone(kind).acquire_owned().await.expect("it is never closed");
-        Admission { permit, is_trial: is_range && !has_proved_large }
+        let semaphore = if is_known_large { &self.large } else { &self.ordinary };
+        let permit = Arc::clone(semaphore).acquire_owned().await.expect("it is never closed");
+        Admission { permit, is_speculative: is_range && !is_known_large }
     }
 
     /// A permit for a response that has come back from consensus. If none is free, new requests are
     /// already throttled.
-    pub(super) fn try_ordinary(&self) -> Option<OwnedSemaphorePermit> {
+    pub(super) fn try_acquire_ordinary(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.ordinary).try_acquire_owned().ok()
     }
 }

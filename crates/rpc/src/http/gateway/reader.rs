@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Permits;
-use crate::task::claim::{Claim, TOO_MANY_INCOMPLETE};
+use crate::task::reservation::{TOO_MANY_INCOMPLETE, TaskReservation};
 
 /// The body of a request, as it arrives.
 pub(crate) trait Source: Send + Sync + 'static {
@@ -17,7 +17,7 @@ pub(crate) trait Source: Send + Sync + 'static {
 
     /// Counts the chunks as an incomplete request. A reader that does not keep all of them releases
     /// the others.
-    fn claim(&self) -> &Claim;
+    fn reservation(&self) -> &TaskReservation;
 
     /// The permits of the connection, if it can have many requests at a time.
     fn permits(&self) -> Option<&Permits> {
@@ -34,55 +34,56 @@ pub(super) struct Reader<S> {
     body: S,
     values: Values,
     /// The bytes that were taken from the body and not released yet.
-    claimed_bytes: usize,
-    is_over: bool,
+    reserved_bytes: usize,
+    is_eof: bool,
 }
 
 impl<S: Source> Reader<S> {
     /// A value may have `max` bytes.
     pub(super) fn new(route: &'static Route, body: S, max: usize) -> Self {
-        Self { route, body, values: Values::new(max), claimed_bytes: 0, is_over: false }
+        Self { route, body, values: Values::new(max), reserved_bytes: 0, is_eof: false }
     }
 
-    pub(super) fn claim(&self) -> &Claim {
-        self.body.claim()
+    pub(super) fn reservation(&self) -> &TaskReservation {
+        self.body.reservation()
     }
 
     /// Returns the next message; `None` after the last.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let Route { rpc, input, .. } = *self.route;
         loop {
-            let value = if self.is_over { self.values.finish() } else { self.values.next_value() };
-            if let Some(value) = value.map_err(|error| refusal(rpc, &error))? {
-                let message = json::decode(input, &value).map_err(|error| refusal(rpc, &error))?;
+            let value = if self.is_eof { self.values.finish() } else { self.values.next_value() };
+            if let Some(value) = value.map_err(|error| to_status(rpc, &error))? {
+                let message =
+                    json::decode(input, &value).map_err(|error| to_status(rpc, &error))?;
                 return Ok(Some(message.into()));
             }
-            if self.is_over {
+            if self.is_eof {
                 return Ok(None);
             }
             let pending = self.values.pending();
             self.body
-                .claim()
-                .release(std::mem::replace(&mut self.claimed_bytes, pending) - pending);
+                .reservation()
+                .release(std::mem::replace(&mut self.reserved_bytes, pending) - pending);
             match self.body.next().await {
-                Some(piece) => {
-                    self.claimed_bytes += piece.len();
-                    self.values.push(&piece);
+                Some(chunk) => {
+                    self.reserved_bytes += chunk.len();
+                    self.values.push(&chunk);
                 }
-                None if self.claim().is_ended() => return Err(TOO_MANY_INCOMPLETE),
-                None => self.is_over = true,
+                None if self.reservation().is_revoked() => return Err(TOO_MANY_INCOMPLETE),
+                None => self.is_eof = true,
             }
         }
     }
 
     /// Returns the request of a method that has only one, and the body, whose reservation counts
     /// that request. Without a value, the message is empty.
-    pub(super) async fn only(mut self) -> Result<(Bytes, S), Status> {
+    pub(super) async fn single_message(mut self) -> Result<(Bytes, S), Status> {
         Ok((self.next().await?.unwrap_or_default(), self.body))
     }
 }
 
-fn refusal(rpc: Rpc, error: &json::Error) -> Status {
+fn to_status(rpc: Rpc, error: &json::Error) -> Status {
     match error {
         json::Error::TooDeep if rpc == Rpc::KvTxn => Error::TooManyOps.into(),
         // DIFF(etcd): in etcd, a value may have any length.

@@ -9,13 +9,13 @@ use api::service::Rpc;
 use api::{Code, Error, Status};
 use parking_lot::Mutex;
 
-use super::budget::{Budget, Omitted, RateLimitClass, RequestKind};
-use super::line::{Certainty, Line, time_now};
+use super::line::{Line, OutcomeStatus, time_now};
+use super::rate_limiter::{RateLimitClass, RateLimiter, RequestKind, Suppressed};
 use super::text;
 use crate::State;
 use crate::transport::Remote;
 
-/// While this many bytes wait for the disk, writes are refused, so that no client can make the log
+/// While this many bytes wait for the disk, writes are rejected, so that no client can make the log
 /// lose lines. If the disk has stalled, lines are dropped instead, because a broken log must not
 /// stop the member.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -31,7 +31,7 @@ pub struct AccessLog {
     queue: Mutex<Queue>,
     /// The length of the queue's text, which the reactors read without the lock.
     queued_bytes: AtomicUsize,
-    budget: Mutex<Budget>,
+    rate_limiter: Mutex<RateLimiter>,
 }
 
 #[derive(Debug)]
@@ -63,14 +63,14 @@ pub struct Requester {
     /// `None` for a signal to the process.
     remote: Option<Remote>,
     user: Option<Arc<str>>,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl Requester {
     /// The process itself, which has received a signal.
     #[must_use]
     pub fn signal() -> Self {
-        Self { remote: None, user: None, begun: Instant::now() }
+        Self { remote: None, user: None, started_at: Instant::now() }
     }
 
     /// A caller on the peer port, with the common name in its certificate and the token that it has
@@ -90,7 +90,7 @@ impl Requester {
     }
 
     pub(crate) fn client(remote: Remote, user: Option<Arc<str>>) -> Self {
-        Self { remote: Some(remote), user, begun: Instant::now() }
+        Self { remote: Some(remote), user, started_at: Instant::now() }
     }
 }
 
@@ -100,7 +100,7 @@ impl Default for AccessLog {
         Self {
             queue: Mutex::new(Queue { lines: Lines::default(), progress_at: now }),
             queued_bytes: AtomicUsize::new(0),
-            budget: Mutex::new(Budget::new(now)),
+            rate_limiter: Mutex::new(RateLimiter::new(now)),
         }
     }
 }
@@ -118,7 +118,7 @@ impl AccessLog {
         }
     }
 
-    /// Whether writes must be refused until the writer has taken the queue.
+    /// Whether writes must be rejected until the writer has taken the queue.
     #[inline]
     pub(super) fn is_behind(&self) -> bool {
         self.queued_bytes.load(Ordering::Relaxed) >= QUEUE_BYTES_MAX
@@ -129,35 +129,35 @@ impl AccessLog {
         self.queued_bytes.load(Ordering::Relaxed) < READS_BYTES_MAX
     }
 
-    pub(super) fn has_capacity(&self, account: RateLimitClass) -> bool {
-        self.budget.lock().has_capacity(account, Instant::now())
+    pub(super) fn has_capacity(&self, class: RateLimitClass) -> bool {
+        self.rate_limiter.lock().has_capacity(class, Instant::now())
     }
 
-    pub(super) fn charge(&self, account: RateLimitClass, bytes: usize) {
-        self.budget.lock().charge(account, bytes, Instant::now());
+    pub(super) fn charge(&self, class: RateLimitClass, bytes: usize) {
+        self.rate_limiter.lock().charge(class, bytes, Instant::now());
     }
 
     /// Counts a request whose log line is suppressed.
-    pub(super) fn omit(&self, kind: RequestKind) {
-        self.budget.lock().omit(kind);
+    pub(super) fn count_suppressed(&self, kind: RequestKind) {
+        self.rate_limiter.lock().count_suppressed(kind);
     }
 
     /// Exchanges the waiting lines for `lines`, which must be empty. So both buffers keep their
     /// memory.
     pub fn take(&self, lines: &mut Lines) {
-        self.take_with_summary(lines, Budget::take_omitted_if_due);
+        self.take_with_summary(lines, RateLimiter::take_suppressed_if_due);
     }
 
     /// Like [`AccessLog::take`], for the final flush. Suppressed requests are summarised
     /// immediately.
     pub fn take_last(&self, lines: &mut Lines) {
-        self.take_with_summary(lines, Budget::take_omitted);
+        self.take_with_summary(lines, RateLimiter::take_suppressed);
     }
 
     fn take_with_summary(
         &self,
         lines: &mut Lines,
-        take_omitted: fn(&mut Budget, Instant) -> Option<Omitted>,
+        take_suppressed: fn(&mut RateLimiter, Instant) -> Option<Suppressed>,
     ) {
         let now = Instant::now();
         let mut queue = self.queue.lock();
@@ -165,9 +165,9 @@ impl AccessLog {
         queue.progress_at = now;
         self.queued_bytes.store(0, Ordering::Relaxed);
         drop(queue);
-        let omitted = take_omitted(&mut self.budget.lock(), now);
-        if let Some(omitted) = omitted {
-            summarise(omitted, &mut lines.text);
+        let suppressed = take_suppressed(&mut self.rate_limiter.lock(), now);
+        if let Some(suppressed) = suppressed {
+            summarise(suppressed, &mut lines.text);
         }
     }
 
@@ -185,14 +185,14 @@ impl AccessLog {
 
     /// Logs a change of the settings, or an attempt. Each of `settings` is a name, or `name=value`.
     pub fn record_settings(&self, requester: &Requester, settings: &[String], status: &Status) {
-        self.record("Settings/Change", requester, status, Certainty::Known, |line| {
+        self.record("Settings/Change", requester, status, OutcomeStatus::Known, |line| {
             line.list("settings", settings.iter().map(String::as_bytes), Line::quoted);
         });
     }
 
     /// Logs a request for a standby to fail over to the cluster with this ID.
     pub(crate) fn record_takeover(&self, requester: &Requester, cluster: u64, status: &Status) {
-        self.record("Standby/Takeover", requester, status, Certainty::Known, |line| {
+        self.record("Standby/Takeover", requester, status, OutcomeStatus::Known, |line| {
             line.id("cluster", cluster);
         });
     }
@@ -200,13 +200,13 @@ impl AccessLog {
     /// Logs a request on the peer port to promote a learner.
     pub fn record_promotion(&self, requester: &Requester, member: u64, result: Result<(), Error>) {
         let status = result.map_or_else(Status::from, |()| Status::OK);
-        let certainty = match result {
-            Err(Error::Timeout | Error::NoLeader | Error::Stopped) => Certainty::Unknown,
-            _ => Certainty::Known,
+        let outcome_status = match result {
+            Err(Error::Timeout | Error::NoLeader | Error::Stopped) => OutcomeStatus::Unknown,
+            _ => OutcomeStatus::Known,
         };
         let method = text::method(Rpc::ClusterMemberPromote);
-        self.record(method, requester, &status, certainty, |line| {
-            line.plain("port", "peer");
+        self.record(method, requester, &status, outcome_status, |line| {
+            line.raw_str("port", "peer");
             line.id("member", member);
         });
     }
@@ -215,39 +215,45 @@ impl AccessLog {
     fn record(
         &self,
         method: &'static str,
-        Requester { remote, user, begun }: &Requester,
+        Requester { remote, user, started_at }: &Requester,
         status: &Status,
-        certainty: Certainty,
+        outcome_status: OutcomeStatus,
         details: impl FnOnce(&mut Line<'_>),
     ) {
-        let is_outcome_unknown = certainty == Certainty::Unknown;
-        let account = match status.code {
+        let is_outcome_unknown = outcome_status == OutcomeStatus::Unknown;
+        let class = match status.code {
             Code::Ok => None,
             _ if is_outcome_unknown => Some(RateLimitClass::UnknownOutcome),
-            _ => Some(RateLimitClass::of_failure(user.as_ref())),
+            _ => Some(RateLimitClass::for_failure(user.as_ref())),
         };
-        if account.is_some_and(|account| !self.has_capacity(account)) {
+        if class.is_some_and(|class| !self.has_capacity(class)) {
             let host = remote.as_ref().map(Remote::host).unwrap_or_default().to_owned();
             let user = user.clone();
             let result = status.code;
-            return self.omit(RequestKind { method, host, user, result, is_outcome_unknown });
+            return self.count_suppressed(RequestKind {
+                method,
+                host,
+                user,
+                result,
+                is_outcome_unknown,
+            });
         }
         let mut text = String::new();
-        let mut line = Line::begin(&mut text, &time_now(), method);
-        if account.is_some() {
-            line.make_brief();
+        let mut line = Line::start(&mut text, &time_now(), method);
+        if class.is_some() {
+            line.set_brief();
         }
         if let Some(remote) = remote {
             line.client(remote, user.as_deref());
         }
         details(&mut line);
         if is_outcome_unknown {
-            line.plain("outcome", "unknown");
+            line.raw_str("outcome", "unknown");
         }
-        line.result(begun.elapsed(), status);
+        line.result(started_at.elapsed(), status);
         line.end();
-        if let Some(account) = account {
-            self.charge(account, text.len());
+        if let Some(class) = class {
+            self.charge(class, text.len());
         }
         self.append(&text);
     }
@@ -256,7 +262,7 @@ impl AccessLog {
     #[must_use]
     pub fn gap(dropped: u64) -> String {
         let mut text = String::new();
-        let mut line = Line::begin(&mut text, &time_now(), "AccessLog/Gap");
+        let mut line = Line::start(&mut text, &time_now(), "AccessLog/Gap");
         line.number("dropped", dropped);
         line.end();
         text
@@ -264,17 +270,17 @@ impl AccessLog {
 }
 
 /// Writes the summary line for suppressed requests.
-fn summarise(Omitted { total, kinds }: Omitted, out: &mut String) {
-    let mut line = Line::begin(out, &time_now(), "AccessLog/Omitted");
+fn summarise(Suppressed { total, kinds }: Suppressed, out: &mut String) {
+    let mut line = Line::start(out, &time_now(), "AccessLog/Omitted");
     line.number("omitted", total);
     let kinds = kinds.into_iter().map(|(kind, count)| (kind.method, (kind, count)));
     line.objects("kinds", "request", kinds, |line, (kind, count)| {
         line.text("host", kind.host.as_bytes());
         line.text("user", kind.user.unwrap_or_default().as_bytes());
         if kind.is_outcome_unknown {
-            line.plain("outcome", "unknown");
+            line.raw_str("outcome", "unknown");
         }
-        line.plain("result", kind.result.name());
+        line.raw_str("result", kind.result.name());
         line.number("count", count);
     });
     line.end();
@@ -305,20 +311,23 @@ mod tests {
     }
 
     #[test]
-    fn refused_changes_of_settings_are_brief_and_limited() {
+    fn rejected_changes_of_settings_are_brief_and_limited() {
         let log = AccessLog::default();
         let mut lines = Lines::default();
         let names = vec!["\0".repeat(2000); 100];
-        let refused = Error::PermissionDenied.into();
+        let rejected = Error::PermissionDenied.into();
         for _ in 0..1000 {
-            log.record_settings(&Requester::signal(), &names, &refused);
+            log.record_settings(&Requester::signal(), &names, &rejected);
         }
         log.record_settings(&Requester::signal(), &["a=1".to_owned()], &Status::OK);
         log.take_last(&mut lines);
         let lines: Vec<&str> = lines.text.lines().collect();
-        let [refusals @ .., changed, summary] = &lines[..] else { panic!("{lines:?}") };
-        assert!(refusals.len() < 500 && refusals.iter().all(|line| line.len() < 1024));
+        let [rejections @ .., changed, summary] = &lines[..] else { panic!("{lines:?}") };
+        assert!(rejections.len() < 500 && rejections.iter().all(|line| line.len() < 1024));
         assert!(changed.contains(r#""settings":["a=1"]"#), "{changed}");
-        assert!(summary.contains(&format!(r#""omitted":{},"#, 1000 - refusals.len())), "{summary}");
+        assert!(
+            summary.contains(&format!(r#""omitted":{},"#, 1000 - rejections.len())),
+            "{summary}"
+        );
     }
 }

@@ -4,8 +4,22 @@
 use api::service::Rpc;
 use api::wire::{Field, Reader, Value, append_varint};
 
-/// A recorded field: its name in the log, the field numbers that lead to it, and how it is written.
-pub(super) type Recorded = (&'static str, &'static [u32], Format);
+/// A field of a message that is written to the log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FieldSpec {
+    /// Its name in the log.
+    pub(super) name: &'static str,
+    /// The protobuf field numbers that lead to it.
+    pub(super) path: &'static [u32],
+    pub(super) format: Format,
+}
+
+/// Makes a [`FieldSpec`]. Unlike a function call, a struct literal can be borrowed for `'static`.
+macro_rules! field {
+    ($name:literal, $path:expr, $format:expr) => {
+        FieldSpec { name: $name, path: $path, format: $format }
+    };
+}
 
 /// How the value of a field is written.
 #[derive(Clone, Copy, Debug)]
@@ -18,17 +32,17 @@ pub(super) enum Format {
     /// A number in hexadecimal, as etcdctl shows members and leases.
     Id,
     /// An enum with these names. A missing field has the first.
-    Choice(&'static [&'static str]),
+    Enum(&'static [&'static str]),
 }
 
-use Format::{Choice, Id, Number, Text, Texts};
+use Format::{Enum, Id, Number, Text, Texts};
 
-const KEY: Recorded = ("key", &[1], Text);
-const RANGE_END: Recorded = ("range_end", &[2], Text);
-const LEASE: Recorded = ("lease", &[1], Id);
-const MEMBER: Recorded = ("member", &[1], Id);
-const TARGET_USER: Recorded = ("target_user", &[1], Text);
-const ROLE: Recorded = ("role", &[1], Text);
+const KEY: FieldSpec = field!("key", &[1], Text);
+const RANGE_END: FieldSpec = field!("range_end", &[2], Text);
+const LEASE: FieldSpec = field!("lease", &[1], Id);
+const MEMBER: FieldSpec = field!("member", &[1], Id);
+const TARGET_USER: FieldSpec = field!("target_user", &[1], Text);
+const ROLE: FieldSpec = field!("role", &[1], Text);
 
 /// The numbers of fields in a `TxnRequest`.
 const COMPARE: u32 = 1;
@@ -44,55 +58,60 @@ const OP_DELETE_RANGE: u32 = 3;
 const OP_TXN: u32 = 4;
 
 /// The recorded fields of a request. A transaction has none.
-pub(super) const fn of_request(rpc: Rpc) -> &'static [Recorded] {
+pub(super) const fn request_fields(rpc: Rpc) -> &'static [FieldSpec] {
     match rpc {
-        Rpc::KvRange | Rpc::KvRangeStream => &[KEY, RANGE_END, ("at_revision", &[4], Number)],
+        Rpc::KvRange | Rpc::KvRangeStream => &[KEY, RANGE_END, field!("at_revision", &[4], Number)],
         Rpc::KvDeleteRange => &[KEY, RANGE_END],
-        Rpc::KvPut => &[KEY, ("lease", &[3], Id)],
-        Rpc::KvCompact => &[("compact_revision", &[1], Number)],
-        Rpc::Watch => &[("key", &[1, 1], Text), ("range_end", &[1, 2], Text)],
-        Rpc::LeaseGrant => &[("ttl", &[1], Number)],
+        Rpc::KvPut => &[KEY, field!("lease", &[3], Id)],
+        Rpc::KvCompact => &[field!("compact_revision", &[1], Number)],
+        Rpc::Watch => &[field!("key", &[1, 1], Text), field!("range_end", &[1, 2], Text)],
+        Rpc::LeaseGrant => &[field!("ttl", &[1], Number)],
         Rpc::LeaseRevoke | Rpc::LeaseKeepAlive | Rpc::LeaseTimeToLive => &[LEASE],
-        Rpc::ClusterMemberAdd => &[("peer_urls", &[1], Texts)],
-        Rpc::ClusterMemberUpdate => &[MEMBER, ("peer_urls", &[2], Texts)],
+        Rpc::ClusterMemberAdd => &[field!("peer_urls", &[1], Texts)],
+        Rpc::ClusterMemberUpdate => &[MEMBER, field!("peer_urls", &[2], Texts)],
         Rpc::ClusterMemberRemove | Rpc::ClusterMemberPromote | Rpc::MaintenanceMoveLeader => {
             &[MEMBER]
         }
         Rpc::MaintenanceAlarm => &[
-            ("action", &[1], Choice(&["GET", "ACTIVATE", "DEACTIVATE"])),
-            ("member", &[2], Id),
-            ("alarm", &[3], Choice(&["NONE", "NOSPACE", "CORRUPT"])),
+            field!("action", &[1], Enum(&["GET", "ACTIVATE", "DEACTIVATE"])),
+            field!("member", &[2], Id),
+            field!("alarm", &[3], Enum(&["NONE", "NOSPACE", "CORRUPT"])),
         ],
-        Rpc::MaintenanceDowngrade => {
-            &[("action", &[1], Choice(&["VALIDATE", "ENABLE", "CANCEL"])), ("version", &[2], Text)]
-        }
+        Rpc::MaintenanceDowngrade => &[
+            field!("action", &[1], Enum(&["VALIDATE", "ENABLE", "CANCEL"])),
+            field!("version", &[2], Text),
+        ],
         Rpc::Authenticate
         | Rpc::AuthUserAdd
         | Rpc::AuthUserGet
         | Rpc::AuthUserDelete
         | Rpc::AuthUserChangePassword => &[TARGET_USER],
-        Rpc::AuthUserGrantRole | Rpc::AuthUserRevokeRole => &[TARGET_USER, ("role", &[2], Text)],
+        Rpc::AuthUserGrantRole | Rpc::AuthUserRevokeRole => {
+            &[TARGET_USER, field!("role", &[2], Text)]
+        }
         Rpc::AuthRoleAdd | Rpc::AuthRoleGet | Rpc::AuthRoleDelete => &[ROLE],
         Rpc::AuthRoleGrantPermission => &[
             ROLE,
-            ("permission", &[2, 1], Choice(&["READ", "WRITE", "READWRITE"])),
-            ("key", &[2, 2], Text),
-            ("range_end", &[2, 3], Text),
+            field!("permission", &[2, 1], Enum(&["READ", "WRITE", "READWRITE"])),
+            field!("key", &[2, 2], Text),
+            field!("range_end", &[2, 3], Text),
         ],
-        Rpc::AuthRoleRevokePermission => &[ROLE, ("key", &[2], Text), ("range_end", &[3], Text)],
-        Rpc::Lock | Rpc::ElectionCampaign => &[KEY, ("lease", &[2], Id)],
+        Rpc::AuthRoleRevokePermission => {
+            &[ROLE, field!("key", &[2], Text), field!("range_end", &[3], Text)]
+        }
+        Rpc::Lock | Rpc::ElectionCampaign => &[KEY, field!("lease", &[2], Id)],
         Rpc::LockUnlock | Rpc::ElectionLeader | Rpc::ElectionObserve => &[KEY],
-        Rpc::ElectionProclaim | Rpc::ElectionResign => &[("key", &[1, 2], Text)],
+        Rpc::ElectionProclaim | Rpc::ElectionResign => &[field!("key", &[1, 2], Text)],
         _ => &[],
     }
 }
 
 /// The recorded fields of a response, besides its [`revision`].
-pub(super) const fn of_response(rpc: Rpc) -> &'static [Recorded] {
+pub(super) const fn response_fields(rpc: Rpc) -> &'static [FieldSpec] {
     match rpc {
-        Rpc::KvDeleteRange => &[("deleted", &[2], Number)],
-        Rpc::LeaseGrant => &[("lease", &[2], Id)],
-        Rpc::ClusterMemberAdd => &[("member", &[2, 1], Id)],
+        Rpc::KvDeleteRange => &[field!("deleted", &[2], Number)],
+        Rpc::LeaseGrant => &[field!("lease", &[2], Id)],
+        Rpc::ClusterMemberAdd => &[field!("member", &[2, 1], Id)],
         _ => &[],
     }
 }
@@ -118,7 +137,7 @@ pub(super) fn operation_of_entry(entry: &[u8]) -> &[u8] {
 pub(super) fn is_write(rpc: Rpc, request: &[u8]) -> bool {
     match rpc {
         Rpc::KvTxn => operations(request).any(|operation| operation.rpc != Rpc::KvRange),
-        Rpc::MaintenanceAlarm | Rpc::MaintenanceDowngrade => choice(request, &[1]) != 0,
+        Rpc::MaintenanceAlarm | Rpc::MaintenanceDowngrade => enum_value(request, &[1]) != 0,
         Rpc::KvRange
         | Rpc::KvRangeStream
         | Rpc::Watch
@@ -169,9 +188,9 @@ pub(super) fn range(rpc: Rpc, request: &[u8]) -> (&[u8], &[u8]) {
             },
         };
     }
-    let field = |wanted| of_request(rpc).iter().find(|(name, ..)| *name == wanted);
+    let field = |field_name| request_fields(rpc).iter().find(|field| field.name == field_name);
     let [key, range_end] = ["key", "range_end"]
-        .map(|name| field(name).map_or(&[][..], |(_, path, _)| bytes(request, path)));
+        .map(|name| field(name).map_or(&[][..], |field| bytes(request, field.path)));
     (key, range_end)
 }
 
@@ -179,14 +198,14 @@ pub(super) fn range(rpc: Rpc, request: &[u8]) -> (&[u8], &[u8]) {
 #[inline]
 pub(super) fn key(rpc: Rpc, request: &[u8]) -> &[u8] {
     match rpc {
-        Rpc::KvRange | Rpc::KvPut => bytes(request, KEY.1),
+        Rpc::KvRange | Rpc::KvPut => bytes(request, KEY.path),
         _ => range(rpc, request).0,
     }
 }
 
 /// Appends to `out` a request with the same recorded fields, and without most others. `is_logged`
 /// says whether all operations of a transaction are needed.
-pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>) {
+pub(super) fn retain(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>) {
     match rpc {
         // A range has little more than its keys, and a copy is quicker than a selection.
         Rpc::KvRange => out.extend_from_slice(request),
@@ -198,19 +217,19 @@ pub(super) fn keep(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8>)
             append(&mut compare, COMPARE_RANGE_END, range_end);
             append(out, COMPARE, &compare);
         }
-        _ => keep_fields(of_request(rpc), request, out),
+        _ => copy_fields(request_fields(rpc), request, out),
     }
 }
 
-fn keep_fields(recorded: &[Recorded], request: &[u8], out: &mut Vec<u8>) {
+fn copy_fields(specs: &[FieldSpec], request: &[u8], out: &mut Vec<u8>) {
     let mut reader = Reader::new(request);
-    let mut begin = 0;
+    let mut start = 0;
     while let Ok(Some(field)) = reader.next_field() {
         let end = request.len() - reader.remaining();
-        if recorded.iter().any(|(_, path, _)| path[0] == field.number) {
-            out.extend_from_slice(&request[begin..end]);
+        if specs.iter().any(|spec| spec.path[0] == field.number) {
+            out.extend_from_slice(&request[start..end]);
         }
-        begin = end;
+        start = end;
     }
 }
 
@@ -295,16 +314,16 @@ pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8
     })
 }
 
-/// The value that the server reads for a field: the last one that `pick` accepts. So a client
+/// The value that the server reads for a field: the last one that `extract` accepts. So a client
 /// cannot mislead the log by sending a field twice.
 #[inline]
-fn last<'a, T>(message: &'a [u8], path: &[u32], pick: fn(Value<'a>) -> Option<T>) -> Option<T> {
-    let [number] = *path else { return last_nested(message, path, pick) };
+fn last<'a, T>(message: &'a [u8], path: &[u32], extract: fn(Value<'a>) -> Option<T>) -> Option<T> {
+    let [number] = *path else { return last_nested(message, path, extract) };
     let mut reader = Reader::new(message);
     let mut last = None;
     while let Ok(Some(field)) = reader.next_field() {
         if field.number == number {
-            last = pick(field.value).or(last);
+            last = extract(field.value).or(last);
         }
     }
     last
@@ -314,26 +333,26 @@ fn last<'a, T>(message: &'a [u8], path: &[u32], pick: fn(Value<'a>) -> Option<T>
 fn last_nested<'a, T>(
     message: &'a [u8],
     path: &[u32],
-    pick: fn(Value<'a>) -> Option<T>,
+    extract: fn(Value<'a>) -> Option<T>,
 ) -> Option<T> {
     let (number, rest) = path.split_first()?;
-    messages(message, *number).filter_map(|inner| last(inner, rest, pick)).last()
+    messages(message, *number).filter_map(|inner| last(inner, rest, extract)).last()
 }
 
 #[inline]
 pub(super) fn bytes<'a>(message: &'a [u8], path: &[u32]) -> &'a [u8] {
-    let pick = |value| if let Value::Bytes(bytes) = value { Some(bytes) } else { None };
-    last(message, path, pick).unwrap_or_default()
+    let extract = |value| if let Value::Bytes(bytes) = value { Some(bytes) } else { None };
+    last(message, path, extract).unwrap_or_default()
 }
 
 #[inline]
 pub(super) fn number(message: &[u8], path: &[u32]) -> u64 {
-    let pick = |value| if let Value::Varint(number) = value { Some(number) } else { None };
-    last(message, path, pick).unwrap_or_default()
+    let extract = |value| if let Value::Varint(number) = value { Some(number) } else { None };
+    last(message, path, extract).unwrap_or_default()
 }
 
 /// The value of an enum. Decoders ignore all but the low 32 bits of its number.
-pub(super) fn choice(message: &[u8], path: &[u32]) -> u32 {
+pub(super) fn enum_value(message: &[u8], path: &[u32]) -> u32 {
     number(message, path) as u32
 }
 
@@ -341,7 +360,7 @@ pub(super) fn choice(message: &[u8], path: &[u32]) -> u32 {
 /// bytes of long key-value pairs are missing in a frame, so nothing after them can be read.
 #[inline]
 pub(super) fn response_head(rpc: Rpc, response: &[u8]) -> &[u8] {
-    let last_number = if of_response(rpc).is_empty() { 1 } else { 2 };
+    let last_number = if response_fields(rpc).is_empty() { 1 } else { 2 };
     let mut reader = Reader::new(response);
     let mut end = 0;
     while let Ok(Some(field)) = reader.next_field()

@@ -15,7 +15,7 @@ use gotext::json::{self, Style};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::fields::{self, Format, Recorded};
+use super::fields::{self, FieldSpec, Format};
 use super::text;
 use crate::transport::Remote;
 pub(crate) use operations::Applied;
@@ -78,7 +78,7 @@ impl LogTime {
 
 /// Whether the outcome of a request is known when its line is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Certainty {
+pub(super) enum OutcomeStatus {
     Known,
     /// The write may have run, or may still run.
     Unknown,
@@ -96,19 +96,19 @@ pub(super) struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// Begins a line with the time and the method.
-    pub(super) fn begin(out: &'a mut String, time: &str, method: &str) -> Self {
+    /// Starts a line with the time and the method.
+    pub(super) fn start(out: &'a mut String, time: &str, method: &str) -> Self {
         let start = out.len();
         out.push_str("{\"time\":\"");
         out.push_str(time);
         out.push('"');
         let mut line = Self { out, start, text_bytes_max: TEXT_BYTES_MAX, is_brief: false };
-        line.plain("method", method);
+        line.raw_str("method", method);
         line
     }
 
     /// Keeps the rest of the line short, whatever the request contains.
-    pub(super) fn make_brief(&mut self) {
+    pub(super) fn set_brief(&mut self) {
         self.is_brief = true;
         self.text_bytes_max = BRIEF_TEXT_BYTES_MAX;
     }
@@ -119,14 +119,14 @@ impl<'a> Line<'a> {
 
     /// Adds the address, the user and the certificate of the client.
     pub(super) fn client(&mut self, remote: &Remote, user: Option<&str>) {
-        self.plain("client", remote.address());
+        self.raw_str("client", remote.address());
         self.text("user", user.unwrap_or_default().as_bytes());
         self.text("certificate", remote.common_name().unwrap_or_default().as_bytes());
     }
 
     /// Adds what a request is about.
     pub(super) fn request(&mut self, rpc: Rpc, request: &[u8]) {
-        self.fields(fields::of_request(rpc), request);
+        self.fields(fields::request_fields(rpc), request);
     }
 
     /// Adds what a request is about, and the beginning of its response if there is one. A
@@ -135,7 +135,7 @@ impl<'a> Line<'a> {
         let response = response.map(|response| fields::response_head(rpc, response));
         self.request(rpc, request);
         if let Some(response) = response {
-            self.fields(fields::of_response(rpc), response);
+            self.fields(fields::response_fields(rpc), response);
             self.number("revision", fields::revision(response));
         }
     }
@@ -149,18 +149,18 @@ impl<'a> Line<'a> {
     }
 
     /// Adds these fields of a message, unless they are empty or 0.
-    fn fields(&mut self, recorded: &[Recorded], message: &[u8]) {
-        for &(name, path, format) in recorded {
+    fn fields(&mut self, specs: &[FieldSpec], message: &[u8]) {
+        for &FieldSpec { name, path, format } in specs {
             let number = || fields::number(message, path);
             match format {
                 Format::Text => self.text(name, fields::bytes(message, path)),
                 Format::Texts => self.list(name, fields::messages(message, path[0]), Self::quoted),
                 Format::Number => self.number(name, number()),
                 Format::Id => self.id(name, number()),
-                Format::Choice(names) => {
-                    let choice = usize::try_from(fields::choice(message, path)).ok();
-                    let choice = choice.and_then(|at| names.get(at));
-                    self.text(name, choice.unwrap_or(&"UNKNOWN").as_bytes());
+                Format::Enum(names) => {
+                    let variant = usize::try_from(fields::enum_value(message, path)).ok();
+                    let variant = variant.and_then(|index| names.get(index));
+                    self.text(name, variant.unwrap_or(&"UNKNOWN").as_bytes());
                 }
             }
         }
@@ -183,9 +183,9 @@ impl<'a> Line<'a> {
             }
         }
         self.out.push(']');
-        let left_out = items.count();
-        if left_out > 0 {
-            self.number(&format!("more_{name}"), left_out as u64);
+        let suppressed = items.count();
+        if suppressed > 0 {
+            self.number(&format!("more_{name}"), suppressed as u64);
         }
     }
 
@@ -211,7 +211,7 @@ impl<'a> Line<'a> {
 
     /// Adds a string that needs no escapes.
     #[inline(always)]
-    pub(super) fn plain(&mut self, name: &str, text: &str) {
+    pub(super) fn raw_str(&mut self, name: &str, text: &str) {
         self.name(name);
         self.out.push('"');
         self.out.push_str(text);
@@ -244,28 +244,28 @@ impl<'a> Line<'a> {
     }
 
     pub(super) fn quoted(&mut self, bytes: &[u8]) {
-        let (shown, cut) = bytes.split_at(bytes.len().min(self.text_bytes_max));
+        let (prefix, truncated) = bytes.split_at(bytes.len().min(self.text_bytes_max));
         // Binary keys often end with many zeros, which are copied together.
-        let zeros = trailing_zeros(shown);
+        let zeros = trailing_zeros(prefix);
         self.out.push('"');
-        for chunk in shown[..shown.len() - zeros].utf8_chunks() {
+        for chunk in prefix[..prefix.len() - zeros].utf8_chunks() {
             self.valid_text(chunk.valid());
             chunk.invalid().iter().for_each(|byte| self.out.push_str(&ESCAPES[usize::from(*byte)]));
         }
         if zeros > 0 {
             self.out.push_str(&ESCAPED_ZEROS[..zeros * ESCAPES[0].len()]);
         }
-        if !cut.is_empty() {
+        if !truncated.is_empty() {
             self.out.push('…');
         }
         self.out.push('"');
     }
 
     fn valid_text(&mut self, mut text: &str) {
-        let is_plain = |byte: u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
-        while let Some(at) = text.bytes().position(|byte| !is_plain(byte)) {
-            self.out.push_str(&text[..at]);
-            let mut rest = text[at..].chars();
+        let is_unescaped = |byte: u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
+        while let Some(index) = text.bytes().position(|byte| !is_unescaped(byte)) {
+            self.out.push_str(&text[..index]);
+            let mut rest = text[index..].chars();
             match rest.next().unwrap_or_default() {
                 special if special.is_ascii() => self.out.push_str(&ESCAPES[special as usize]),
                 special if gotext::is_print(special) => self.out.push(special),
@@ -306,7 +306,7 @@ impl<'a> Line<'a> {
         self.name("microseconds");
         let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.out.push_str(itoa::Buffer::new().format(microseconds));
-        self.plain("result", status.code.name());
+        self.raw_str("result", status.code.name());
         if status.code != Code::Ok {
             self.text("error", status.message.as_bytes());
         }

@@ -1,7 +1,7 @@
 //! Makes the lines of the access log for the calls of one reactor.
 //!
 //! A write that has run always gets a full line, which is made from what apply reports. Whether it
-//! has run is not taken from the status of its call: see [`OpenWrites`], and
+//! has run is not taken from the status of its call: see [`PendingWrites`], and
 //! [`Logger::record_outcome`].
 
 use std::sync::Arc;
@@ -13,17 +13,17 @@ use jiff::Timestamp;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
-use super::budget::{RateLimitClass, RequestKind};
-use super::line::{Applied, Certainty, Line, LogTime};
-use super::open_writes::{Abandoned, OpenWrite, OpenWrites, Report};
-use super::{AccessLog, KeptRequest, text};
+use super::line::{Applied, Line, LogTime, OutcomeStatus};
+use super::pending_writes::{Abandoned, PendingWrite, PendingWrites, Report};
+use super::rate_limiter::{RateLimitClass, RequestKind};
+use super::{AccessLog, RetainedRequest, text};
 use crate::State;
 use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
 use crate::transport::Remote;
 
 /// The capacity that the buffer for the lines of an event loop iteration keeps.
-const LINES_BYTES_KEPT: usize = 1 << 20;
+const RETAINED_CAPACITY_MAX: usize = 1 << 20;
 /// A failed transaction that is larger is not decoded for its line, because no check has limited
 /// its operations.
 const FAILED_TXN_BYTES_MAX: usize = 64 << 10;
@@ -42,10 +42,10 @@ const TIMEOUTS: [Error; 5] = [
 pub(super) struct LoggedCall<'a> {
     pub(super) call: &'a CallInfo,
     pub(super) remote: &'a Remote,
-    pub(super) request: &'a KeptRequest<&'a [u8]>,
+    pub(super) request: &'a RetainedRequest<&'a [u8]>,
     /// `None` for a request on a stream, which has no result of its own.
     pub(super) result: Option<CallResult<'a>>,
-    pub(super) certainty: Certainty,
+    pub(super) outcome_status: OutcomeStatus,
 }
 
 /// How long a request took, and how it has ended.
@@ -59,7 +59,7 @@ pub(super) struct CallResult<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Detail {
     Full,
-    /// See [`Line::make_brief`].
+    /// See [`Line::set_brief`].
     Brief,
 }
 
@@ -70,7 +70,7 @@ enum LogTrigger {
     Overdue,
     /// It is about to be discarded. If it may have been applied, it is logged regardless of the
     /// rate limit.
-    LastChance,
+    Evicted,
 }
 
 /// The part of a reactor that writes to the access log.
@@ -81,7 +81,7 @@ pub(crate) struct Logger {
     /// The lines of this iteration, and their timestamp.
     lines: String,
     lines_time: LogTime,
-    writes: OpenWrites,
+    writes: PendingWrites,
     /// The method and the client of each lock or election call, as long as its task makes steps.
     tasks: FxHashMap<CallKey, (Rpc, Remote)>,
     /// The call that ends next, and what its request has done.
@@ -97,14 +97,14 @@ impl Logger {
             state: Arc::clone(state),
             lines: String::new(),
             lines_time: LogTime::default(),
-            writes: OpenWrites::default(),
+            writes: PendingWrites::default(),
             tasks: FxHashMap::default(),
             outcome: None,
             proposer: None,
         }
     }
 
-    /// Whether writes must be refused until the writer has caught up.
+    /// Whether writes must be rejected until the writer has caught up.
     #[inline]
     pub(crate) fn is_behind(&self) -> bool {
         self.log.is_behind()
@@ -139,16 +139,16 @@ impl Logger {
     }
 
     /// Whether a call has a write that may still run.
-    pub(super) fn is_open(&self, call: CallKey) -> bool {
+    pub(super) fn is_pending(&self, call: CallKey) -> bool {
         self.writes.contains(call)
     }
 
     /// Defers logging a pending write whose call has ended, until its outcome is known.
-    pub(super) fn hold(
+    pub(super) fn defer(
         &mut self,
         call: &CallInfo,
         remote: &Remote,
-        request: KeptRequest,
+        request: RetainedRequest,
         status: &Status,
     ) {
         let call = *call;
@@ -178,15 +178,15 @@ impl Logger {
             return;
         }
         match self.writes.close(call) {
-            Some(OpenWrite { abandoned: Some(write), .. }) => {
+            Some(PendingWrite { abandoned: Some(write), .. }) => {
                 self.log_abandoned(&write, result.ok(), result.err().unwrap_or(&Status::OK), now);
             }
-            Some(OpenWrite { user: Some(user), .. }) => self.proposer = Some((call, user)),
+            Some(PendingWrite { user: Some(user), .. }) => self.proposer = Some((call, user)),
             _ => {}
         }
     }
 
-    /// Logs a proposal that was applied or refused after it had timed out. `outcome` says what has
+    /// Logs a proposal that was applied or rejected after it had timed out. `outcome` says what has
     /// run.
     pub(crate) fn on_late_result(
         &mut self,
@@ -221,11 +221,11 @@ impl Logger {
     ) {
         let Abandoned { call, remote, report, .. } = write;
         let request = &write.request.borrowed();
-        let took = now.saturating_duration_since(call.begun);
+        let took = now.saturating_duration_since(call.started_at);
         let result = Some(CallResult { took, status });
-        let certainty =
-            if *report == Report::Line { Certainty::KnownLate } else { Certainty::Known };
-        self.log(LoggedCall { call, remote, request, result, certainty }, response);
+        let outcome_status =
+            if *report == Report::Line { OutcomeStatus::KnownLate } else { OutcomeStatus::Known };
+        self.log(LoggedCall { call, remote, request, result, outcome_status }, response);
     }
 
     /// Logs the abandoned writes that have had no outcome for `timeout`. Must be called about once
@@ -233,14 +233,14 @@ impl Logger {
     pub(crate) fn tick(&mut self, now: Instant, timeout: Duration) {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
-            if write.report == Report::Nothing && write.call.begun + timeout <= now {
+            if write.report == Report::Nothing && write.call.started_at + timeout <= now {
                 let has_line = self.log_unknown(write, now, LogTrigger::Overdue);
                 write.report = if has_line { Report::Line } else { Report::Counted };
             }
         }
         let pruned = writes.prune(now);
         for write in pruned.iter().filter(|write| write.report != Report::Line) {
-            self.log_unknown(write, now, LogTrigger::LastChance);
+            self.log_unknown(write, now, LogTrigger::Evicted);
         }
         self.writes = writes;
     }
@@ -250,43 +250,44 @@ impl Logger {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
             if write.report != Report::Line {
-                self.log_unknown(write, now, LogTrigger::LastChance);
+                self.log_unknown(write, now, LogTrigger::Evicted);
             }
         }
         self.submit();
     }
 
     /// Logs that a write's outcome is unknown. Returns whether a line was written.
-    fn log_unknown(&mut self, write: &Abandoned, now: Instant, occasion: LogTrigger) -> bool {
+    fn log_unknown(&mut self, write: &Abandoned, now: Instant, trigger: LogTrigger) -> bool {
         let Abandoned { call, remote, request, status, .. } = write;
-        let took = now.saturating_duration_since(call.begun);
+        let took = now.saturating_duration_since(call.started_at);
         let request = &request.borrowed();
         let result = Some(CallResult { took, status });
-        let subject = LoggedCall { call, remote, request, result, certainty: Certainty::Unknown };
-        let account = if !self.is_anonymous(subject) {
-            match occasion {
+        let logged =
+            LoggedCall { call, remote, request, result, outcome_status: OutcomeStatus::Unknown };
+        let class = if !self.is_anonymous(logged) {
+            match trigger {
                 LogTrigger::Overdue => Some(RateLimitClass::UnknownOutcome),
-                LogTrigger::LastChance => None,
+                LogTrigger::Evicted => None,
             }
         } else if write.report == Report::Nothing {
-            // Apply refuses a write without a user.
+            // Apply rejects a write without a user.
             Some(RateLimitClass::AnonymousFailure)
         } else {
             return false;
         };
-        self.log_limited(subject, account, |line| {
+        self.log_limited(logged, class, |line| {
             line.request(call.rpc, request.message);
             if call.rpc == Rpc::KvTxn {
                 line.requested(request.message);
             }
-            line.plain("outcome", "unknown");
+            line.raw_str("outcome", "unknown");
         })
     }
 
     /// Logs a request that has ended. `response` is its response, if it has one.
-    pub(super) fn log(&mut self, subject: LoggedCall<'_>, response: Option<&Frame>) {
-        let LoggedCall { call, request, result, .. } = subject;
-        let outcome = self.outcome.take_if(|(key, _)| *key == call.key).map(|(_, it)| it);
+    pub(super) fn log(&mut self, logged: LoggedCall<'_>, response: Option<&Frame>) {
+        let LoggedCall { call, request, result, .. } = logged;
+        let outcome = self.outcome.take_if(|(key, _)| *key == call.key).map(|(_, applied)| applied);
         let is_ok = result.is_none_or(|result| result.status.code == Code::Ok);
         let details = |line: &mut Line<'_>| match (&outcome, response) {
             (Some(outcome), _) => line.applied(call.rpc, request.message, outcome),
@@ -297,20 +298,20 @@ impl Logger {
         };
         let has_run = is_ok || outcome.is_some();
         if request.is_write && has_run {
-            self.write_line(subject, Detail::Full, |line| {
+            self.write_line(logged, Detail::Full, |line| {
                 details(line);
                 if !is_ok {
-                    line.plain("outcome", "applied");
+                    line.raw_str("outcome", "applied");
                 }
             });
         } else if !is_ok {
-            self.log_failure(subject);
-        } else if self.is_anonymous(subject) {
-            self.log_limited(subject, Some(RateLimitClass::AnonymousRead), details);
+            self.log_failure(logged);
+        } else if self.is_anonymous(logged) {
+            self.log_limited(logged, Some(RateLimitClass::AnonymousRead), details);
         } else if self.log.has_capacity_for_reads() {
-            self.write_line(subject, Detail::Full, details);
+            self.write_line(logged, Detail::Full, details);
         } else {
-            self.log.omit(kind_of(subject));
+            self.log.count_suppressed(kind_of(logged));
         }
     }
 
@@ -323,14 +324,14 @@ impl Logger {
     }
 
     #[cold]
-    fn log_failure(&mut self, subject: LoggedCall<'_>) {
-        let LoggedCall { call, request, certainty, .. } = subject;
+    fn log_failure(&mut self, logged: LoggedCall<'_>) {
+        let LoggedCall { call, request, outcome_status, .. } = logged;
         // The line of the lock or election has the error of its step.
-        if request.step_of.is_some() && certainty != Certainty::KnownLate {
+        if request.step_of.is_some() && outcome_status != OutcomeStatus::KnownLate {
             return;
         }
-        let account = RateLimitClass::of_failure(request.user.as_ref());
-        self.log_limited(subject, Some(account), |line| {
+        let class = RateLimitClass::for_failure(request.user.as_ref());
+        self.log_limited(logged, Some(class), |line| {
             line.request(call.rpc, request.message);
             if call.rpc == Rpc::KvTxn && request.message.len() <= FAILED_TXN_BYTES_MAX {
                 line.requested(request.message);
@@ -338,22 +339,22 @@ impl Logger {
         });
     }
 
-    /// Writes a brief line if the rate limit of `account` allows it, and otherwise counts the
-    /// request. Without an account there is no limit. Returns whether it wrote the line.
+    /// Writes a brief line if the rate limit of `class` allows it, and otherwise counts the
+    /// request. Without a class there is no limit. Returns whether it wrote the line.
     fn log_limited(
         &mut self,
-        subject: LoggedCall<'_>,
-        account: Option<RateLimitClass>,
+        logged: LoggedCall<'_>,
+        class: Option<RateLimitClass>,
         details: impl FnOnce(&mut Line<'_>),
     ) -> bool {
-        if account.is_some_and(|account| !self.log.has_capacity(account)) {
-            self.log.omit(kind_of(subject));
+        if class.is_some_and(|class| !self.log.has_capacity(class)) {
+            self.log.count_suppressed(kind_of(logged));
             return false;
         }
-        let before = self.lines.len();
-        self.write_line(subject, Detail::Brief, details);
-        if let Some(account) = account {
-            self.log.charge(account, self.lines.len() - before);
+        let start = self.lines.len();
+        self.write_line(logged, Detail::Brief, details);
+        if let Some(class) = class {
+            self.log.charge(class, self.lines.len() - start);
         }
         true
     }
@@ -361,7 +362,7 @@ impl Logger {
     #[inline]
     fn write_line(
         &mut self,
-        LoggedCall { call, remote, request, result, certainty }: LoggedCall<'_>,
+        LoggedCall { call, remote, request, result, outcome_status }: LoggedCall<'_>,
         detail: Detail,
         details: impl FnOnce(&mut Line<'_>),
     ) {
@@ -371,16 +372,16 @@ impl Logger {
         let proposer = self.proposer.as_ref().filter(|(key, _)| *key == call.key);
         let user = proposer.map(|(_, user)| user).or(request.user.as_ref());
         let time = self.lines_time.as_str();
-        let mut line = Line::begin(&mut self.lines, time, text::method(call.rpc));
+        let mut line = Line::start(&mut self.lines, time, text::method(call.rpc));
         if detail == Detail::Brief {
-            line.make_brief();
+            line.set_brief();
         }
         line.client(remote, user.map(|user| &**user));
         if let Some(rpc) = request.step_of {
-            line.plain("step_of", text::method(rpc));
+            line.raw_str("step_of", text::method(rpc));
         }
         details(&mut line);
-        if certainty == Certainty::KnownLate {
+        if outcome_status == OutcomeStatus::KnownLate {
             line.flag("late", true);
         }
         if let Some(CallResult { took, status }) = result {
@@ -395,7 +396,7 @@ impl Logger {
         if !self.lines.is_empty() {
             self.log.append(&self.lines);
             self.lines.clear();
-            self.lines.shrink_to(LINES_BYTES_KEPT);
+            self.lines.shrink_to(RETAINED_CAPACITY_MAX);
         }
     }
 }
@@ -405,13 +406,13 @@ fn is_timeout(status: &Status) -> bool {
     TIMEOUTS.iter().any(|timeout| status.message == timeout.message())
 }
 
-fn kind_of(subject: LoggedCall<'_>) -> RequestKind {
+fn kind_of(logged: LoggedCall<'_>) -> RequestKind {
     RequestKind {
-        method: text::method(subject.call.rpc),
-        host: subject.remote.host().to_owned(),
-        user: subject.request.user.clone(),
-        result: subject.result.map_or(Code::Ok, |result| result.status.code),
-        is_outcome_unknown: subject.certainty == Certainty::Unknown,
+        method: text::method(logged.call.rpc),
+        host: logged.remote.host().to_owned(),
+        user: logged.request.user.clone(),
+        result: logged.result.map_or(Code::Ok, |result| result.status.code),
+        is_outcome_unknown: logged.outcome_status == OutcomeStatus::Unknown,
     }
 }
 

@@ -10,9 +10,9 @@ use hotspots::{Cost, Load, Sampler};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::line::{Certainty, time_now};
+use super::fast_calls::FastCalls;
+use super::line::{OutcomeStatus, time_now};
 use super::logger::{CallResult, LoggedCall, Logger};
-use super::quick_calls::QuickCalls;
 use super::{Activity, HotSpots, SlowRequest, fields, name_text, text};
 use crate::call::CallInfo;
 use crate::message::Frame;
@@ -22,14 +22,14 @@ use crate::{Limits, State};
 /// A request that is this large with its response, or this slow, is always counted. Sampling could
 /// miss it, and counting is cheap by comparison.
 const LARGE_BYTES: usize = 16 << 10;
-const LONG_TIME: Duration = Duration::from_millis(250);
+const SLOW_LATENCY: Duration = Duration::from_millis(250);
 /// Kept requests lie side by side in buffers of this size, so that they share allocations and cache
 /// lines.
 const ARENA_BYTES: usize = 4096;
 
 /// What is needed of a request when its call ends. The owner of the call keeps it.
 #[derive(Clone, Debug)]
-pub(crate) struct KeptRequest<M = KeptMessage> {
+pub(crate) struct RetainedRequest<M = RetainedMessage> {
     pub(super) message: M,
     /// The size of the request, and of the responses that a stream has sent so far.
     pub(crate) bytes: usize,
@@ -41,7 +41,7 @@ pub(crate) struct KeptRequest<M = KeptMessage> {
     pub(super) step_of: Option<Rpc>,
 }
 
-impl<M> KeptRequest<M> {
+impl<M> RetainedRequest<M> {
     /// A request of this size that counts for the hot spots, and is not logged.
     #[inline]
     pub(crate) fn counted(message: M, bytes: usize) -> Self {
@@ -58,35 +58,35 @@ impl<M> KeptRequest<M> {
 
     /// The same request with another form of its message.
     #[inline]
-    fn with<N>(&self, message: N, user: Option<Arc<str>>) -> KeptRequest<N> {
+    fn with<N>(&self, message: N, user: Option<Arc<str>>) -> RetainedRequest<N> {
         let Self { bytes, is_counted, is_logged, is_write, step_of, .. } = *self;
-        KeptRequest { message, bytes, user, is_counted, is_logged, is_write, step_of }
+        RetainedRequest { message, bytes, user, is_counted, is_logged, is_write, step_of }
     }
 }
 
-impl KeptRequest {
-    pub(super) fn borrowed(&self) -> KeptRequest<&[u8]> {
+impl RetainedRequest {
+    pub(super) fn borrowed(&self) -> RetainedRequest<&[u8]> {
         self.with(self.message.as_ref(), self.user.clone())
     }
 }
 
 /// The request message of an in-flight RPC.
 #[derive(Clone, Debug)]
-pub(crate) enum KeptMessage {
-    /// A copy without the values; see [`fields::keep`].
+pub(crate) enum RetainedMessage {
+    /// A copy without the values; see [`fields::retain`].
     Stripped(Bytes),
     /// The log entry that contains it. The proposal holds that in any case, so nothing is copied.
     Entry(Bytes),
 }
 
-impl KeptMessage {
+impl RetainedMessage {
     /// Copies the message of a read, which has no values.
     pub(crate) fn copy_of(read: &[u8]) -> Self {
         Self::Stripped(Bytes::copy_from_slice(read))
     }
 }
 
-impl AsRef<[u8]> for KeptMessage {
+impl AsRef<[u8]> for RetainedMessage {
     fn as_ref(&self) -> &[u8] {
         match self {
             Self::Stripped(message) => message,
@@ -104,7 +104,7 @@ pub(crate) struct Recorder {
     samplers: [Sampler; 2],
     /// A copy of [`hotspots::Slowest::threshold`], which spares most calls the lock.
     slow_threshold: Duration,
-    quick: QuickCalls,
+    fast_calls: FastCalls,
     /// `None` if the access log is off.
     pub(crate) logger: Option<Box<Logger>>,
     /// The unused part of the arena.
@@ -122,7 +122,7 @@ impl Recorder {
             hot_spots: activity.add_reactor(),
             samplers: [Sampler::new(Cost::Low, seed), Sampler::new(Cost::High, !seed)],
             slow_threshold: Duration::ZERO,
-            quick: QuickCalls::new(activity.origin, Duration::ZERO),
+            fast_calls: FastCalls::new(activity.origin, Duration::ZERO),
             logger: activity.access_log.as_ref().map(|log| Box::new(Logger::new(log, state))),
             arena: BytesMut::new(),
             stripped: Vec::new(),
@@ -142,33 +142,36 @@ impl Recorder {
         rpc: Rpc,
         message: &'a [u8],
         limits: &Limits,
-    ) -> Option<KeptRequest<&'a [u8]>> {
+    ) -> Option<RetainedRequest<&'a [u8]>> {
         let is_write = self.has_log() && fields::is_write(rpc, message);
         let is_logged = is_write || (self.has_log() && limits.access_log_reads);
         let is_counted = limits.enable_hot_spots;
-        let request = KeptRequest::counted(message, message.len());
-        (is_logged || is_counted).then_some(KeptRequest {
-            is_counted,
-            is_logged,
-            is_write,
-            ..request
-        })
+        if !is_logged && !is_counted {
+            return None;
+        }
+        let request = RetainedRequest::counted(message, message.len());
+        Some(RetainedRequest { is_counted, is_logged, is_write, ..request })
     }
 
     /// Keeps a step of a lock or an election for the access log, if it is a write. The hot spots
     /// count only the whole call.
-    pub(crate) fn keep_step(&mut self, rpc: Rpc, message: &[u8], of: Rpc) -> Option<KeptRequest> {
+    pub(crate) fn retain_step(
+        &mut self,
+        rpc: Rpc,
+        message: &[u8],
+        parent_rpc: Rpc,
+    ) -> Option<RetainedRequest> {
         if !fields::is_write(rpc, message) {
             return None;
         }
-        let request = KeptRequest {
+        let request = RetainedRequest {
             is_counted: false,
             is_logged: true,
             is_write: true,
-            step_of: Some(of),
-            ..KeptRequest::counted(message, message.len())
+            step_of: Some(parent_rpc),
+            ..RetainedRequest::counted(message, message.len())
         };
-        Some(self.keep(rpc, request, None))
+        Some(self.retain(rpc, request, None))
     }
 
     /// Whether any request is recorded.
@@ -187,21 +190,21 @@ impl Recorder {
     /// Keeps what is needed of a request whose call goes on: its log entry if it has one, or else a
     /// copy.
     #[inline]
-    pub(crate) fn keep(
+    pub(crate) fn retain(
         &mut self,
         rpc: Rpc,
-        request: KeptRequest<&[u8]>,
-        entry: Option<KeptMessage>,
-    ) -> KeptRequest {
-        let KeptRequest { message, is_logged, .. } = request;
+        request: RetainedRequest<&[u8]>,
+        entry: Option<RetainedMessage>,
+    ) -> RetainedRequest {
+        let RetainedRequest { message, is_logged, .. } = request;
         let message =
-            entry.unwrap_or_else(|| KeptMessage::Stripped(self.strip(rpc, message, is_logged)));
+            entry.unwrap_or_else(|| RetainedMessage::Stripped(self.strip(rpc, message, is_logged)));
         request.with(message, None)
     }
 
     fn strip(&mut self, rpc: Rpc, message: &[u8], is_logged: bool) -> Bytes {
         self.stripped.clear();
-        fields::keep(rpc, message, is_logged, &mut self.stripped);
+        fields::retain(rpc, message, is_logged, &mut self.stripped);
         if self.stripped.len() > ARENA_BYTES / 4 {
             return std::mem::take(&mut self.stripped).into();
         }
@@ -219,7 +222,7 @@ impl Recorder {
         &mut self,
         call: &CallInfo,
         remote: &Remote,
-        request: KeptRequest<impl AsRef<[u8]>>,
+        request: RetainedRequest<impl AsRef<[u8]>>,
         result: Result<Option<&Frame>, &Status>,
         now: Instant,
         user: impl FnOnce() -> Option<Arc<str>>,
@@ -232,7 +235,7 @@ impl Recorder {
             _ => false,
         };
         if !is_skipped {
-            self.examine(call, remote, request, result, now, user);
+            self.record_slow_path(call, remote, request, result, now, user);
         }
     }
 
@@ -245,10 +248,10 @@ impl Recorder {
         response: &Frame,
         now: Instant,
     ) -> bool {
-        if self.quick.now != now {
-            self.quick = QuickCalls::new(now, self.slow_threshold.min(LONG_TIME));
+        if self.fast_calls.now != now {
+            self.fast_calls = FastCalls::new(now, self.slow_threshold.min(SLOW_LATENCY));
         }
-        let is_ordinary = self.quick.contains(call.begun, response.took)
+        let is_ordinary = self.fast_calls.contains(call.started_at, response.took)
             && request_bytes + response.message_len() < LARGE_BYTES;
         if is_ordinary { self.samplers[cost(call.rpc) as usize].skip() } else { false }
     }
@@ -256,11 +259,11 @@ impl Recorder {
     /// Measures a call, and passes it on as needed to the hot spots, the list of the slowest
     /// requests and the access log.
     #[inline(never)]
-    fn examine(
+    fn record_slow_path(
         &mut self,
         call: &CallInfo,
         remote: &Remote,
-        mut request: KeptRequest<impl AsRef<[u8]>>,
+        mut request: RetainedRequest<impl AsRef<[u8]>>,
         result: Result<Option<&Frame>, &Status>,
         now: Instant,
         user: impl FnOnce() -> Option<Arc<str>>,
@@ -268,27 +271,27 @@ impl Recorder {
         let response = result.unwrap_or_default();
         request.bytes += response.map_or(0, Frame::message_len);
         let mut took = response.map_or(Duration::ZERO, |frame| frame.took);
-        if now != call.begun {
-            took += now.saturating_duration_since(call.begun);
+        if now != call.started_at {
+            took += now.saturating_duration_since(call.started_at);
         }
-        let busy = if waits_for_others(call.rpc) { Duration::ZERO } else { took };
+        let service_time = if is_blocking_rpc(call.rpc) { Duration::ZERO } else { took };
         let weight = if !request.is_counted {
             None
-        } else if request.bytes >= LARGE_BYTES || busy >= LONG_TIME {
+        } else if request.bytes >= LARGE_BYTES || service_time >= SLOW_LATENCY {
             Some(1)
         } else {
             self.samplers[cost(call.rpc) as usize].sample(|| self.activity.time(now))
         };
-        let is_slow = request.is_counted && busy > self.slow_threshold;
+        let is_slow = request.is_counted && service_time > self.slow_threshold;
         if weight.is_some() || is_slow || request.is_logged {
             let user = request.user.take().or_else(user);
             let request = request.with(request.message.as_ref(), user);
             let status = result.err().unwrap_or(const { &Status::OK });
             if let Some(weight) = weight {
-                self.count(call.rpc, &request, remote, busy, weight, now);
+                self.count(call.rpc, &request, remote, service_time, weight, now);
             }
             if is_slow {
-                self.add_slow(call.rpc, &request, remote, busy, status, now);
+                self.add_slow(call.rpc, &request, remote, service_time, status, now);
             }
             if request.is_logged
                 && let Some(logger) = &mut self.logger
@@ -296,9 +299,9 @@ impl Recorder {
                 // A request on a stream has no result of its own.
                 let has_result = call.rpc.method().kind != Kind::Bidi || result.is_err();
                 let request = &request;
-                let result = has_result.then_some(CallResult { took, status });
-                let certainty = Certainty::Known;
-                logger.log(LoggedCall { call, remote, request, result, certainty }, response);
+                let result = if has_result { Some(CallResult { took, status }) } else { None };
+                let outcome_status = OutcomeStatus::Known;
+                logger.log(LoggedCall { call, remote, request, result, outcome_status }, response);
             }
         }
     }
@@ -306,7 +309,7 @@ impl Recorder {
     fn count(
         &mut self,
         rpc: Rpc,
-        request: &KeptRequest<&[u8]>,
+        request: &RetainedRequest<&[u8]>,
         remote: &Remote,
         took: Duration,
         weight: u64,
@@ -330,7 +333,7 @@ impl Recorder {
     fn add_slow(
         &mut self,
         rpc: Rpc,
-        request: &KeptRequest<&[u8]>,
+        request: &RetainedRequest<&[u8]>,
         remote: &Remote,
         took: Duration,
         status: &Status,
@@ -355,17 +358,17 @@ impl Recorder {
 
     /// Takes a request whose call has ended with `status`. If its write may still run, the logger
     /// keeps it until the outcome comes, and what is returned only counts for the hot spots.
-    pub(crate) fn hold_write(
+    pub(crate) fn defer_write(
         &mut self,
         call: &CallInfo,
         remote: &Remote,
-        request: KeptRequest,
+        request: RetainedRequest,
         status: &Status,
-    ) -> KeptRequest {
+    ) -> RetainedRequest {
         match &mut self.logger {
-            Some(logger) if request.is_write && logger.is_open(call.key) => {
-                logger.hold(call, remote, request.clone(), status);
-                KeptRequest { is_logged: false, ..request }
+            Some(logger) if request.is_write && logger.is_pending(call.key) => {
+                logger.defer(call, remote, request.clone(), status);
+                RetainedRequest { is_logged: false, ..request }
             }
             _ => request,
         }
@@ -386,6 +389,6 @@ fn cost(rpc: Rpc) -> Cost {
 }
 
 /// Whether an RPC blocks on other clients, so that its latency says nothing about the member.
-fn waits_for_others(rpc: Rpc) -> bool {
+fn is_blocking_rpc(rpc: Rpc) -> bool {
     matches!(rpc, Rpc::Lock | Rpc::ElectionCampaign | Rpc::ElectionObserve | Rpc::HealthWatch)
 }

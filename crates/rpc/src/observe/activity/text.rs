@@ -9,8 +9,8 @@ pub(crate) fn name_text(bytes: &[u8]) -> String {
 
 /// Escapes bytes as Go does between quotes. After `bytes_max` bytes, `…` stands for the rest.
 pub(super) fn escape(bytes: &[u8], bytes_max: usize) -> String {
-    let (shown, rest) = bytes.split_at(bytes.len().min(bytes_max));
-    let quoted = gotext::quote(shown);
+    let (prefix, rest) = bytes.split_at(bytes.len().min(bytes_max));
+    let quoted = gotext::quote(prefix);
     format!("{}{}", &quoted[1..quoted.len() - 1], if rest.is_empty() { "" } else { "…" })
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Begins a new trace. As in OpenTelemetry's libraries, the lower half of its ID decides
+    /// Starts a new trace. As in OpenTelemetry's libraries, the lower half of its ID decides
     /// whether it is sampled.
     pub(super) fn root(samples_per_million: u32) -> Self {
         let [high, low] = [random_id(), random_id()].map(u128::from);
@@ -34,9 +34,12 @@ impl Context {
         let span_id = next(16)?;
         let flags = next(2)?;
         // Later versions may add parts.
-        let is_known = version != 0xff && (version > 0 || parts.next().is_none());
+        let is_supported_version = version != 0xff && (version > 0 || parts.next().is_none());
         let state = text("tracestate").filter(|state| state.len() <= STATE_BYTES_MAX);
-        (is_known && trace_id != 0 && span_id != 0).then(|| Self {
+        if !is_supported_version || trace_id == 0 || span_id == 0 {
+            return None;
+        }
+        Some(Self {
             trace_id,
             span_id: u64::try_from(span_id).ok(),
             is_sampled: flags & 1 == 1,

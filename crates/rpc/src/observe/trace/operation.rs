@@ -34,12 +34,12 @@ impl Operation {
 
 /// Truncates the bytes and converts them to valid UTF-8, because a collector would otherwise reject
 /// the whole batch.
-pub(crate) fn shortened(bytes: &[u8]) -> String {
+pub(crate) fn truncate_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..TEXT_BYTES_MAX).unwrap_or(bytes)).into_owned()
 }
 
 fn text(bytes: impl AsRef<[u8]>) -> Value {
-    Text(shortened(bytes.as_ref()))
+    Text(truncate_lossy(bytes.as_ref()))
 }
 
 pub(super) fn call(rpc: Rpc, local: Option<SocketAddr>) -> Operation {
@@ -73,27 +73,34 @@ pub(crate) fn delete_range(key: &[u8], end: &[u8]) -> Operation {
 }
 
 pub(crate) fn txn(txn: &pb::TxnRequest) -> Operation {
-    let steps = || txn.success.iter().filter_map(|op| op.request.as_ref()).map(txn_step);
-    let compared = txn.compare.first().map(|compare| &compare.key[..]);
+    let ops = || txn.success.iter().filter_map(|op| op.request.as_ref()).map(summarize_op);
+    let compare_key = txn.compare.first().map(|compare| &compare.key[..]);
     Operation::new("txn")
-        .with("compare_first_key", text(compared.unwrap_or_default()))
-        .with("success_first_key", text(steps().find_map(|(_, key, _)| key).unwrap_or_default()))
-        .with("success_first_type", text(steps().next().map_or("", |(kind, ..)| kind)))
-        .with("success_first_lease", Int(steps().find_map(|(.., lease)| lease).unwrap_or(-1)))
+        .with("compare_first_key", text(compare_key.unwrap_or_default()))
+        .with("success_first_key", text(ops().find_map(|op| op.key).unwrap_or_default()))
+        .with("success_first_type", text(ops().next().map_or("", |op| op.kind)))
+        .with("success_first_lease", Int(ops().find_map(|op| op.lease).unwrap_or(-1)))
         .with("compare_len", Int(txn.compare.len() as i64))
         .with("success_len", Int(txn.success.len() as i64))
         .with("failure_len", Int(txn.failure.len() as i64))
         .with("read_only", Bool(apply::is_read_only(txn)))
 }
 
-/// The type, the key and the lease of a request within a transaction.
-fn txn_step(request: &Request) -> (&'static str, Option<&[u8]>, Option<i64>) {
-    match request {
-        Request::RequestRange(range) => ("range", Some(&range.key), None),
-        Request::RequestPut(put) => ("put", Some(&put.key), Some(put.lease)),
-        Request::RequestDeleteRange(delete) => ("delete_range", Some(&delete.key), None),
+/// What a span shows of an operation within a transaction.
+struct OpSummary<'a> {
+    kind: &'static str,
+    key: Option<&'a [u8]>,
+    lease: Option<i64>,
+}
+
+fn summarize_op(request: &Request) -> OpSummary<'_> {
+    let (kind, key, lease) = match request {
+        Request::RequestRange(range) => ("range", Some(&range.key[..]), None),
+        Request::RequestPut(put) => ("put", Some(&put.key[..]), Some(put.lease)),
+        Request::RequestDeleteRange(delete) => ("delete_range", Some(&delete.key[..]), None),
         Request::RequestTxn(_) => ("txn", None, None),
-    }
+    };
+    OpSummary { kind, key, lease }
 }
 
 pub(crate) fn compact(request: &pb::CompactionRequest) -> Operation {

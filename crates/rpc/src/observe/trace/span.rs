@@ -5,10 +5,10 @@ use api::{Code, Status};
 use jiff::Timestamp;
 
 use super::context::{Context, random_id};
-use super::operation::{Operation, shortened};
+use super::operation::{Operation, truncate_lossy};
 
-/// Begins a span. Also returns the context for its children.
-pub(super) fn begin(parent: &Context, kind: i32, operation: Operation) -> (Span, Context) {
+/// Starts a span. Also returns the context for its children.
+pub(super) fn start(parent: &Context, kind: i32, operation: Operation) -> (Span, Context) {
     let id = random_id();
     let span = Span {
         trace_id: parent.trace_id.to_be_bytes().to_vec(),
@@ -37,7 +37,7 @@ pub(super) fn with_status(mut span: Span, status: &Status) -> Span {
     if let Unknown | DeadlineExceeded | Unimplemented | Internal | Unavailable | DataLoss =
         status.code
     {
-        let message = shortened(status.message.as_bytes());
+        let message = truncate_lossy(status.message.as_bytes());
         span.status = SpanStatus { message, code: SpanStatus::ERROR };
     }
     span
@@ -53,9 +53,9 @@ fn canonical_name(code: Code) -> String {
     if code == Code::Canceled {
         return "CANCELLED".to_owned();
     }
-    let words =
+    let parts =
         code.name().as_bytes().chunk_by(|a, b| a.is_ascii_uppercase() || b.is_ascii_lowercase());
-    String::from_utf8_lossy(&words.collect::<Vec<_>>().join(&b'_')).to_uppercase()
+    String::from_utf8_lossy(&parts.collect::<Vec<_>>().join(&b'_')).to_uppercase()
 }
 
 fn now() -> u64 {

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use crate::Limits;
 use crate::call::ConnectionKey;
 use crate::call::users::ConnectionCredentials;
-use crate::http::page_streams::HttpStreams;
+use crate::http::streams::HttpStreams;
 use crate::reactor_state::ReactorState;
 use crate::transport::Remote;
 use call::Call;
@@ -57,7 +57,7 @@ pub(crate) struct Http2 {
     /// The server's address, if it is needed for traces.
     local: Option<SocketAddr>,
     /// Requests that are not gRPC calls; `None` if this connection serves gRPC only.
-    pages: Option<HttpStreams>,
+    http_streams: Option<HttpStreams>,
     engine: Server,
     calls: FxHashMap<StreamId, Call>,
     credentials: ConnectionCredentials,
@@ -80,13 +80,13 @@ pub(crate) struct Http2 {
     /// jobs.
     queued_jobs: BTreeSet<StreamId>,
     /// Those of `queued_jobs` whose responses may be small.
-    untried_jobs: BTreeSet<StreamId>,
+    maybe_small_jobs: BTreeSet<StreamId>,
     /// The streams whose jobs were started. Some may have ended since.
     running_jobs: Vec<StreamId>,
     /// The stream of a response that exceeds the limit for all responses by itself. It does not
     /// count against that limit, so that small calls need not wait for its end.
     oversized_response: Option<StreamId>,
-    /// Streams whose responses borrow memory of the database file, which must be given back at the
+    /// Streams whose responses borrow memory of the database file, which must be released at the
     /// end of the iteration.
     borrowed_responses: Vec<StreamId>,
     is_read_paused: bool,
@@ -121,7 +121,7 @@ impl Http2 {
         key: ConnectionKey,
         remote: Remote,
         local: Option<SocketAddr>,
-        pages: Option<HttpStreams>,
+        http_streams: Option<HttpStreams>,
         deadline: Instant,
         reactor: &mut ReactorState,
     ) -> Self {
@@ -140,7 +140,7 @@ impl Http2 {
             key,
             remote,
             local,
-            pages,
+            http_streams,
             engine,
             calls: FxHashMap::default(),
             credentials: ConnectionCredentials::default(),
@@ -150,7 +150,7 @@ impl Http2 {
             queued_calls: VecDeque::new(),
             paused_streams: VecDeque::new(),
             queued_jobs: BTreeSet::new(),
-            untried_jobs: BTreeSet::new(),
+            maybe_small_jobs: BTreeSet::new(),
             running_jobs: Vec::new(),
             oversized_response: None,
             borrowed_responses: Vec::new(),
@@ -195,7 +195,7 @@ impl Http2 {
         if !self.queued_jobs.is_empty() {
             self.start_queued_jobs(reactor);
         }
-        if self.pages.as_ref().is_some_and(HttpStreams::has_used_permits) {
+        if self.http_streams.as_ref().is_some_and(HttpStreams::has_used_permits) {
             self.resume_gateway_reads(reactor);
         }
         if !self.ready_watch_streams.is_empty() {

@@ -20,10 +20,11 @@ use super::proposals::Attachment;
 use crate::call::CallInfo;
 use crate::{AskLeader, LeaderRequest, Link, Token};
 
-/// Commands that may wait for capacity in the apply thread's queue before further ones are refused.
+/// Commands that may wait for capacity in the apply thread's queue before further ones are
+/// rejected.
 const COMMAND_BACKLOG_MAX: usize = 10_000;
 /// The table of waiting calls keeps capacity for this many after a burst.
-const KEPT_WAITING_MAX: usize = 1024;
+const RETAINED_CAPACITY_MAX: usize = 1024;
 /// Fair shares are computed for at least this many reactors, which caps the combined share of one
 /// reactor's connections.
 const REACTORS_MIN: usize = 4;
@@ -35,7 +36,7 @@ pub(crate) struct PendingCommand {
     /// The lease to look up; 0 if the call is about something else.
     pub(crate) lease: i64,
     /// The position of a keep-alive in its stream; `None` if the call is about something else.
-    pub(crate) renewal: Option<u64>,
+    pub(crate) keep_alive_position: Option<u64>,
     /// The auth revision at which the user's permissions were checked, if the response shows keys.
     pub(crate) checked_at: Option<u64>,
     /// What the call needs with its proposal, if that is being prepared.
@@ -46,7 +47,7 @@ impl PendingCommand {
     /// An RPC that needs nothing but the response.
     pub(crate) fn of(call: &CallInfo) -> Self {
         let attachment = Attachment::None;
-        Self { call: *call, lease: 0, renewal: None, checked_at: None, attachment }
+        Self { call: *call, lease: 0, keep_alive_position: None, checked_at: None, attachment }
     }
 }
 
@@ -61,7 +62,7 @@ pub(crate) struct Commands {
     waiting: FxHashMap<u64, (PendingCommand, Option<Arc<()>>)>,
     /// The number of open requests to the leader, for each connection that has some. Those of ended
     /// calls count too.
-    questions: FxHashMap<u32, usize>,
+    in_flight_by_connection: FxHashMap<u32, usize>,
 }
 
 impl Commands {
@@ -70,7 +71,7 @@ impl Commands {
             last_token: Token::start(reactor),
             unsent: VecDeque::new(),
             waiting: FxHashMap::default(),
-            questions: FxHashMap::default(),
+            in_flight_by_connection: FxHashMap::default(),
         }
     }
 
@@ -96,16 +97,22 @@ impl Commands {
             || self.is_within_share(call, link, reactors)
     }
 
-    /// Whether a request of this call to the leader must be refused.
+    /// Whether a request of this call to the leader must be rejected.
     pub(crate) fn is_full(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
-        let open = leader_requests_in_flight(link);
+        let in_flight = leader_requests_in_flight(link);
         let max = link.leader.max_capacity();
-        open >= max || (open >= max / 2 && !self.is_within_share(call, link, reactors))
+        in_flight >= max || (in_flight >= max / 2 && !self.is_within_share(call, link, reactors))
     }
 
     fn is_within_share(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
-        let Some(&open) = self.questions.get(&call.flow.connection) else { return true };
-        open < link.leader.max_capacity() / 4 / reactors.max(REACTORS_MIN) / self.questions.len()
+        let Some(&in_flight) = self.in_flight_by_connection.get(&call.flow.connection) else {
+            return true;
+        };
+        in_flight
+            < link.leader.max_capacity()
+                / 4
+                / reactors.max(REACTORS_MIN)
+                / self.in_flight_by_connection.len()
     }
 
     /// Sends a request to the leader at once. `auth_token` is that of the user, if the leader
@@ -122,14 +129,14 @@ impl Commands {
         let deadline = waiter.call.wait_deadline(&link.limits, now);
         let connection = waiter.call.flow.connection;
         let client = (u64::from(Token(token).reactor()) << u32::BITS) | u64::from(connection);
-        let question = AskLeader { token, client, deadline, request, auth_token };
-        link.leader.try_send(question).map_err(|err| match err {
+        let forwarded = AskLeader { token, client, deadline, request, auth_token };
+        link.leader.try_send(forwarded).map_err(|err| match err {
             mpsc::error::TrySendError::Full(_) => Error::TooManyRequests,
             mpsc::error::TrySendError::Closed(_) => Error::Stopped,
         })?;
-        *self.questions.entry(connection).or_default() += 1;
-        let counted = Arc::clone(&link.state.load_board.leader_requests);
-        self.waiting.insert(token, (waiter, Some(counted)));
+        *self.in_flight_by_connection.entry(connection).or_default() += 1;
+        let in_flight_guard = Arc::clone(&link.state.shared_load.leader_requests);
+        self.waiting.insert(token, (waiter, Some(in_flight_guard)));
         Ok(())
     }
 
@@ -141,25 +148,26 @@ impl Commands {
         link: &Link,
     ) -> Result<(), Error> {
         let token = self.last_token.advance();
-        let question = replica::LeaseQuestion::Sort(ids);
-        link.send_to_consensus(replica::Event::Lease { token, question })?;
+        let query = replica::LeaseQuestion::Sort(ids);
+        link.send_to_consensus(replica::Event::Lease { token, question: query })?;
         self.waiting.insert(token, (PendingCommand::of(call), None));
         Ok(())
     }
 
     /// Removes and returns the RPC that waits for this response.
     pub(crate) fn take(&mut self, token: u64) -> Option<PendingCommand> {
-        let (waiter, counted) = self.waiting.remove(&token)?;
-        if counted.is_some()
-            && let Entry::Occupied(mut open) = self.questions.entry(waiter.call.flow.connection)
+        let (waiter, in_flight_guard) = self.waiting.remove(&token)?;
+        if in_flight_guard.is_some()
+            && let Entry::Occupied(mut count) =
+                self.in_flight_by_connection.entry(waiter.call.flow.connection)
         {
-            *open.get_mut() -= 1;
-            if *open.get() == 0 {
-                open.remove();
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
             }
         }
-        if self.waiting.capacity() > 8 * self.waiting.len().max(KEPT_WAITING_MAX) {
-            self.waiting.shrink_to(KEPT_WAITING_MAX);
+        if self.waiting.capacity() > 8 * self.waiting.len().max(RETAINED_CAPACITY_MAX) {
+            self.waiting.shrink_to(RETAINED_CAPACITY_MAX);
         }
         Some(waiter)
     }
@@ -194,5 +202,5 @@ impl Commands {
 
 /// The open requests of all reactors to the leader.
 fn leader_requests_in_flight(link: &Link) -> usize {
-    Arc::strong_count(&link.state.load_board.leader_requests) - 1
+    Arc::strong_count(&link.state.shared_load.leader_requests) - 1
 }

@@ -14,9 +14,9 @@ use crate::{Limits, Link, State};
 pub(crate) struct Leader {
     /// The leader's member ID; 0 while the cluster has no leader.
     id: u64,
-    /// When it was first seen; `None` if it has not changed since the reactor began.
+    /// When it was first seen; `None` if it has not changed since the reactor started.
     since: Option<Instant>,
-    reactor_begun: Instant,
+    reactor_started_at: Instant,
     transfers: Vec<Transfer>,
 }
 
@@ -31,7 +31,7 @@ struct Transfer {
 impl Leader {
     pub(super) fn new(state: &State, now: Instant) -> Self {
         let id = state.leader.load(Ordering::Relaxed);
-        Self { id, since: None, reactor_begun: now, transfers: Vec::new() }
+        Self { id, since: None, reactor_started_at: now, transfers: Vec::new() }
     }
 
     /// Records whether the leader has changed.
@@ -48,26 +48,26 @@ impl Leader {
     /// stream again costs much more than retrying a call.
     pub(crate) fn is_lost(&self, limits: &Limits, now: Instant) -> bool {
         let grace = 2 * limits.election_timeout;
-        self.id == 0 && now >= self.since.unwrap_or(self.reactor_begun) + grace
+        self.id == 0 && now >= self.since.unwrap_or(self.reactor_started_at) + grace
     }
 
     /// The error for a proposal that timed out, with the likely cause: a leader election while the
     /// request waited, a lost connection to the leader, or, on the leader, lost connections to a
     /// quorum.
-    pub(super) fn timeout_error(&self, begun: Instant, link: &Link) -> Error {
+    pub(super) fn timeout_error(&self, started_at: Instant, link: &Link) -> Error {
         if self.id == 0 {
             return Error::Timeout;
         }
-        if let Some(elected) = self.since {
-            let lost = elected.checked_sub(2 * link.limits.election_timeout);
-            if lost.is_none_or(|lost| begun > lost) && begun < elected {
+        if let Some(elected_at) = self.since {
+            let lost_at = elected_at.checked_sub(2 * link.limits.election_timeout);
+            if lost_at.is_none_or(|lost_at| started_at > lost_at) && started_at < elected_at {
                 return Error::TimeoutDueToLeaderFail;
             }
         }
         let state = &link.state;
         let active_since = state.active_since.read();
-        let begun = begun.into_std();
-        let is_connected = |id: u64| active_since.get(&id).is_some_and(|since| *since < begun);
+        let started_at = started_at.into_std();
+        let is_connected = |id: u64| active_since.get(&id).is_some_and(|since| *since < started_at);
         let is_reachable = if self.id == state.member_id {
             let cluster = state.cluster();
             let others = cluster.members().filter(|member| is_connected(member.id));

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::Failure;
 use crate::call::CallInfo;
-use crate::observe::KeptMessage;
+use crate::observe::RetainedMessage;
 use crate::{Link, State};
 
 /// The failures of a reactor that wait for this member's NOSPACE alarm.
@@ -25,7 +25,7 @@ impl NoSpace {
     pub(crate) fn add(
         &mut self,
         call: &CallInfo,
-        request: Option<KeptMessage>,
+        request: Option<RetainedMessage>,
         link: &Link,
         now: Instant,
     ) {

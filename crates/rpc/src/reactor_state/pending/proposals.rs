@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use super::{CONSENSUS_IS_FULL, Failure, Leader};
 use crate::call::{CallInfo, CallKey, Flow};
 use crate::member::pool::Reservation;
-use crate::observe::{KeptMessage, Observer, ProposalFailure};
-use crate::task::password::LoginAttempt;
+use crate::observe::{Observer, ProposalFailure, RetainedMessage};
+use crate::task::password::AuthAttempt;
 use crate::{Link, RequestIds};
 
 /// What a call needs besides its log entry while it waits.
@@ -32,17 +32,24 @@ pub(crate) enum Attachment {
     /// The same, and the store has many keys in that range.
     LongRange,
     /// The revision of a physical compaction. Its response is sent when the compaction is finished.
-    Purge(i64),
+    PhysicalCompaction(i64),
     /// The new member, for a `MemberAdd`.
     Member(Box<cluster::Member>),
     /// The authentication attempt whose password was verified, for an `Authenticate`.
-    Login(Box<LoginAttempt>),
+    Auth(Box<AuthAttempt>),
     /// The write's reservation in the prefix quotas.
-    Claim(Claim),
+    Quota(Claim),
     /// The same for a change that scans a range of keys.
-    RangeClaim(Box<(Reach, Claim)>),
+    RangeQuota(Box<RangeQuota>),
     /// The change is proposed inside the transaction of its [`mvcc::quota::PinnedValue`].
     Pinned(Box<Pinned>),
+}
+
+/// The quota reservation of a change that scans a range, and the size class of that range.
+#[derive(Debug)]
+pub(crate) struct RangeQuota {
+    reach: Reach,
+    reservation: Claim,
 }
 
 #[derive(Debug)]
@@ -51,7 +58,7 @@ pub(crate) struct Pinned {
     wrapper: Vec<u8>,
     /// The log entry that is proposed in place of the request's own.
     entry: Bytes,
-    claim: Option<Claim>,
+    reservation: Option<Claim>,
 }
 
 impl Pinned {
@@ -62,17 +69,19 @@ impl Pinned {
 }
 
 impl Attachment {
-    pub(crate) fn pinned(wrapper: Vec<u8>, claim: Option<Claim>) -> Self {
-        Self::Pinned(Box::new(Pinned { wrapper, entry: Bytes::new(), claim }))
+    pub(crate) fn pinned(wrapper: Vec<u8>, reservation: Option<Claim>) -> Self {
+        Self::Pinned(Box::new(Pinned { wrapper, entry: Bytes::new(), reservation }))
     }
 
     /// Adds a quota reservation to the attachment of a transaction.
     #[inline]
-    pub(crate) fn with(self, claim: Option<Claim>) -> Self {
-        match (claim, self.reach()) {
+    pub(crate) fn with(self, reservation: Option<Claim>) -> Self {
+        match (reservation, self.reach()) {
             (None, _) => self,
-            (Some(claim), Reach::Keys) => Self::Claim(claim),
-            (Some(claim), reach) => Self::RangeClaim(Box::new((reach, claim))),
+            (Some(reservation), Reach::Keys) => Self::Quota(reservation),
+            (Some(reservation), reach) => {
+                Self::RangeQuota(Box::new(RangeQuota { reach, reservation }))
+            }
         }
     }
 
@@ -81,7 +90,7 @@ impl Attachment {
         match self {
             Self::KeyRange => Reach::ShortRange,
             Self::LongRange => Reach::LongRange,
-            Self::RangeClaim(claimed) => claimed.0,
+            Self::RangeQuota(range) => range.reach,
             _ => Reach::Keys,
         }
     }
@@ -104,16 +113,16 @@ impl PendingProposal {
     }
 
     /// Counts and reports that it ends without a reply from apply.
-    pub(crate) fn report(&self, why: ProposalFailure, link: &Link, observer: &mut Observer) {
-        observer.fail_proposal(&self.call, &self.data, why);
+    pub(crate) fn report(&self, reason: ProposalFailure, link: &Link, observer: &mut Observer) {
+        observer.fail_proposal(&self.call, &self.data, reason);
         link.metrics.server_proposals_failed_total.inc_by(self.is_counted().into());
-        if matches!(why, ProposalFailure::Refused | ProposalFailure::Expired(_)) {
+        if matches!(reason, ProposalFailure::Rejected | ProposalFailure::Expired(_)) {
             link.metrics.server_proposals_pending.sub(self.is_counted().into());
         }
     }
 
     fn into_failure(self, error: Error) -> Failure {
-        Failure::new(self.call.key, error, Some(KeptMessage::Entry(self.data)))
+        Failure::new(self.call.key, error, Some(RetainedMessage::Entry(self.data)))
     }
 }
 
@@ -197,12 +206,12 @@ pub(crate) struct Proposals {
     ids: RequestIds,
     admission: Admission<PendingProposal>,
     /// The number of this iteration's proposals that have no waiting call.
-    silent: usize,
+    unawaited: usize,
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
-    doubts: Doubts,
+    in_doubt: Doubts,
     /// The IDs of the pinned proposals that are in doubt.
-    pinned_doubts: BTreeSet<u64>,
+    pinned_in_doubt: BTreeSet<u64>,
     /// When the last probe for in-doubt proposals was proposed.
     probed_at: Option<Instant>,
 }
@@ -212,10 +221,10 @@ impl Proposals {
         Self {
             ids,
             admission: Admission::default(),
-            silent: 0,
+            unawaited: 0,
             may_have_orphans: false,
-            doubts: Doubts::default(),
-            pinned_doubts: BTreeSet::new(),
+            in_doubt: Doubts::default(),
+            pinned_in_doubt: BTreeSet::new(),
             probed_at: None,
         }
     }
@@ -262,8 +271,9 @@ impl Proposals {
         // Health checks list the alarms.
         let is_urgent = matches!(op, OpRef::Alarm(_))
             || (link.limits.priority_request && matches!(op, OpRef::LeaseRevoke(_)));
-        let proposed = PendingProposal { call: *call, data, attachment };
-        let added = self.admission.add(id, proposed, &user.name, is_urgent, &MemberView(link), now);
+        let pending_proposal = PendingProposal { call: *call, data, attachment };
+        let added =
+            self.admission.add(id, pending_proposal, &user.name, is_urgent, &MemberView(link), now);
         if added.is_err() {
             link.metrics.server_proposals_failed_total.inc_by((!link.state.has_leader()).into());
         }
@@ -281,42 +291,42 @@ impl Proposals {
             change: raft::ConfChange { id: self.ids.next_id(), ..change },
             needs_ready_learner: call.rpc == Rpc::ClusterMemberPromote,
         };
-        let proposed = PendingProposal { call: *call, data: Bytes::new(), attachment };
-        self.admission.add_change(proposal, proposed)
+        let pending_proposal = PendingProposal { call: *call, data: Bytes::new(), attachment };
+        self.admission.add_change(proposal, pending_proposal)
     }
 
     /// Proposes a change that no call waits for. Returns its ID.
-    pub(crate) fn add_silently(&mut self, op: OpRef<'_>) -> u64 {
+    pub(crate) fn add_unawaited(&mut self, op: OpRef<'_>) -> u64 {
         let id = self.ids.next_id();
         let data = encode(id, &auth::Identity::default(), op);
         self.admission.add_unawaited(replica::Proposal { id, data });
-        self.silent += 1;
+        self.unawaited += 1;
         id
     }
 
     /// Records that a proposal without a waiting call was applied. Returns whether it was pinned.
     pub(crate) fn on_unawaited_reply(&mut self, id: u64) -> bool {
-        let was_pinned = self.pinned_doubts.remove(&id);
-        self.doubts.on_applied(id);
-        if self.doubts.is_empty() {
-            self.pinned_doubts.clear();
+        let was_pinned = self.pinned_in_doubt.remove(&id);
+        self.in_doubt.on_applied(id);
+        if self.in_doubt.is_empty() {
+            self.pinned_in_doubt.clear();
         }
         was_pinned
     }
 
     /// Keeps the quota reservation of a write that ends without a result, if it may still be
     /// applied.
-    fn keep_claim(&mut self, ended: &mut Ended<PendingProposal>) {
+    fn retain_reservation(&mut self, ended: &mut Ended<PendingProposal>) {
         if ended.stage != Stage::Sent {
             return;
         }
         match std::mem::take(&mut ended.call.attachment) {
-            Attachment::Claim(claim) => self.doubts.add(claim),
-            Attachment::RangeClaim(claimed) => self.doubts.add(claimed.1),
+            Attachment::Quota(reservation) => self.in_doubt.add(reservation),
+            Attachment::RangeQuota(range) => self.in_doubt.add(range.reservation),
             Attachment::Pinned(pinned) => {
-                self.pinned_doubts.insert(ended.id);
-                if let Some(claim) = pinned.claim {
-                    self.doubts.add(claim);
+                self.pinned_in_doubt.insert(ended.id);
+                if let Some(reservation) = pinned.reservation {
+                    self.in_doubt.add(reservation);
                 }
             }
             other => ended.call.attachment = other,
@@ -326,13 +336,13 @@ impl Proposals {
     /// Proposes a probe for in-doubt proposals if one is due. It lists the alarms, which members of
     /// all releases apply without a user.
     fn probe(&mut self, link: &Link, now: Instant) {
-        if self.doubts.is_empty() || !link.state.has_leader() {
+        if self.in_doubt.is_empty() || !link.state.has_leader() {
             return;
         }
         if self.probed_at.is_none_or(|at| now >= at + link.limits.election_timeout) {
             self.probed_at = Some(now);
-            let id = self.add_silently(OpRef::Alarm(&[]));
-            self.doubts.on_probe(id);
+            let id = self.add_unawaited(OpRef::Alarm(&[]));
+            self.in_doubt.on_probe(id);
         }
     }
 
@@ -361,7 +371,7 @@ impl Proposals {
 
     /// Shares the log entry of a proposal whose call waits.
     pub(super) fn entry(&self, id: u64) -> Option<Bytes> {
-        self.admission.get(id).map(|proposed| proposed.data.clone())
+        self.admission.get(id).map(|pending_proposal| pending_proposal.data.clone())
     }
 
     /// See [`Admission::on_lost`]. The proposal must be pending.
@@ -381,7 +391,7 @@ impl Proposals {
     }
 
     /// See [`Admission::on_doubt`].
-    pub(crate) fn on_doubt(
+    pub(crate) fn on_in_doubt(
         &mut self,
         id: u64,
         is_open: bool,
@@ -389,7 +399,7 @@ impl Proposals {
         observer: &mut Observer,
     ) {
         if let Some(mut ended) = self.admission.on_doubt(id, is_open) {
-            self.keep_claim(&mut ended);
+            self.retain_reservation(&mut ended);
             report_withdrawn(ended, link, observer);
         }
     }
@@ -399,7 +409,7 @@ impl Proposals {
         if self.admission.has_waiting()
             && let Some(mut ended) = self.admission.withdraw(call)
         {
-            self.keep_claim(&mut ended);
+            self.retain_reservation(&mut ended);
             report_withdrawn(ended, link, observer);
         }
         self.may_have_orphans = self.is_waiting();
@@ -411,7 +421,7 @@ impl Proposals {
     }
 
     /// Records that no proposal has outlived its call, if none is pending.
-    pub(crate) fn forget_orphans(&mut self) {
+    pub(crate) fn reset_orphan_flag(&mut self) {
         self.may_have_orphans &= self.is_waiting();
     }
 
@@ -442,7 +452,9 @@ impl Proposals {
             let id = proposal.change.id;
             if let Err(error) = link.send_to_consensus(replica::Event::ProposeConfChange(proposal))
             {
-                failures.extend(self.take(id).map(|it| fail_unsent(it, error, link, observer)));
+                failures.extend(
+                    self.take(id).map(|pending| fail_unsent(pending, error, link, observer)),
+                );
             }
         }
     }
@@ -461,16 +473,20 @@ impl Proposals {
         failures: &mut Vec<Failure>,
     ) {
         let batch = self.admission.take_batch(&MemberView(link), now);
-        let awaited = batch.len() - std::mem::take(&mut self.silent);
+        let awaited = batch.len() - std::mem::take(&mut self.unawaited);
         let count = i64::try_from(awaited).unwrap_or(i64::MAX);
-        let (refused, error) = match link.consensus.try_send(replica::Event::Propose(batch)) {
+        let (rejected, error) = match link.consensus.try_send(replica::Event::Propose(batch)) {
             Ok(()) => return link.metrics.server_proposals_pending.add(count),
-            Err(TrySendError::Full(event)) => (event, observer.too_many(CONSENSUS_IS_FULL)),
+            Err(TrySendError::Full(event)) => {
+                (event, observer.too_many_requests(CONSENSUS_IS_FULL))
+            }
             Err(TrySendError::Closed(event)) => (event, Error::Stopped),
         };
-        let replica::Event::Propose(refused) = refused else { return };
-        for proposed in refused.iter().filter_map(|proposal| self.admission.take(proposal.id)) {
-            failures.push(fail_unsent(proposed, error, link, observer));
+        let replica::Event::Propose(rejected) = rejected else { return };
+        for pending_proposal in
+            rejected.iter().filter_map(|proposal| self.admission.take(proposal.id))
+        {
+            failures.push(fail_unsent(pending_proposal, error, link, observer));
         }
     }
 
@@ -495,26 +511,28 @@ impl Proposals {
         observer: &mut Observer,
         failures: &mut Vec<Failure>,
     ) {
-        // A physical compaction that has begun may take long.
+        // A physical compaction that has started may take long.
         let compacted = link.reader.compact_revision();
-        let is_running = |it: &PendingProposal| matches!(it.attachment, Attachment::Purge(revision) if revision <= compacted);
+        let is_running = |pending: &PendingProposal| matches!(pending.attachment, Attachment::PhysicalCompaction(revision) if revision <= compacted);
         for mut ended in self.admission.expire(&MemberView(link), now, is_running) {
-            self.keep_claim(&mut ended);
-            let Ended { id, call: proposed, stage } = ended;
-            let call = &proposed.call;
-            let why = match stage {
+            self.retain_reservation(&mut ended);
+            let Ended { id, call: pending_proposal, stage } = ended;
+            let call = &pending_proposal.call;
+            let reason = match stage {
                 Stage::QueueTimeout => ProposalFailure::NotSent,
                 Stage::Unsent => ProposalFailure::ExpiredUnsent,
                 Stage::Sent => ProposalFailure::Expired(id),
             };
             let error = match stage.timeout_error() {
-                Error::Timeout if !call.is_late(now) => leader.timeout_error(call.begun, link),
+                Error::Timeout if !call.is_expired(now) => {
+                    leader.timeout_error(call.started_at, link)
+                }
                 error => {
-                    observer.explain(error, "earlier writes have not ended within the timeout")
+                    observer.log_overload(error, "earlier writes have not ended within the timeout")
                 }
             };
-            proposed.report(why, link, observer);
-            failures.push(proposed.into_failure(error));
+            pending_proposal.report(reason, link, observer);
+            failures.push(pending_proposal.into_failure(error));
         }
         self.probe(link, now);
     }
@@ -522,23 +540,23 @@ impl Proposals {
 
 /// Reports a proposal that never reached consensus, and returns the failure of its call.
 fn fail_unsent(
-    proposed: PendingProposal,
+    pending_proposal: PendingProposal,
     error: Error,
     link: &Link,
     observer: &mut Observer,
 ) -> Failure {
-    proposed.report(ProposalFailure::NotSent, link, observer);
-    proposed.into_failure(error)
+    pending_proposal.report(ProposalFailure::NotSent, link, observer);
+    pending_proposal.into_failure(error)
 }
 
 /// Reports a proposal that was withdrawn because its call ended.
 #[cold]
 fn report_withdrawn(ended: Ended<PendingProposal>, link: &Link, observer: &mut Observer) {
-    let why = match ended.stage {
+    let reason = match ended.stage {
         Stage::Sent => ProposalFailure::Expired(ended.id),
         Stage::Unsent | Stage::QueueTimeout => ProposalFailure::Withdrawn,
     };
-    ended.call.report(why, link, observer);
+    ended.call.report(reason, link, observer);
 }
 
 /// Encodes the data of a log entry: its ID, the user, and the operation in the form that every

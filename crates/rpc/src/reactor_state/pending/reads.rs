@@ -17,8 +17,8 @@ use super::proposals::Attachment;
 use super::{CONSENSUS_IS_FULL, Failure};
 use crate::call::CallInfo;
 use crate::member::pool::Reservation;
-use crate::observe::{KeptMessage, Observer, ReadEnd};
-use crate::task::password::LoginAttempt;
+use crate::observe::{Observer, ReadOutcome, RetainedMessage};
+use crate::task::password::AuthAttempt;
 use crate::{Link, Token};
 
 /// A larger request is accounted for individually, so that a rejection affects only its own call.
@@ -43,22 +43,25 @@ pub(crate) enum ReadOp {
     Prepare(Box<Draft>, Attachment),
     /// Check again whether the user may renew this lease, for the keep-alive at this position of
     /// its stream.
-    LeaseRenew(i64, u64),
+    LeaseRenew {
+        id: i64,
+        position: u64,
+    },
     /// Check whether the user may see the keys of this lease, and request its TTL.
     LeaseKeys(i64),
     /// Check a user's password.
-    Authenticate(Box<LoginAttempt>),
+    Authenticate(Box<AuthAttempt>),
     /// Handle the request in the batch's arena again: this member did not know its token the first
     /// time, or its RBAC state may have been stale.
-    Again(Range<usize>),
+    Retry(Range<usize>),
     /// The same for a request of a watch stream, with the stream's ID at the watch hub.
-    WatchAgain(u64, Range<usize>),
+    WatchRetry(u64, Range<usize>),
 }
 
 impl ReadOp {
     #[inline]
     fn is_for_lease(&self) -> bool {
-        matches!(self, Self::LeaseRenew(..) | Self::LeaseKeys(_))
+        matches!(self, Self::LeaseRenew { .. } | Self::LeaseKeys(_))
     }
 }
 
@@ -80,7 +83,7 @@ pub(crate) struct PendingRead {
 impl PendingRead {
     /// Whether it only precedes a write. That must not wait for its client to read, because other
     /// writes wait for its quota reservation.
-    pub(crate) fn is_change(&self) -> bool {
+    pub(crate) fn precedes_write(&self) -> bool {
         matches!(self.op, ReadOp::Prepare(..))
     }
 
@@ -88,8 +91,8 @@ impl PendingRead {
     #[inline]
     pub(crate) fn range_request<'a>(&self, arena: &'a [u8]) -> Option<&'a [u8]> {
         match &self.op {
-            ReadOp::Range(part) | ReadOp::Again(part) if self.call.rpc == Rpc::KvRange => {
-                arena.get(part.clone())
+            ReadOp::Range(range) | ReadOp::Retry(range) if self.call.rpc == Rpc::KvRange => {
+                arena.get(range.clone())
             }
             _ => None,
         }
@@ -98,24 +101,30 @@ impl PendingRead {
     /// Copies the request out of the batch's arena, so that the read can wait longer than the
     /// batch.
     pub(crate) fn detach(mut self, arena: &[u8]) -> (Self, Vec<u8>) {
-        let (ReadOp::Range(part)
-        | ReadOp::RangeStream(part)
-        | ReadOp::Again(part)
-        | ReadOp::WatchAgain(_, part)) = &mut self.op
+        let (ReadOp::Range(range)
+        | ReadOp::RangeStream(range)
+        | ReadOp::Retry(range)
+        | ReadOp::WatchRetry(_, range)) = &mut self.op
         else {
             return (self, Vec::new());
         };
-        let request = arena.get(part.clone()).unwrap_or_default().to_vec();
-        *part = 0..request.len();
+        let request = arena.get(range.clone()).unwrap_or_default().to_vec();
+        *range = 0..request.len();
         (self, request)
     }
 
     /// Reports that the read will not be served.
-    fn report_failure(&self, arena: &[u8], end: ReadEnd, error: Error, observer: &mut Observer) {
+    fn report_failure(
+        &self,
+        arena: &[u8],
+        end: ReadOutcome,
+        error: Error,
+        observer: &mut Observer,
+    ) {
         let status = &error.into();
         match &self.op {
-            ReadOp::Range(part) => {
-                let request = arena.get(part.clone()).unwrap_or_default();
+            ReadOp::Range(range) => {
+                let request = arena.get(range.clone()).unwrap_or_default();
                 observer.end_range(&self.call, request, end, Err(status));
             }
             ReadOp::Txn(request) => {
@@ -133,7 +142,7 @@ pub(crate) struct ReadBatch {
     pub(crate) arena: Vec<u8>,
     pub(crate) waiters: Vec<PendingRead>,
     /// HTTP requests that only need to know that a linearizable read can be served.
-    pub(crate) pages: Vec<oneshot::Sender<Result<(), Error>>>,
+    pub(crate) http_waiters: Vec<oneshot::Sender<Result<(), Error>>>,
     /// Whether reads for leases are among them. Such a batch does not get the longer timeout of
     /// reads that come while others wait.
     has_leases: bool,
@@ -157,7 +166,7 @@ pub(crate) struct Reads {
     /// When the current round of reads times out; see [`Reads::next_deadline`].
     round_end: Instant,
     /// Served batches, whose memory is used again.
-    spares: Vec<ReadBatch>,
+    free_batches: Vec<ReadBatch>,
 }
 
 impl Reads {
@@ -167,7 +176,7 @@ impl Reads {
             batch_id: Token::start(reactor).next(),
             waiting: FxHashMap::default(),
             round_end: now,
-            spares: Vec::new(),
+            free_batches: Vec::new(),
         }
     }
 
@@ -194,13 +203,13 @@ impl Reads {
         }
         let max = link.limits.proposal_bytes_max;
         let memory = link.state.reads_memory.reserve(bytes, max - max / 4);
-        self.batch.memory.push(memory.ok_or_else(|| observer.too_many(MEMORY_IS_FULL))?);
+        self.batch.memory.push(memory.ok_or_else(|| observer.too_many_requests(MEMORY_IS_FULL))?);
         Ok(())
     }
 
     /// Adds an HTTP request to the iteration's batch.
-    pub(crate) fn add_http_read(&mut self, page: oneshot::Sender<Result<(), Error>>) {
-        self.batch.pages.push(page);
+    pub(crate) fn add_http_read(&mut self, sender: oneshot::Sender<Result<(), Error>>) {
+        self.batch.http_waiters.push(sender);
     }
 
     /// Copies a request into the arena of the iteration's batch, and returns its part of that.
@@ -223,7 +232,7 @@ impl Reads {
     }
 
     pub(super) fn batch_len(&self) -> usize {
-        self.batch.waiters.len() + self.batch.pages.len()
+        self.batch.waiters.len() + self.batch.http_waiters.len()
     }
 
     pub(super) fn is_waiting(&self) -> bool {
@@ -238,7 +247,7 @@ impl Reads {
         observer: &mut Observer,
         failures: &mut Vec<Failure>,
     ) {
-        let spare = self.spares.pop().unwrap_or_default();
+        let spare = self.free_batches.pop().unwrap_or_default();
         let mut batch = std::mem::replace(&mut self.batch, spare);
         let id = self.batch_id();
         self.batch_id.advance();
@@ -249,16 +258,16 @@ impl Reads {
         if !self.waiting.is_empty() {
             let max = link.limits.proposal_bytes_max;
             let Some(memory) = link.state.reads_memory.reserve(batch.small_bytes, max) else {
-                let error = observer.too_many(MEMORY_IS_FULL);
-                return self.refuse(batch, error, observer, failures);
+                let error = observer.too_many_requests(MEMORY_IS_FULL);
+                return self.reject(batch, error, observer, failures);
             };
             batch.memory.push(memory);
         }
         match link.send_to_consensus(replica::Event::Read { id }) {
             Ok(()) => drop(self.waiting.insert(id, batch)),
             Err(error) => {
-                let error = observer.explain(error, CONSENSUS_IS_FULL);
-                self.refuse(batch, error, observer, failures);
+                let error = observer.log_overload(error, CONSENSUS_IS_FULL);
+                self.reject(batch, error, observer, failures);
             }
         }
     }
@@ -283,7 +292,7 @@ impl Reads {
     }
 
     /// Fails all reads of a batch.
-    pub(super) fn refuse(
+    pub(super) fn reject(
         &mut self,
         mut batch: ReadBatch,
         error: Error,
@@ -294,12 +303,12 @@ impl Reads {
             // If a read for a lease times out, the client is told that there is no leader.
             let is_leaderless = error == Error::Timeout && read.op.is_for_lease();
             let error = if is_leaderless { Error::NoLeader } else { error };
-            read.report_failure(&batch.arena, ReadEnd::Refused, error, observer);
-            let request = read.range_request(&batch.arena).map(KeptMessage::copy_of);
+            read.report_failure(&batch.arena, ReadOutcome::Rejected, error, observer);
+            let request = read.range_request(&batch.arena).map(RetainedMessage::copy_of);
             failures.push(Failure::new(read.call.key, error, request));
         }
-        for page in batch.pages.drain(..) {
-            let _ = page.send(Err(error));
+        for sender in batch.http_waiters.drain(..) {
+            let _ = sender.send(Err(error));
         }
         self.recycle(batch);
     }
@@ -316,12 +325,12 @@ impl Reads {
             .extract_if(|_, batch| batch.deadline.is_some_and(|deadline| deadline <= now))
             .collect();
         for (_, batch) in expired {
-            self.refuse(batch, Error::Timeout, observer, failures);
+            self.reject(batch, Error::Timeout, observer, failures);
         }
         let error = Error::ContextDeadlineExceeded;
         for batch in self.waiting.values_mut() {
-            for read in batch.waiters.extract_if(.., |read| read.call.is_late(now)) {
-                read.report_failure(&batch.arena, ReadEnd::Expired, error, observer);
+            for read in batch.waiters.extract_if(.., |read| read.call.is_expired(now)) {
+                read.report_failure(&batch.arena, ReadOutcome::Expired, error, observer);
                 failures.push(Failure::new(read.call.key, error, None));
             }
         }
@@ -329,15 +338,15 @@ impl Reads {
 
     /// Keeps the memory of a served batch for a later one.
     pub(crate) fn recycle(&mut self, mut batch: ReadBatch) {
-        const SPARES_MAX: usize = 8;
+        const FREE_BATCHES_MAX: usize = 8;
         const ARENA_MAX: usize = 1 << 20;
-        if self.spares.len() < SPARES_MAX && batch.arena.capacity() <= ARENA_MAX {
+        if self.free_batches.len() < FREE_BATCHES_MAX && batch.arena.capacity() <= ARENA_MAX {
             batch.arena.clear();
             batch.waiters.clear();
             batch.has_leases = false;
             batch.small_bytes = 0;
             batch.memory.clear();
-            self.spares.push(batch);
+            self.free_batches.push(batch);
         }
     }
 }

@@ -14,26 +14,29 @@ use prost::Message;
 
 use crate::call::CallInfo;
 use crate::reactor_state::{ReactorState, ReadOp};
-use crate::service::{Next, Result, ask, decode, decode_for_voter, spawn};
+use crate::service::{Next, Result, decode, decode_for_voter, spawn, submit};
 use crate::task::internal_client::{InternalClient, Origin, is_step};
 
 /// Defers a client's grant until this member knows the role's current permissions.
-pub(crate) fn begin(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
+pub(crate) fn start(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::AuthRoleGrantPermissionRequest = decode_for_voter(reactor, request)?;
     if is_step(call.key) {
-        return ask::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
+        return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     }
-    ask::read_request(reactor, call, request, ReadOp::Again)
+    submit::read_request(reactor, call, request, ReadOp::Retry)
 }
 
 /// Proposes the entries for a grant, once the state is fresh enough.
 pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::AuthRoleGrantPermissionRequest { name, perm } = decode(request)?;
-    // The reactor's own reader may be from before the read index.
-    let plan = perm.as_ref().map(|perm| reactor.link.state.auth.read().plan_grant(&name, perm));
-    let Some((perm, plan)) = perm.zip(plan).filter(|(_, plan)| *plan != GrantPlan::Alone) else {
-        return ask::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
+    let Some(perm) = perm else {
+        return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
     };
+    // The reactor's own reader may be from before the read index.
+    let plan = reactor.link.state.auth.read().plan_grant(&name, &perm);
+    if plan == GrantPlan::Alone {
+        return submit::propose(reactor, call, OpRef::AuthRoleGrantPermission(request));
+    }
     let revocation = pb::AuthRoleRevokePermissionRequest {
         role: name.clone(),
         key: perm.key.clone(),
@@ -43,40 +46,40 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
     let state = Arc::clone(&reactor.link.state);
     // The task continues if the client disconnects, so that the role is not left without any
     // permission for the range.
-    Ok(spawn::unary(reactor, call, |calls, _| async move {
+    Ok(spawn::unary(reactor, call, |client, _| async move {
         if plan == GrantPlan::WithRevocation {
             // Steps that begin together are proposed in one batch, and as a rule take effect
             // together.
             let (revoked, granted) =
-                tokio::join!(biased; revoke(&calls, &revocation), grant(&calls, &request));
+                tokio::join!(biased; revoke(&client, &revocation), grant(&client, &request));
             let response = revoked.and(granted)?;
             // A lost and re-proposed revocation was applied after the grant.
             if state.auth.read().has_permission(&name, &perm) {
                 return Ok(response);
             }
         } else {
-            revoke(&calls, &revocation).await?;
+            revoke(&client, &revocation).await?;
         }
-        grant(&calls, &request).await
+        grant(&client, &request).await
     }))
 }
 
 /// Succeeds also if another client has revoked the permission in the meantime.
 async fn revoke(
-    calls: &InternalClient,
+    client: &InternalClient,
     request: &pb::AuthRoleRevokePermissionRequest,
 ) -> Result<()> {
     let origin = Origin::Internal(Rpc::AuthRoleRevokePermission);
-    match calls.unary(origin, request.encode_to_vec().into()).await {
+    match client.unary(origin, request.encode_to_vec().into()).await {
         Err(status) if status != Error::PermissionNotGranted.into() => Err(status),
         _ => Ok(()),
     }
 }
 
 async fn grant(
-    calls: &InternalClient,
+    client: &InternalClient,
     request: &Bytes,
 ) -> Result<pb::AuthRoleGrantPermissionResponse> {
     let origin = Origin::Internal(Rpc::AuthRoleGrantPermission);
-    decode(&calls.unary(origin, request.clone()).await?)
+    decode(&client.unary(origin, request.clone()).await?)
 }

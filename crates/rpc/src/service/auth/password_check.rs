@@ -8,28 +8,28 @@ use crate::Login;
 
 /// A comparison that takes the same time if the user does not exist.
 pub(crate) struct PasswordCheck {
-    known: Option<HashParts>,
-    usual_cost: u32,
+    stored: Option<HashParts>,
+    fallback_cost: u32,
 }
 
 impl PasswordCheck {
     /// Takes the stored hashes of the user and of root.
-    pub(crate) fn new(user: Option<Bytes>, root: Option<Bytes>, login: &Login) -> Self {
-        let usual = root.and_then(|hash| stored_hash::parse(&hash));
+    pub(crate) fn new(user: Option<Bytes>, root: Option<Bytes>, authenticator: &Login) -> Self {
+        let root_hash = root.and_then(|hash| stored_hash::parse(&hash));
         Self {
-            known: user.and_then(|hash| stored_hash::parse(&hash)),
-            usual_cost: usual.map_or(login.bcrypt_cost, |hash| hash.get_cost()),
+            stored: user.and_then(|hash| stored_hash::parse(&hash)),
+            fallback_cost: root_hash.map_or(authenticator.bcrypt_cost, |hash| hash.get_cost()),
         }
     }
 
     /// Whether this is the user's password. This is slow, so it must not run on a reactor.
     pub(crate) fn accepts(&self, password: &str) -> bool {
-        let (cost, salt) = match &self.known {
+        let (cost, salt) = match &self.stored {
             Some(hash) => (hash.get_cost(), hash.get_salt_raw()),
-            None => (self.usual_cost, [0; 16]),
+            None => (self.fallback_cost, [0; 16]),
         };
-        let given = bcrypt::hash_with_salt(password.as_bytes(), cost, salt).ok();
+        let computed = bcrypt::hash_with_salt(password.as_bytes(), cost, salt).ok();
         // These are hashes, not passwords, so that the time of the comparison reveals nothing.
-        self.known.is_some() && self.known == given
+        self.stored.is_some() && self.stored == computed
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the stored hash of a password by the rules of Go's `x/crypto/bcrypt`.
 //!
 //! A client may set a hash that any tool has made. Go takes more forms than the crate `bcrypt`, and
-//! a user must be able to log in at all members of a mixed cluster.
+//! a user must be able to authenticate at all members of a mixed cluster.
 
 use bcrypt::HashParts;
 
@@ -62,11 +62,11 @@ mod tests {
                     expected = bcrypt::hash_with_salt(password, 4, salt).ok();
                     assert_eq!(parse(&hash), expected);
                 }
-                ["byte", place, ref ranges @ ..] => {
-                    let place = numbers(&[place])[0];
+                ["byte", position, ref ranges @ ..] => {
+                    let position = numbers(&[position])[0];
                     let mut changed = hash.clone();
                     let values = (0..=u8::MAX).filter(|value| {
-                        changed[place] = *value;
+                        changed[position] = *value;
                         matches(&changed)
                     });
                     assert!(values.map(usize::from).eq(numbers(ranges)), "{line}");
@@ -77,10 +77,10 @@ mod tests {
                     assert!(lengths.eq(numbers(ranges)), "{line}");
                 }
                 ["costs", ref costs @ ..] => {
-                    let place = hash.len() - 56;
+                    let position = hash.len() - 56;
                     let mut changed = hash.clone();
                     let found = (0..=u16::MAX).map(u16::to_be_bytes).filter_map(|digits| {
-                        changed[place..place + 2].copy_from_slice(&digits);
+                        changed[position..position + 2].copy_from_slice(&digits);
                         let cost = parse(&changed)?.get_cost();
                         Some(format!("{}={cost}", digits.escape_ascii()))
                     });

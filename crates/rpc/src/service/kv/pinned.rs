@@ -14,7 +14,7 @@ use crate::service::{self, Next, Result, quota, txn};
 
 /// The result of the prefix quota check for a request that is not rejected.
 pub(super) struct QuotaCheck {
-    pub(super) verdict: Verdict,
+    pub(super) decision: Verdict,
     /// The encoded transaction around the put, if it is pinned.
     pub(super) wrapper: Option<Vec<u8>>,
 }
@@ -27,14 +27,14 @@ pub(super) fn check_puts(
     request: &[u8],
     put: PutRequestRef<'_>,
 ) -> Result<QuotaCheck> {
-    if call.may_be_pinned
+    if call.allow_pinning
         && let Some(value) = reactor.link.reader.pin_value(put.key)
         && let Some(wrapper) = wrap(reactor, call, request, &value)
     {
-        let verdict = quota::check_puts(reactor, call, &[value.resolve(put)])?;
-        return Ok(QuotaCheck { verdict, wrapper: Some(wrapper) });
+        let decision = quota::check_puts(reactor, call, &[value.resolve(put)])?;
+        return Ok(QuotaCheck { decision, wrapper: Some(wrapper) });
     }
-    Ok(QuotaCheck { verdict: quota::check_puts(reactor, call, &[put])?, wrapper: None })
+    Ok(QuotaCheck { decision: quota::check_puts(reactor, call, &[put])?, wrapper: None })
 }
 
 /// The encoded transaction around a put; `None` if any member might treat it differently from the
@@ -51,7 +51,7 @@ fn wrap(
         && wrapper.encoded_len() <= reactor.link.limits.max_request_bytes
         && !txn::needs_compatibility_checks(reactor, call, &wrapper)
         && reactor.users.check_txn(call.credentials, &wrapper).is_ok();
-    is_equivalent.then(|| wrapper.encode_to_vec())
+    if is_equivalent { Some(wrapper.encode_to_vec()) } else { None }
 }
 
 /// Converts the reply to the wrapper transaction into the reply to the wrapped request. Returns
@@ -77,5 +77,5 @@ pub(crate) fn retry(reactor: &mut ReactorState, proposal: PendingProposal) -> Re
     drop(attachment);
     let entry = InternalRequestRef::decode(&data).expect("this reactor has encoded it");
     let Some(OpRef::Put(request)) = entry.op else { unreachable!("only puts are pinned") };
-    service::handle(reactor, &CallInfo { may_be_pinned: false, ..call }, request)
+    service::handle(reactor, &CallInfo { allow_pinning: false, ..call }, request)
 }

@@ -101,7 +101,7 @@ fn a_nested_transaction_gets_the_remaining_operation_limit() {
 }
 
 #[test]
-fn an_empty_operation_is_refused() {
+fn an_empty_operation_is_rejected() {
     let txn = pb::TxnRequest {
         success: vec![pb::RequestOp { request: None }],
         ..pb::TxnRequest::default()
@@ -115,7 +115,7 @@ proptest! {
         ranges in prop::collection::vec(("[a-d]{1,2}", "[a-d]{0,2}|\0"), 0..12),
         key in "[a-d]{1,3}",
     ) {
-        let mut deletes = Deletes::default();
+        let mut deletes = DeletedRanges::default();
         for (start, end) in &ranges {
             deletes.insert(start.as_bytes(), end.as_bytes());
         }

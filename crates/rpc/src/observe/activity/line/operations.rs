@@ -25,7 +25,7 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    /// From the parts of an [`apply::Reply`]. `None` if the request was refused.
+    /// From the parts of an [`apply::Reply`]. `None` if the request was rejected.
     pub(crate) fn new(outcome: Option<Outcome>, side_effect: Option<SideEffect>) -> Option<Self> {
         let (outcome, deleted_keys) = match side_effect {
             Some(SideEffect::OverQuota(outcome)) => (outcome, Vec::new()),
@@ -77,12 +77,12 @@ impl Line<'_> {
         with_decoded(txn, |txns| {
             // `txns` may also have transactions that a later request in the same operation has
             // replaced.
-            let mut open = vec![0];
+            let mut stack = vec![0];
             let mut writes = Vec::new();
-            while let Some(txn) = open.pop().and_then(|at| txns.get(at)) {
+            while let Some(txn) = stack.pop().and_then(|index| txns.get(index)) {
                 for op in txn.success.iter().chain(&txn.failure) {
                     match op {
-                        CommittedOp::Txn(at) => open.push(*at),
+                        CommittedOp::Txn(index) => stack.push(*index),
                         CommittedOp::Put(_) | CommittedOp::DeleteRange(_) => writes.push(op),
                         CommittedOp::Range(_) | CommittedOp::Empty => {}
                     }
@@ -96,20 +96,21 @@ impl Line<'_> {
         self.flag("succeeded", outcome.succeeded);
         self.name("operations");
         self.out.push('[');
-        let branch =
-            |at: usize, succeeded| txns.get(at).map_or(&[][..], |txn| txn.branch(succeeded)).iter();
-        let mut open = vec![branch(0, outcome.succeeded).zip(&outcome.responses)];
+        let branch = |index: usize, succeeded| {
+            txns.get(index).map_or(&[][..], |txn| txn.branch(succeeded)).iter()
+        };
+        let mut stack = vec![branch(0, outcome.succeeded).zip(&outcome.responses)];
         let mut reads_budget = READS_BYTES_MAX;
         let mut deletions_budget = EMPTY_DELETIONS_BYTES_MAX;
-        let mut left_out = 0;
-        while let Some(ops) = open.last_mut() {
-            let Some((op, done)) = ops.next() else {
-                open.pop();
+        let mut suppressed = 0;
+        while let Some(ops) = stack.last_mut() {
+            let Some((op, op_outcome)) = ops.next() else {
+                stack.pop();
                 continue;
             };
-            let (budget, deleted) = match (op, done) {
-                (CommittedOp::Txn(at), OpOutcome::Txn { succeeded, responses }) => {
-                    open.push(branch(*at, *succeeded).zip(responses));
+            let (budget, deleted) = match (op, op_outcome) {
+                (CommittedOp::Txn(index), OpOutcome::Txn { succeeded, responses }) => {
+                    stack.push(branch(*index, *succeeded).zip(responses));
                     continue;
                 }
                 (CommittedOp::Empty | CommittedOp::Txn(_), _) => continue,
@@ -121,25 +122,25 @@ impl Line<'_> {
                 _ => (None, 0),
             };
             if matches!(budget, Some(0)) {
-                left_out += 1;
+                suppressed += 1;
                 continue;
             }
-            let before = self.out.len();
+            let start = self.out.len();
             self.out.push_str(if self.out.ends_with('[') { "" } else { "," });
             self.operation(op, deleted);
             if let Some(budget) = budget {
-                *budget = budget.saturating_sub(self.out.len() - before);
+                *budget = budget.saturating_sub(self.out.len() - start);
             }
         }
         self.out.push(']');
-        self.number("more_operations", left_out);
+        self.number("more_operations", suppressed);
     }
 
     /// Lists the keys that were deleted with their lease.
     fn deleted_keys(&mut self, keys: &[Bytes]) {
         if !keys.is_empty() {
             self.list("operations", keys.iter(), |line, key| {
-                line.begin_operation(Rpc::KvDeleteRange, key, b"");
+                line.start_operation(Rpc::KvDeleteRange, key, b"");
                 line.number("deleted", 1);
                 line.out.push('}');
             });
@@ -149,15 +150,15 @@ impl Line<'_> {
     fn operation(&mut self, op: &CommittedOp<'_>, deleted: i64) {
         match op {
             CommittedOp::Range(range) => {
-                self.begin_operation(Rpc::KvRange, range.key, range.range_end);
+                self.start_operation(Rpc::KvRange, range.key, range.range_end);
                 self.number("at_revision", range.revision.cast_unsigned());
             }
             CommittedOp::Put(put) => {
-                self.begin_operation(Rpc::KvPut, put.key, b"");
+                self.start_operation(Rpc::KvPut, put.key, b"");
                 self.id("lease", put.lease.cast_unsigned());
             }
             CommittedOp::DeleteRange(delete) => {
-                self.begin_operation(Rpc::KvDeleteRange, delete.key, delete.range_end);
+                self.start_operation(Rpc::KvDeleteRange, delete.key, delete.range_end);
                 self.number("deleted", deleted.cast_unsigned());
             }
             CommittedOp::Empty | CommittedOp::Txn(_) => self.out.push('{'),
@@ -165,7 +166,7 @@ impl Line<'_> {
         self.out.push('}');
     }
 
-    fn begin_operation(&mut self, rpc: Rpc, key: &[u8], range_end: &[u8]) {
+    fn start_operation(&mut self, rpc: Rpc, key: &[u8], range_end: &[u8]) {
         if self.len() > LONG_LINE_BYTES {
             self.text_bytes_max = LONG_LINE_TEXT_BYTES_MAX;
         }
@@ -175,10 +176,10 @@ impl Line<'_> {
     }
 }
 
-/// Calls `then` with a transaction and those nested in it, unless it is malformed.
-fn with_decoded(txn: &[u8], then: impl FnOnce(&[CommittedTxn<'_>])) {
+/// Calls `f` with a transaction and those nested in it, unless it is malformed.
+fn with_decoded(txn: &[u8], f: impl FnOnce(&[CommittedTxn<'_>])) {
     let source = Bytes::copy_from_slice(txn);
     if let Ok(txns) = decode_committed(&source, &source) {
-        then(&txns);
+        f(&txns);
     }
 }

@@ -10,11 +10,11 @@ use super::*;
 
 /// The line of a call, made from the kept request as the recorder does it.
 fn line(rpc: Rpc, request: &[u8], response: Option<&[u8]>) -> String {
-    let mut kept = Vec::new();
+    let mut retained = Vec::new();
     let mut out = String::new();
-    fields::keep(rpc, request, true, &mut kept);
-    let mut line = Line::begin(&mut out, "", text::method(rpc));
-    line.call(rpc, &kept, response);
+    fields::retain(rpc, request, true, &mut retained);
+    let mut line = Line::start(&mut out, "", text::method(rpc));
+    line.call(rpc, &retained, response);
     line.end();
     out
 }
@@ -55,7 +55,7 @@ fn applied(txn: &pb::TxnRequest, succeeded: bool, responses: Vec<OpOutcome>) -> 
 
 fn written(write: impl FnOnce(&mut Line<'_>)) -> String {
     let mut out = String::new();
-    let mut line = Line::begin(&mut out, "", "");
+    let mut line = Line::start(&mut out, "", "");
     write(&mut line);
     line.end();
     out
@@ -156,7 +156,7 @@ fn count_writes(txn: &pb::TxnRequest) -> usize {
 #[test]
 fn no_recorded_field_is_a_value_or_a_password() {
     for route in api::schema::ROUTES.iter() {
-        for (_, path, _) in fields::of_request(route.rpc) {
+        for FieldSpec { path, .. } in fields::request_fields(route.rpc) {
             path.iter().fold(route.input, |message, number| {
                 let field = message.fields.iter().find(|field| field.number == *number);
                 let field = field.expect("a field of the request");
@@ -188,14 +188,14 @@ proptest! {
     }
 
     #[test]
-    fn the_quick_line_of_a_put_equals_the_general_one(key: Vec<u8>, lease: i64, revision: i64) {
+    fn the_fast_path_line_of_a_put_equals_the_general_one(key: Vec<u8>, lease: i64, revision: i64) {
         let request = pb::PutRequest { key: key.into(), lease, ..put(b"") }.encode_to_vec();
         let header = Some(pb::ResponseHeader { revision, ..Default::default() });
         let response = pb::PutResponse { header, ..Default::default() }.encode_to_vec();
         let op = Some(api::internal::OpRef::Put(&request));
         let entry = api::internal::InternalRequestRef { id: 7, username: b"ann", auth_revision: 1, op };
         let mut out = String::new();
-        let mut quick = Line::begin(&mut out, "", "KV/Put");
+        let mut quick = Line::start(&mut out, "", "KV/Put");
         quick.put(fields::operation_of_entry(&api::wire::Encode::encode_to_vec(&entry)), revision);
         quick.end();
         prop_assert_eq!(out, line(Rpc::KvPut, &request, Some(&response)));
@@ -209,7 +209,7 @@ proptest! {
     ) {
         let key = [text.as_bytes(), &bytes, &vec![0; zeros]].concat();
         let mut out = String::new();
-        let mut line = Line::begin(&mut out, "", "");
+        let mut line = Line::start(&mut out, "", "");
         line.out.clear();
         line.quoted(&key);
         prop_assert_eq!(serde_json::from_str(&out).ok(), Some(text::escape(&key, TEXT_BYTES_MAX)));
@@ -228,7 +228,7 @@ proptest! {
         }
         request.extend(&rest);
         let brief = written(|line| {
-            line.make_brief();
+            line.set_brief();
             line.request(METHODS[method].rpc, &request);
             line.requested(&request);
         });

@@ -9,7 +9,7 @@ use super::*;
 use crate::Lines;
 use crate::call::users::CredentialsId;
 use crate::call::{CANCELED, ConnectionKey};
-use crate::observe::KeptMessage;
+use crate::observe::RetainedMessage;
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 const PUT: Outcome = Outcome::Put(PutOutcome { revision: 5, prev_kv: None });
@@ -18,7 +18,7 @@ const PUT: Outcome = Outcome::Put(PutOutcome { revision: 5, prev_kv: None });
 struct Fixture {
     logger: Logger,
     call: CallInfo,
-    request: KeptRequest,
+    request: RetainedRequest,
 }
 
 impl Fixture {
@@ -34,7 +34,7 @@ impl Fixture {
             Instant::now(),
         );
         let put = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
-        let mut request = KeptRequest::counted(KeptMessage::copy_of(&put), put.len());
+        let mut request = RetainedRequest::counted(RetainedMessage::copy_of(&put), put.len());
         request.is_write = true;
         logger.record_write(key, Some("ann".into()));
         Self { logger, call, request }
@@ -44,13 +44,13 @@ impl Fixture {
     fn end(&mut self, status: &Status) {
         let call = &self.call;
         let remote = &Remote::default();
-        if self.logger.is_open(call.key) {
-            self.logger.hold(call, remote, self.request.clone(), status);
+        if self.logger.is_pending(call.key) {
+            self.logger.defer(call, remote, self.request.clone(), status);
         } else {
             let request = &self.request.borrowed();
             let result = Some(CallResult { took: Duration::ZERO, status });
-            let certainty = Certainty::Known;
-            self.logger.log(LoggedCall { call, remote, request, result, certainty }, None);
+            let outcome_status = OutcomeStatus::Known;
+            self.logger.log(LoggedCall { call, remote, request, result, outcome_status }, None);
         }
         self.logger.on_call_ended(call.key);
     }
@@ -75,34 +75,34 @@ fn a_write_that_has_exceeded_the_quota_is_logged_as_applied() {
         (Some(SideEffect::OverQuota(PUT)), json!([["ResourceExhausted", "applied", 5, null]])),
         (None, json!([["ResourceExhausted", null, null, null]])),
     ] {
-        let mut it = Fixture::new();
+        let mut item = Fixture::new();
         let status = Error::NoSpace.into();
         if let Some(applied) = Applied::new(None, side_effect) {
-            it.logger.record_outcome(it.call.key, applied);
+            item.logger.record_outcome(item.call.key, applied);
         }
-        it.logger.on_result(it.call.key, Err(&status), it.call.begun);
-        it.end(&status);
-        assert_eq!(it.lines(), expected);
+        item.logger.on_result(item.call.key, Err(&status), item.call.started_at);
+        item.end(&status);
+        assert_eq!(item.lines(), expected);
     }
 }
 
 #[test]
 fn a_write_that_has_timed_out_is_unknown_until_it_is_applied() {
     for error in TIMEOUTS {
-        let mut it = Fixture::new();
+        let mut item = Fixture::new();
         let status = Status::from(error);
-        let begun = it.call.begun;
-        it.logger.record_expired(9, it.call.key);
-        it.logger.on_result(it.call.key, Err(&status), begun);
-        it.end(&status);
-        it.logger.tick(begun + TIMEOUT / 2, TIMEOUT);
-        assert_eq!(it.lines(), json!([]));
-        it.logger.tick(begun + TIMEOUT, TIMEOUT);
-        it.logger.tick(begun + 2 * TIMEOUT, TIMEOUT);
-        assert_eq!(it.lines(), json!([[status.code.name(), "unknown", null, null]]));
-        it.logger.on_late_result(9, Applied::new(Some(PUT), None), &Status::OK, begun);
-        it.logger.close(begun + 3 * TIMEOUT);
-        assert_eq!(it.lines(), json!([["OK", null, 5, true]]));
+        let started_at = item.call.started_at;
+        item.logger.record_expired(9, item.call.key);
+        item.logger.on_result(item.call.key, Err(&status), started_at);
+        item.end(&status);
+        item.logger.tick(started_at + TIMEOUT / 2, TIMEOUT);
+        assert_eq!(item.lines(), json!([]));
+        item.logger.tick(started_at + TIMEOUT, TIMEOUT);
+        item.logger.tick(started_at + 2 * TIMEOUT, TIMEOUT);
+        assert_eq!(item.lines(), json!([[status.code.name(), "unknown", null, null]]));
+        item.logger.on_late_result(9, Applied::new(Some(PUT), None), &Status::OK, started_at);
+        item.logger.close(started_at + 3 * TIMEOUT);
+        assert_eq!(item.lines(), json!([["OK", null, 5, true]]));
     }
 }
 
@@ -111,23 +111,23 @@ fn the_end_of_a_call_does_not_decide_the_outcome_of_its_write() {
     for status in [CANCELED, Status::fixed(Code::Internal, "garbage after the request")] {
         let mut open = Fixture::new();
         open.end(&status);
-        open.logger.close(open.call.begun);
+        open.logger.close(open.call.started_at);
         assert_eq!(open.lines(), json!([[status.code.name(), "unknown", null, null]]));
 
         let mut withdrawn = Fixture::new();
         withdrawn.end(&status);
-        withdrawn.logger.on_withdrawn(withdrawn.call.key, withdrawn.call.begun);
+        withdrawn.logger.on_withdrawn(withdrawn.call.key, withdrawn.call.started_at);
         assert_eq!(withdrawn.lines(), json!([[status.code.name(), null, null, null]]));
     }
 }
 
 #[test]
 fn a_write_without_an_outcome_is_not_kept_for_ever() {
-    let mut it = Fixture::new();
-    it.end(&CANCELED);
-    it.logger.tick(it.call.begun + Duration::from_secs(60 * 60), TIMEOUT);
-    assert!(!it.logger.is_open(it.call.key));
-    assert_eq!(it.lines(), json!([["Canceled", "unknown", null, null]]));
+    let mut item = Fixture::new();
+    item.end(&CANCELED);
+    item.logger.tick(item.call.started_at + Duration::from_secs(60 * 60), TIMEOUT);
+    assert!(!item.logger.is_pending(item.call.key));
+    assert_eq!(item.lines(), json!([["Canceled", "unknown", null, null]]));
 }
 
 #[test]
@@ -135,16 +135,16 @@ fn a_flood_cannot_take_the_only_line_of_a_write_that_may_have_run() {
     let ends: [fn(&mut Logger, Instant); 2] =
         [Logger::close, |logger, now| logger.tick(now + Duration::from_secs(60 * 60), TIMEOUT)];
     for end in ends {
-        let mut it = Fixture::new();
-        it.logger.log.charge(RateLimitClass::UnknownOutcome, 1 << 20);
-        it.end(&CANCELED);
-        it.logger.tick(it.call.begun + TIMEOUT, TIMEOUT);
+        let mut item = Fixture::new();
+        item.logger.log.charge(RateLimitClass::UnknownOutcome, 1 << 20);
+        item.end(&CANCELED);
+        item.logger.tick(item.call.started_at + TIMEOUT, TIMEOUT);
         let mut summary = Lines::default();
-        it.logger.submit();
-        it.logger.log.take(&mut summary);
+        item.logger.submit();
+        item.logger.log.take(&mut summary);
         let summary: Value = serde_json::from_str(&summary.text).expect("one line");
         assert_eq!(summary["method"], "AccessLog/Omitted");
-        end(&mut it.logger, it.call.begun + TIMEOUT);
-        assert_eq!(it.lines(), json!([["Canceled", "unknown", null, null]]));
+        end(&mut item.logger, item.call.started_at + TIMEOUT);
+        assert_eq!(item.lines(), json!([["Canceled", "unknown", null, null]]));
     }
 }

@@ -2,7 +2,7 @@
 //! requests and unread responses.
 //!
 //! Unsent large ranges hold up only further large ranges. Since only its response shows the size of
-//! a range, a congested connection reads each range speculatively (a *trial*), until it exceeds
+//! a range, a congested connection reads each range speculatively, until it exceeds
 //! [`Account::SMALL_BYTES_MAX`]. If it does, it waits for capacity and is read again.
 
 use api::service::Rpc;
@@ -15,7 +15,7 @@ use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 use crate::service::{self, CallState, CallStream};
 use crate::task::Job;
-use crate::task::claim::TOO_MANY_INCOMPLETE;
+use crate::task::reservation::TOO_MANY_INCOMPLETE;
 
 /// The maximum bytes of incomplete and queued requests that one connection may hold.
 const INCOMPLETE_BYTES_MAX: usize = 128 << 20;
@@ -30,13 +30,13 @@ const JOBS_MAX: usize = 4;
 
 /// The stream ID under which an incomplete header block is counted as an incomplete request; no
 /// stream has it.
-const UNFINISHED_HEAD: StreamId = StreamId(0);
+const HEADER_BLOCK_STREAM: StreamId = StreamId(0);
 
 /// Which responses a connection has buffer capacity for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Capacity {
     All,
-    /// All but ranges that prove large.
+    /// All but ranges that turn out large.
     Small,
     Nothing,
 }
@@ -44,7 +44,7 @@ pub(super) enum Capacity {
 /// Prepares a call that begins with [`Capacity::Small`]. What it sends counts as small, even if it
 /// is a range stream: otherwise nothing would limit the number of such calls.
 #[cold]
-pub(super) fn begin_congested(engine: &mut Server, call: &mut CallInfo) {
+pub(super) fn mark_congested(engine: &mut Server, call: &mut CallInfo) {
     call.is_congested = true;
     if call.rpc == Rpc::KvRangeStream {
         engine.set_account(call.key.stream, Account::Calls);
@@ -65,7 +65,7 @@ impl Http2 {
             > max + exempt.map_or(0, |stream| self.engine.unsent(stream))
     }
 
-    /// Which new requests may begin.
+    /// Which new requests may start.
     pub(super) fn capacity(&self, reactor: &ReactorState) -> Capacity {
         match self.is_full(Account::Bulk, reactor) {
             false => Capacity::All,
@@ -82,12 +82,12 @@ impl Http2 {
         reactor: &mut ReactorState,
     ) {
         self.queued_calls.push_back(stream);
-        self.keep_queued(stream, request, reactor);
+        self.store_queued(stream, request, reactor);
     }
 
     /// Stores a queued request in its call, and accounts for its memory. Exceeding the limit ends
     /// the call.
-    fn keep_queued(
+    fn store_queued(
         &mut self,
         stream: StreamId,
         request: QueuedRequest,
@@ -106,7 +106,7 @@ impl Http2 {
     ) -> Option<QueuedRequest> {
         let call = self.calls.get_mut(&stream)?;
         let request = call.queued_request.take()?;
-        self.incomplete_bytes -= call.uncount(reactor);
+        self.incomplete_bytes -= call.release_incomplete(reactor);
         Some(request)
     }
 
@@ -121,7 +121,7 @@ impl Http2 {
                 }
                 (Some(QueuedRequest::Request(request)), Some(call)) => {
                     if capacity == Capacity::Small {
-                        begin_congested(&mut self.engine, &mut call.info);
+                        mark_congested(&mut self.engine, &mut call.info);
                     }
                     let result = service::dispatch(reactor, &call.info, &request);
                     self.on_result(stream, result, reactor);
@@ -131,14 +131,14 @@ impl Http2 {
         }
     }
 
-    /// Keeps a range stream that has proved large until there is capacity for it.
+    /// Keeps a range stream that has turned out large until there is capacity for it.
     pub(super) fn queue_paused_stream(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some((_, CallState::Stream(CallStream::Range(range)))) = self.call(stream) else {
             return;
         };
         let request = QueuedRequest::Stream(range.request_bytes());
         self.paused_streams.push_back(stream);
-        self.keep_queued(stream, request, reactor);
+        self.store_queued(stream, request, reactor);
         self.resume_paused_streams(reactor);
     }
 
@@ -159,9 +159,9 @@ impl Http2 {
     /// Lets further reads of the gateway begin if there is capacity for responses.
     pub(super) fn resume_gateway_reads(&mut self, reactor: &ReactorState) {
         if !self.is_full(Account::Calls, reactor)
-            && let Some(pages) = &mut self.pages
+            && let Some(http_streams) = &mut self.http_streams
         {
-            pages.return_permits();
+            http_streams.return_permits();
         }
     }
 
@@ -172,8 +172,8 @@ impl Http2 {
         job: Job,
         reactor: &mut ReactorState,
     ) {
-        // The call is among the running ones if its trial has just ended.
-        self.running_jobs.retain(|it| *it != stream && self.calls.contains_key(it));
+        // The call is among the running ones if its speculative read has just ended.
+        self.running_jobs.retain(|running| *running != stream && self.calls.contains_key(running));
         if self.queued_jobs.is_empty()
             && self.running_jobs.len() < JOBS_MAX
             && !self.is_full(Account::Bulk, reactor)
@@ -182,25 +182,25 @@ impl Http2 {
             return job.start();
         }
         self.queued_jobs.insert(stream);
-        if job.proven_bytes.is_none() {
-            self.untried_jobs.insert(stream);
+        if job.known_bytes_min.is_none() {
+            self.maybe_small_jobs.insert(stream);
         }
-        self.keep_queued(stream, QueuedRequest::Job(job), reactor);
+        self.store_queued(stream, QueuedRequest::Job(job), reactor);
         self.start_queued_jobs(reactor);
     }
 
-    /// Starts the oldest jobs as long as there is capacity for responses, or their trials if there
-    /// is capacity only for small ones.
+    /// Starts the oldest jobs as long as there is capacity for responses, or their speculative
+    /// reads if there is capacity only for small ones.
     pub(super) fn start_queued_jobs(&mut self, reactor: &mut ReactorState) {
         self.running_jobs.retain(|stream| self.calls.contains_key(stream));
         while self.running_jobs.len() < JOBS_MAX {
             let (oldest, start): (_, fn(Job)) = match self.capacity(reactor) {
                 Capacity::All => (self.queued_jobs.first(), Job::start),
-                Capacity::Small => (self.untried_jobs.first(), Job::start_trial),
+                Capacity::Small => (self.maybe_small_jobs.first(), Job::start_speculative),
                 Capacity::Nothing => return,
             };
             let Some(&stream) = oldest else { return };
-            self.unqueue_job(stream);
+            self.dequeue_job(stream);
             if let Some(QueuedRequest::Job(job)) = self.take_queued(stream, reactor) {
                 self.running_jobs.push(stream);
                 start(job);
@@ -208,9 +208,9 @@ impl Http2 {
         }
     }
 
-    pub(super) fn unqueue_job(&mut self, stream: StreamId) {
+    pub(super) fn dequeue_job(&mut self, stream: StreamId) {
         if self.queued_jobs.remove(&stream) {
-            self.untried_jobs.remove(&stream);
+            self.maybe_small_jobs.remove(&stream);
         }
     }
 
@@ -223,8 +223,8 @@ impl Http2 {
     /// Returns flow-control window to the client for requests that were handled.
     pub(super) fn release_window(&mut self, stream: StreamId) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
-        let held = std::mem::take(&mut call.unreleased_window_bytes);
-        self.engine.release(stream, held);
+        let unreleased = std::mem::take(&mut call.unreleased_window_bytes);
+        self.engine.release(stream, unreleased);
     }
 
     /// Counts the bytes of an incomplete or queued request, and ends the call if the connection
@@ -233,27 +233,27 @@ impl Http2 {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         let pending =
             call.input.pending() + call.queued_request.as_ref().map_or(0, QueuedRequest::len);
-        let before = std::mem::replace(&mut call.incomplete_bytes, pending);
-        self.incomplete_bytes = self.incomplete_bytes + pending - before;
-        reactor.load.count_incomplete(call.info.key, before, pending);
+        let old_bytes = std::mem::replace(&mut call.incomplete_bytes, pending);
+        self.incomplete_bytes = self.incomplete_bytes + pending - old_bytes;
+        reactor.load.count_incomplete(call.info.key, old_bytes, pending);
         if self.incomplete_bytes > INCOMPLETE_BYTES_MAX {
-            self.end_incomplete(stream, reactor);
+            self.abort_incomplete(stream, reactor);
         }
     }
 
     /// Updates the size of an incomplete header block in the reactor's load.
     pub(super) fn count_header_block(&mut self, reactor: &mut ReactorState) {
-        let now = self.engine.unfinished_block();
-        let before = std::mem::replace(&mut self.header_block_bytes, now);
-        if now != before {
-            let key = CallKey { connection: self.key, stream: UNFINISHED_HEAD };
-            reactor.load.count_incomplete(key, before, now);
+        let new_bytes = self.engine.unfinished_block();
+        let old_bytes = std::mem::replace(&mut self.header_block_bytes, new_bytes);
+        if new_bytes != old_bytes {
+            let key = CallKey { connection: self.key, stream: HEADER_BLOCK_STREAM };
+            reactor.load.count_incomplete(key, old_bytes, new_bytes);
         }
     }
 
     /// Whether a request has not arrived in full, or is queued.
     pub(crate) fn is_incomplete(&self, stream: StreamId) -> bool {
-        if stream == UNFINISHED_HEAD {
+        if stream == HEADER_BLOCK_STREAM {
             return self.header_block_bytes > 0;
         }
         self.calls.get(&stream).is_some_and(|call| call.incomplete_bytes > 0)
@@ -261,8 +261,8 @@ impl Http2 {
 
     /// Ends an incomplete request because such requests hold too much memory. If it is an
     /// incomplete header block, the whole connection ends.
-    pub(crate) fn end_incomplete(&mut self, stream: StreamId, reactor: &mut ReactorState) {
-        if stream == UNFINISHED_HEAD {
+    pub(crate) fn abort_incomplete(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+        if stream == HEADER_BLOCK_STREAM {
             self.engine.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too many incomplete requests");
             return self.count_header_block(reactor);
         }
@@ -279,16 +279,16 @@ impl Http2 {
 
     /// Updates the unwritten byte count in the reactor's load.
     pub(crate) fn count_unwritten(&mut self, reactor: &mut ReactorState) {
-        let now = self.engine.unwritten();
-        let before = std::mem::replace(&mut self.unwritten_bytes, now);
-        reactor.load.unwritten_bytes = reactor.load.unwritten_bytes + now - before;
+        let new_bytes = self.engine.unwritten();
+        let old_bytes = std::mem::replace(&mut self.unwritten_bytes, new_bytes);
+        reactor.load.unwritten_bytes = reactor.load.unwritten_bytes + new_bytes - old_bytes;
     }
 
     /// Whether the client has stopped reading, and holds more than its fair share while unwritten
     /// responses exceed their memory limit.
     pub(super) fn is_stalled(&self, reactor: &ReactorState) -> bool {
         let limits = &reactor.link.limits;
-        reactor.load.is_unwritten_too_much(limits)
+        reactor.load.is_unwritten_over_limit(limits)
             && self.unwritten_bytes > reactor.load.unwritten_max(limits, usize::MAX)
             && self.last_written + limits.stall_timeout <= reactor.now
     }

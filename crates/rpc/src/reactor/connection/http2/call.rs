@@ -3,7 +3,7 @@
 use grpc::server::{Head, MessageReader};
 
 use crate::call::CallInfo;
-use crate::observe::Kept;
+use crate::observe::Retained;
 use crate::reactor::response_writer::ResponseWriter;
 use crate::reactor_state::{PendingRead, ReactorState};
 use crate::service::CallState;
@@ -16,10 +16,10 @@ pub(super) struct Call {
     pub(super) input: MessageReader,
     pub(super) state: CallState,
     /// What is recorded when the call ends; `None` until the one request has arrived.
-    pub(super) kept: Option<Kept>,
+    pub(super) retained: Option<Retained>,
     pub(super) response: ResponseWriter,
     /// Whether the response headers were sent.
-    pub(super) head_sent: bool,
+    pub(super) headers_sent: bool,
     /// Bytes of flow-control window that the client does not get back until the requests in them
     /// are handled.
     pub(super) unreleased_window_bytes: usize,
@@ -59,9 +59,9 @@ impl Call {
             info,
             input: MessageReader::new(head.allows_gzip),
             state,
-            kept: None,
+            retained: None,
             response: ResponseWriter::new(head),
-            head_sent: false,
+            headers_sent: false,
             unreleased_window_bytes: 0,
             queued_request: None,
             incomplete_bytes: 0,
@@ -70,7 +70,7 @@ impl Call {
 
     /// Removes an incomplete or queued request from the reactor's load, and returns how many bytes
     /// were counted for it.
-    pub(super) fn uncount(&mut self, reactor: &mut ReactorState) -> usize {
+    pub(super) fn release_incomplete(&mut self, reactor: &mut ReactorState) -> usize {
         let bytes = std::mem::take(&mut self.incomplete_bytes);
         reactor.load.count_incomplete(self.info.key, bytes, 0);
         bytes

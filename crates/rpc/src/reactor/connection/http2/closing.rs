@@ -60,7 +60,7 @@ impl Http2 {
         let mut ended = Vec::new();
         let mut health_watches = Vec::new();
         for (stream, call) in &self.calls {
-            if let Some(status) = reactor.reason_to_end(&call.info) {
+            if let Some(status) = reactor.termination_status(&call.info) {
                 ended.push((*stream, status));
             } else if matches!(call.state, CallState::Stream(CallStream::HealthWatch(_))) {
                 health_watches.push(*stream);
@@ -75,12 +75,12 @@ impl Http2 {
         NextAction::Wait
     }
 
-    /// Begins a graceful shutdown: ends streams, which would never end by themselves, and lets
+    /// Starts a graceful shutdown: ends streams, which would never end by themselves, and lets
     /// unary calls finish.
     pub(crate) fn drain(&mut self, reactor: &mut ReactorState) {
-        let endless = |call: &&Call| !call.info.is_unary();
+        let is_streaming = |call: &&Call| !call.info.is_unary();
         let streams: Vec<StreamId> =
-            self.calls.values().filter(endless).map(|call| call.info.key.stream).collect();
+            self.calls.values().filter(is_streaming).map(|call| call.info.key.stream).collect();
         for stream in streams {
             self.finish(stream, Error::Stopped.into(), reactor);
         }
@@ -93,11 +93,11 @@ impl Http2 {
     pub(crate) fn abandon(&mut self, reactor: &mut ReactorState) {
         let streams: Vec<StreamId> = self.calls.keys().copied().collect();
         for stream in streams {
-            self.forget(stream, &CANCELED, reactor);
+            self.remove_call(stream, &CANCELED, reactor);
         }
-        self.credentials.leave(&mut reactor.users);
-        if let Some(pages) = &mut self.pages {
-            reactor.load.calls -= pages.abandon();
+        self.credentials.release_all(&mut reactor.users);
+        if let Some(http_streams) = &mut self.http_streams {
+            reactor.load.calls -= http_streams.abandon();
         }
         if std::mem::take(&mut self.is_counted) {
             reactor.load.incomplete_bytes -= std::mem::take(&mut self.header_block_bytes);

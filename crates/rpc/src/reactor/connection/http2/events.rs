@@ -7,13 +7,13 @@ use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
 use super::back_pressure::RESPONSES_MAX;
 use super::{Http2, keepalive_policy};
 use crate::call::{CANCELED, CallKey};
-use crate::http::page_streams::HttpStreams;
+use crate::http::streams::HttpStreams;
 use crate::observe::trace::Context;
 use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 #[cfg(feature = "interop")]
 use crate::service;
-use crate::task::page_part::HttpResponsePart;
+use crate::task::response_part::HttpResponsePart;
 
 impl Http2 {
     /// Handles `input`, and events that have waited for output to be written.
@@ -31,26 +31,30 @@ impl Http2 {
             match event {
                 Event::Headers { stream, head, end } => {
                     log_fields(head);
-                    if self.pages.as_ref().is_some_and(|pages| pages.wants(head)) {
+                    if self
+                        .http_streams
+                        .as_ref()
+                        .is_some_and(|http_streams| http_streams.accepts(head))
+                    {
                         let head = head.clone();
                         self.open_http_stream(stream, &head, end, reactor);
                         continue;
                     }
-                    let reflects = reactor.link.limits.enable_reflection;
-                    let is_served = |rpc| reflects || rpc != Rpc::ServerReflectionInfo;
+                    let reflection_enabled = reactor.link.limits.enable_reflection;
+                    let is_served = |rpc| reflection_enabled || rpc != Rpc::ServerReflectionInfo;
                     let accepted = match grpc::server::accept(head, is_served) {
                         Ok(accepted) => accepted,
-                        Err(refusal) => {
-                            self.refuse(stream, &refusal, reactor);
+                        Err(rejection) => {
+                            self.reject(stream, &rejection, reactor);
                             continue;
                         }
                     };
                     let key = CallKey { connection: self.key, stream };
                     reactor
                         .observer
-                        .begin_call(key, accepted.rpc, self.local, || trace_parent(head));
+                        .start_call(key, accepted.rpc, self.local, || trace_parent(head));
                     let admitted = reactor.admit(&accepted, head.get(Name::ClientApiVersion));
-                    let credentials = self.credentials.of_call(head, &mut reactor.users);
+                    let credentials = self.credentials.for_call(head, &mut reactor.users);
                     #[cfg(feature = "interop")]
                     let echo = service::interop::Echo::of(head);
                     self.open(stream, &accepted, credentials, admitted, end, reactor);
@@ -59,23 +63,27 @@ impl Http2 {
                         call.response.echo = echo;
                     }
                 }
-                Event::Data { stream, data, end } => match self.page_of(stream) {
-                    Some(pages) => pages.data(stream, data, end),
+                Event::Data { stream, data, end } => match self.http_streams_for(stream) {
+                    Some(http_streams) => http_streams.data(stream, data, end),
                     None => self.on_data(stream, data, end, reactor),
                 },
-                Event::Trailers { stream, .. } => match self.page_of(stream) {
-                    Some(pages) => pages.data(stream, &[], true),
+                Event::Trailers { stream, .. } => match self.http_streams_for(stream) {
+                    Some(http_streams) => http_streams.data(stream, &[], true),
                     None => self.on_data(stream, &[], true, reactor),
                 },
                 Event::Reset { stream, .. } => {
-                    if self.pages.as_mut().is_some_and(|pages| pages.forget(stream)) {
+                    if self
+                        .http_streams
+                        .as_mut()
+                        .is_some_and(|http_streams| http_streams.remove_stream(stream))
+                    {
                         reactor.load.calls -= 1;
                     }
-                    self.forget(stream, &CANCELED, reactor);
+                    self.remove_call(stream, &CANCELED, reactor);
                 }
                 Event::Writable { stream } => {
-                    if let Some(pages) = &mut self.pages {
-                        pages.on_writable(&self.engine, stream);
+                    if let Some(http_streams) = &mut self.http_streams {
+                        http_streams.on_writable(&self.engine, stream);
                     }
                     if !self.mark_watch_ready(stream) {
                         self.send_stream(stream, reactor);
@@ -96,11 +104,11 @@ impl Http2 {
     }
 
     /// The HTTP requests of this connection, if `stream` is one of them.
-    fn page_of(&mut self, stream: StreamId) -> Option<&mut HttpStreams> {
-        self.pages.as_mut().filter(|pages| pages.has(stream))
+    fn http_streams_for(&mut self, stream: StreamId) -> Option<&mut HttpStreams> {
+        self.http_streams.as_mut().filter(|http_streams| http_streams.contains(stream))
     }
 
-    /// Begins a request that is not a gRPC call.
+    /// Starts a request that is not a gRPC call.
     fn open_http_stream(
         &mut self,
         stream: StreamId,
@@ -108,14 +116,14 @@ impl Http2 {
         end: bool,
         reactor: &mut ReactorState,
     ) {
-        let Some(pages) = &mut self.pages else { return };
-        if !pages.open(&mut self.engine, stream, head, &reactor.tasks.to_reactor) {
+        let Some(http_streams) = &mut self.http_streams else { return };
+        if !http_streams.open(&mut self.engine, stream, head, &reactor.tasks.to_reactor) {
             self.keepalive.on_send();
             return self.engine.send_headers(stream, 400, &[], true);
         }
         reactor.load.calls += 1;
         if end {
-            pages.data(stream, &[], true);
+            http_streams.data(stream, &[], true);
         }
         self.engine.limit_streams(reactor.load.streams_max(&reactor.link.limits));
     }
@@ -124,7 +132,11 @@ impl Http2 {
     pub(crate) fn on_http_part(&mut self, part: HttpResponsePart, reactor: &mut ReactorState) {
         self.keepalive.on_send();
         let max = reactor.load.unwritten_max(&reactor.link.limits, RESPONSES_MAX);
-        if self.pages.as_mut().is_some_and(|pages| pages.on_part(&mut self.engine, part, max)) {
+        if self
+            .http_streams
+            .as_mut()
+            .is_some_and(|http_streams| http_streams.on_part(&mut self.engine, part, max))
+        {
             reactor.load.calls -= 1;
             self.resume_gateway_reads(reactor);
         }
@@ -133,8 +145,8 @@ impl Http2 {
 
 /// The client's span, to which a call belongs.
 fn trace_parent(head: &HeaderList) -> Option<Context> {
-    Context::from_metadata(|wanted| {
-        head.fields().find_map(|(_, name, value)| (name == wanted).then_some(value))
+    Context::from_metadata(|key| {
+        head.fields().find_map(|(_, name, value)| (name == key).then_some(value))
     })
 }
 
@@ -149,7 +161,7 @@ fn log_fields(head: &HeaderList) {
         (":path", head.path()),
         (":authority", head.authority()),
     ];
-    let fields = head.fields().map(|(known, name, value)| match known {
+    let fields = head.fields().map(|(kind, name, value)| match kind {
         Name::Token | Name::Authorization => (name, b"(secret)".as_slice()),
         _ => (name, value),
     });

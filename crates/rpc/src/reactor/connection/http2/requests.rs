@@ -6,11 +6,11 @@ use grpc::server::{Head, MessageReader, Refusal, check_end, missing_request};
 use http2::{Account, StreamId};
 
 use super::Http2;
-use super::back_pressure::{Capacity, begin_congested};
+use super::back_pressure::{Capacity, mark_congested};
 use super::call::{Call, QueuedRequest};
 use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey, Flow};
-use crate::observe::Kept;
+use crate::observe::Retained;
 use crate::reactor::call_owner::CallOwner as _;
 use crate::reactor_state::ReactorState;
 use crate::service::{self, CallState, Direction, Next};
@@ -20,7 +20,7 @@ use crate::transport::Remote;
 const REFLECTION_UNSENT_MAX: usize = 4 << 20;
 
 impl Http2 {
-    /// Begins a call. It ends at once if it was not admitted.
+    /// Starts a call. It ends at once if it was not admitted.
     pub(super) fn open(
         &mut self,
         stream: StreamId,
@@ -55,12 +55,12 @@ impl Http2 {
     }
 
     /// Responds to a request that is not a valid call.
-    pub(super) fn refuse(&mut self, stream: StreamId, refusal: &Refusal, reactor: &ReactorState) {
-        if let Some(rpc) = refusal.rpc {
-            reactor.observer.refuse_call(rpc, refusal.status.code);
+    pub(super) fn reject(&mut self, stream: StreamId, rejection: &Refusal, reactor: &ReactorState) {
+        if let Some(rpc) = rejection.rpc {
+            reactor.observer.reject_call(rpc, rejection.status.code);
         }
         self.keepalive.on_send();
-        refusal.send(&mut self.engine, stream);
+        rejection.send(&mut self.engine, stream);
     }
 
     /// Handles a chunk of a request's body; with `end`, the last one.
@@ -97,9 +97,9 @@ impl Http2 {
                 CallState::Request => {
                     match capacity {
                         Capacity::All => {}
-                        Capacity::Small => begin_congested(&mut self.engine, &mut call.info),
+                        Capacity::Small => mark_congested(&mut self.engine, &mut call.info),
                         Capacity::Nothing => {
-                            call.kept = reactor.observer.keep(
+                            call.retained = reactor.observer.retain(
                                 &call.info,
                                 message,
                                 &mut reactor.users,
@@ -112,17 +112,24 @@ impl Http2 {
                     }
                     let info = &call.info;
                     let result = service::dispatch(reactor, info, message);
-                    observe_request(info, &mut call.kept, &self.remote, message, &result, reactor);
+                    observe_request(
+                        info,
+                        &mut call.retained,
+                        &self.remote,
+                        message,
+                        &result,
+                        reactor,
+                    );
                     self.has_pending_request |= matches!(result, Ok(Next::Wait));
                     call.input = MessageReader::default();
                     if call.incomplete_bytes > 0 {
-                        self.incomplete_bytes -= call.uncount(reactor);
+                        self.incomplete_bytes -= call.release_incomplete(reactor);
                     }
                     return self.on_result(stream, result, reactor);
                 }
-                CallState::Stream(kind) => {
+                CallState::Stream(call_stream) => {
                     let is_reflection = call.info.rpc == Rpc::ServerReflectionInfo;
-                    let Some(result) = kind.on_request(reactor, &call.info, message) else {
+                    let Some(result) = call_stream.on_request(reactor, &call.info, message) else {
                         return;
                     };
                     self.on_result(stream, result, reactor);
@@ -153,8 +160,8 @@ impl Http2 {
         }
         match &mut call.state {
             CallState::Request => self.finish(stream, missing_request(rpc.method().kind), reactor),
-            CallState::Stream(kind) => {
-                if kind.on_half_close() {
+            CallState::Stream(call_stream) => {
+                if call_stream.on_half_close() {
                     self.finish(stream, Status::OK, reactor);
                 }
             }
@@ -163,12 +170,12 @@ impl Http2 {
     }
 }
 
-/// Records a request that its handler has served at once. For any other request, it fills `kept`,
-/// which is recorded when the call ends.
+/// Records a request that its handler has served at once. For any other request, it fills
+/// `retained`, which is recorded when the call ends.
 #[inline(always)]
 fn observe_request(
     call: &CallInfo,
-    kept: &mut Option<Kept>,
+    retained: &mut Option<Retained>,
     remote: &Remote,
     message: &[u8],
     result: &service::Result<Next>,
@@ -176,10 +183,10 @@ fn observe_request(
 ) {
     let ReactorState { observer, users, pending, frame, .. } = reactor;
     match result {
-        Ok(Next::Wait) => *kept = observer.keep_waiting(call, message, users, pending),
+        Ok(Next::Wait) => *retained = observer.retain_queued(call, message, users, pending),
         Ok(Next::Respond) if call.is_unary() => {
-            observer.record_without_keeping(call, remote, message, frame, users);
+            observer.record_immediate(call, remote, message, frame, users);
         }
-        _ => *kept = observer.keep(call, message, users, pending),
+        _ => *retained = observer.retain(call, message, users, pending),
     }
 }

@@ -7,11 +7,11 @@ use grpc::server::StatusFields;
 use http2::{Account, Field, StreamId};
 use mvcc::watch::Response;
 
-use super::back_pressure::{Capacity, RESPONSES_MAX, begin_congested};
+use super::back_pressure::{Capacity, RESPONSES_MAX, mark_congested};
 use super::call::{Call, QueuedRequest};
 use super::{Http2, UNSENT_MAX};
 use crate::call::CallInfo;
-use crate::observe::{EndedCall, Kept, Source};
+use crate::observe::{EndedCall, Retained, Source};
 use crate::reactor::call_owner::CallOwner;
 use crate::reactor_state::{PendingRead, ReactorState};
 use crate::service::{self, CallState, CallStream, Next};
@@ -44,20 +44,20 @@ impl CallOwner for Http2 {
         if matches!(result, Ok(Next::Respond)) {
             return self.respond_to_request(stream, request, reactor);
         }
-        self.replace_place(stream, request.as_ref(), reactor);
+        self.materialize_request(stream, request.as_ref(), reactor);
         self.on_result(stream, result, reactor);
     }
 
     fn send(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
-        reactor.observer.on_sent(call.info.rpc, &reactor.frame, call.kept.as_mut());
+        reactor.observer.on_sent(call.info.rpc, &reactor.frame, call.retained.as_mut());
         self.send_frame(stream, reactor);
     }
 
     fn finish(&mut self, stream: StreamId, status: Status, reactor: &mut ReactorState) {
-        let Some(call) = self.forget(stream, &status, reactor) else { return };
+        let Some(call) = self.remove_call(stream, &status, reactor) else { return };
         self.keepalive.on_send();
-        if call.head_sent {
+        if call.headers_sent {
             if status.code == Code::Ok {
                 return call.response.send_end(&mut self.engine, stream);
             }
@@ -71,7 +71,7 @@ impl CallOwner for Http2 {
         self.engine.send_headers(stream, 200, &fields, true);
     }
 
-    fn takes_responses(&self, stream: StreamId) -> bool {
+    fn can_send(&self, stream: StreamId) -> bool {
         self.engine.unsent(stream) <= UNSENT_MAX
     }
 
@@ -108,10 +108,10 @@ impl CallOwner for Http2 {
             // A call can queue only one request. A stream of requests is throttled by flow control
             // instead.
             Capacity::Nothing if read.call.rpc.method().kind == Kind::Bidi => {}
-            Capacity::Nothing if read.is_change() => {}
-            Capacity::Small => begin_congested(&mut self.engine, &mut read.call),
+            Capacity::Nothing if read.precedes_write() => {}
+            Capacity::Small => mark_congested(&mut self.engine, &mut read.call),
             Capacity::Nothing => {
-                self.replace_place(stream, request.unwrap_or_default(), reactor);
+                self.materialize_request(stream, request.unwrap_or_default(), reactor);
                 let (read, request) = read.detach(arena);
                 return self.queue_call(stream, QueuedRequest::Read(read, request), reactor);
             }
@@ -137,7 +137,7 @@ impl CallOwner for Http2 {
         responses: &[Response],
         reactor: &mut ReactorState,
     ) {
-        self.send_or_keep_events(stream, responses, reactor);
+        self.send_or_queue_events(stream, responses, reactor);
     }
 }
 
@@ -156,7 +156,7 @@ impl Http2 {
             remote: &self.remote,
             source: Source::Connection,
             stage: call.state.stage(),
-            kept: call.kept,
+            retained: call.retained,
         };
         reactor.observer.end_with_response(ended, request, &reactor.frame, &mut reactor.users);
         reactor.load.calls -= 1;
@@ -181,7 +181,7 @@ impl Http2 {
     /// RPCs.
     fn on_large_response(&mut self, stream: StreamId, rpc: Rpc, bytes: usize) {
         let is_oversized = bytes > RESPONSES_MAX
-            && self.oversized_response.is_none_or(|earlier| self.engine.unsent(earlier) == 0);
+            && self.oversized_response.is_none_or(|previous| self.engine.unsent(previous) == 0);
         if is_oversized {
             self.oversized_response = Some(stream);
         }
@@ -191,12 +191,17 @@ impl Http2 {
     }
 
     /// Stores the request in a call that had kept only its location, which is no longer valid.
-    fn replace_place(&mut self, stream: StreamId, request: &[u8], reactor: &mut ReactorState) {
+    fn materialize_request(
+        &mut self,
+        stream: StreamId,
+        request: &[u8],
+        reactor: &mut ReactorState,
+    ) {
         if let Some(call) = self.calls.get_mut(&stream)
-            && matches!(call.kept, Some(Kept::Place(..)))
+            && matches!(call.retained, Some(Retained::Location(..)))
         {
-            call.kept =
-                reactor.observer.keep(&call.info, request, &mut reactor.users, &reactor.pending);
+            call.retained =
+                reactor.observer.retain(&call.info, request, &mut reactor.users, &reactor.pending);
         }
     }
 
@@ -204,7 +209,7 @@ impl Http2 {
     pub(super) fn send_frame(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         self.keepalive.on_send();
-        if !std::mem::replace(&mut call.head_sent, true) {
+        if !std::mem::replace(&mut call.headers_sent, true) {
             call.response.send_head(&mut self.engine, stream);
         }
         if reactor.frame.is_borrowed() {
@@ -214,20 +219,20 @@ impl Http2 {
     }
 
     /// Drops a call that has ended with this status, or that the client has cancelled.
-    pub(super) fn forget(
+    pub(super) fn remove_call(
         &mut self,
         stream: StreamId,
         status: &Status,
         reactor: &mut ReactorState,
     ) -> Option<Call> {
         let mut call = self.calls.remove(&stream)?;
-        self.incomplete_bytes -= call.uncount(reactor);
+        self.incomplete_bytes -= call.release_incomplete(reactor);
         let ended = EndedCall {
             info: &call.info,
             remote: &self.remote,
             source: Source::Connection,
             stage: call.state.stage(),
-            kept: call.kept.take(),
+            retained: call.retained.take(),
         };
         reactor.observer.end_with_status(ended, status, &mut reactor.users, &reactor.pending);
         reactor.load.calls -= 1;
@@ -237,7 +242,7 @@ impl Http2 {
                 reactor.pending.watches.close(watch.outbox.stream())
             }
             CallState::Waiting | CallState::Work(_) => {
-                self.unqueue_job(stream);
+                self.dequeue_job(stream);
                 reactor.pending.proposals.withdraw(
                     call.info.key,
                     &reactor.link,

@@ -11,12 +11,12 @@ use crate::service::{CallState, CallStream, watch};
 
 /// Watch responses of a stream are gathered up to this many bytes and sent together. With one more
 /// response they usually still fit into one DATA frame.
-const GATHERED_MAX: usize = 15 << 10;
+const BATCH_BYTES_MAX: usize = 15 << 10;
 
 impl Http2 {
     /// Sends the watch hub's responses after those already queued, and queues any that the client
     /// has no capacity for.
-    pub(super) fn send_or_keep_events(
+    pub(super) fn send_or_queue_events(
         &mut self,
         stream: StreamId,
         responses: &[Response],
@@ -77,13 +77,13 @@ impl Http2 {
         let mut new = new.iter();
         let mut unsent = self.unsent_events(stream);
         while let Some(watch) = self.watch(stream) {
-            let waiting = watch.outbox.pop(unsent);
-            let offered = || new.find(|response| watch.outbox.offer(response, unsent));
-            let Some(response) = waiting.as_ref().or_else(offered) else { break };
+            let queued = watch.outbox.pop(unsent);
+            let next_new = || new.find(|response| watch.outbox.offer(response, unsent));
+            let Some(response) = queued.as_ref().or_else(next_new) else { break };
             if let Err(status) =
-                watch::respond(reactor, response, |reactor| self.gather(stream, reactor))
+                watch::respond(reactor, response, |reactor| self.add_to_batch(stream, reactor))
             {
-                self.send_gathered(stream, reactor);
+                self.flush_batch(stream, reactor);
                 return self.finish(stream, status, reactor);
             }
             // The frame is empty after it was sent. Fragments may have been sent before those that
@@ -94,21 +94,21 @@ impl Http2 {
                 unsent = self.unsent_events(stream);
             }
         }
-        self.send_gathered(stream, reactor);
+        self.flush_batch(stream, reactor);
     }
 
     /// Counts the last response in the reactor's frame, and sends the frame if it holds enough.
     /// Compressed responses are sent one by one.
-    fn gather(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+    fn add_to_batch(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get(&stream) else { return };
         reactor.observer.on_sent(call.info.rpc, &reactor.frame, None);
-        if call.response.compresses() || reactor.frame.len() >= GATHERED_MAX {
+        if call.response.compresses() || reactor.frame.len() >= BATCH_BYTES_MAX {
             self.send_frame(stream, reactor);
             reactor.frame.clear();
         }
     }
 
-    fn send_gathered(&mut self, stream: StreamId, reactor: &mut ReactorState) {
+    fn flush_batch(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         if reactor.frame.len() > 0 {
             self.send_frame(stream, reactor);
         }

@@ -1,0 +1,159 @@
+//! `/debug/settings`: lists and changes the settings of this member.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::SyncSender;
+
+use http::header::{ALLOW, HeaderValue};
+use http::{Method, Request, StatusCode};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::{HttpResponse, RequestBody, Shared, admin, error, method_not_allowed};
+use crate::http::gateway::Source as _;
+use crate::transport::Remote;
+use crate::{
+    Requester, SettingsAction, SettingsCall, SettingsRefusal, SettingsReply, SettingsRequest,
+    SettingsRights,
+};
+
+const BODY_BYTES_MAX: usize = 64 << 10;
+const USAGE: &str = r#"send {"set": {"NAME": "VALUE"}} or {"reload": true}"#;
+
+/// The body of a POST.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Change {
+    set: Option<BTreeMap<String, Value>>,
+    #[serde(default)]
+    reload: bool,
+    #[serde(default)]
+    force: bool,
+}
+
+pub(super) async fn handle(
+    shared: &Shared,
+    request: Request<RequestBody>,
+    remote: Remote,
+) -> HttpResponse {
+    let (head, body) = request.into_parts();
+    if let Some(rejection) = admin::reject_request(shared, &head, &remote) {
+        return rejection;
+    }
+    if !matches!(head.method, Method::GET | Method::POST) {
+        let mut response = method_not_allowed();
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, POST"));
+        return response;
+    }
+    let mut decision = admin::check(shared, &head.headers, &remote).await;
+    let mut parsed = Ok(ParsedRequest { action: SettingsAction::List, force: false });
+    if head.method == Method::POST && decision.result.is_ok() {
+        let body = timeout(shared.limits.request_timeout(), read_body(body)).await;
+        let body = body.unwrap_or_else(|_| Err("the body has not arrived in time".to_owned()));
+        parsed = body.and_then(|body| parse(&body));
+        // The client's permissions may have been revoked while it delayed the body.
+        decision = admin::check(shared, &head.headers, &remote).await;
+    }
+    let is_root = decision.user.is_some();
+    let requester = Requester::client(remote, decision.user);
+    if let Err(reason) = decision.result {
+        if let Some(log) = shared.activity.access_log()
+            && head.method == Method::POST
+        {
+            log.record_settings(&requester, &[], &reason.into());
+        }
+        return admin::auth_error_response(reason);
+    }
+    let ParsedRequest { action, force } = match parsed {
+        Ok(parsed) => parsed,
+        Err(reason) => return error(StatusCode::BAD_REQUEST, &format!("{reason}; {USAGE}")),
+    };
+    let rights = SettingsRights {
+        may_change_tls_paths: is_root || shared.state.debug_pages.allows_tls_path_changes,
+        may_lower_quota: is_root || !shared.state.is_learner.load(Ordering::Relaxed),
+    };
+    send_to_owner(shared, SettingsCall { action, requester, force, rights, answer: None }).await
+}
+
+/// The owner's response; `None` if it has dropped the request, or if its queue is full.
+type SettingsResult = Option<Result<SettingsReply, SettingsRefusal>>;
+
+async fn send_to_owner(shared: &Shared, call: SettingsCall) -> HttpResponse {
+    let result = match (&shared.state.debug_pages.settings, &shared.settings) {
+        (Some(queue), _) => send_call(queue, call).await,
+        (None, Some(queue)) => send_request(queue, call).await,
+        (None, None) => {
+            let text =
+                "this member is part of another program, which takes no changes of its settings";
+            return error(StatusCode::NOT_IMPLEMENTED, text);
+        }
+    };
+    match result {
+        Some(Ok(reply)) => admin::json_response(&reply),
+        Some(Err(SettingsRefusal::Invalid(reason))) => error(StatusCode::BAD_REQUEST, &reason),
+        Some(Err(SettingsRefusal::Forbidden(reason))) => error(StatusCode::FORBIDDEN, &reason),
+        None => error(StatusCode::SERVICE_UNAVAILABLE, "the member is busy or stops; try again"),
+    }
+}
+
+async fn send_call(queue: &SyncSender<SettingsCall>, call: SettingsCall) -> SettingsResult {
+    let (sender, receiver) = oneshot::channel();
+    // A request that the queue rejects is dropped, and that ends the wait for its response.
+    drop(queue.try_send(SettingsCall { answer: Some(sender), ..call }));
+    receiver.await.ok()
+}
+
+/// Sends the request to a settings owner that does not receive the client's permissions, so changes
+/// to TLS file paths are authorised here.
+async fn send_request(queue: &SyncSender<SettingsRequest>, call: SettingsCall) -> SettingsResult {
+    let SettingsCall { action, requester, rights, .. } = call;
+    if let SettingsAction::Set(values) = &action
+        && let Err(rejection) = values.keys().try_for_each(|name| rights.check_change(name))
+    {
+        return Some(Err(rejection));
+    }
+    let (sender, receiver) = oneshot::channel();
+    drop(queue.try_send(SettingsRequest { action, requester, answer: Some(sender) }));
+    Some(receiver.await.ok()?.map(SettingsReply::from).map_err(SettingsRefusal::Invalid))
+}
+
+pub(super) async fn read_body(mut body: RequestBody) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    while let Some(chunk) = body.next().await {
+        if bytes.len() + chunk.len() > BODY_BYTES_MAX {
+            return Err(format!(
+                "the request has more than {BODY_BYTES_MAX} bytes; put longer values into the configuration file, and reload it"
+            ));
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(bytes)
+}
+
+/// A validated request to the settings endpoint.
+struct ParsedRequest {
+    action: SettingsAction,
+    force: bool,
+}
+
+fn parse(body: &[u8]) -> Result<ParsedRequest, String> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let change = serde_json::from_slice(body);
+    let text = |(name, value): (String, Value)| match value {
+        Value::String(text) => Ok((name, text)),
+        Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),
+        _ => Err(format!("the value of {name:?} is not a text, a number or a boolean")),
+    };
+    match change.map_err(|error| error.to_string().escape_debug().to_string())? {
+        Change { set: Some(set), reload: false, force } => {
+            let values = set.into_iter().map(text).collect::<Result<_, _>>()?;
+            Ok(ParsedRequest { action: SettingsAction::Set(values), force })
+        }
+        Change { set: None, reload: true, force } => {
+            Ok(ParsedRequest { action: SettingsAction::Reload, force })
+        }
+        _ => Err("the request must do one thing".to_owned()),
+    }
+}

@@ -1,0 +1,47 @@
+//! Determines with two comparisons that a call is not slow. Computing how long each call has taken
+//! would cost more than all other work for a call that is not sampled.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Calls that end in one iteration and have certainly taken less than a limit.
+#[derive(Debug)]
+pub(super) struct FastCalls {
+    /// When the iteration started.
+    pub(super) now: Instant,
+    earliest_start: Instant,
+    work_limit: Duration,
+}
+
+impl FastCalls {
+    /// Divides `limit` between the waiting until `now`, and the work on the response.
+    pub(super) fn new(now: Instant, limit: Duration) -> Self {
+        let work_limit = limit / 8;
+        Self { now, earliest_start: now.checked_sub(limit - work_limit).unwrap_or(now), work_limit }
+    }
+
+    #[inline]
+    pub(super) fn contains(&self, started_at: Instant, work: Duration) -> bool {
+        started_at >= self.earliest_start && work < self.work_limit
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_slow_call_is_classified_as_fast() {
+        let now = Instant::now() + Duration::from_secs(1);
+        let millis = Duration::from_millis;
+        for limit in [0, 1, 8, 50] {
+            let quick = FastCalls::new(now, millis(limit));
+            for (waited, work) in (0..60).flat_map(|item| (0..60).map(move |work| (item, work))) {
+                let is_quick = quick.contains(now - millis(waited), millis(work));
+                assert!(!is_quick || waited + work < limit, "{waited} + {work} of {limit}");
+                assert!(is_quick || 8 * (waited + work) >= limit, "{waited} + {work} of {limit}");
+            }
+        }
+    }
+}

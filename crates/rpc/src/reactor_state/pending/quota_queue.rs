@@ -1,0 +1,164 @@
+//! Writes that wait for earlier writes to their prefix, because only then is it known whether they
+//! fit its quota.
+//!
+//! [`mvcc::quota::Place`] decides when a write is checked again. This module keeps the requests,
+//! and limits their memory and time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use api::Error;
+use mvcc::quota::Place;
+use tokio::time::Instant;
+
+use super::Failure;
+use crate::Link;
+use crate::call::CallInfo;
+use crate::member::pool::Reservation;
+use crate::observe::Observer;
+
+/// The approximate memory overhead of a call, excluding its request.
+const CALL_BYTES: usize = 1 << 10;
+
+/// The proposal memory limit for a new write to a prefix that already has `waiting` bytes queued. A
+/// busy prefix leaves half of the memory to the others.
+fn memory_max(limit: usize, waiting: usize) -> usize {
+    limit - waiting.saturating_mul(8).min(limit / 2)
+}
+
+#[derive(Debug)]
+struct QueuedWrite {
+    call: CallInfo,
+    request: Box<[u8]>,
+    position: Place,
+    queued_at: Instant,
+    _memory: Reservation,
+}
+
+/// The writes that wait for one prefix, by queue position.
+#[derive(Debug)]
+struct Queue {
+    writes: VecDeque<QueuedWrite>,
+    bytes: usize,
+    /// The last [`Place::moves`], and when it changed. No write times out while the queue of its
+    /// prefix moves, on any reactor.
+    moves: u64,
+    moved_at: Instant,
+}
+
+/// The writes of a reactor that wait for the prefix quotas.
+#[derive(Debug, Default)]
+pub(crate) struct QuotaQueue {
+    queues: BTreeMap<Arc<[u8]>, Queue>,
+    /// The queue position of the write that is being retried, until its handler takes it.
+    pub(crate) resumed: Option<Place>,
+}
+
+impl QuotaQueue {
+    /// Queues a write at its position.
+    pub(crate) fn add(
+        &mut self,
+        call: &CallInfo,
+        request: &[u8],
+        position: Place,
+        link: &Link,
+        now: Instant,
+    ) -> Result<(), Error> {
+        let queue = self.queues.entry(Arc::clone(position.prefix())).or_insert_with(|| Queue {
+            writes: VecDeque::new(),
+            bytes: 0,
+            moves: position.moves(),
+            moved_at: now,
+        });
+        let index =
+            queue.writes.partition_point(|write| write.position.number() < position.number());
+        let max =
+            memory_max(link.limits.proposal_bytes_max, if index > 0 { queue.bytes } else { 0 });
+        let memory = link.state.proposals_memory.reserve(CALL_BYTES + request.len(), max);
+        let memory = memory.ok_or(Error::TooManyRequests)?;
+        queue.bytes += CALL_BYTES + request.len();
+        let request = request.into();
+        let write = QueuedWrite { call: *call, request, position, queued_at: now, _memory: memory };
+        queue.writes.insert(index, write);
+        Ok(())
+    }
+
+    #[inline]
+    pub(crate) fn is_waiting(&self) -> bool {
+        !self.queues.is_empty()
+    }
+
+    /// The prefixes whose first writes must be checked again.
+    pub(crate) fn due_prefixes(&mut self) -> Vec<Arc<[u8]>> {
+        self.queues.retain(|_, queue| !queue.writes.is_empty());
+        let is_due =
+            |queue: &Queue| queue.writes.front().is_some_and(|write| write.position.is_due());
+        let due = self.queues.iter().filter(|(_, queue)| is_due(queue));
+        due.map(|(prefix, _)| Arc::clone(prefix)).collect()
+    }
+
+    /// Removes the first write of a prefix if it is due. Returns its call and its request, and sets
+    /// [`QuotaQueue::resumed`].
+    pub(crate) fn resume(&mut self, prefix: &[u8]) -> Option<(CallInfo, Box<[u8]>)> {
+        // The previous write's handler may not have taken its queue position, which would block
+        // this write.
+        self.resumed = None;
+        let queue = self.queues.get_mut(prefix)?;
+        if !queue.writes.front()?.position.is_due() {
+            return None;
+        }
+        let QueuedWrite { call, request, position, .. } = queue.writes.pop_front()?;
+        queue.bytes -= CALL_BYTES + request.len();
+        self.resumed = Some(position);
+        Some((call, request))
+    }
+
+    /// Fails the calls that have timed out. Their writes have no effect.
+    pub(super) fn expire(
+        &mut self,
+        link: &Link,
+        now: Instant,
+        observer: &mut Observer,
+        failures: &mut Vec<Failure>,
+    ) {
+        let timeout = link.limits.request_timeout();
+        for Queue { writes, bytes, moves, moved_at } in self.queues.values_mut() {
+            let current = writes.front().map_or(*moves, |write| write.position.moves());
+            if std::mem::replace(moves, current) != current {
+                *moved_at = now;
+            }
+            writes.retain(|write| {
+                let error = if write.call.is_expired(now) {
+                    Error::ContextDeadlineExceeded
+                } else if now >= write.queued_at.max(*moved_at) + timeout {
+                    observer.too_many_requests(
+                        "earlier writes to a prefix near its quota have not ended",
+                    )
+                } else {
+                    return true;
+                };
+                *bytes -= CALL_BYTES + write.request.len();
+                failures.push(Failure::new(write.call.key, error, None));
+                false
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_that_takes_all_that_it_can_leaves_another_a_twentieth() {
+        for limit in [16 << 20, 256 << 20] {
+            let take = |others: usize| {
+                let mut own = (0..limit).step_by(CALL_BYTES);
+                own.find(|own| others + own + CALL_BYTES > memory_max(limit, *own))
+                    .expect("a limit")
+            };
+            let first = take(0);
+            assert!(first <= limit / 2 && take(first) >= limit / 20, "{first} of {limit}");
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Tests which users may call which methods while authentication is on.
+
+use api::etcdserverpb as pb;
+use api::service::{Kind, Method, SERVICES};
+use api::{v3electionpb, v3lockpb};
+use prost::Message;
+
+use crate::auth::{Users, put};
+use crate::client::{Client, PUT, RANGE, TXN, WATCH, frame};
+use crate::member::Member;
+
+/// The responses of each method to four callers: one without a token, alice without a role, bob who
+/// may read and write all keys from `k` to `l`, and root. `.` means that the call is permitted, `E`
+/// "user name is empty", `D` "permission denied".
+const EXPECTED: &[(&str, &str)] = &[
+    ("etcdserverpb.KV/Range", "ED.."),
+    ("etcdserverpb.KV/RangeStream", "ED.."),
+    ("etcdserverpb.KV/Put", "ED.."),
+    ("etcdserverpb.KV/DeleteRange", "ED.."),
+    ("etcdserverpb.KV/Txn", "ED.."),
+    ("etcdserverpb.KV/Compact", "EDD."),
+    ("etcdserverpb.Watch/Watch", "ED.."),
+    ("etcdserverpb.Lease/LeaseGrant", "E..."),
+    ("etcdserverpb.Lease/LeaseRevoke", "ED.."),
+    ("etcdserverpb.Lease/LeaseKeepAlive", "ED.."),
+    ("etcdserverpb.Lease/LeaseTimeToLive", "ED.."),
+    ("etcdserverpb.Lease/LeaseLeases", "ED.."),
+    ("etcdserverpb.Cluster/MemberAdd", "EDD."),
+    ("etcdserverpb.Cluster/MemberRemove", "EDD."),
+    ("etcdserverpb.Cluster/MemberUpdate", "EDD."),
+    ("etcdserverpb.Cluster/MemberList", "E..."),
+    ("etcdserverpb.Cluster/MemberPromote", "EDD."),
+    ("etcdserverpb.Maintenance/Alarm", "EDD."),
+    ("etcdserverpb.Maintenance/Status", "E..."),
+    ("etcdserverpb.Maintenance/Defragment", "EDD."),
+    ("etcdserverpb.Maintenance/Hash", "EDD."),
+    ("etcdserverpb.Maintenance/HashKV", "EDD."),
+    ("etcdserverpb.Maintenance/Snapshot", "EDD."),
+    ("etcdserverpb.Maintenance/MoveLeader", "EDD."),
+    ("etcdserverpb.Maintenance/Downgrade", "EDD."),
+    ("etcdserverpb.Auth/AuthEnable", "EDD."),
+    ("etcdserverpb.Auth/AuthDisable", "EDD."),
+    ("etcdserverpb.Auth/AuthStatus", "...."),
+    ("etcdserverpb.Auth/Authenticate", "...."),
+    ("etcdserverpb.Auth/UserAdd", "EDD."),
+    // Users may read their own entry. The request here is for bob's.
+    ("etcdserverpb.Auth/UserGet", "ED.."),
+    ("etcdserverpb.Auth/UserList", "EDD."),
+    ("etcdserverpb.Auth/UserDelete", "EDD."),
+    ("etcdserverpb.Auth/UserChangePassword", "EDD."),
+    ("etcdserverpb.Auth/UserGrantRole", "EDD."),
+    ("etcdserverpb.Auth/UserRevokeRole", "EDD."),
+    ("etcdserverpb.Auth/RoleAdd", "EDD."),
+    ("etcdserverpb.Auth/RoleGet", "ED.."),
+    ("etcdserverpb.Auth/RoleList", "EDD."),
+    ("etcdserverpb.Auth/RoleDelete", "EDD."),
+    ("etcdserverpb.Auth/RoleGrantPermission", "EDD."),
+    ("etcdserverpb.Auth/RoleRevokePermission", "EDD."),
+    ("v3lockpb.Lock/Lock", "ED.."),
+    ("v3lockpb.Lock/Unlock", "ED.."),
+    ("v3electionpb.Election/Campaign", "ED.."),
+    ("v3electionpb.Election/Proclaim", "ED.."),
+    ("v3electionpb.Election/Leader", "ED.."),
+    // This method ends without an error, whatever is wrong.
+    ("v3electionpb.Election/Observe", "...."),
+    ("v3electionpb.Election/Resign", "ED.."),
+    ("grpc.health.v1.Health/Check", "...."),
+    ("grpc.health.v1.Health/List", "...."),
+    ("grpc.health.v1.Health/Watch", "...."),
+    ("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", "...."),
+];
+
+/// The lease to which `key` is attached.
+const LEASE: i64 = 5;
+
+/// A request for something that bob may do, if the method has such a request.
+fn request(path: &str) -> Vec<u8> {
+    let key = bytes::Bytes::from("key");
+    let end = bytes::Bytes::from("key0");
+    let name = "bob".to_owned();
+    let leader = Some(v3electionpb::LeaderKey {
+        name: "key".into(),
+        key: "key/7".into(),
+        rev: 1,
+        lease: LEASE,
+    });
+    match path.rsplit('/').next().expect("a name") {
+        "Range" | "RangeStream" => {
+            pb::RangeRequest { key, range_end: end, ..Default::default() }.encode_to_vec()
+        }
+        "Put" => pb::PutRequest { key, lease: LEASE, prev_kv: true, ..Default::default() }
+            .encode_to_vec(),
+        "DeleteRange" => {
+            pb::DeleteRangeRequest { key, range_end: end, prev_kv: true }.encode_to_vec()
+        }
+        "Txn" => {
+            let compare = pb::Compare { key, range_end: end, ..Default::default() };
+            pb::TxnRequest { compare: vec![compare], ..Default::default() }.encode_to_vec()
+        }
+        "Watch" if path.contains("Health") => Vec::new(),
+        "Watch" => {
+            let create = pb::WatchCreateRequest { key, range_end: end, ..Default::default() };
+            let union = pb::watch_request::RequestUnion::CreateRequest(create);
+            pb::WatchRequest { request_union: Some(union) }.encode_to_vec()
+        }
+        "LeaseGrant" => pb::LeaseGrantRequest { ttl: 60, id: 0 }.encode_to_vec(),
+        "LeaseRevoke" => pb::LeaseRevokeRequest { id: LEASE }.encode_to_vec(),
+        "LeaseKeepAlive" => pb::LeaseKeepAliveRequest { id: LEASE }.encode_to_vec(),
+        "LeaseTimeToLive" => pb::LeaseTimeToLiveRequest { id: LEASE, keys: true }.encode_to_vec(),
+        "MemberAdd" => {
+            let peer_urls = vec!["http://127.0.0.1:1".to_owned()];
+            pb::MemberAddRequest { peer_urls, is_learner: false }.encode_to_vec()
+        }
+        "Alarm" => pb::AlarmRequest { action: 2, member_id: 1, alarm: 1 }.encode_to_vec(),
+        "UserGet" => pb::AuthUserGetRequest { name }.encode_to_vec(),
+        "RoleGet" => pb::AuthRoleGetRequest { role: "keys".to_owned() }.encode_to_vec(),
+        "UserAdd" => {
+            pb::AuthUserAddRequest { name: "new".to_owned(), ..Default::default() }.encode_to_vec()
+        }
+        "Lock" => v3lockpb::LockRequest { name: "key".into(), lease: LEASE }.encode_to_vec(),
+        "Unlock" => v3lockpb::UnlockRequest { key }.encode_to_vec(),
+        "Campaign" => {
+            v3electionpb::CampaignRequest { name: "key".into(), lease: LEASE, value: key }
+                .encode_to_vec()
+        }
+        "Proclaim" => v3electionpb::ProclaimRequest { leader, value: key }.encode_to_vec(),
+        "Resign" => v3electionpb::ResignRequest { leader }.encode_to_vec(),
+        "Leader" | "Observe" => v3electionpb::LeaderRequest { name: "key".into() }.encode_to_vec(),
+        _ => Vec::new(),
+    }
+}
+
+/// Makes a call and returns `.`, `E` or `D`, or the message of another error about tokens.
+async fn send_request(client: &Client, method: &Method, token: Option<&str>) -> String {
+    let timeout = if method.name == "Observe" { "10m" } else { "10S" };
+    let mut headers = vec![("grpc-timeout", timeout)];
+    headers.extend(token.map(|token| ("token", token)));
+    let mut call = client.open(method.path, &headers).await;
+    call.send_bytes(frame_of(&request(method.path)), method.kind == Kind::Unary);
+    let said = match call.next_bytes().await {
+        Ok(message) if method.path == WATCH => {
+            pb::WatchResponse::decode(message).expect("a response").cancel_reason
+        }
+        Ok(_) => String::new(),
+        Err(end) => end.message,
+    };
+    let known = [("user name is empty", "E"), ("permission denied", "D"), ("auth token", &said)];
+    known.iter().find(|(text, _)| said.contains(text)).map_or(".", |(_, sign)| sign).to_owned()
+}
+
+/// A message as a gRPC frame.
+fn frame_of(message: &[u8]) -> bytes::Bytes {
+    let prefix = [&[0][..], &(message.len() as u32).to_be_bytes()].concat();
+    [&prefix, message].concat().into()
+}
+
+#[tokio::test]
+async fn each_method_authorizes_each_user_as_etcd_does() {
+    let known = |method: &&Method| !method.service.starts_with("grpc.testing");
+    for method in SERVICES.iter().flat_map(|service| service.methods).filter(known) {
+        let path = method.path.trim_start_matches('/');
+        let (_, expected) = EXPECTED
+            .iter()
+            .find(|(name, _)| *name == path)
+            .unwrap_or_else(|| panic!("{path}: say in this table whom it is for, as etcd says"));
+        let limits = rpc::Limits {
+            enable_reflection: true,
+            drain_timeout: std::time::Duration::ZERO,
+            ..Default::default()
+        };
+        let member = Member::with_limits(limits);
+        let users = Users::enabled(&member).await;
+        let lease = pb::LeaseGrantRequest { ttl: 600, id: LEASE };
+        users.root("/etcdserverpb.Lease/LeaseGrant", &lease).await;
+        let key = pb::PutRequest { key: "key".into(), lease: LEASE, ..Default::default() };
+        users.root(PUT, &key).await;
+        let tokens = [None, Some(&users.alice), Some(&users.bob), Some(&users.root)]
+            .map(|token| token.map(String::as_str));
+        let mut responses = String::new();
+        for token in tokens {
+            responses += &send_request(&users.client, method, token).await;
+        }
+        assert_eq!(responses, *expected, "{path} to nobody, alice, bob and root");
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_token_is_rejected_by_all_that_look_at_it() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    for (path, expected) in [
+        (RANGE, "16 etcdserver: invalid auth token"),
+        ("/etcdserverpb.Maintenance/Status", "16 etcdserver: invalid auth token"),
+        ("/etcdserverpb.Auth/AuthStatus", "16 etcdserver: invalid auth token"),
+        ("/grpc.health.v1.Health/Check", "0 "),
+    ] {
+        // The last of these tokens names an entry that does not exist. It waits for a read index,
+        // not for the entry.
+        for token in ["", "x", "abcdefghijklmnop.1", "abcdefghijklmnop.99999999999", "a.b.c"] {
+            let body = frame_of(&request(path));
+            let response = users.client.call_with(path, &[("token", token)], body).await;
+            assert_eq!(response.error(), expected, "{path} with {token:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_range_that_begins_at_a_permitted_key_shows_no_other() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    for key in ["a", "k", "z"] {
+        users.root(PUT, &put(key)).await;
+    }
+    let headers = [("authorization", users.bob.as_str())];
+    for (key, end, expected) in [
+        ("k", "", "1"),
+        ("k", "l", "1"),
+        ("k", "\0", "permission denied"),
+        ("k", "m", "permission denied"),
+        ("\0", "\0", "permission denied"),
+        ("a", "l", "permission denied"),
+    ] {
+        let first: bytes::Bytes = key.into();
+        let end: bytes::Bytes = end.into();
+        let range =
+            pb::RangeRequest { key: first.clone(), range_end: end.clone(), ..Default::default() };
+        let get = pb::request_op::Request::RequestRange(range.clone());
+        let txn = pb::TxnRequest {
+            success: vec![pb::RequestOp { request: Some(get) }],
+            ..Default::default()
+        };
+        let create =
+            pb::WatchCreateRequest { key: first, range_end: end.clone(), ..Default::default() };
+        let union = pb::watch_request::RequestUnion::CreateRequest(create);
+        let watch = pb::WatchRequest { request_union: Some(union) };
+        let check = |what: &str, count: Option<usize>, error: &str| {
+            let text = count.map_or_else(|| error.to_owned(), |count| count.to_string());
+            assert!(text.ends_with(expected), "{what} {key:?} {end:?}: {text}");
+        };
+        for serializable in [false, true] {
+            let range = pb::RangeRequest { serializable, ..range.clone() };
+            for path in [RANGE, "/etcdserverpb.KV/RangeStream"] {
+                let response = users.client.call_with(path, &headers, frame(&range)).await;
+                let count = (response.code == 0).then_some(response.messages.len());
+                check(path, count, &response.message);
+            }
+        }
+        let response = users.client.call_with(TXN, &headers, frame(&txn)).await;
+        check("txn", (response.code == 0).then_some(response.messages.len()), &response.message);
+        let mut stream = users.client.open(WATCH, &headers).await;
+        stream.send(&watch);
+        let created: pb::WatchResponse = stream.next().await.expect("the stream stays open");
+        let is_created = !created.canceled;
+        check("watch", is_created.then_some(1), &created.cancel_reason);
+        if !is_created {
+            let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+            assert_eq!((created.created, created.watch_id), (true, -1));
+            assert_eq!(created.cancel_reason, reason);
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Tests authentication, and the revocation of permissions.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::authpb::permission::Type;
+use api::authpb::{Permission, UserAddOptions};
+use api::etcdserverpb as pb;
+use prost::Message;
+use rpc::{Limits, LoginOptions};
+use tokio::task::JoinSet;
+
+use crate::client::{Answer, Client, PUT, RANGE, frame};
+use crate::endpoints::response_to;
+use crate::member::Member;
+
+/// Tokens of three users: root, alice who has no role, and bob who may read and write all keys from
+/// `k` to `l`. Their passwords are their names.
+pub(crate) struct Users {
+    pub(crate) client: Client,
+    pub(crate) root: String,
+    pub(crate) alice: String,
+    pub(crate) bob: String,
+}
+
+pub(crate) fn put(key: &str) -> pb::PutRequest {
+    pb::PutRequest { key: key.to_owned().into(), value: "v".into(), ..Default::default() }
+}
+
+async fn make(client: &Client) {
+    let call = async |path: &str, message: &dyn Encoded| {
+        let path = format!("/etcdserverpb.Auth/{path}");
+        let response = client.call_with(&path, &[], message.frame()).await;
+        assert_eq!(response.error(), "0 ", "{path}");
+    };
+    for name in ["root", "alice", "bob"].map(str::to_owned) {
+        let password = name.clone();
+        call("UserAdd", &pb::AuthUserAddRequest { name, password, ..Default::default() }).await;
+    }
+    call("RoleAdd", &pb::AuthRoleAddRequest { name: "keys".to_owned() }).await;
+    let perm = Some(Permission { perm_type: 2, key: "k".into(), range_end: "l".into() });
+    let grant = pb::AuthRoleGrantPermissionRequest { name: "keys".to_owned(), perm };
+    call("RoleGrantPermission", &grant).await;
+    for (user, role) in [("root", "root"), ("bob", "keys")] {
+        let grant = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
+        call("UserGrantRole", &grant).await;
+    }
+    call("AuthEnable", &pb::AuthEnableRequest {}).await;
+}
+
+/// A message of any type.
+trait Encoded {
+    fn frame(&self) -> bytes::Bytes;
+}
+
+impl<M: Message> Encoded for M {
+    fn frame(&self) -> bytes::Bytes {
+        frame(self)
+    }
+}
+
+async fn try_authenticate(client: &Client, name: &str, password: &str) -> Answer {
+    let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+    client.call("/etcdserverpb.Auth/Authenticate", &request).await
+}
+
+async fn login(client: &Client, name: &str) -> String {
+    try_authenticate(client, name, name).await.ok::<pb::AuthenticateResponse>().token
+}
+
+async fn get(client: &Client, token: &str, key: &str) -> String {
+    let get = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
+    let response = client.call_with(RANGE, &[("token", token)], frame(&get)).await;
+    response.error()
+}
+
+impl Users {
+    /// Adds the users, enables authentication, and logs them in.
+    pub(crate) async fn enabled(member: &Member) -> Self {
+        let client = Client::connect(member.address).await;
+        make(&client).await;
+        let [root, alice, bob] = [
+            login(&client, "root").await,
+            login(&client, "alice").await,
+            login(&client, "bob").await,
+        ];
+        Self { client, root, alice, bob }
+    }
+
+    /// Makes a call as root, which must succeed.
+    pub(crate) async fn root(&self, path: &str, message: &impl Message) {
+        let headers = [("token", self.root.as_str())];
+        let response = self.client.call_with(path, &headers, frame(message)).await;
+        assert_eq!(response.error(), "0 ", "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_password_grants_access_and_changing_it_revokes_access() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    let client = &users.client;
+    let failed = "3 etcdserver: authentication failed, invalid user ID or password";
+    for (name, password) in [("bob", "alice"), ("bob", ""), ("nobody", "nobody"), ("", "")] {
+        assert_eq!(try_authenticate(client, name, password).await.error(), failed, "{name}");
+    }
+    assert_eq!(get(client, &users.bob, "k").await, "0 ");
+    assert_eq!(get(client, &format!("Bearer {}", users.bob), "k").await, "0 ");
+    assert_eq!(get(client, &users.bob, "a").await, "7 etcdserver: permission denied");
+
+    let longest = "é".repeat(36);
+    let change = |password: &str| pb::AuthUserChangePasswordRequest {
+        name: "bob".to_owned(),
+        password: password.to_owned(),
+        ..Default::default()
+    };
+    users.root("/etcdserverpb.Auth/UserChangePassword", &change(&longest)).await;
+    assert_eq!(get(client, &users.bob, "k").await, "16 etcdserver: invalid auth token");
+    assert_eq!(try_authenticate(client, "bob", "bob").await.error(), failed);
+    assert_eq!(try_authenticate(client, "bob", &longest).await.error(), "0 ");
+    // As in etcd, bcrypt uses only the first 72 bytes, so a longer password that begins with them
+    // is accepted.
+    assert_eq!(try_authenticate(client, "bob", &format!("{longest}x")).await.error(), "0 ");
+    let headers = [("token", users.root.as_str())];
+    let change = frame(&change(&format!("{longest}x")));
+    let path = "/etcdserverpb.Auth/UserChangePassword";
+    let response = client.call_with(path, &headers, change).await;
+    assert_eq!(response.error(), "2 bcrypt: password length exceeds 72 bytes");
+
+    // A user without a password can't log in with any.
+    let options = Some(UserAddOptions { no_password: true });
+    let name = "cert".to_owned();
+    let add =
+        pb::AuthUserAddRequest { name, options, password: "p".to_owned(), ..Default::default() };
+    users.root("/etcdserverpb.Auth/UserAdd", &add).await;
+    let text = "2 auth: authentication failed, password was given for no password user";
+    assert_eq!(try_authenticate(client, "cert", "p").await.error(), text);
+    let delete = pb::AuthUserDeleteRequest { name: "alice".to_owned() };
+    users.root("/etcdserverpb.Auth/UserDelete", &delete).await;
+    assert_eq!(get(client, &users.alice, "k").await, "16 etcdserver: invalid auth token");
+
+    users.root("/etcdserverpb.Auth/AuthDisable", &pb::AuthDisableRequest {}).await;
+    assert_eq!(get(client, "", "a").await, "0 ");
+    let off = "9 etcdserver: authentication is not enabled";
+    assert_eq!(try_authenticate(client, "root", "root").await.error(), off);
+}
+
+#[tokio::test]
+async fn a_learner_authenticates_users_and_lets_only_root_defragment_it() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    member.state.is_learner.store(true, Ordering::Relaxed);
+    let path = "/etcdserverpb.Maintenance/Defragment";
+    for (name, expected) in [("root", "0 "), ("bob", "7 etcdserver: permission denied")] {
+        let token = login(&users.client, name).await;
+        let request = frame(&pb::DefragmentRequest {});
+        let response = users.client.call_with(path, &[("token", &token)], request).await;
+        assert_eq!(response.error(), expected);
+    }
+    member.state.leader.store(0, Ordering::Relaxed);
+    let rejected = try_authenticate(&users.client, "root", "root").await;
+    assert_eq!(rejected.error(), "9 etcdserver: rpc not supported for learner");
+}
+
+#[tokio::test]
+async fn a_grant_replaces_the_permission_for_its_range() {
+    const GRANT: &str = "/etcdserverpb.Auth/RoleGrantPermission";
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    let grant = |perm_type: Type, range_end: &'static str| {
+        let perm = Permission {
+            perm_type: perm_type.into(),
+            key: "m".into(),
+            range_end: range_end.into(),
+        };
+        pb::AuthRoleGrantPermissionRequest { name: "keys".to_owned(), perm: Some(perm) }
+    };
+    let as_bob = [("token", users.bob.as_str())];
+    let may_read_and_write = async || {
+        let written = users.client.call_with(PUT, &as_bob, frame(&put("m1"))).await;
+        [get(&users.client, &users.bob, "m1").await == "0 ", written.code == 0]
+    };
+    // An entry compares the grant only with this permission, which has the same key.
+    users.root(GRANT, &grant(Type::Read, "")).await;
+    for (perm_type, expected) in [
+        (Type::Write, [false, true]),
+        (Type::Read, [true, false]),
+        (Type::Readwrite, [true, true]),
+        (Type::Write, [false, true]),
+        (Type::Readwrite, [true, true]),
+    ] {
+        users.root(GRANT, &grant(perm_type, "n")).await;
+        assert_eq!(may_read_and_write().await, expected, "{perm_type:?}");
+    }
+    let rejected = users.client.call_with(GRANT, &as_bob, frame(&grant(Type::Read, "n"))).await;
+    assert_eq!(rejected.error(), "7 etcdserver: permission denied");
+    assert_eq!(may_read_and_write().await, [true, true]);
+
+    users.root(GRANT, &grant(Type::Read, "n")).await;
+    assert_eq!(member.machine.batches().last(), Some(&2), "reading is not interrupted");
+    assert_eq!(may_read_and_write().await, [true, false]);
+
+    // The revocation is lost, and takes effect after the grant.
+    users.root(GRANT, &grant(Type::Readwrite, "n")).await;
+    member.machine.lose(1);
+    users.root(GRANT, &grant(Type::Read, "n")).await;
+    assert_eq!(may_read_and_write().await, [true, false]);
+    assert_eq!(get(&users.client, &users.bob, "m").await, "0 ");
+}
+
+/// Starts a member that gives out signed tokens. `test` names the file with its key.
+pub(crate) fn member_with_signed_tokens(test: &str) -> Member {
+    let secret = std::env::temp_dir().join(format!("quorate-{test}-{}", std::process::id()));
+    std::fs::write(&secret, "a secret").expect("a file");
+    let options = LoginOptions {
+        auth_token: format!("jwt,sign-method=HS512,priv-key={}", secret.display()),
+        bcrypt_cost: 4,
+        ..LoginOptions::default()
+    };
+    let limits = Limits { drain_timeout: Duration::ZERO, ..Limits::default() };
+    let member = Member::with_auth(limits, &options);
+    std::fs::remove_file(secret).expect("it was read");
+    member
+}
+
+#[tokio::test]
+async fn signed_tokens_carry_the_auth_revision_of_their_issue() {
+    let member = member_with_signed_tokens("login");
+    let users = Users::enabled(&member).await;
+    assert_eq!(users.bob.split('.').count(), 3);
+    assert_eq!(get(&users.client, &users.bob, "k").await, "0 ");
+    let role = pb::AuthRoleAddRequest { name: "new".to_owned() };
+    users.root("/etcdserverpb.Auth/RoleAdd", &role).await;
+    let old = "3 etcdserver: revision of auth store is old";
+    assert_eq!(get(&users.client, &users.bob, "k").await, old);
+    let token = login(&users.client, "bob").await;
+    assert_eq!(get(&users.client, &token, "k").await, "0 ");
+}
+
+#[tokio::test]
+async fn concurrent_authentications_block_no_other_request() {
+    // Checking a password takes some tenths of a second.
+    let options = LoginOptions { bcrypt_cost: 12, ..LoginOptions::default() };
+    let limits = Limits { drain_timeout: Duration::ZERO, ..Limits::default() };
+    let member = Member::with_auth(limits, &options);
+    let users = Users::enabled(&member).await;
+    let password = "x".repeat(64 << 10);
+    let request = frame(&pb::AuthenticateRequest { name: "bob".to_owned(), password });
+    let rejection = "8 too many logins of this connection wait for the check of their passwords";
+    let mut flood = Vec::new();
+    for _ in 0..3 {
+        let client = Client::connect(member.address).await;
+        let mut calls = JoinSet::<String>::new();
+        // The memory of the queue is bounded, so calls beyond it are answered at once.
+        while calls.try_join_next().is_none_or(|error| error.expect("no panic") != rejection) {
+            for _ in 0..8 {
+                let mut call = client.open("/etcdserverpb.Auth/Authenticate", &[]).await;
+                call.send_bytes(request.clone(), true);
+                calls.spawn(async move { call.answer().await.error() });
+            }
+            assert_eq!(get(&client, &users.bob, "k").await, "0 ");
+        }
+        flood.push((client, calls));
+    }
+    // Clients are served round-robin, so another client is served long before the calls that wait
+    // here.
+    assert_eq!(get(&users.client, &users.bob, "k").await, "0 ");
+    let token = login(&users.client, "bob").await;
+    assert_eq!(get(&users.client, &token, "k").await, "0 ");
+}
+
+#[tokio::test]
+async fn a_burst_of_authentications_on_one_connection_is_served() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    let mut attempts = JoinSet::new();
+    for _ in 0..2000 {
+        let client = users.client.clone();
+        attempts.spawn(async move { login(&client, "bob").await });
+    }
+    assert!(attempts.join_all().await.iter().all(|token| !token.is_empty()));
+}
+
+#[tokio::test]
+async fn the_gateway_takes_a_token_from_the_head() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    let send_request = |fields: String| {
+        let body = r#"{"key":"aw=="}"#;
+        let head = "POST /v3/kv/range HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n";
+        let request = format!("{head}{fields}content-length: {}\r\n\r\n{body}", body.len());
+        response_to(&member, &request)
+    };
+    assert!(send_request(String::new()).contains("user name is empty"));
+    for name in ["Authorization", "Grpc-Metadata-Token", "Grpc-Metadata-Authorization"] {
+        let response = send_request(format!("{name}: {}\r\n", users.bob));
+        assert!(response.starts_with("HTTP/1.1 200"), "{name}: {response}");
+    }
+    let response = send_request("Authorization: wrong\r\n".to_owned());
+    assert!(
+        response.starts_with("HTTP/1.1 401") && response.contains("invalid auth token"),
+        "{response}"
+    );
+}

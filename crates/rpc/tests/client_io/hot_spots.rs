@@ -1,0 +1,115 @@
+//! Tests that a request which waits for consensus counts once and with its key, however its call
+//! ends.
+
+use api::Error;
+use api::etcdserverpb as pb;
+use bytes::Bytes;
+use serde_json::Value;
+
+use crate::client::{Call, Client, PUT, RANGE, TXN, frame};
+use crate::deadlines::{SOON, fill, get_all, settle};
+use crate::endpoints::get_endpoint;
+use crate::member::Member;
+
+/// A request of each kind that waits for consensus, with its method as its key.
+fn requests() -> [(&'static str, Bytes); 4] {
+    const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+    let put = |key: &'static str| pb::PutRequest { key: key.into(), ..Default::default() };
+    let operation = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put(TXN))) };
+    [
+        (PUT, frame(&put(PUT))),
+        (TXN, frame(&pb::TxnRequest { success: vec![operation], ..Default::default() })),
+        (DELETE, frame(&pb::DeleteRangeRequest { key: DELETE.into(), ..Default::default() })),
+        (RANGE, frame(&pb::RangeRequest { key: RANGE.into(), ..Default::default() })),
+    ]
+}
+
+/// Sends the requests, and returns when the member has them.
+async fn send_all(client: &Client, headers: &[(&str, &str)]) -> Vec<Call> {
+    let mut calls = Vec::new();
+    for (path, body) in requests() {
+        let mut call = client.open(path, headers).await;
+        call.send_bytes(body, true);
+        calls.push(call);
+    }
+    assert_eq!(client.call("/grpc.health.v1.Health/Check", &()).await.code, 0);
+    calls
+}
+
+/// How many requests `/debug/busy` has for a key.
+fn counted(member: &Member, key: &str) -> Option<u64> {
+    let busy: Value =
+        serde_json::from_str(&get_endpoint(member, "GET", "/debug/busy").2).expect("JSON");
+    let keys = busy["keys"]["by_requests"].as_array().expect("a list");
+    keys.iter().find(|row| row["name"] == key)?["requests"].as_u64()
+}
+
+async fn assert_counted(member: &Member, times: u64, ending: &str) {
+    settle(member).await;
+    for (key, _) in requests() {
+        assert_eq!(counted(member, key), Some(times), "{key}, {ending}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_counts_once_with_its_key_however_its_call_ends() {
+    let (member, client) = Member::start_with_client().await;
+    for call in send_all(&client, &[]).await {
+        assert_eq!(call.answer().await.code, 0);
+    }
+    assert_counted(&member, 1, "answered").await;
+
+    member.machine.reject(Some(Error::TooManyRequests));
+    for call in send_all(&client, &[]).await {
+        assert_ne!(call.answer().await.code, 0);
+    }
+    member.machine.reject(None);
+    assert_counted(&member, 2, "refused").await;
+
+    member.machine.pause();
+    for call in send_all(&client, &SOON).await {
+        assert_ne!(call.answer().await.code, 0);
+    }
+    member.machine.resume();
+    assert_counted(&member, 3, "timed out").await;
+
+    member.machine.pause();
+    send_all(&client, &[]).await.into_iter().for_each(Call::reset);
+    assert_eq!(client.call("/grpc.health.v1.Health/Check", &()).await.code, 0);
+    member.machine.resume();
+    assert_counted(&member, 4, "cancelled").await;
+}
+
+/// A reactor checks the deadlines of proposals ten times a second, and those of all calls once a
+/// second. The deadlines here are so close together that some pass in the iteration that makes both
+/// checks.
+#[tokio::test]
+async fn a_write_that_times_out_counts_with_its_key_whichever_check_ends_it() {
+    const CALLS: u64 = 60;
+    let (member, client) = Member::start_with_client().await;
+    let put = pb::PutRequest { key: "k".into(), ..Default::default() };
+    member.machine.pause();
+    let mut calls = Vec::new();
+    for number in 1..=CALLS {
+        let mut call = client.open(PUT, &[("grpc-timeout", &format!("{}m", 25 * number))]).await;
+        call.send_bytes(frame(&put), true);
+        calls.push(call);
+    }
+    for call in calls {
+        assert_ne!(call.answer().await.code, 0);
+    }
+    member.machine.resume();
+    settle(&member).await;
+    assert_eq!(counted(&member, "k"), Some(CALLS));
+}
+
+#[tokio::test]
+async fn a_range_that_another_thread_reads_counts_once_with_its_key() {
+    let (member, client) = Member::start_with_client().await;
+    fill(&client).await;
+    for serializable in [false, true] {
+        let range = pb::RangeRequest { serializable, ..get_all() };
+        assert_eq!(client.call(RANGE, &range).await.code, 0);
+    }
+    assert_eq!(counted(&member, "k"), Some(2));
+}

@@ -1,0 +1,110 @@
+//! Tests the order of a stream's keep-alives, and that they wait neither for each other nor for
+//! this member's state.
+
+use api::etcdserverpb as pb;
+
+use crate::auth::{Users, put};
+use crate::client::{Call, Client, PUT, frame};
+use crate::member::{LEADER_REQUESTS_MAX, Member};
+
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+
+async fn next(stream: &mut Call) -> (i64, i64, Option<i64>) {
+    let response: pb::LeaseKeepAliveResponse = stream.next().await.expect("an answer");
+    (response.id, response.ttl, response.header.map(|header| header.revision))
+}
+
+#[tokio::test]
+async fn responses_come_in_the_order_of_the_requests() {
+    let (member, client) = Member::start_with_client().await;
+    let grant = pb::LeaseGrantRequest { id: 5, ttl: 60 };
+    let _: pb::LeaseGrantResponse = client.call(GRANT, &grant).await.ok();
+    member.machine.reverse_responses(200);
+    let mut stream = client.open(KEEP_ALIVE, &[]).await;
+    for id in 0..1000 {
+        stream.send(&pb::LeaseKeepAliveRequest { id: id % 7 });
+    }
+    for id in (0..1000).map(|id| id % 7) {
+        assert_eq!(next(&mut stream).await, (id, if id == 5 { 60 } else { 0 }, Some(1)));
+    }
+}
+
+/// The leader responds only when it has all that it waits for, as if it were far away.
+#[tokio::test]
+async fn only_memory_limits_in_flight_keep_alives_and_a_flood_leaves_others_their_share() {
+    const FLOOD: usize = 2 * LEADER_REQUESTS_MAX;
+    const OTHERS: usize = 500;
+    let burst = |id: i64, count: usize| frame(&pb::LeaseKeepAliveRequest { id }).repeat(count);
+    let (member, client) = Member::start_with_client().await;
+    let wait_for = async |id: i64, count: usize| {
+        let mut requested = Vec::new();
+        while requested.len() < count {
+            requested.extend(member.machine.leader_requests());
+            tokio::task::yield_now().await;
+        }
+        assert!(
+            requested == vec![rpc::LeaderRequest::LeaseRenew(id); count],
+            "{}",
+            requested.len()
+        );
+    };
+    member.machine.reverse_responses(usize::MAX);
+    let mut flood = client.open(KEEP_ALIVE, &[]).await;
+    flood.send_bytes(burst(1, FLOOD).into(), true);
+    wait_for(1, LEADER_REQUESTS_MAX / 4).await;
+
+    let other = Client::connect(member.address).await;
+    let mut stream = other.open(KEEP_ALIVE, &[]).await;
+    stream.send_bytes(burst(2, OTHERS).into(), false);
+    wait_for(2, OTHERS).await;
+
+    member.machine.reverse_responses(1);
+    stream.send(&pb::LeaseKeepAliveRequest { id: 2 });
+    for (stream, id, count) in [(&mut stream, 2, OTHERS + 1), (&mut flood, 1, FLOOD)] {
+        for _ in 0..count {
+            assert_eq!(next(stream).await.0, id);
+        }
+    }
+}
+
+/// With a later revision, a client could see its lease alive at a revision after the deletion of
+/// its keys.
+#[tokio::test]
+async fn a_response_has_the_revision_from_before_the_keep_alive() {
+    let (member, client) = Member::start_with_client().await;
+    member.machine.reverse_responses(2);
+    let mut stream = client.open(KEEP_ALIVE, &[]).await;
+    stream.send(&pb::LeaseKeepAliveRequest { id: 1 });
+    while member.machine.leader_requests().is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let _: pb::PutResponse = client.call(PUT, &put("k")).await.ok();
+    stream.send(&pb::LeaseKeepAliveRequest { id: 2 });
+    assert_eq!(next(&mut stream).await, (1, 0, Some(1)));
+    assert_eq!(next(&mut stream).await, (2, 0, Some(2)));
+}
+
+#[tokio::test]
+async fn only_a_rejected_keep_alive_waits_for_this_member_to_catch_up() {
+    let member = Member::start();
+    let users = Users::enabled(&member).await;
+    for (id, key) in [(1, "k"), (2, "a")] {
+        users.root(GRANT, &pb::LeaseGrantRequest { id, ttl: 60 }).await;
+        users.root(PUT, &pb::PutRequest { lease: id, ..put(key) }).await;
+    }
+    let mut stream = users.client.open(KEEP_ALIVE, &[("token", users.bob.as_str())]).await;
+    member.machine.pause();
+    for id in [1, 2, 1] {
+        stream.send(&pb::LeaseKeepAliveRequest { id });
+    }
+    assert_eq!(next(&mut stream).await, (1, 60, Some(3)));
+    member.machine.resume();
+    let end = stream.next_bytes().await.expect_err("the end");
+    assert_eq!(end.message, "etcdserver: permission denied");
+    let requested = member.machine.leader_requests();
+    assert!(
+        requested.iter().all(|item| *item == rpc::LeaderRequest::LeaseRenew(1)),
+        "{requested:?}"
+    );
+}

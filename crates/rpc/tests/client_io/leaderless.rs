@@ -1,0 +1,242 @@
+//! Tests of calls without a leader, or with one that does not respond. Codes and messages are those
+//! of etcd 3.7.4 after the loss of its quorum.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use api::etcdserverpb as pb;
+use bytes::Bytes;
+use rpc::Limits;
+
+use crate::client::{Answer, Client, PUT, RANGE, TXN, WATCH, frame};
+use crate::deadlines::{SOON, settle, sum};
+use crate::member::Member;
+
+const COMPACT: &str = "/etcdserverpb.KV/Compact";
+const MEMBER_REMOVE: &str = "/etcdserverpb.Cluster/MemberRemove";
+/// The error of a write that has certainly not happened, which Go's client retries.
+const NOT_DONE: &str = "4 context deadline exceeded";
+/// The error of a write that may have happened.
+const UNKNOWN: &str = "14 etcdserver: request timed out";
+const NO_LEADER: &str = "14 etcdserver: no leader";
+
+/// A member whose consensus never responds, with a request timeout of at most a second.
+fn start(leader: u64) -> Member {
+    start_waiting(leader, Duration::from_secs(1))
+}
+
+fn start_waiting(leader: u64, disk_timeout: Duration) -> Member {
+    let election_timeout = Duration::ZERO;
+    let drain_timeout = Duration::ZERO;
+    let limits = Limits { election_timeout, disk_timeout, drain_timeout, ..Limits::default() };
+    let member = Member::with_limits(limits);
+    member.state.leader.store(leader, Ordering::Relaxed);
+    member.machine.pause();
+    member
+}
+
+fn put(key: &'static str) -> pb::PutRequest {
+    pb::PutRequest { key: key.into(), ..Default::default() }
+}
+
+fn get(serializable: bool) -> pb::RangeRequest {
+    pb::RangeRequest { key: "k".into(), serializable, ..Default::default() }
+}
+
+fn txn(request: pb::request_op::Request) -> pb::TxnRequest {
+    let success = vec![pb::RequestOp { request: Some(request) }];
+    pb::TxnRequest { success, ..Default::default() }
+}
+
+/// One call of each kind, with its error without a leader and its error with a leader that does not
+/// respond.
+fn calls() -> Vec<(&'static str, Bytes, &'static str, &'static str)> {
+    use pb::request_op::Request::{RequestPut, RequestRange};
+    let alarm = pb::AlarmRequest::default();
+    let compact = |physical| frame(&pb::CompactionRequest { revision: 1, physical });
+    vec![
+        (PUT, frame(&put("k")), NOT_DONE, UNKNOWN),
+        ("/etcdserverpb.KV/DeleteRange", frame(&put("k")), NOT_DONE, UNKNOWN),
+        (TXN, frame(&txn(RequestPut(put("k")))), NOT_DONE, UNKNOWN),
+        (COMPACT, compact(false), NOT_DONE, UNKNOWN),
+        (COMPACT, compact(true), NOT_DONE, UNKNOWN),
+        ("/etcdserverpb.Lease/LeaseGrant", frame(&alarm), NOT_DONE, UNKNOWN),
+        ("/etcdserverpb.Lease/LeaseRevoke", frame(&alarm), NOT_DONE, UNKNOWN),
+        ("/etcdserverpb.Maintenance/Alarm", frame(&alarm), NOT_DONE, UNKNOWN),
+        (RANGE, frame(&get(false)), UNKNOWN, UNKNOWN),
+        ("/etcdserverpb.KV/RangeStream", frame(&get(false)), UNKNOWN, UNKNOWN),
+        (TXN, frame(&txn(RequestRange(get(false)))), UNKNOWN, UNKNOWN),
+        (
+            "/etcdserverpb.Cluster/MemberList",
+            frame(&pb::MemberListRequest { linearizable: true }),
+            UNKNOWN,
+            UNKNOWN,
+        ),
+        ("/etcdserverpb.Cluster/MemberList", frame(&alarm), "0 ", "0 "),
+        (RANGE, frame(&get(true)), "0 ", "0 "),
+        (TXN, frame(&txn(RequestRange(get(true)))), "0 ", "0 "),
+        ("/etcdserverpb.Maintenance/Status", frame(&alarm), "0 ", "0 "),
+        ("/etcdserverpb.Maintenance/HashKV", frame(&alarm), "0 ", "0 "),
+        ("/etcdserverpb.Maintenance/Hash", frame(&alarm), "0 ", "0 "),
+        ("/etcdserverpb.Maintenance/Defragment", frame(&alarm), "0 ", "0 "),
+        ("/etcdserverpb.Lease/LeaseLeases", frame(&alarm), "0 ", "0 "),
+    ]
+}
+
+async fn end_all(member: &Member) -> Vec<String> {
+    let client = Client::connect(member.address).await;
+    let mut tasks = Vec::new();
+    for (path, request, ..) in calls() {
+        let client = client.clone();
+        tasks.push(tokio::spawn(async move { client.call_with(path, &[], request).await.error() }));
+    }
+    let mut ends = Vec::new();
+    for task in tasks {
+        ends.push(task.await.expect("an end"));
+    }
+    ends
+}
+
+#[tokio::test]
+async fn each_kind_of_call_ends_as_in_etcd() {
+    let without_leader = start(0);
+    let with_unresponsive_leader = start(1);
+    let (without, with) =
+        tokio::join!(end_all(&without_leader), end_all(&with_unresponsive_leader));
+    for (((path, _, expected, expected_with), without), with) in
+        calls().iter().zip(without).zip(with)
+    {
+        assert_eq!((&*without, &*with), (*expected, *expected_with), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_leader_out_of_reach_is_named_as_the_reason() {
+    let member = start(2);
+    let client = Client::connect(member.address).await;
+    let lost = "14 etcdserver: request timed out, possibly due to connection lost";
+    assert_eq!(client.call(PUT, &put("k")).await.error(), lost);
+}
+
+#[tokio::test]
+async fn calls_that_require_a_leader_do_not_wait_for_one() {
+    let member = start(0);
+    let client = Client::connect(member.address).await;
+    let required = [("hasleader", "true")];
+    let range = client.call_with(RANGE, &required, frame(&get(true))).await;
+    assert_eq!(range.error(), NO_LEADER);
+    let watch = client.call_with(WATCH, &required, Bytes::new()).await;
+    assert_eq!(watch.error(), NO_LEADER);
+}
+
+/// When there is a leader again, only the changes whose callers still wait are made.
+#[tokio::test]
+async fn a_write_waits_for_a_leader_as_long_as_its_client() {
+    let member = start_waiting(0, Duration::from_secs(3600));
+    member.machine.resume();
+    let client = Client::connect(member.address).await;
+    let soon = [("grpc-timeout", "100m")];
+    assert_eq!(client.call_with(PUT, &soon, frame(&put("late"))).await.error(), NOT_DONE);
+    let remove = frame(&pb::MemberRemoveRequest { id: 5 });
+    assert_eq!(client.call_with(MEMBER_REMOVE, &soon, remove).await.error(), NOT_DONE);
+    let mut cancelled = client.open(PUT, &[]).await;
+    cancelled.send(&put("given up"));
+    cancelled.reset();
+    let mut waiting = client.open(PUT, &[]).await;
+    waiting.send(&put("k"));
+    // This gets its response after the other calls, so the member has read all of them by then.
+    let status: Answer = client.call("/etcdserverpb.Maintenance/Status", &get(true)).await;
+    assert_eq!(status.code, 0);
+    member.state.leader.store(1, Ordering::Relaxed);
+    assert_eq!(
+        waiting.next::<pb::PutResponse>().await.expect("done").header.expect("one").revision,
+        2
+    );
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let found: pb::RangeResponse = client.call(RANGE, &all).await.ok();
+    assert_eq!((found.count, member.machine.asked().0), (1, 1));
+}
+
+#[tokio::test]
+async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits() {
+    let member = start_waiting(1, Duration::from_secs(3600));
+    member.machine.lose(4);
+    let client = Client::connect(member.address).await;
+    assert_ne!(client.call_with(PUT, &SOON, frame(&put("late"))).await.code, 0);
+    let mut cancelled = client.open(PUT, &[]).await;
+    cancelled.send_bytes(frame(&put("given up")), true);
+    let mut waiting = client.open(PUT, &[]).await;
+    waiting.send_bytes(frame(&put("k")), true);
+    // The member answers this after it has read what the client has sent before.
+    let catch_up = async || assert_eq!(client.call(RANGE, &get(true)).await.code, 0);
+    catch_up().await;
+    cancelled.reset();
+    catch_up().await;
+    member.machine.resume();
+    waiting.next::<pb::PutResponse>().await.expect("done");
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let found: pb::RangeResponse = client.call(RANGE, &all).await.ok();
+    assert_eq!((found.count, found.kvs[0].version), (1, 1));
+    assert_eq!(sum(&member, "etcd_server_proposals_failed_total"), 2.0);
+    assert_eq!(sum(&member, "etcd_server_proposals_pending"), 0.0);
+}
+
+/// Makes three writes and two membership changes, whose client gives up in each possible way.
+async fn give_up(client: &Client) {
+    let remove = pb::MemberRemoveRequest { id: 5 };
+    assert_ne!(client.call_with(PUT, &SOON, frame(&put("k"))).await.code, 0);
+    assert_ne!(client.call_with(MEMBER_REMOVE, &SOON, frame(&remove)).await.code, 0);
+    let mut calls = Vec::new();
+    for (path, request) in
+        [(PUT, frame(&put("k"))), (PUT, frame(&put("l"))), (MEMBER_REMOVE, frame(&remove))]
+    {
+        let mut call = client.open(path, &[]).await;
+        call.send_bytes(request, true);
+        calls.push(call);
+    }
+    // The member answers this after it has read what the client has sent before.
+    let catch_up = async || assert_eq!(client.call(RANGE, &get(true)).await.code, 0);
+    catch_up().await;
+    calls.into_iter().for_each(crate::client::Call::reset);
+    catch_up().await;
+}
+
+/// etcd's alert for failed proposals rests on this count. It leaves out membership changes.
+#[tokio::test]
+async fn each_write_that_is_cancelled_counts_as_one_failed_proposal() {
+    for (leader, rejection) in [(0, None), (1, None), (1, Some(api::Error::TooManyRequests))] {
+        let member = start(leader);
+        member.add(&cluster::Member { id: 5, is_learner: true, ..Default::default() }, Some(60));
+        member.machine.reject(rejection);
+        let client = Client::connect(member.address).await;
+        give_up(&client).await;
+        member.state.leader.store(1, Ordering::Relaxed);
+        member.machine.resume();
+        settle(&member).await;
+        let failed = sum(&member, "etcd_server_proposals_failed_total");
+        assert_eq!(failed, 3.0, "leader {leader}, refusal {rejection:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_compaction_is_waited_for_as_long_as_it_takes() {
+    let member = start(1);
+    member.machine.resume();
+    let client = Client::connect(member.address).await;
+    for _ in 0..3 {
+        // On a busy machine, a put may outlast the short timeout.
+        while client.call(PUT, &put("k")).await.error() == UNKNOWN {}
+    }
+    member.machine.set_idle(true);
+    let mut compaction = client.open(COMPACT, &[]).await;
+    compaction.send(&pb::CompactionRequest { revision: 3, physical: true });
+    // A later call gives up, so the compaction has waited longer than other calls may.
+    let compacted = pb::RangeRequest { revision: 2, ..get(true) };
+    while client.call(RANGE, &compacted).await.code == 0 {}
+    member.machine.pause();
+    assert_eq!(client.call(PUT, &put("k")).await.error(), UNKNOWN);
+    member.machine.resume();
+    member.machine.set_idle(false);
+    let done: pb::CompactionResponse = compaction.next().await.expect("done");
+    assert!(done.header.expect("a header").revision >= 4);
+}

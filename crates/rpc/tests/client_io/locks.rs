@@ -1,0 +1,282 @@
+//! Tests of locks and elections, whose callers wait for each other.
+
+use api::etcdserverpb as pb;
+use api::v3electionpb::{CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse};
+use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use prost::Message;
+
+use crate::auth::{Users, member_with_signed_tokens};
+use crate::client::{Call, Client, RANGE, frame};
+use crate::member::Member;
+
+const LOCK: &str = "/v3lockpb.Lock/Lock";
+const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
+const OBSERVE: &str = "/v3electionpb.Election/Observe";
+
+/// Opens a call and sends its only request.
+async fn send_request(client: &Client, path: &str, request: &impl Message) -> Call {
+    let mut call = client.open(path, &[]).await;
+    call.send_bytes(frame(request), true);
+    call
+}
+
+async fn lease(client: &Client, id: i64) {
+    let grant = pb::LeaseGrantRequest { ttl: 600, id };
+    let _: pb::LeaseGrantResponse =
+        client.call("/etcdserverpb.Lease/LeaseGrant", &grant).await.ok();
+}
+
+/// Waits until this many keys have the prefix.
+async fn queue(client: &Client, prefix: &str, len: i64) {
+    let mut range_end = prefix.as_bytes().to_vec();
+    range_end.push(u8::MAX);
+    let request = pb::RangeRequest {
+        key: prefix.to_owned().into(),
+        range_end: range_end.into(),
+        count_only: true,
+        ..Default::default()
+    };
+    loop {
+        let found: pb::RangeResponse = client.call(RANGE, &request).await.ok();
+        if found.count == len {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lock_passes_to_the_next_waiter_and_cancelled_waiters_leave_the_queue() {
+    let (_member, client) = Member::start_with_client().await;
+    for id in 1..=3 {
+        lease(&client, id).await;
+    }
+    let wish = |lease| LockRequest { name: "l".into(), lease };
+    let held: LockResponse = client.call(LOCK, &wish(1)).await.ok();
+    assert_eq!(held.key, "l/1");
+    let gives_up = send_request(&client, LOCK, &wish(2)).await;
+    queue(&client, "l/", 2).await;
+    let waits = send_request(&client, LOCK, &wish(3)).await;
+    queue(&client, "l/", 3).await;
+    gives_up.reset();
+    queue(&client, "l/", 2).await;
+    let unlock = UnlockRequest { key: held.key };
+    let _: UnlockResponse = client.call("/v3lockpb.Lock/Unlock", &unlock).await.ok();
+    let held: LockResponse = waits.answer().await.ok();
+    assert_eq!(held.key, "l/3");
+    let error = client.call(LOCK, &wish(4)).await.error();
+    assert_eq!(error, "2 etcdserver: requested lease not found");
+}
+
+#[tokio::test]
+async fn leaders_are_observed_until_the_client_leaves() {
+    let (_member, client) = Member::start_with_client().await;
+    lease(&client, 1).await;
+    lease(&client, 2).await;
+    let name = || LeaderRequest { name: "e".into() };
+    let mut observer = send_request(&client, OBSERVE, &name()).await;
+    let wish = |lease, value: &str| CampaignRequest {
+        name: "e".into(),
+        lease,
+        value: value.to_owned().into(),
+    };
+    let won: CampaignResponse = client.call(CAMPAIGN, &wish(1, "a")).await.ok();
+    assert_eq!(won.leader.map(|leader| leader.key), Some("e/1".into()));
+    let waits = send_request(&client, CAMPAIGN, &wish(2, "b")).await;
+    queue(&client, "e/", 2).await;
+    let leader = async |observer: &mut Call| {
+        let response: LeaderResponse = observer.next().await.expect("a leader");
+        response.kv.map(|kv| kv.value)
+    };
+    assert_eq!(leader(&mut observer).await, Some("a".into()));
+    let revoke = pb::LeaseRevokeRequest { id: 1 };
+    let _: pb::LeaseRevokeResponse =
+        client.call("/etcdserverpb.Lease/LeaseRevoke", &revoke).await.ok();
+    let won: CampaignResponse = waits.answer().await.ok();
+    assert_eq!(won.leader.map(|leader| leader.key), Some("e/2".into()));
+    assert_eq!(leader(&mut observer).await, Some("b".into()));
+    observer.reset();
+    let found: LeaderResponse = client.call("/v3electionpb.Election/Leader", &name()).await.ok();
+    assert_eq!(found.kv.map(|kv| kv.value), Some("b".into()));
+}
+
+/// A lock or an election with the name `k`, which root holds with lease 1 while bob waits with
+/// lease 2.
+struct Line {
+    member: Member,
+    users: Users,
+    path: &'static str,
+}
+
+impl Line {
+    /// Returns also bob's call, once that waits.
+    async fn start(member: Member, path: &'static str) -> (Self, Call) {
+        let users = Users::enabled(&member).await;
+        for id in 1..=3 {
+            users
+                .root("/etcdserverpb.Lease/LeaseGrant", &pb::LeaseGrantRequest { ttl: 600, id })
+                .await;
+        }
+        let line = Self { member, users, path };
+        assert_eq!(line.join(&line.users.root, 1).await.answer().await.code, 0);
+        let waiter = line.join(&line.users.bob, 2).await;
+        line.wait_for_watches(1).await;
+        (line, waiter)
+    }
+
+    /// Requests the lock or campaigns. Both requests begin with the same fields.
+    async fn join(&self, token: &str, lease: i64) -> Call {
+        let mut call = self.users.client.open(self.path, &[("token", token)]).await;
+        call.send_bytes(frame(&LockRequest { name: "k".into(), lease }), true);
+        call
+    }
+
+    async fn wait_for_watches(&self, count: usize) {
+        while self.member.machine.watch_streams() < count {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn wait_for_keys(&self, count: i64) {
+        let range =
+            pb::RangeRequest { key: "k/".into(), range_end: "k0".into(), ..Default::default() };
+        let headers = [("token", self.users.root.as_str())];
+        loop {
+            let found = self.users.client.call_with(RANGE, &headers, frame(&range)).await;
+            if found.ok::<pb::RangeResponse>().count == count {
+                return;
+            }
+        }
+    }
+
+    async fn revoke(&self, id: i64) {
+        self.users.root("/etcdserverpb.Lease/LeaseRevoke", &pb::LeaseRevokeRequest { id }).await;
+    }
+
+    async fn delete(&self, key: &'static str) {
+        let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
+        self.users.root("/etcdserverpb.KV/DeleteRange", &delete).await;
+    }
+
+    /// Has bob observe the election, up to its first leader.
+    async fn observe(&self) -> Call {
+        let mut observer = self.users.client.open(OBSERVE, &[("token", &self.users.bob)]).await;
+        observer.send_bytes(frame(&LeaderRequest { name: "k".into() }), true);
+        assert_eq!(next_leader(&mut observer).await, "k/1");
+        self.wait_for_watches(2).await;
+        observer
+    }
+
+    /// Forgets bob's token, as its expiry does.
+    fn expire_token(&self) {
+        self.member.state.change_tokens(vec![auth::TokenChange::UserDropped("bob".into())]);
+    }
+
+    async fn change_password(&self) {
+        let change = pb::AuthUserChangePasswordRequest {
+            name: "bob".to_owned(),
+            password: "new".to_owned(),
+            ..Default::default()
+        };
+        self.users.root("/etcdserverpb.Auth/UserChangePassword", &change).await;
+    }
+}
+
+async fn next_leader(observer: &mut Call) -> bytes::Bytes {
+    let response: LeaderResponse = observer.next().await.expect("a leader");
+    response.kv.unwrap_or_default().key
+}
+
+#[tokio::test]
+async fn a_waiter_that_has_lost_its_queue_position_does_not_win() {
+    for (path, expired) in
+        [(LOCK, "2 mutex: session is expired"), (CAMPAIGN, "2 election: session is expired")]
+    {
+        for loss in ["lease", "key", "key created again"] {
+            let (line, waiter) = Line::start(Member::start(), path).await;
+            let next = line.join(&line.users.root, 3).await;
+            line.wait_for_watches(2).await;
+            match loss {
+                "lease" => line.revoke(2).await,
+                _ => line.delete("k/2").await,
+            }
+            if loss == "key created again" {
+                let put = pb::PutRequest { key: "k/2".into(), lease: 2, ..Default::default() };
+                line.users.root(crate::client::PUT, &put).await;
+            }
+            line.revoke(1).await;
+            assert_eq!(waiter.answer().await.error(), expired, "{loss}");
+            assert_eq!(next.answer().await.error(), "0 ", "{path}, {loss}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn waiters_and_observers_outlive_their_tokens() {
+    for path in [LOCK, CAMPAIGN] {
+        for is_signed in [false, true] {
+            let member =
+                if is_signed { member_with_signed_tokens("line") } else { Member::start() };
+            let (line, waiter) = Line::start(member, path).await;
+            let mut observer = line.observe().await;
+            if is_signed {
+                // Any change of users and roles outdates signed tokens.
+                let role = pb::AuthRoleAddRequest { name: "new".to_owned() };
+                line.users.root("/etcdserverpb.Auth/RoleAdd", &role).await;
+            } else {
+                line.expire_token();
+            }
+            assert_ne!(line.join(&line.users.bob, 3).await.answer().await.code, 0, "a new call");
+            line.revoke(1).await;
+            assert_eq!(waiter.answer().await.error(), "0 ", "{path}, signed: {is_signed}");
+            assert_eq!(next_leader(&mut observer).await, "k/2");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_without_a_valid_token_leaves_the_queue() {
+    for path in [LOCK, CAMPAIGN] {
+        for gives_up in [true, false] {
+            let (line, waiter) = Line::start(Member::start(), path).await;
+            let next = line.join(&line.users.root, 3).await;
+            line.wait_for_watches(2).await;
+            if gives_up {
+                line.expire_token();
+                waiter.reset();
+                line.wait_for_keys(2).await;
+                line.revoke(1).await;
+            } else {
+                line.change_password().await;
+                line.revoke(1).await;
+                assert_eq!(waiter.answer().await.code, 2, "{path}");
+            }
+            assert_eq!(next.answer().await.error(), "0 ", "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn waiters_and_observers_are_rejected_when_their_user_loses_the_right() {
+    for path in [LOCK, CAMPAIGN] {
+        for loss in ["user", "role", "password"] {
+            let (line, waiter) = Line::start(Member::start(), path).await;
+            let mut observer = line.observe().await;
+            let name = "bob".to_owned();
+            match loss {
+                "user" => {
+                    line.users
+                        .root("/etcdserverpb.Auth/UserDelete", &pb::AuthUserDeleteRequest { name })
+                        .await;
+                }
+                "role" => {
+                    let revoke = pb::AuthUserRevokeRoleRequest { name, role: "keys".to_owned() };
+                    line.users.root("/etcdserverpb.Auth/UserRevokeRole", &revoke).await;
+                }
+                _ => line.change_password().await,
+            }
+            line.revoke(1).await;
+            assert_eq!(waiter.answer().await.code, 2, "{path}, {loss}");
+            assert_eq!(observer.next_bytes().await.expect_err("refused").code, 2, "{loss}");
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Tests of the RPC layer with real state and real sockets. The member behind it has a counter
+//! instead of consensus.
+
+mod access;
+mod admission;
+mod auth;
+mod client;
+mod deadlines;
+mod endpoints;
+mod fair_shares;
+mod gateway;
+mod health;
+mod hostile;
+mod hot_spots;
+mod http_fair_shares;
+mod keep_alives;
+mod leaderless;
+mod limits;
+mod locks;
+mod member;
+mod members;
+mod pings;
+mod quota;
+mod range_memory;
+mod reflection;
+mod streams;
+mod unary;

@@ -1,0 +1,662 @@
+//! A single-member cluster with a counter instead of a Raft log: proposals are applied at once, in
+//! order.
+
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use api::error::Error;
+use apply::{Applier, Input, Output};
+use backend::{Backend, Committer};
+use cluster::Cluster;
+use mvcc::watch::Hub;
+use platform::{Clock as _, MemDisk, OsClock};
+use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType};
+use replica::{Event, Proposal};
+use rpc::{
+    AskLeader, ConnectionPermit, Inbox, LeaderAnswer, LeaderRequest, Limits, Link, LoginOptions,
+    Metrics, Port, Reactor, ReactorMessage, RequestIds, Socket, State, WatchInput,
+};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+
+use crate::client::Client;
+
+/// A running member. It stops when it is dropped.
+pub(crate) struct Member {
+    pub(crate) address: SocketAddr,
+    pub(crate) state: Arc<State>,
+    pub(crate) machine: Arc<Machine>,
+    pub(crate) metrics: Arc<Metrics>,
+    connections: ConnectionPermit,
+    inbox: Arc<Inbox>,
+    reactor: Option<JoinHandle<()>>,
+    link: Link,
+    other_reactors: Vec<Arc<Inbox>>,
+}
+
+/// The member's state, and whether it is paused.
+pub(crate) struct Machine {
+    inner: Mutex<Inner>,
+    resumed: Condvar,
+}
+
+struct Inner {
+    state: Arc<State>,
+    /// The requests to the leader if that is another member, and its response.
+    leader_requests: Vec<LeaderRequest>,
+    reversed_responses: usize,
+    leader_response: Result<LeaderAnswer, Error>,
+    /// The result of a promotion, which Raft would derive from the learner's progress.
+    learner: Result<(), Error>,
+    transfers: Vec<u64>,
+    applier: Applier,
+    hub: Hub,
+    committer: Committer<MemDisk>,
+    clock: OsClock,
+    index: u64,
+    is_paused: bool,
+    /// Whether the deferred work of applied entries is suspended.
+    is_idle: bool,
+    refusal: Option<Error>,
+    /// How many of the next proposals a leader loses.
+    losses: usize,
+    /// How long each request is said to have taken in apply.
+    apply_time: Duration,
+    /// The number of requests that consensus has received, whatever their result.
+    proposed: usize,
+    reads: usize,
+    /// The sizes of the batches in which proposals arrived.
+    batches: Vec<usize>,
+}
+
+/// The capacity of each of the member's queues.
+const QUEUE_MAX: usize = 1024;
+/// The capacity of the queue to the leader.
+pub(crate) const LEADER_REQUESTS_MAX: usize = 1 << 14;
+
+impl Member {
+    /// Starts a member that does not wait for its clients when it is dropped.
+    pub(crate) fn start() -> Self {
+        let drain_timeout = Duration::ZERO;
+        Self::with_limits(Limits { drain_timeout, ..Limits::default() })
+    }
+
+    /// Starts a member, and connects a client.
+    pub(crate) async fn start_with_client() -> (Self, Client) {
+        let member = Self::start();
+        let client = Client::connect(member.address).await;
+        (member, client)
+    }
+
+    pub(crate) fn with_limits(limits: Limits) -> Self {
+        Self::with_auth(limits, &LoginOptions { bcrypt_cost: 4, ..LoginOptions::default() })
+    }
+
+    pub(crate) fn with_auth(limits: Limits, options: &LoginOptions) -> Self {
+        let mut state = State::new(7, 1, "3.7.5");
+        state.login = options.read().expect("good options");
+        Self::with_state(limits, state)
+    }
+
+    /// Starts a member whose large ranges share this many bytes.
+    pub(crate) fn with_range_memory(bytes: usize) -> Self {
+        let mut state = State::new(7, 1, "3.7.5");
+        state.range_memory = Some(rpc::RangeMemory::new(bytes));
+        Self::with_state(Limits { drain_timeout: Duration::ZERO, ..Limits::default() }, state)
+    }
+
+    fn with_state(limits: Limits, state: State) -> Self {
+        let state = Arc::new(state);
+        let machine = Arc::new(Machine::new(Arc::clone(&state)));
+        state.leader.store(1, std::sync::atomic::Ordering::Relaxed);
+        state.term.store(2, std::sync::atomic::Ordering::Relaxed);
+        *state.cluster_version.write() = Some("3.7.0".to_owned());
+        *state.storage_version.write() = Some("3.7.0".to_owned());
+        let inbox = Arc::new(Inbox::new());
+        let (consensus, events) = tokio::sync::mpsc::channel(QUEUE_MAX);
+        let (apply, commands) = sync_channel(QUEUE_MAX);
+        let (watch, watches) = sync_channel(QUEUE_MAX);
+        let (leader, requests) = tokio::sync::mpsc::channel(LEADER_REQUESTS_MAX);
+        let metrics = Arc::new(Metrics::new());
+        let leases = machine.lock().applier.leases();
+        let link = Link {
+            consensus,
+            consensus_task: rpc::SharedTask::default(),
+            apply,
+            watch,
+            leader,
+            reader: machine.lock().applier.reader(),
+            leases,
+            state: Arc::clone(&state),
+            limits: Arc::new(limits),
+            metrics: Arc::clone(&metrics),
+            tracer: None,
+            activity: Arc::new(rpc::Activity::new(None)),
+            settings: None,
+        };
+        spawn(&machine, &inbox, move |machine, inbox| machine.consensus(events, &inbox));
+        spawn(&machine, &inbox, move |machine, inbox| machine.commands(&commands, &inbox));
+        spawn(&machine, &inbox, move |machine, inbox| machine.watches(&watches, &inbox));
+        spawn(&machine, &inbox, move |machine, inbox| machine.questions(requests, &inbox));
+        let connections = ConnectionPermit::default();
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let accepted = Arc::clone(&inbox);
+        let permit = connections.clone();
+        std::thread::spawn(move || {
+            // This loop ends with the test's process. Connections that it accepts may go to a
+            // reactor that has ended.
+            while let Ok((stream, _)) = listener.accept() {
+                accepted.push(ReactorMessage::Socket(
+                    Socket::Tcp(stream),
+                    permit.clone(),
+                    Port::Client,
+                ));
+            }
+        });
+        let ids = RequestIds::new(1, 0, OsClock::new().unix_time());
+        let reactor = Reactor::new(link.clone(), ids, Arc::clone(&inbox));
+        let reactor = Some(std::thread::spawn(move || reactor.run().expect("a runtime")));
+        Self {
+            address,
+            state,
+            machine,
+            metrics,
+            connections,
+            inbox,
+            reactor,
+            link,
+            other_reactors: Vec::new(),
+        }
+    }
+
+    /// Starts another reactor, and connects a client to it. That reactor gets no replies, so it
+    /// serves only serializable reads.
+    pub(crate) async fn connect_to_new_reactor(&mut self) -> Client {
+        let inbox = Arc::new(Inbox::new());
+        self.other_reactors.push(Arc::clone(&inbox));
+        let number = u8::try_from(self.other_reactors.len()).expect("few reactors");
+        let ids = RequestIds::new(1, number, OsClock::new().unix_time());
+        let reactor = Reactor::new(self.link.clone(), ids, Arc::clone(&inbox));
+        std::thread::spawn(move || reactor.run().expect("a runtime"));
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let permit = self.connections.clone();
+        std::thread::spawn(move || {
+            let (stream, _) = listener.accept().expect("a client");
+            inbox.push(ReactorMessage::Socket(Socket::Tcp(stream), permit, Port::Client));
+        });
+        Client::connect(address).await
+    }
+
+    /// The number of open connections.
+    pub(crate) fn connections(&self) -> usize {
+        // The loop that accepts connections holds one permit itself.
+        self.connections.others() - 1
+    }
+
+    /// Opens a connection on which each read returns what one write has written, if there is room
+    /// for it. Write again only after there was a response: the member treats the socket as a
+    /// stream, and does not read again after a short read.
+    pub(crate) fn connect_by_records(&self) -> UnixStream {
+        let pair = rustix::net::socketpair(
+            AddressFamily::UNIX,
+            SocketType::SEQPACKET,
+            SocketFlags::CLOEXEC,
+            None,
+        );
+        let (local, remote) = pair.expect("descriptors");
+        let socket = Socket::Unix(remote.into());
+        self.inbox.push(ReactorMessage::Socket(socket, self.connections.clone(), Port::Client));
+        local.into()
+    }
+
+    /// Opens a Unix socket, whose buffers are small.
+    pub(crate) fn connect_by_pair(&self) -> tokio::net::UnixStream {
+        let (local, remote) = socket_pair();
+        self.inbox.push(ReactorMessage::Socket(remote, self.connections.clone(), Port::Client));
+        local
+    }
+
+    /// Opens a connection with TLS for HTTP/2.
+    pub(crate) async fn connect_with_tls(&self) -> tls::Stream<tokio::net::UnixStream> {
+        let made = rcgen::generate_simple_self_signed(["a".to_owned()]).expect("a certificate");
+        let name = format!("front-door-{}-{}.pem", std::process::id(), self.address.port());
+        let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem())
+            .expect("written");
+        let mut options = tls::Options::default();
+        options.cert = Some(file.clone());
+        options.key = Some(file.clone());
+        let acceptor = tls::Acceptor::new(&options, &["h2"]).expect("valid options");
+        let (local, remote) = socket_pair();
+        let first = rpc::Handshake { acceptor, is_optional: false };
+        self.inbox.push(ReactorMessage::SecureSocket(
+            remote,
+            self.connections.clone(),
+            Port::Client,
+            first,
+        ));
+        let mut options = tls::Options::default();
+        options.insecure_skip_verify = true;
+        let connector = tls::Connector::new(&options, &["h2"]).expect("valid options");
+        let stream = connector.connect("a", local).await.expect("a handshake");
+        std::fs::remove_file(file).expect("removed");
+        stream
+    }
+
+    pub(crate) fn connect(&self) -> TcpStream {
+        TcpStream::connect(self.address).expect("the member listens")
+    }
+
+    /// Adds a member that has been connected for this many seconds, or is not connected.
+    pub(crate) fn add(&self, member: &cluster::Member, connected: Option<u64>) {
+        self.machine.add(member, &self.inbox);
+        let since = connected.and_then(|ago| Instant::now().checked_sub(Duration::from_secs(ago)));
+        if let Some(since) = since {
+            self.state.active_since.write().insert(member.id, since);
+        }
+    }
+
+    /// Asks the reactor to end, and does not wait for it.
+    pub(crate) fn start_shutdown(&self) {
+        for inbox in self.other_reactors.iter().chain([&self.inbox]) {
+            inbox.push(ReactorMessage::Shutdown);
+        }
+    }
+
+    /// Ends the reactor, and waits for it.
+    pub(crate) fn join(mut self) {
+        self.start_shutdown();
+        self.reactor.take().expect("running").join().expect("the reactor did not panic");
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.machine.resume();
+        self.start_shutdown();
+        if let Some(reactor) = self.reactor.take() {
+            let ended = reactor.join();
+            assert!(ended.is_ok() || std::thread::panicking(), "the reactor panicked");
+        }
+    }
+}
+
+fn socket_pair() -> (tokio::net::UnixStream, Socket) {
+    let (local, remote) = tokio::net::UnixStream::pair().expect("descriptors");
+    (local, Socket::Unix(remote.into_std().expect("a socket")))
+}
+
+fn spawn(
+    machine: &Arc<Machine>,
+    inbox: &Arc<Inbox>,
+    run: impl FnOnce(Arc<Machine>, Arc<Inbox>) + Send + 'static,
+) {
+    let machine = Arc::clone(machine);
+    let inbox = Arc::clone(inbox);
+    std::thread::spawn(move || run(machine, inbox));
+}
+
+impl Machine {
+    fn new(state: Arc<State>) -> Self {
+        let disk = MemDisk::new();
+        let (backend, committer) =
+            Backend::open(disk, Path::new("db"), backend::Options::default()).expect("backend");
+        let mut cluster = Cluster::restore(&backend).expect("cluster");
+        cluster.set_ids(1, 7);
+        let options = apply::Options {
+            snapshot_count: 1_000_000,
+            settings: apply::Settings {
+                compaction_sleep_interval: Duration::from_millis(1),
+                ..apply::Settings::default()
+            },
+            first_request_id: 15 << 44,
+            ..apply::Options::default()
+        };
+        let voters = ConfState::from_voters(vec![1]);
+        let (applier, hub) =
+            Applier::restore(backend, options, cluster, voters, 0, Duration::ZERO).expect("state");
+        let mut inner = Inner {
+            state,
+            leader_requests: Vec::new(),
+            leader_response: Err(Error::NoLeader),
+            reversed_responses: 1,
+            learner: Ok(()),
+            transfers: Vec::new(),
+            applier,
+            hub,
+            committer,
+            clock: OsClock::new(),
+            index: 0,
+            is_paused: false,
+            is_idle: false,
+            refusal: None,
+            losses: 0,
+            apply_time: Duration::ZERO,
+            proposed: 0,
+            reads: 0,
+            batches: Vec::new(),
+        };
+        // Here `State` has the member's name and the cluster's version, so the proposals of both
+        // are dropped.
+        inner.applier.handle(
+            Input::LeaderChanged { term: 2, leader: 1 },
+            Duration::ZERO,
+            &mut Output::default(),
+        );
+        Self { inner: Mutex::new(inner), resumed: Condvar::new() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stops all responses of consensus until [`Machine::resume`].
+    pub(crate) fn pause(&self) {
+        self.lock().is_paused = true;
+    }
+
+    pub(crate) fn resume(&self) {
+        self.lock().is_paused = false;
+        self.resumed.notify_all();
+    }
+
+    /// Delays the work of compactions that were applied.
+    pub(crate) fn set_idle(&self, is_idle: bool) {
+        self.lock().is_idle = is_idle;
+    }
+
+    /// Makes consensus reject everything with this error; `None` ends that.
+    pub(crate) fn reject(&self, error: Option<Error>) {
+        self.lock().refusal = error;
+    }
+
+    /// Makes consensus report this many of the next proposals as lost.
+    pub(crate) fn lose(&self, proposals: usize) {
+        self.lock().losses = proposals;
+    }
+
+    pub(crate) fn set_apply_time(&self, took: Duration) {
+        self.lock().apply_time = took;
+    }
+
+    /// The number of proposals, and of read indexes, that consensus was asked for.
+    pub(crate) fn asked(&self) -> (usize, usize) {
+        let inner = self.lock();
+        (inner.proposed, inner.reads)
+    }
+
+    /// The number of open watch streams.
+    pub(crate) fn watch_streams(&self) -> usize {
+        self.lock().hub.stats().streams
+    }
+
+    pub(crate) fn batches(&self) -> Vec<usize> {
+        self.lock().batches.clone()
+    }
+
+    fn consensus(&self, mut events: tokio::sync::mpsc::Receiver<Event>, inbox: &Inbox) {
+        while let Some(event) = events.blocking_recv() {
+            let inner = self.lock();
+            let mut inner = self
+                .resumed
+                .wait_while(inner, |inner| inner.is_paused)
+                .unwrap_or_else(PoisonError::into_inner);
+            let rejection = inner.refusal;
+            match (event, rejection) {
+                (Event::Propose(mut proposals), None) => {
+                    inner.proposed += proposals.len();
+                    inner.batches.push(proposals.len());
+                    if inner.losses > 0 {
+                        let lost = proposals.drain(..inner.losses.min(proposals.len()));
+                        inner.losses -= lost.len();
+                        inbox
+                            .push(ReactorMessage::Lost(lost.map(|proposal| proposal.id).collect()));
+                    }
+                    inner.propose(proposals, inbox);
+                }
+                (Event::Propose(proposals), Some(error)) => {
+                    inner.proposed += proposals.len();
+                    let ids = proposals.iter().map(|proposal| proposal.id).collect();
+                    inbox.push(ReactorMessage::Refused(ids, error));
+                }
+                (Event::Read { id }, rejection) => {
+                    inner.reads += 1;
+                    let result = rejection.map_or(Ok(()), Err);
+                    inbox.push(ReactorMessage::ReadReady { id, result });
+                }
+                (Event::ProposeConfChange(proposal), None) => {
+                    let rejection =
+                        if proposal.needs_ready_learner { inner.learner.err() } else { None };
+                    match rejection {
+                        None => inner.change(&proposal.change, inbox),
+                        Some(error) => {
+                            inbox.push(ReactorMessage::Refused(vec![proposal.change.id], error));
+                        }
+                    }
+                }
+                (Event::TransferLeader(target), None) => inner.transfers.push(target),
+                (other, _) => panic!("unexpected {other:?}"),
+            }
+        }
+    }
+
+    /// Adds an initial member.
+    pub(crate) fn add(&self, member: &cluster::Member, inbox: &Inbox) {
+        let change_type = if member.is_learner {
+            ConfChangeType::AddLearnerNode
+        } else {
+            ConfChangeType::AddNode
+        };
+        let context = member.to_json().into();
+        let change = ConfChange { change_type, node_id: member.id, context, id: 0 };
+        self.lock().change(&change, inbox);
+    }
+
+    /// Gives apply a quota of its own.
+    pub(crate) fn set_quota(&self, bytes: u64) {
+        let settings = apply::Settings { quota: Some(bytes), ..apply::Settings::default() };
+        let input = Input::Reconfigure(settings);
+        self.lock().applier.handle(input, Duration::ZERO, &mut Output::default());
+    }
+
+    /// Sets the one rule of the quotas by prefix.
+    pub(crate) fn set_prefix_quota(&self, rule: &str) {
+        let prefix_quotas = mvcc::quota::Rules::parse(&[rule]).expect("a rule");
+        let settings = apply::Settings { prefix_quotas, ..apply::Settings::default() };
+        let mut inner = self.lock();
+        let now = inner.clock.monotonic();
+        inner.applier.handle(Input::Reconfigure(settings), now, &mut Output::default());
+    }
+
+    /// Sets what Raft says when a learner is to be promoted.
+    pub(crate) fn set_learner(&self, learner: Result<(), Error>) {
+        self.lock().learner = learner;
+    }
+
+    /// Sets the response of the leader if that is another member.
+    pub(crate) fn set_leader_response(&self, response: Result<LeaderAnswer, Error>) {
+        self.lock().leader_response = response;
+    }
+
+    /// Makes the leader wait for this many requests, and respond to the last one first.
+    pub(crate) fn reverse_responses(&self, count: usize) {
+        self.lock().reversed_responses = count;
+    }
+
+    /// Takes the requests that the leader has received since the last call.
+    pub(crate) fn leader_requests(&self) -> Vec<LeaderRequest> {
+        std::mem::take(&mut self.lock().leader_requests)
+    }
+
+    /// The members to which consensus was asked to transfer leadership.
+    pub(crate) fn transfers(&self) -> Vec<u64> {
+        self.lock().transfers.clone()
+    }
+
+    fn questions(&self, mut requests: tokio::sync::mpsc::Receiver<AskLeader>, inbox: &Inbox) {
+        let mut held = Vec::new();
+        while let Some(AskLeader { token, request, .. }) = requests.blocking_recv() {
+            let mut inner = self.lock();
+            inner.leader_requests.push(request);
+            held.push(ReactorMessage::Leader { token, result: inner.respond_as_leader(request) });
+            if held.len() >= inner.reversed_responses {
+                held.drain(..).rev().for_each(|response| inbox.push(response));
+            }
+        }
+    }
+
+    fn commands(&self, commands: &Receiver<Input>, inbox: &Inbox) {
+        while let Ok(command) = commands.recv() {
+            self.lock().apply(command, inbox);
+        }
+    }
+
+    fn watches(&self, watches: &Receiver<WatchInput>, inbox: &Inbox) {
+        loop {
+            match watches.recv_timeout(Duration::from_millis(10)) {
+                Ok(WatchInput::Commands(commands)) => self.lock().watch(commands, inbox),
+                Ok(WatchInput::Events(_) | WatchInput::Restored(_)) => {
+                    panic!("the front door sends no events")
+                }
+                Err(RecvTimeoutError::Timeout) => self.lock().tick(inbox),
+                Ok(WatchInput::WatchedKeys { from, key_bytes_max, answer: response }) => {
+                    let _ = response.send(self.lock().hub.watched_keys(from, key_bytes_max));
+                }
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+}
+
+impl Inner {
+    /// While this member leads, its leases have lived for less than a second.
+    fn respond_as_leader(&self, request: LeaderRequest) -> Result<LeaderAnswer, Error> {
+        let leases = self.applier.leases();
+        let table = leases.table();
+        match request {
+            LeaderRequest::LeaseRenew(id) if self.state.is_leader() => {
+                Ok(LeaderAnswer::Renewed(table.get(id).map(|lease| lease.ttl)))
+            }
+            LeaderRequest::LeaseTimeToLive { id, keys } if self.state.is_leader() => {
+                let keys = table.keys(id).filter(|_| keys).map(|key| key.to_vec().into()).collect();
+                let ttl = |ttl| apply::LeaseTtl { ttl: ttl - 1, granted_ttl: ttl, keys };
+                Ok(LeaderAnswer::LeaseTtl(table.get(id).map(|lease| lease.ttl).map(ttl)))
+            }
+            _ => self.leader_response.clone(),
+        }
+    }
+
+    fn propose(&mut self, proposals: Vec<Proposal>, inbox: &Inbox) {
+        let entries = proposals
+            .into_iter()
+            .map(|proposal| {
+                self.index += 1;
+                Entry {
+                    term: 2,
+                    index: self.index,
+                    entry_type: EntryType::Normal,
+                    data: proposal.data,
+                }
+            })
+            .collect();
+        self.apply(Input::Entries(entries), inbox);
+    }
+
+    fn change(&mut self, change: &ConfChange, inbox: &Inbox) {
+        self.index += 1;
+        let entry = Entry {
+            term: 2,
+            index: self.index,
+            entry_type: EntryType::ConfChange,
+            data: change.encode_to_vec().into(),
+        };
+        self.apply(Input::Entries(vec![entry]), inbox);
+    }
+
+    fn apply(&mut self, input: Input, inbox: &Inbox) {
+        let mut out = Output::default();
+        self.applier.handle(input, self.clock.monotonic(), &mut out);
+        self.settle(out, inbox);
+    }
+
+    fn tick(&mut self, inbox: &Inbox) {
+        if self.is_idle {
+            return;
+        }
+        let mut out = Output::default();
+        self.applier.tick(self.clock.monotonic(), &mut out);
+        self.settle(out, inbox);
+        self.watch(Vec::new(), inbox);
+    }
+
+    fn settle(&mut self, mut out: Output, inbox: &Inbox) {
+        if !out.membership.is_empty() {
+            *self.state.cluster.write() = Arc::new(self.applier.cluster().clone());
+        }
+        let now = self.clock.monotonic();
+        // Batches are written when something waits until they are in the file.
+        while out.commit.is_some() || out.defragment {
+            if let Some(batch) = out.commit.take() {
+                let done = self.committer.commit(batch).expect("memory");
+                self.applier.handle(Input::Committed(done), now, &mut out);
+            }
+            if std::mem::take(&mut out.defragment) {
+                let done = self.committer.defrag().map_err(|error| error.to_string());
+                self.applier.handle(Input::Defragmented(done), now, &mut out);
+            }
+        }
+        let applied = self.applier.applied_index();
+        self.state.applied.store(applied, std::sync::atomic::Ordering::Release);
+        self.state.committed.store(applied, std::sync::atomic::Ordering::Release);
+        if let Some(users) = out.auth.take() {
+            self.state.set_auth(users);
+        }
+        if !out.tokens.is_empty() {
+            self.state.change_tokens(std::mem::take(&mut out.tokens));
+        }
+        let backend = self.applier.backend();
+        for (reported, bytes) in [
+            (&self.state.db_size, backend.size()),
+            (&self.state.db_size_in_use, backend.size_in_use()),
+        ] {
+            reported.store(bytes.cast_signed(), std::sync::atomic::Ordering::Relaxed);
+        }
+        let mut responses = Vec::new();
+        for batch in out.events.drain(..) {
+            self.hub.notify(&batch, &mut responses);
+        }
+        deliver(responses, inbox);
+        if !out.replies.is_empty() {
+            out.replies.iter_mut().for_each(|reply| reply.took = self.apply_time);
+            inbox.push(ReactorMessage::Replies(out.replies));
+        }
+        for (token, response) in out.answers {
+            inbox.push(ReactorMessage::Answer { token, answer: response });
+        }
+    }
+
+    fn watch(&mut self, commands: Vec<mvcc::watch::Command>, inbox: &Inbox) {
+        let now = self.clock.monotonic();
+        let mut responses = Vec::new();
+        for command in commands {
+            self.hub.command(command, &mut responses);
+        }
+        while self.hub.has_work() {
+            self.hub.sync(now, &mut responses).expect("memory");
+        }
+        self.hub.tick(now, &mut responses);
+        deliver(responses, inbox);
+    }
+}
+
+fn deliver(responses: Vec<mvcc::watch::Response>, inbox: &Inbox) {
+    if !responses.is_empty() {
+        inbox.push(ReactorMessage::Watch(responses));
+    }
+}
