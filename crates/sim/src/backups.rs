@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apply::SnapshotView;
 
-use crate::healing::has_stray_row;
+use crate::healing::has_corrupt_record;
 use crate::mistakes::volume;
 use crate::plan::{MS, SECOND};
 use crate::process::{Identity, Process};
@@ -24,31 +24,32 @@ pub(crate) const TOKEN: u64 = 3;
 #[derive(Debug)]
 pub(crate) struct Backup {
     /// The member's revision at the request.
-    floor: i64,
+    min_revision: i64,
     /// Set during the download, while commits, defragmentations and snapshots go on.
     view: Option<SnapshotView>,
 }
 
 impl World {
     /// Completes the downloads, and begins another backup while there are faults.
-    pub(crate) fn backup_turn(&mut self) {
+    pub(crate) fn step_backups(&mut self) {
         for node in self.running() {
             let complete = self.nodes[node].backup.take_if(|backup| backup.view.is_some());
-            if let Some(Backup { floor, view: Some(view) }) = complete {
-                self.focus_on(node);
-                if let Err(err) = self.check_backup(node, floor, &view) {
+            if let Some(Backup { min_revision, view: Some(view) }) = complete {
+                self.select_cluster_of(node);
+                if let Err(err) = self.check_backup(node, min_revision, &view) {
                     self.observer.violation(format!("the backup of m{node} is unusable: {err}"));
                 }
             }
         }
         let node = self.rng.below(self.nodes.len() as u64) as usize;
-        let place = &mut self.nodes[node];
-        if self.is_hostile
-            && place.serves()
-            && place.backup.is_none()
-            && let Some(process) = &mut place.process
+        let host = &mut self.nodes[node];
+        if self.faults_enabled
+            && host.serves()
+            && host.backup.is_none()
+            && let Some(process) = &mut host.process
         {
-            place.backup = Some(Backup { floor: process.reader.current_revision(), view: None });
+            host.backup =
+                Some(Backup { min_revision: process.reader.current_revision(), view: None });
             process.command(TOKEN, apply::Command::View);
             self.schedule(node);
         }
@@ -56,7 +57,7 @@ impl World {
         self.after(pause, Action::Backup);
     }
 
-    pub(crate) fn begin_download(&mut self, node: usize, view: SnapshotView) {
+    pub(crate) fn start_download(&mut self, node: usize, view: SnapshotView) {
         if let Some(backup) = &mut self.nodes[node].backup {
             backup.view = Some(view);
         }
@@ -65,34 +66,34 @@ impl World {
     fn check_backup(
         &mut self,
         node: usize,
-        floor: i64,
+        min_revision: i64,
         view: &SnapshotView,
     ) -> Result<(), Box<dyn Error>> {
         let mut database = vec![0; view.tx.size() as usize];
         let failures = self.nodes[node].disk.failures();
         let read = view.tx.image().read_at(0, &mut database);
         if self.nodes[node].disk.failures() != failures
-            || (read.is_err() && self.nodes[node].healer.is_hit)
+            || (read.is_err() && self.nodes[node].healer.has_lost_data)
         {
             // The operator sees that the download has failed.
             return Ok(());
         }
         read?;
         let restored = self.restore_backup(node, &database)?;
-        if has_stray_row(&restored.reader) {
+        if has_corrupt_record(&restored.reader) {
             // No check of a single member can find this corruption.
             return Ok(());
         }
         let revision = restored.reader.current_revision();
-        if revision < floor || !self.observer.has_same_keys(&restored.reader) {
-            return Err(format!("it lacks keys of revision {revision} or {floor}").into());
+        if revision < min_revision || !self.observer.has_same_keys(&restored.reader) {
+            return Err(format!("it lacks keys of revision {revision} or {min_revision}").into());
         }
-        if !self.keeps_held_version(&restored) {
+        if !self.honors_pinned_version(&restored) {
             return Err("it has left the held version".into());
         }
-        self.count_fault(RESTORED);
-        if self.nodes[node].host.bound.is_some() && !self.is_voter(node) {
-            self.count_fault(OF_STANDBY);
+        self.count_event(RESTORED);
+        if self.nodes[node].standby.is_enabled() && !self.is_voter(node) {
+            self.count_event(OF_STANDBY);
         }
         if restored.is_counting() {
             return Err(
@@ -102,7 +103,7 @@ impl World {
         if let Some(space) = &self.space
             && space.tenants.compare_quota_usage(&restored)?
         {
-            self.count_fault(UNDER_QUOTAS);
+            self.count_event(UNDER_QUOTAS);
         }
         Ok(())
     }

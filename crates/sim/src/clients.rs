@@ -1,11 +1,11 @@
 //! Simulated clients, which send one request at a time, each with a timeout.
 
 mod bulk;
-mod distance;
-mod judge;
+mod high_latency;
 mod leases;
 mod request;
 mod retry;
+mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +19,18 @@ use replica::admission::Reach;
 use replica::relay::Request;
 
 use self::bulk::{BULK_CLIENT, Unserved};
-use self::judge::record_unknown;
 pub use self::request::KINDS;
 use self::request::Op;
+use self::verify::record_unknown;
 use crate::check::linear::{Call, Did, Value};
-use crate::front_door::Write;
 use crate::observer::Observer;
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::Output;
+use crate::request_id::{self, CLIENT_REACTOR};
 use crate::rng::Rng;
+use crate::trace;
 use crate::world::{Action, World};
+use crate::write_path::Write;
 use crate::{backups, users};
 
 /// A request that waits for its response.
@@ -38,13 +40,13 @@ struct PendingRequest {
     node: usize,
     incarnation: u64,
     cluster_id: u64,
-    begin: u64,
+    started_at: u64,
     /// When the client gives up.
     deadline: u64,
     /// The highest revision that any client had seen when the request began.
-    floor: i64,
+    min_revision: i64,
     /// How long the client waits before the next request.
-    think: u64,
+    think_time: u64,
     /// The user that makes the request; empty for none.
     caller: &'static str,
     op: Op,
@@ -56,18 +58,18 @@ pub struct Lease {
     /// Seconds granted.
     pub ttl: i64,
     /// When the grant and each successful keep-alive began.
-    pub renewed: Vec<u64>,
+    pub keep_alive_times: Vec<u64>,
     /// Whether a client has asked to revoke it.
-    pub is_given_up: bool,
+    pub is_revoke_requested: bool,
 }
 
-/// What the clients know of a cluster that is not in focus. [`Clients`] has the same fields for the
+/// What the clients know of a cluster that is not selected. [`Clients`] has the same fields for the
 /// one that is.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterView {
     histories: BTreeMap<u64, Vec<Call>>,
     leases: BTreeMap<i64, Lease>,
-    floor: i64,
+    min_revision: i64,
 }
 
 /// All clients.
@@ -82,20 +84,20 @@ pub struct Clients {
     /// The leases whose grant was acknowledged.
     pub leases: BTreeMap<i64, Lease>,
     /// The value that a client last saw in each key.
-    seen: BTreeMap<u64, (Value, Bytes)>,
+    last_read: BTreeMap<u64, (Value, Bytes)>,
     /// The highest revision that any client has seen.
-    pub floor: i64,
+    pub min_revision: i64,
     /// Requests that got a response.
-    pub answered: u64,
+    pub completed: u64,
     /// Changes without a response, which may have taken effect.
     pub unknown: u64,
     /// Requests that had no effect.
     pub failed: u64,
     /// For each node, when the last successful put through it began.
-    pub served: BTreeMap<usize, u64>,
+    pub last_put_at: BTreeMap<usize, u64>,
     /// When all faults ended. From then on, clients favour puts through members that have not
     /// served one since.
-    pub healed: Option<u64>,
+    pub faults_ended_at: Option<u64>,
     /// Whether clients make further requests.
     pub is_working: bool,
     /// Clients send no requests before this time, while faults last.
@@ -111,13 +113,13 @@ pub struct Clients {
     deletes_ranges: bool,
     keys: u64,
     value_bytes: u64,
-    think: u64,
+    think_time: u64,
     weights: Vec<u64>,
     numbers: u64,
-    /// How many turns clients have had.
-    turns: u64,
-    /// The numbers of the turns at which a client made a request.
-    pub made: Vec<u64>,
+    /// How many steps clients have taken.
+    steps: u64,
+    /// The numbers of the steps at which a client made a request.
+    pub request_steps: Vec<u64>,
     /// The generator for everything that clients draw.
     pub rng: Rng,
 }
@@ -132,13 +134,13 @@ impl Clients {
             busy: BTreeSet::new(),
             histories: BTreeMap::new(),
             leases: BTreeMap::new(),
-            seen: BTreeMap::new(),
-            floor: 1,
-            answered: 0,
+            last_read: BTreeMap::new(),
+            min_revision: 1,
+            completed: 0,
             unknown: 0,
             failed: 0,
-            served: BTreeMap::new(),
-            healed: None,
+            last_put_at: BTreeMap::new(),
+            faults_ended_at: None,
             is_working: true,
             idle_until: 0,
             large: 0,
@@ -148,21 +150,21 @@ impl Clients {
             deletes_ranges: plan.settings.deletion_step_keys.is_some(),
             keys: plan.keys,
             value_bytes: plan.value_bytes,
-            think: plan.think,
-            weights: plan.calls.clone(),
+            think_time: plan.think_time,
+            weights: plan.request_weights.clone(),
             numbers: 0,
-            turns: 0,
-            made: Vec::new(),
+            steps: 0,
+            request_steps: Vec::new(),
             rng,
         }
     }
 
     /// The requests on each key, including those that still wait for a response. `cluster_id` must
-    /// be in focus.
+    /// be selected.
     #[must_use]
     pub fn histories(&self, cluster_id: u64) -> BTreeMap<u64, Vec<Call>> {
         let mut histories = self.histories.clone();
-        for pending in self.pending.values().filter(|it| it.cluster_id == cluster_id) {
+        for pending in self.pending.values().filter(|request| request.cluster_id == cluster_id) {
             record_unknown(&mut histories, pending);
         }
         histories
@@ -171,24 +173,25 @@ impl Clients {
     pub(crate) fn swap_cluster_view(&mut self, other: &mut ClusterView) {
         std::mem::swap(&mut self.histories, &mut other.histories);
         std::mem::swap(&mut self.leases, &mut other.leases);
-        std::mem::swap(&mut self.floor, &mut other.floor);
+        std::mem::swap(&mut self.min_revision, &mut other.min_revision);
     }
 
-    /// The clients' view of a cluster created by a failover from the one in focus: the keys of its
+    /// The clients' view of a cluster created by a failover from the selected one: the keys of its
     /// observer, and the leases that it keeps.
-    pub(crate) fn expect_of(
+    pub(crate) fn view_after_failover(
         &self,
         successor: &Observer,
         keeps: impl Fn(i64) -> bool,
     ) -> ClusterView {
-        let floor = successor.revision();
+        let min_revision = successor.revision();
         let history = |key| {
-            let value = successor.value_at(&key_of(key), floor).and_then(|(bytes, _)| parse(bytes));
+            let value =
+                successor.value_at(&key_of(key), min_revision).and_then(|(bytes, _)| parse(bytes));
             (key, vec![Call { begin: 0, end: 0, did: Did::Write(value) }])
         };
         let mut leases = self.leases.clone();
         leases.retain(|id, _| keeps(*id));
-        ClusterView { histories: (0..self.keys).map(history).collect(), leases, floor }
+        ClusterView { histories: (0..self.keys).map(history).collect(), leases, min_revision }
     }
 
     /// Whether the client of this request still waits for its response.
@@ -215,7 +218,7 @@ fn parse(value: &[u8]) -> Value {
 impl World {
     /// Ends most of the requests to a node whose process has died, as if their connections had
     /// broken.
-    pub fn hang_up(&mut self, node: usize) {
+    pub fn drop_connections(&mut self, node: usize) {
         let pending = self.clients.pending.iter().filter(|(_, pending)| pending.node == node);
         let waiting: Vec<u64> = pending.map(|(id, _)| *id).collect();
         for id in waiting {
@@ -234,30 +237,30 @@ impl World {
     }
 
     /// Lets a client begin a request, unless it still waits for a response.
-    pub fn client_turn(&mut self, client: usize) {
+    pub fn step_client(&mut self, client: usize) {
         if !self.clients.is_working || self.clients.busy.contains(&client) {
             return;
         }
         let idle = self.clients.idle_until.saturating_sub(self.now);
-        if idle > 0 && self.is_hostile {
+        if idle > 0 && self.faults_enabled {
             return self.after(idle + client as u64 * MS, Action::Client(client));
         }
-        let turn = self.clients.turns;
-        self.clients.turns += 1;
-        // Each turn has its own generator, so that leaving one out does not change the others.
+        let step = self.clients.steps;
+        self.clients.steps += 1;
+        // Each step has its own generator, so that leaving one out does not change the others.
         let rng = self.clients.rng.fork();
         let before = std::mem::replace(&mut self.clients.rng, rng);
-        if self.mask.has_call(turn) {
-            self.call(client, turn);
+        if self.mask.has_call(step) {
+            self.start_request(client, step);
         } else {
-            let think = 5 * MS + self.clients.rng.below(2 * self.clients.think + 1);
-            self.after(think, Action::Client(client));
+            let think_time = 5 * MS + self.clients.rng.below(2 * self.clients.think_time + 1);
+            self.after(think_time, Action::Client(client));
         }
         self.clients.rng = before;
     }
 
-    fn call(&mut self, client: usize, turn: u64) {
-        self.focus_on_any();
+    fn start_request(&mut self, client: usize, step: u64) {
+        self.select_random_cluster();
         let mut op = self.clients.draw(self.now);
         let mut caller = "";
         if self.plan.has_users {
@@ -265,23 +268,26 @@ impl World {
             // Runs with standbys have few requests, but must still get as far as enabling
             // authentication.
             let changes = if self.has_standbys() { 200_000 } else { 60_000 };
-            if let Some((_, known)) = self.observer.users.last_key_value()
+            if let Some((_, model)) = self.observer.users.last_key_value()
                 && self.clients.rng.chance(changes)
             {
-                op = Op::Users(users::change(known, &mut self.clients.rng));
+                op = Op::Users(users::change(model, &mut self.clients.rng));
                 // Such requests are mostly denied for other users.
                 caller = if self.clients.rng.chance(100_000) { caller } else { "root" };
             }
         }
         let mut running = self.serving();
-        if let Some(healed) = self.clients.healed
+        if let Some(healed) = self.clients.faults_ended_at
             && self.clients.rng.chance(500_000)
         {
-            op = Op::Put(self.clients.rng.below(self.plan.keys), self.clients.number());
+            op = Op::Put {
+                key: self.clients.rng.below(self.plan.keys),
+                value: self.clients.number(),
+            };
             caller = if self.plan.has_users { "root" } else { caller };
             let members = self.members();
             running.retain(|node| members.contains(node));
-            let served = |node: &usize| self.clients.served.get(node) > Some(&healed);
+            let served = |node: &usize| self.clients.last_put_at.get(node) > Some(&healed);
             if !running.iter().all(served) {
                 running.retain(|node| !served(node));
             }
@@ -290,41 +296,41 @@ impl World {
             return self.after(20 * MS, Action::Client(client));
         }
         let node = *self.clients.rng.pick(&running);
-        let member = self.nodes[node].identity.metadata.node_id & 0xffff;
-        let id = (member << 48) | self.clients.number();
-        let floor = self.clients.floor;
+        let member_id = self.nodes[node].identity.metadata.node_id;
+        let id = request_id::new(member_id, CLIENT_REACTOR, self.clients.number());
+        let min_revision = self.clients.min_revision;
         let incarnation = self.nodes[node].incarnation;
-        let think = self.clients.rng.below(2 * self.clients.think + 1);
-        let begin = self.now;
+        let think_time = self.clients.rng.below(2 * self.clients.think_time + 1);
+        let started_at = self.now;
         let timeout = *self.clients.rng.pick(&[SECOND, 3 * SECOND, 6 * SECOND]);
-        let deadline = begin + timeout;
-        let asked = op.clone();
+        let deadline = started_at + timeout;
+
         let cluster_id = self.cluster_id;
         let pending = PendingRequest {
             client,
             node,
             incarnation,
             cluster_id,
-            begin,
+            started_at,
             deadline,
-            floor,
-            think,
+            min_revision,
+            think_time,
             caller,
-            op: asked,
+            op: op.clone(),
         };
-        self.clients.made.push(turn);
+        self.clients.request_steps.push(step);
         self.trace.log(self.now, || {
-            format!("c{client} {caller} asks m{node}: {op:?} ({id:x}, call {turn})")
+            format!("c{client} {caller} asks m{node}: {op:?} ({id:x}, call {step})")
         });
         self.clients.pending.insert(id, pending);
         self.clients.busy.insert(client);
-        self.trace.add(self.now, &[5, client as u64, node as u64, id]);
+        self.trace.add(self.now, &[trace::REQUEST, client as u64, node as u64, id]);
         self.after(timeout, Action::Timeout(id));
         self.send_request(node, id, caller, &op);
     }
 
     fn send_request(&mut self, node: usize, id: u64, caller: &str, op: &Op) {
-        match self.pass_gate(node, op.need()) {
+        match self.check_gate(node, op.need()) {
             Passage::Now => self.handle_request(node, id, caller, op),
             Passage::AfterRead => {
                 self.clients.catching_up.insert(id);
@@ -342,18 +348,22 @@ impl World {
         match (op, data) {
             (_, Some(data)) => {
                 let client = self.clients.pending[&id].client;
-                let reach = match op {
+                let scope = match op {
                     Op::Revoke(_) => Reach::ShortRange,
-                    Op::PutAndLook(..) => Reach::LongRange,
+                    Op::PutAndRange { .. } => Reach::LongRange,
                     _ => Reach::Keys,
                 };
                 let deadline = self.deadline_at_member(&self.clients.pending[&id]);
-                self.admit(node, Write { id, client, data, reach, deadline }, &identity.name);
+                self.admit(
+                    node,
+                    Write { id, client, data, reach: scope, deadline },
+                    &identity.name,
+                );
             }
             (Op::SerializableGet(_), None) => {
-                self.pass_to_front_door(node, 10_000, Output::ReadReady(id))
+                self.send_to_rpc_layer(node, 10_000, Output::ReadReady(id))
             }
-            (Op::KeepAlive(lease), None) => return self.renew(node, id, caller, *lease),
+            (Op::KeepAlive(lease), None) => return self.keep_alive(node, id, caller, *lease),
             (Op::TimeToLive(lease), None) => {
                 let request = Request::TimeToLive { id: *lease, keys: false };
                 return self.relay_request(node, id, request);
@@ -371,7 +381,7 @@ impl World {
                 self.on_result(node, reply.id, Some(reply.took));
                 self.handle_reply(node, reply.id, reply.result);
             }
-            Output::Refused(id, _) => {
+            Output::Rejected(id, _) => {
                 self.on_result(node, id, None);
                 self.fail(node, id);
             }
@@ -379,17 +389,19 @@ impl World {
             Output::InDoubt(id) => self.on_doubt(node, id),
             Output::ReadReady(id) => {
                 self.record_round_read(node, id);
-                self.record_own_read(node, id);
+                self.record_standby_read(node, id);
                 self.read(node, id);
             }
-            Output::LeaseAnswer(token, answer) => self.relay_response(node, token, answer),
-            Output::WatchResponse(response) => self.handle_watch_response(node, response),
-            Output::Answer(backups::TOKEN, apply::Answer::View(view)) => {
-                self.begin_download(node, view)
+            Output::LeaseResponse(token, lease_response) => {
+                self.relay_response(node, token, lease_response)
             }
-            Output::Answer(backups::TOKEN, _) => self.nodes[node].backup = None,
-            Output::Answer(_, apply::Answer::DiskFull) => {}
-            Output::Answer(token, _) => self.record_written(node, token),
+            Output::WatchResponse(response) => self.handle_watch_response(node, response),
+            Output::CommandResponse(backups::TOKEN, apply::Answer::View(view)) => {
+                self.start_download(node, view)
+            }
+            Output::CommandResponse(backups::TOKEN, _) => self.nodes[node].backup = None,
+            Output::CommandResponse(_, apply::Answer::DiskFull) => {}
+            Output::CommandResponse(token, _) => self.handle_flushed(node, token),
             Output::Send(_) | Output::SendSnapshot(..) | Output::Removed => {}
         }
     }
@@ -397,24 +409,24 @@ impl World {
     /// Ends a write that has had no effect, and never will.
     pub(crate) fn fail(&mut self, node: usize, id: u64) {
         self.clients.without_effect.push(id);
-        if let Some(pending) = self.take(node, id) {
+        if let Some(pending) = self.take_pending(node, id) {
             self.trace.log(self.now, || format!("c{} is refused {id:x}", pending.client));
             self.clients.failed += 1;
-            self.next_turn(&pending);
+            self.schedule_next_request(&pending);
         }
     }
 
     /// Checks that no write is committed after it was reported as having no effect.
-    pub(crate) fn check_refusals(&mut self) {
-        let refused = &self.clients.without_effect;
-        if let Some(id) = refused.iter().find(|id| self.observer.is_committed(**id)) {
+    pub(crate) fn check_rejected_writes(&mut self) {
+        let rejected = &self.clients.without_effect;
+        if let Some(id) = rejected.iter().find(|id| self.observer.is_committed(**id)) {
             self.observer
                 .violation(format!("request {id:x} was refused or retried, but is committed"));
         }
     }
 
     /// Removes and returns a request, if it was made to the process that now runs at the node.
-    fn take(&mut self, node: usize, id: u64) -> Option<PendingRequest> {
+    fn take_pending(&mut self, node: usize, id: u64) -> Option<PendingRequest> {
         let pending = self.clients.pending.get(&id)?;
         if pending.node != node || pending.incarnation != self.nodes[node].incarnation {
             return None;
@@ -422,20 +434,20 @@ impl World {
         self.clients.pending.remove(&id)
     }
 
-    fn next_turn(&mut self, pending: &PendingRequest) {
+    fn schedule_next_request(&mut self, pending: &PendingRequest) {
         if pending.client >= BULK_CLIENT {
             return;
         }
         self.clients.busy.remove(&pending.client);
-        self.after(pending.think, Action::Client(pending.client));
+        self.after(pending.think_time, Action::Client(pending.client));
     }
 
     /// Abandons a request that has timed out.
     pub fn handle_timeout(&mut self, id: u64) {
         let Some(pending) = self.clients.pending.remove(&id) else { return };
         self.withdraw(pending.node, id);
-        self.with_focus(pending.cluster_id, |it| {
-            record_unknown(&mut it.clients.histories, &pending)
+        self.with_cluster(pending.cluster_id, |world| {
+            record_unknown(&mut world.clients.histories, &pending)
         });
         if let Op::KeepAlive(_)
         | Op::TimeToLive(_)
@@ -448,7 +460,7 @@ impl World {
             self.clients.unknown += 1;
         }
         self.trace.log(self.now, || format!("c{} gives up {id:x}", pending.client));
-        self.next_turn(&pending);
+        self.schedule_next_request(&pending);
     }
 
     fn handle_reply(&mut self, node: usize, id: u64, result: Result<Outcome, api::Error>) {
@@ -457,19 +469,19 @@ impl World {
         {
             return;
         }
-        let Some(pending) = self.take(node, id) else { return };
+        let Some(pending) = self.take_pending(node, id) else { return };
         self.trace.log(self.now, || {
             format!("c{} gets the response to {id:x}: {result:?}", pending.client)
         });
         match result {
             Ok(outcome) => {
-                self.clients.answered += 1;
+                self.clients.completed += 1;
                 self.check_response(&pending, outcome);
                 self.check_write(node);
             }
             // A request that exceeds the quota is applied, although its response is an error. Later
             // ones are not.
-            Err(api::Error::NoSpace) if self.was_done(&pending) => {
+            Err(api::Error::NoSpace) if self.was_applied(&pending) => {
                 record_unknown(&mut self.clients.histories, &pending);
                 self.clients.unknown += 1;
             }
@@ -481,7 +493,7 @@ impl World {
             // All other errors of apply mean that nothing has changed.
             Err(_) => self.clients.failed += 1,
         }
-        self.next_turn(&pending);
+        self.schedule_next_request(&pending);
     }
 
     fn read(&mut self, node: usize, id: u64) {
@@ -497,36 +509,36 @@ impl World {
             _ => (b"k".to_vec(), b"l".to_vec()),
         };
         if !self.may_read(node, pending.caller, &key, &range_end) {
-            self.take(node, id);
+            self.take_pending(node, id);
             self.clients.failed += 1;
-            return self.next_turn(&pending);
+            return self.schedule_next_request(&pending);
         }
         let Some(process) = &mut self.nodes[node].process else { return };
         let args = RangeArgs { key: &key, range_end: &range_end, ..RangeArgs::default() };
         let mut rows: Vec<Bytes> = Vec::new();
         let result = process.reader.range(&args, |row| rows.push(row.to_owned()));
         let revision = result.expect("the newest revision can be read").revision;
-        self.take(node, id);
-        self.clients.answered += 1;
+        self.take_pending(node, id);
+        self.clients.completed += 1;
         self.trace.log(self.now, || {
-            let found: Vec<Value> = rows
+            let actual: Vec<Value> = rows
                 .iter()
                 .map(|row| KeyValueRef::decode(row).ok().and_then(|row| parse(row.value)))
                 .collect();
-            format!("c{} reads {id:x} at revision {revision}: {found:?}", pending.client)
+            format!("c{} reads {id:x} at revision {revision}: {actual:?}", pending.client)
         });
-        self.expect_rows(&key, &range_end, &rows, revision);
+        self.check_range(&key, &range_end, &rows, revision);
         match pending.op {
             Op::SerializableGet(key) => {
-                self.remember(key, rows.first().map(|row| &row[..]));
+                self.record_value_read(key, rows.first().map(|row| &row[..]));
             }
             Op::Get(key) => {
-                self.expect_order(&pending, revision, false);
-                let found = self.remember(key, rows.first().map(|row| &row[..]));
-                self.note(&pending, key, Did::Read(found));
+                self.check_revision(&pending, revision, false);
+                let actual = self.record_value_read(key, rows.first().map(|row| &row[..]));
+                self.record_op(&pending, key, Did::Read(actual));
             }
-            _ => self.expect_order(&pending, revision, false),
+            _ => self.check_revision(&pending, revision, false),
         }
-        self.next_turn(&pending);
+        self.schedule_next_request(&pending);
     }
 }

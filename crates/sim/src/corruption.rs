@@ -14,14 +14,14 @@ use crate::world::{Action, World};
 /// The size of the database's meta pages, the only ones with checksums.
 const META_BYTES: u64 = 2 * 4096;
 
-/// How many random places are tried to find a byte that is not zero.
+/// How many random offsets are tried to find a byte that is not zero.
 const TRIES: usize = 100;
 
 /// The summary's names for the kinds of data loss in power failures.
 pub const LOSSES: [&str; 4] =
     ["lost unsynced write", "torn write", "reordered write", "lost directory entry"];
 /// The summary's name for the replacement of a member that can't start.
-pub const REPLACED: &str = "damaged member replaced";
+pub const REPLACED: &str = "corrupted member replaced";
 
 impl World {
     /// Counts the data lost in a power failure.
@@ -29,7 +29,7 @@ impl World {
         let Losses { changes, torn, reordered, names } = losses;
         for (name, count) in LOSSES.into_iter().zip([changes, torn, reordered, names]) {
             if count > 0 {
-                *self.faults.entry(name).or_default() += count;
+                *self.event_counts.entry(name).or_default() += count;
             }
         }
     }
@@ -43,8 +43,8 @@ impl World {
     /// Like [`World::corrupt_disk`], regardless of the state of the other members.
     pub(crate) fn flip_bit(&mut self, node: usize) -> bool {
         let disk = &self.nodes[node].disk;
-        let mut places: Vec<_> = disk.files(Path::new("/data/member")).into_iter().collect();
-        places.retain_mut(|(path, len)| {
+        let mut candidates: Vec<_> = disk.files(Path::new("/data/member")).into_iter().collect();
+        candidates.retain_mut(|(path, len)| {
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             if name == "db" {
                 *len = META_BYTES.min(*len);
@@ -53,18 +53,18 @@ impl World {
             // checksums.
             *len > 0 && (name == "db" || name.ends_with(".wal") || name.ends_with(".snap"))
         });
-        if places.is_empty() {
+        if candidates.is_empty() {
             return false;
         }
-        self.end_and_restart(node, false);
+        self.kill_and_restart(node, false);
         for _ in 0..TRIES {
-            let (path, len) = self.rng.pick(&places);
+            let (path, len) = self.rng.pick(&candidates);
             let offset = self.rng.below(*len);
             let bit = self.rng.below(8);
-            let place = &mut self.nodes[node];
-            if place.disk.flip(path, offset, 1 << bit) {
-                place.is_corrupted = true;
-                place.has_flipped_bit = true;
+            let host = &mut self.nodes[node];
+            if host.disk.flip(path, offset, 1 << bit) {
+                host.is_corrupted = true;
+                host.has_flipped_bit = true;
                 let path = path.display();
                 self.trace.log(self.now, || format!("bit {bit} at {offset} of {path} flips"));
                 return true;
@@ -81,34 +81,34 @@ impl World {
         self.kill(node);
         self.nodes[node].is_corrupted = true;
         // If it started with an empty disk and its old ID, it would have forgotten its votes.
-        self.give_up(node);
+        self.abandon_member(node);
         true
     }
 
     fn can_tolerate_loss(&self, node: usize) -> bool {
         let members = self.members();
         let voters: Vec<usize> = members.into_iter().filter(|node| self.is_voter(*node)).collect();
-        let damaged = self.nodes.iter().filter(|place| place.is_corrupted).count();
+        let corrupted = self.nodes.iter().filter(|host| host.is_corrupted).count();
         // Removing one voter and corrupting another could lose the quorum.
-        let removes = self.plan.has(Fault::Members(Change::Remove));
-        voters.contains(&node) && !removes && damaged < voters.len().saturating_sub(1) / 2
+        let has_removals = self.plan.has(Fault::Members(Change::Remove));
+        voters.contains(&node) && !has_removals && corrupted < voters.len().saturating_sub(1) / 2
     }
 
     /// Abandons a member that can't start from its disk, and schedules its replacement.
-    pub fn give_up(&mut self, node: usize) {
-        self.nodes[node].is_gone = true;
+    pub fn abandon_member(&mut self, node: usize) {
+        self.nodes[node].stays_down = true;
         self.after(SECOND, Action::Replace(node));
     }
 
     /// Removes the member whose disk is corrupted, and when that is done adds another.
     pub fn replace(&mut self, node: usize) {
-        if self.after_corruption(node).is_none() {
+        if self.step_replacement(node).is_none() {
             self.after(SECOND, Action::Replace(node));
         }
     }
 
     /// Takes the next step of a replacement; `None` if there is more to do.
-    fn after_corruption(&mut self, node: usize) -> Option<()> {
+    fn step_replacement(&mut self, node: usize) -> Option<()> {
         let id = self.nodes[node].identity.metadata.node_id;
         let leader = self.leader()?;
         let process = self.nodes[leader].process.as_deref()?;
@@ -122,7 +122,7 @@ impl World {
             return None;
         }
         self.nodes[node].is_corrupted = false;
-        self.count_fault(REPLACED);
+        self.count_event(REPLACED);
         Some(())
     }
 }

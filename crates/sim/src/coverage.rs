@@ -23,36 +23,36 @@ pub fn seeds_needed(options: &Options) -> Option<u64> {
 const OTHERS: [&str; 32] = [
     "starved process",
     "slow leader",
-    "outranked leader",
+    "priority leadership transfer",
     "repeated proposal",
     "proposal in doubt",
-    "write without a turn",
-    "served after a loss",
-    "served at a distance",
-    "served at a distance without batches",
+    "admission timeout",
+    "served after lost writes",
+    "served with high latency",
+    "served with high latency, without batching",
     "served by the last voter",
-    "relayed renewal",
-    "leader taken for gone",
-    "small batch that waits",
+    "forwarded keep-alive",
+    "leader considered down",
+    "deferred small commit",
     "deferred scan",
     "deletion in steps",
     "write during a deletion",
     "lost message",
-    "doubled message",
+    "duplicated message",
     "blocked message",
     "installed snapshot",
-    "log read from files",
-    "snapshot cut off",
+    "entries read from the WAL",
+    "truncated snapshot",
     "resumed watch",
     "revoked lease",
-    "message without room",
+    "full send queue",
     "slow snapshot",
     "alarm raised",
-    "watch from the past",
-    "watch of the future",
+    "watch from a past revision",
+    "watch from a future revision",
     "large value",
     "users changed",
-    "refused for a permission",
+    "permission denied",
 ];
 
 /// The names of all events that have never happened. Short runs must show those of all features.
@@ -78,39 +78,39 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
 
 /// An upper bound on how often runs may hit a known limitation or need an exemption.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Ceiling {
+pub(crate) struct FrequencyCap {
     pub(crate) name: &'static str,
     /// The counter of the runs that could hit it; `None` for all runs.
     pub(crate) among: Option<&'static str>,
     pub(crate) per_thousand: u64,
 }
 
-fn ceilings() -> impl Iterator<Item = Ceiling> {
-    let of_mistakes = mistakes::ceilings().map(|(name, per_thousand)| Ceiling {
+fn frequency_caps() -> impl Iterator<Item = FrequencyCap> {
+    let for_mistakes = mistakes::frequency_caps().map(|(name, per_thousand)| FrequencyCap {
         name,
         among: None,
         per_thousand,
     });
-    of_mistakes.chain(healing::CEILINGS)
+    for_mistakes.chain(healing::FREQUENCY_CAPS)
 }
 
 /// Whether this counts a known limitation of self-healing.
 #[must_use]
-pub fn is_healing_limit(name: &str) -> bool {
-    healing::CEILINGS.iter().any(|ceiling| ceiling.name == name)
+pub fn is_healing_limitation(name: &str) -> bool {
+    healing::FREQUENCY_CAPS.iter().any(|cap| cap.name == name)
 }
 
 /// The limitations and exemptions that exceeded their upper bounds for this number of runs, each
 /// with its bound.
 #[must_use]
 pub fn too_frequent(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
-    let allowed = ceilings().map(|Ceiling { name, among, per_thousand }| {
+    let allowed = frequency_caps().map(|FrequencyCap { name, among, per_thousand }| {
         let runs = among.and_then(|among| counts.get(among)).unwrap_or(&runs);
         let expected = per_thousand * runs / 1000;
         // Allow for the variance of small samples.
         (name, expected + 3 * expected.isqrt() + 2)
     });
-    allowed.filter(|(name, most)| counts.get(name).is_some_and(|count| count > most)).collect()
+    allowed.filter(|(name, max)| counts.get(name).is_some_and(|count| count > max)).collect()
 }
 
 #[cfg(test)]
@@ -119,10 +119,10 @@ mod tests {
 
     #[test]
     fn a_limit_that_is_met_too_often_is_reported() {
-        for Ceiling { name, per_thousand, .. } in ceilings() {
-            let found = |count| too_frequent(&[(name, count)].into(), 100_000);
-            assert!(found(100 * per_thousand).is_empty());
-            assert_eq!(found(200 * per_thousand).first().map(|it| it.0), Some(name));
+        for FrequencyCap { name, per_thousand, .. } in frequency_caps() {
+            let exceeded = |count| too_frequent(&[(name, count)].into(), 100_000);
+            assert!(exceeded(100 * per_thousand).is_empty());
+            assert_eq!(exceeded(200 * per_thousand).first().map(|(name, _)| *name), Some(name));
         }
     }
 

@@ -2,14 +2,14 @@
 //! and checks that the member recovers from every resulting disk image.
 //!
 //! ```text
-//! history, seed -> Scene plays it on a recorded disk -> Life: moments, promises
-//!     moment x Kept -> image -> Reference::judge: start, compare, go on -> the same again for its recovery
+//! workload, seed -> Harness runs it on a recording disk -> Incarnation: crash points, acks
+//!     crash point x Survivors -> image -> Reference::check_image -> the same for its recovery
 //! ```
 
 pub mod check;
-pub mod history;
+pub mod harness;
 pub mod image;
-pub mod scene;
+pub mod workload;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,9 +19,9 @@ use std::str::FromStr;
 use platform::{MemDisk, Moment};
 
 use self::check::{LeaderLog, Reference};
-use self::history::{CrashHistory, HISTORIES, Target, settings};
-use self::image::Kept;
-use self::scene::{Incarnation, Promise, Scene, TARGET};
+use self::harness::{Acked, Harness, Incarnation, TARGET};
+use self::image::Survivors;
+use self::workload::{Target, WORKLOADS, Workload, settings};
 use crate::rng::Rng;
 
 /// One image in this many gets a second power failure after the member has recovered.
@@ -29,28 +29,28 @@ const SECOND_FAILURE_EVERY: u64 = 4;
 /// For one image in this many, the power also fails at each disk operation of the recovery.
 const RECOVERY_EVERY: u64 = 150;
 
-/// A history and the seed that decides everything random in it.
+/// A workload and the seed that decides everything random in it.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// The history.
-    pub history: &'static CrashHistory,
+    /// The workload.
+    pub workload: &'static Workload,
     /// The seed.
     pub seed: u64,
 }
 
 /// How thoroughly a case is examined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct Sampling {
     /// Only one image in this many is checked.
     pub stride: u64,
     /// Pretends that members sent each acknowledgement this many disk operations too early, so that
     /// images must fail. This tests the checker.
-    pub foresight: u64,
+    pub early_ack_ops: u64,
 }
 
-impl Default for Look {
+impl Default for Sampling {
     fn default() -> Self {
-        Self { stride: 1, foresight: 0 }
+        Self { stride: 1, early_ack_ops: 0 }
     }
 }
 
@@ -60,16 +60,16 @@ pub struct PowerFailure {
     /// The number of the member's incarnation in which the power fails.
     pub incarnation: usize,
     /// How many disk operations had been done in that incarnation.
-    pub moment: usize,
+    pub crash_point: usize,
     /// The index of the variant that decides which unsynced data survives.
-    pub way: usize,
+    pub variant: usize,
 }
 
 /// Names an image: the case, and the power failures that led to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageId {
-    /// The history's name.
-    pub history: String,
+    /// The workload's name.
+    pub workload: String,
     /// The seed.
     pub seed: u64,
     /// The power failures, in their order.
@@ -86,7 +86,7 @@ pub struct CrashStats {
     /// Images of disks that failed during a recovery.
     pub recoveries: u64,
     /// Operations at which the power failed.
-    pub moments: u64,
+    pub crash_points: u64,
     /// Images that were skipped, since an equal one had been checked.
     pub repeated: u64,
 }
@@ -97,16 +97,16 @@ impl CrashStats {
         self.passed += other.passed;
         self.failed.extend(other.failed);
         self.recoveries += other.recoveries;
-        self.moments += other.moments;
+        self.crash_points += other.crash_points;
         self.repeated += other.repeated;
     }
 }
 
 impl fmt::Display for ImageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.history, self.seed)?;
-        for PowerFailure { incarnation, moment, way } in &self.failures {
-            write!(f, ":{incarnation}.{moment}.{way}")?;
+        write!(f, "{}:{}", self.workload, self.seed)?;
+        for PowerFailure { incarnation, crash_point, variant } in &self.failures {
+            write!(f, ":{incarnation}.{crash_point}.{variant}")?;
         }
         Ok(())
     }
@@ -118,73 +118,79 @@ impl FromStr for ImageId {
     fn from_str(text: &str) -> Result<Self, String> {
         let bad = || format!("{text} is not an image id");
         let mut parts = text.split(':');
-        let history = parts.next().ok_or_else(bad)?.to_owned();
+        let workload = parts.next().ok_or_else(bad)?.to_owned();
         let seed = parts.next().and_then(|seed| seed.parse().ok()).ok_or_else(bad)?;
         let failures = parts.map(|part| {
             let numbers: Result<Vec<usize>, _> = part.split('.').map(str::parse).collect();
             match &numbers.as_deref() {
-                &Ok(&[incarnation, moment, way]) => Ok(PowerFailure { incarnation, moment, way }),
+                &Ok(&[incarnation, crash_point, variant]) => {
+                    Ok(PowerFailure { incarnation, crash_point, variant })
+                }
                 _ => Err(bad()),
             }
         });
-        Ok(Self { history, seed, failures: failures.collect::<Result<_, _>>()? })
+        Ok(Self { workload, seed, failures: failures.collect::<Result<_, _>>()? })
     }
 }
 
-/// An infinite sequence of cases: all histories with the first seed, then all with the next, and so
+/// An infinite sequence of cases: all workloads with the first seed, then all with the next, and so
 /// on.
 pub fn cases(first_seed: u64) -> impl Iterator<Item = Case> {
-    (first_seed..).flat_map(|seed| HISTORIES.iter().map(move |history| Case { history, seed }))
+    (first_seed..).flat_map(|seed| WORKLOADS.iter().map(move |workload| Case { workload, seed }))
 }
 
-/// A history that was run, with what is needed to check its images.
+/// A workload that was run, with what is needed to check its images.
 #[derive(Debug)]
-struct Played {
+struct Recording {
     reference: Reference,
     incarnations: Vec<Incarnation>,
 }
 
 impl Case {
-    fn play(&self) -> Played {
+    fn record_run(&self) -> Recording {
         let mut rng = Rng::new(self.seed);
-        let settings = settings(self.history, &mut rng);
-        let mut scene = Scene::new(self.history, settings.clone(), rng);
-        if let Err(exit) = scene.play(self.history) {
-            panic!("{} with seed {} ends: {exit:?}", self.history.name, self.seed);
+        let settings = settings(self.workload, &mut rng);
+        let mut harness = Harness::new(self.workload, settings.clone(), rng);
+        if let Err(exit) = harness.record_run(self.workload) {
+            panic!("{} with seed {} ends: {exit:?}", self.workload.name, self.seed);
         }
-        let violations = &scene.observer.violations;
+        let violations = &harness.observer.violations;
         assert!(
             violations.is_empty(),
             "{} with seed {}: {violations:?}",
-            self.history.name,
+            self.workload.name,
             self.seed
         );
-        let target = self.history.target;
-        let log = (target != Target::Alone).then(|| LeaderLog::of(&scene.seats[1]));
-        let log = log.map(|log| log.unwrap_or_else(|why| panic!("{why}")));
-        let identity = scene.seats[TARGET].identity.clone();
-        let observer = std::mem::take(&mut scene.observer);
+        let target = self.workload.target;
+        let log = match target {
+            Target::SingleMember => None,
+            Target::Follower | Target::Learner => {
+                Some(LeaderLog::of(&harness.members[1]).unwrap_or_else(|reason| panic!("{reason}")))
+            }
+        };
+        let identity = harness.members[TARGET].identity.clone();
+        let observer = std::mem::take(&mut harness.observer);
         let reference = Reference { identity, target, settings, observer, recoveries: 0, log };
-        Played { reference, incarnations: scene.incarnations }
+        Recording { reference, incarnations: harness.incarnations }
     }
 
     fn id(&self, failures: Vec<PowerFailure>) -> ImageId {
-        ImageId { history: self.history.name.to_owned(), seed: self.seed, failures }
+        ImageId { workload: self.workload.name.to_owned(), seed: self.seed, failures }
     }
 
-    /// Simulates a power failure at every operation of the case, in every way.
+    /// Simulates a power failure at every operation of the case, with every variant.
     #[must_use]
-    pub fn run(&self, look: Look) -> CrashStats {
-        let mut run = Run { case: *self, stats: CrashStats::default(), look, images: 0 };
-        let played = match catch_unwind(AssertUnwindSafe(|| self.play())) {
-            Ok(played) => played,
+    pub fn run(&self, sampling: Sampling) -> CrashStats {
+        let mut run = Run { case: *self, stats: CrashStats::default(), sampling, images: 0 };
+        let recording = match catch_unwind(AssertUnwindSafe(|| self.record_run())) {
+            Ok(recording) => recording,
             Err(panic) => {
                 run.stats.failed.push((self.id(Vec::new()), panic_message(&*panic)));
                 return run.stats;
             }
         };
-        for (number, incarnation) in played.incarnations.iter().enumerate() {
-            run.incarnation(&played.reference, incarnation, &[], number);
+        for (number, incarnation) in recording.incarnations.iter().enumerate() {
+            run.incarnation(&recording.reference, incarnation, &[], number);
         }
         run.stats
     }
@@ -194,7 +200,7 @@ impl Case {
 struct Run {
     case: Case,
     stats: CrashStats,
-    look: Look,
+    sampling: Sampling,
     images: u64,
 }
 
@@ -207,23 +213,23 @@ impl Run {
         number: usize,
     ) {
         let mut seen = BTreeSet::new();
-        for (position, moment) in incarnation.moments.iter().enumerate() {
-            let promise = incarnation.promise_at(moment.operations() + self.look.foresight);
-            self.stats.moments += 1;
-            for (way, kept) in ways(moment).into_iter().enumerate() {
+        for (position, crash_point) in incarnation.crash_points.iter().enumerate() {
+            let acked =
+                incarnation.acked_at(crash_point.operations() + self.sampling.early_ack_ops);
+            self.stats.crash_points += 1;
+            for (variant, survivors) in variants(crash_point).into_iter().enumerate() {
                 self.images += 1;
-                if !self.images.is_multiple_of(self.look.stride) {
+                if !self.images.is_multiple_of(self.sampling.stride) {
                     continue;
                 }
-                let disk = kept.image(moment);
-                if !seen.insert((disk.fingerprint(), promise.applied, promise.logged, promise.term))
-                {
+                let disk = survivors.image(crash_point);
+                if !seen.insert((disk.fingerprint(), acked.applied, acked.logged, acked.term)) {
                     self.stats.repeated += 1;
                     continue;
                 }
                 let mut failures = before.to_vec();
-                failures.push(PowerFailure { incarnation: number, moment: position, way });
-                self.image(reference, &disk, &promise, failures);
+                failures.push(PowerFailure { incarnation: number, crash_point: position, variant });
+                self.image(reference, &disk, &acked, failures);
             }
         }
     }
@@ -232,19 +238,19 @@ impl Run {
         &mut self,
         reference: &Reference,
         disk: &MemDisk,
-        promise: &Promise,
+        acked: &Acked,
         failures: Vec<PowerFailure>,
     ) {
-        let number = number_of(&failures);
+        let number = seed_of(&failures);
         let is_first = failures.len() == 1;
-        let recorded = is_first && number.is_multiple_of(RECOVERY_EVERY);
+        let records_recovery = is_first && number.is_multiple_of(RECOVERY_EVERY);
         self.stats.recoveries += u64::from(!is_first);
-        match check_image(reference, disk, promise, number, recorded) {
-            Err(why) => self.stats.failed.push((self.case.id(failures), why)),
-            Ok(scene) => {
+        match check_image(reference, disk, acked, number, records_recovery) {
+            Err(reason) => self.stats.failed.push((self.case.id(failures), reason)),
+            Ok(harness) => {
                 self.stats.passed += 1;
-                if recorded {
-                    let (reference, incarnation) = recovery(reference, scene, promise);
+                if records_recovery {
+                    let (reference, incarnation) = recovery(reference, harness, acked);
                     self.incarnation(&reference, &incarnation, &failures, 0);
                 }
             }
@@ -253,77 +259,78 @@ impl Run {
 }
 
 /// A pseudo-random number derived from the last power failure, which decides what else is drawn.
-fn number_of(failures: &[PowerFailure]) -> u64 {
-    let PowerFailure { incarnation, moment, way } = failures.last().copied().unwrap_or_default();
-    Rng::new((incarnation as u64) << 48 | (moment as u64) << 16 | way as u64).draw() >> 24
+fn seed_of(failures: &[PowerFailure]) -> u64 {
+    let PowerFailure { incarnation, crash_point, variant } =
+        failures.last().copied().unwrap_or_default();
+    Rng::new((incarnation as u64) << 48 | (crash_point as u64) << 16 | variant as u64).draw() >> 24
 }
 
 /// Checks an image; a panic counts as a failure.
 fn check_image(
     reference: &Reference,
     disk: &MemDisk,
-    promise: &Promise,
+    acked: &Acked,
     number: u64,
     record: bool,
-) -> Result<Scene, String> {
-    let judged = catch_unwind(AssertUnwindSafe(|| {
-        let scene = reference.check_image(disk, promise, number, record)?;
+) -> Result<Harness, String> {
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        let harness = reference.check_image(disk, acked, number, record)?;
         if !record && number.is_multiple_of(SECOND_FAILURE_EVERY) {
-            again(reference, scene, promise, number)
-                .map_err(|why| format!("the second time: {why}"))
+            crash_again(reference, harness, acked, number)
+                .map_err(|reason| format!("the second time: {reason}"))
         } else {
-            Ok(scene)
+            Ok(harness)
         }
     }));
-    judged.unwrap_or_else(|panic| Err(format!("it panics: {}", panic_message(&*panic))))
+    result.unwrap_or_else(|panic| Err(format!("it panics: {}", panic_message(&*panic))))
 }
 
 /// Lets the power fail once more, keeping only what was fsynced, and checks the result.
-fn again(
+fn crash_again(
     reference: &Reference,
-    scene: Scene,
-    promise: &Promise,
+    harness: Harness,
+    acked: &Acked,
     number: u64,
-) -> Result<Scene, String> {
-    let disk = scene.seats[TARGET].disk.crashed();
-    let (reference, promise) = resumed(reference, scene, promise);
-    reference.check_image(&disk, &promise, number, false)
+) -> Result<Harness, String> {
+    let disk = harness.members[TARGET].disk.crashed();
+    let (reference, acked) = resumed(reference, harness, acked);
+    reference.check_image(&disk, &acked, number, false)
 }
 
 /// Records a recovery as an `Incarnation`, so that power failures can be injected into it as well.
-fn recovery(reference: &Reference, scene: Scene, promise: &Promise) -> (Reference, Incarnation) {
-    let moments = scene.seats[TARGET].disk.recorded();
-    let first = Promise { operations: 0, ..*promise };
-    let promises = std::iter::once(first).chain(scene.promises.iter().copied()).collect();
-    let (reference, _) = resumed(reference, scene, promise);
-    (reference, Incarnation { moments, promises })
+fn recovery(reference: &Reference, harness: Harness, acked: &Acked) -> (Reference, Incarnation) {
+    let crash_points = harness.members[TARGET].disk.recorded();
+    let first = Acked { operations: 0, ..*acked };
+    let acks = std::iter::once(first).chain(harness.acks.iter().copied()).collect();
+    let (reference, _) = resumed(reference, harness, acked);
+    (reference, Incarnation { crash_points, acks })
 }
 
 /// The reference for a member that has recovered, and all that it has acknowledged by then.
-fn resumed(reference: &Reference, mut scene: Scene, promise: &Promise) -> (Reference, Promise) {
-    let promise = scene.promises.iter().copied().fold(*promise, Promise::and);
+fn resumed(reference: &Reference, mut harness: Harness, acked: &Acked) -> (Reference, Acked) {
+    let acked = harness.acks.iter().copied().fold(*acked, Acked::and);
     let Reference { identity, target, settings, log, .. } = reference;
     let reference = Reference {
         identity: identity.clone(),
         target: *target,
         settings: settings.clone(),
-        observer: std::mem::take(&mut scene.observer),
+        observer: std::mem::take(&mut harness.observer),
         recoveries: reference.recoveries + 1,
         log: log.clone(),
     };
-    (reference, promise)
+    (reference, acked)
 }
 
-/// The ways in which unsynced data may survive a power failure at this moment.
-fn ways(moment: &Moment) -> Vec<Kept> {
-    Kept::ways(&moment.unsynced(), moment.operations())
+/// The ways in which unsynced data may survive a power failure at this crash point.
+fn variants(crash_point: &Moment) -> Vec<Survivors> {
+    Survivors::variants(&crash_point.unsynced(), crash_point.operations())
 }
 
 impl Incarnation {
     /// What the member had acknowledged by the time its disk had done `until` operations.
-    fn promise_at(&self, until: u64) -> Promise {
-        let made = self.promises.iter().filter(|promise| promise.operations <= until);
-        made.copied().reduce(Promise::and).unwrap_or_default()
+    fn acked_at(&self, until: u64) -> Acked {
+        let sent = self.acks.iter().filter(|acked| acked.operations <= until);
+        sent.copied().reduce(Acked::and).unwrap_or_default()
     }
 }
 
@@ -331,40 +338,42 @@ impl Incarnation {
 ///
 /// # Errors
 /// If there is no such image.
-pub fn repeat(id: &ImageId) -> Result<(String, Result<(), String>), String> {
-    let history = HISTORIES.iter().find(|history| history.name == id.history);
-    let history = history.ok_or(format!("no history {}", id.history))?;
-    let case = Case { history, seed: id.seed };
-    let Played { mut reference, mut incarnations } = case.play();
-    let mut panic_message = format!("{id}: {:#?}", reference.settings);
+pub fn replay(id: &ImageId) -> Result<(String, Result<(), String>), String> {
+    let workload = WORKLOADS.iter().find(|workload| workload.name == id.workload);
+    let workload = workload.ok_or(format!("no history {}", id.workload))?;
+    let case = Case { workload, seed: id.seed };
+    let Recording { mut reference, mut incarnations } = case.record_run();
+    let mut description = format!("{id}: {:#?}", reference.settings);
     let mut outcome = Ok(());
-    for (depth, &PowerFailure { incarnation, moment, way }) in id.failures.iter().enumerate() {
-        let missing = || format!("{id} has no failure {incarnation}.{moment}.{way}");
+    for (depth, &PowerFailure { incarnation, crash_point, variant }) in
+        id.failures.iter().enumerate()
+    {
+        let missing = || format!("{id} has no failure {incarnation}.{crash_point}.{variant}");
         let incarnation = incarnations.get(incarnation).ok_or_else(missing)?;
-        let moment = incarnation.moments.get(moment).ok_or_else(missing)?;
-        let kept = *ways(moment).get(way).ok_or_else(missing)?;
-        let promise = incarnation.promise_at(moment.operations());
-        let operation = moment.operations();
-        panic_message
-            .push_str(&format!("\nafter operation {operation}, kept {kept:?}, {promise:?}\n"));
-        for one in moment.unsynced() {
-            panic_message.push_str(&format!("  not synced: {one:?}\n"));
+        let crash_point = incarnation.crash_points.get(crash_point).ok_or_else(missing)?;
+        let survivors = *variants(crash_point).get(variant).ok_or_else(missing)?;
+        let acked = incarnation.acked_at(crash_point.operations());
+        let operation = crash_point.operations();
+        description
+            .push_str(&format!("\nafter operation {operation}, kept {survivors:?}, {acked:?}\n"));
+        for op in crash_point.unsynced() {
+            description.push_str(&format!("  not synced: {op:?}\n"));
         }
         let record = depth + 1 < id.failures.len();
-        let disk = kept.image(moment);
-        panic_message.push_str(&disk.describe());
-        let number = number_of(&id.failures[..=depth]);
-        match check_image(&reference, &disk, &promise, number, record) {
-            Err(why) => outcome = Err(why),
-            Ok(scene) if record => {
-                let (next, incarnation) = recovery(&reference, scene, &promise);
+        let disk = survivors.image(crash_point);
+        description.push_str(&disk.describe());
+        let number = seed_of(&id.failures[..=depth]);
+        match check_image(&reference, &disk, &acked, number, record) {
+            Err(reason) => outcome = Err(reason),
+            Ok(harness) if record => {
+                let (next, incarnation) = recovery(&reference, harness, &acked);
                 reference = next;
                 incarnations = vec![incarnation];
             }
             Ok(_) => {}
         }
     }
-    Ok((panic_message, outcome))
+    Ok((description, outcome))
 }
 
 fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {

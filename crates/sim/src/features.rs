@@ -20,7 +20,7 @@ pub enum Feature {
     /// Backups are saved and restored.
     Backups,
     /// `--max-cluster-version` is 3.5 or 3.6.
-    HeldVersion,
+    PinnedVersion,
     /// One initial member has none of our features, like a member of etcd.
     EtcdMember,
 }
@@ -34,7 +34,7 @@ impl Feature {
         Self::PrefixQuotas,
         Self::Standbys,
         Self::Backups,
-        Self::HeldVersion,
+        Self::PinnedVersion,
         Self::EtcdMember,
     ];
 
@@ -48,7 +48,7 @@ impl Feature {
             Self::PrefixQuotas => "prefix-quotas",
             Self::Standbys => "standbys",
             Self::Backups => "backups",
-            Self::HeldVersion => "held-version",
+            Self::PinnedVersion => "held-version",
             Self::EtcdMember => "etcd-member",
         }
     }
@@ -56,7 +56,7 @@ impl Feature {
     /// How many of a million short runs draw it.
     fn chance(self) -> u64 {
         match self {
-            Self::Join | Self::HeldVersion | Self::EtcdMember => 200_000,
+            Self::Join | Self::PinnedVersion | Self::EtcdMember => 200_000,
             Self::SelfHeal | Self::AutoFree | Self::PrefixQuotas | Self::Backups => 400_000,
             Self::Standbys => 500_000,
         }
@@ -78,7 +78,7 @@ impl Features {
     pub fn draw(seed: u64, is_long: bool) -> Self {
         let mut rng = Rng::new(!seed).fork();
         let divisor = if is_long { LONG_RUN_DIVISOR } else { 1 };
-        Feature::ALL.into_iter().filter(|it| rng.chance(it.chance() / divisor)).collect()
+        Feature::ALL.into_iter().filter(|feature| rng.chance(feature.chance() / divisor)).collect()
     }
 
     /// Parses a set as `Display` writes it.
@@ -87,7 +87,9 @@ impl Features {
         if text == "none" {
             return Some(Self::default());
         }
-        text.split(',').map(|name| Feature::ALL.into_iter().find(|it| it.name() == name)).collect()
+        text.split(',')
+            .map(|name| Feature::ALL.into_iter().find(|feature| feature.name() == name))
+            .collect()
     }
 
     /// Whether the set has this feature.
@@ -101,9 +103,9 @@ impl Features {
         Feature::ALL.into_iter().filter(move |feature| self.has(*feature))
     }
 
-    /// Those of the features that are among `kept`.
-    pub(crate) fn among(self, kept: &[Feature]) -> Self {
-        self.iter().filter(|feature| kept.contains(feature)).collect()
+    /// Those of the features that are among `allowed`.
+    pub(crate) fn among(self, allowed: &[Feature]) -> Self {
+        self.iter().filter(|feature| allowed.contains(feature)).collect()
     }
 
     /// The set with another feature, and with what that needs.
@@ -135,7 +137,7 @@ mod tests {
     fn each_pair_occurs_as_often_as_independent_draws_give_it() {
         const SEEDS: usize = 20_000;
         let sets: Vec<_> = (1..=SEEDS).map(|seed| Features::draw(seed as u64, false)).collect();
-        let count = |one, other| sets.iter().filter(|it| it.has(one) && it.has(other)).count();
+        let count = |one, other| sets.iter().filter(|set| set.has(one) && set.has(other)).count();
         for one in Feature::ALL {
             for other in Feature::ALL.into_iter().filter(|other| *other > one) {
                 let expected = match (one, other) {

@@ -2,10 +2,10 @@
 //! module performs the resulting I/O, as `server::heal` does.
 
 mod checks;
-mod damage;
-mod inquiry;
+mod faults;
 mod join;
 mod limits;
+mod peer_queries;
 mod plan;
 mod repair;
 
@@ -22,15 +22,15 @@ use replica::heal::{
 };
 use replica::{ConfProposal, Event, Promoter};
 
-pub(crate) use self::damage::has_stray_row;
-use self::inquiry::Round;
-pub(crate) use self::limits::CEILINGS;
+pub(crate) use self::faults::has_corrupt_record;
+pub(crate) use self::limits::FREQUENCY_CAPS;
+use self::peer_queries::Round;
 use crate::plan::MS;
 use crate::process::{Exit, Process};
 use crate::world::{Action, Node, World};
 
 /// The interval between two self-healing steps of a node.
-const TURN: u64 = 50 * MS;
+const POLL_INTERVAL: u64 = 50 * MS;
 const HASH_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a corrupted member waits for its replacement before it starts on its own data.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,26 +39,26 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const EVENTS: [&str; 22] = [
     "member joins",
     "standby healed",
-    "emptied disk",
-    "emptied log",
+    "wiped data directory",
+    "wiped WAL",
     "flipped bit",
-    "damaged page",
-    "silent damage",
-    "damaged snapshot",
-    "damage found at the start",
-    "damage found by an audit",
+    "corrupted page",
+    "silent corruption",
+    "corrupted snapshot",
+    "corruption found at startup",
+    "corruption found by a hash check",
     "snapshot failed verification",
     "snapshot withheld",
-    "admission interrupted",
-    "successor started",
-    "page mended",
+    "startup recovery interrupted",
+    "replacement member started",
+    "page repaired",
     "database copied",
-    "copy refused",
+    "database copy rejected",
     "member healed",
     "CORRUPT alarm cleared",
     "learner promoted automatically",
-    "majority emptied",
-    "removed member refused",
+    "majority wiped",
+    "removed member rejected",
 ];
 
 /// The self-healing of a node.
@@ -69,21 +69,21 @@ pub struct Healer {
     /// The peer queries that the task is waiting for.
     round: Option<Round>,
     /// Whether the node has lost data and is not healed yet.
-    pub(crate) is_hit: bool,
+    pub(crate) has_lost_data: bool,
     /// Whether that loss may have touched its WAL. Otherwise it must keep its ID.
-    is_log_hit: bool,
+    has_lost_wal: bool,
     /// The handshake that it last sent before a message.
-    pub(crate) introduction: Bytes,
+    pub(crate) handshake: Bytes,
     /// Whether it has rejected a message since its monitor's last step.
-    has_refused: bool,
+    has_rejected_message: bool,
     /// Whether the other initial members have persisted that it has run.
-    is_established: bool,
-    /// Whether its last startup recovery was refused.
-    is_refused: bool,
+    is_persisted_by_peers: bool,
+    /// Whether its last startup recovery was rejected.
+    is_rejected: bool,
     /// Whether an operator has removed its member.
     is_removed: bool,
     /// What its startup recovery has last waited for.
-    obstacle: Option<heal::Obstacle>,
+    blocker: Option<heal::Obstacle>,
     /// When it last made progress towards serving: a backoff or a proposal in startup recovery, a
     /// startup, or a snapshot.
     pub(crate) busy_until: u64,
@@ -92,7 +92,7 @@ pub struct Healer {
 /// What a node's process is doing.
 #[derive(Debug)]
 pub(crate) enum Task {
-    Clearance { clearance: Box<Clearance<MemDisk>>, since: u64 },
+    Recovery { recovery: Box<Clearance<MemDisk>>, since: u64 },
     Running { monitor: Box<Monitor<MemDisk>>, promoter: Promoter, since: u64 },
 }
 
@@ -116,22 +116,23 @@ impl Node {
 
     /// The revision of the last compaction, if the member runs and has had one.
     pub(crate) fn compaction(&self) -> Option<i64> {
-        Some(self.process.as_ref()?.reader.compact_revision()).filter(|revision| *revision > 0)
+        let revision = self.process.as_ref()?.reader.compact_revision();
+        if revision > 0 { Some(revision) } else { None }
     }
 
     /// Whether it has lost data, or the others might not recognize it after a loss.
-    fn is_weak(&self) -> bool {
-        self.healer.is_hit || !(self.healer.is_established || self.runs_etcd)
+    fn is_at_risk(&self) -> bool {
+        self.healer.has_lost_data || !(self.healer.is_persisted_by_peers || self.runs_etcd)
     }
 
     /// Whether its startup recovery is running.
-    pub(crate) fn is_applying(&self) -> bool {
-        matches!(self.healer.task, Some(Task::Clearance { .. }))
+    pub(crate) fn is_recovering(&self) -> bool {
+        matches!(self.healer.task, Some(Task::Recovery { .. }))
     }
 
     /// Why its startup recovery waits.
-    pub(crate) fn obstacle(&self) -> Option<heal::Obstacle> {
-        if self.is_applying() { self.healer.obstacle } else { None }
+    pub(crate) fn blocker(&self) -> Option<heal::Obstacle> {
+        if self.is_recovering() { self.healer.blocker } else { None }
     }
 
     /// Whether its process runs, and self-healing does not keep clients away.
@@ -151,90 +152,90 @@ impl World {
     }
 
     fn has_etcd(&self) -> bool {
-        self.nodes.iter().any(|place| place.runs_etcd)
+        self.nodes.iter().any(|host| host.runs_etcd)
     }
 
     /// Starts a member that has usable data, or else its startup recovery.
-    pub(crate) fn boot_healing(&mut self, node: usize, forces: bool) {
-        let result = self.resume_or_apply(node, forces);
-        self.end_on_error(node, result);
+    pub(crate) fn boot_healing(&mut self, node: usize, force_new_cluster: bool) {
+        let result = self.resume_or_recover(node, force_new_cluster);
+        self.exit_on_error(node, result);
     }
 
-    fn resume_or_apply(&mut self, node: usize, forces: bool) -> io::Result<()> {
+    fn resume_or_recover(&mut self, node: usize, force_new_cluster: bool) -> io::Result<()> {
         let files = self.nodes[node].files();
-        match Clearance::resume(&files, forces)? {
+        match Clearance::resume(&files, force_new_cluster)? {
             Some(Start::Ordinary) if !self.precheck(node, &files)? => {}
-            Some(start) => return self.start_admitted(node, &start),
+            Some(start) => return self.start_with_monitor(node, &start),
             None => {}
         }
-        let home = self.nodes[node].copy_of.unwrap_or(node);
-        let named = self.nodes[home].machine.initial_nodes.clone();
-        let named = named.unwrap_or_else(|| (0..self.plan.members).collect());
-        let others = named.into_iter().filter(|other| *other != home);
-        let is_founder = match self.has_operator() {
-            true => !self.nodes[node].machine.says_existing,
+        let original = self.nodes[node].copy_of.unwrap_or(node);
+        let initial_nodes = self.nodes[original].deployment.initial_nodes.clone();
+        let initial_nodes = initial_nodes.unwrap_or_else(|| (0..self.plan.members).collect());
+        let others = initial_nodes.into_iter().filter(|other| *other != original);
+        let is_bootstrapping = match self.has_operator() {
+            true => !self.nodes[node].deployment.state_is_existing,
             // After data loss, the initial cluster state may be either `new` or `existing`.
-            false => !self.nodes[node].healer.is_hit || self.rng.chance(500_000),
+            false => !self.nodes[node].healer.has_lost_data || self.rng.chance(500_000),
         };
         self.record_startup_recovery(node);
-        let applicant = Applicant {
+        let request = Applicant {
             name: self.nodes[node].identity.name.clone(),
-            peer_urls: vec![url(home)],
-            is_founder: home < self.plan.members && is_founder,
-            is_standby: self.nodes[node].host.bound.is_some(),
+            peer_urls: vec![url(original)],
+            is_founder: original < self.plan.members && is_bootstrapping,
+            is_standby: self.nodes[node].standby.is_enabled(),
             others: others
-                .map(|it| Member { peer_urls: vec![url(it)], ..Member::default() })
+                .map(|peer| Member { peer_urls: vec![url(peer)], ..Member::default() })
                 .collect(),
             max_learners: self.max_learners(node),
             patience: REPLACEMENT_TIMEOUT,
         };
-        let clearance = Clearance::new(files, applicant)?;
-        let clearance = Box::new(match self.join_options(node) {
-            Some(join) => clearance.with_join(join),
-            None => clearance,
+        let recovery = Clearance::new(files, request)?;
+        let recovery = Box::new(match self.join_options(node) {
+            Some(join) => recovery.with_join(join),
+            None => recovery,
         });
-        self.begin_task(node, Task::Clearance { clearance, since: self.now });
+        self.start_task(node, Task::Recovery { recovery, since: self.now });
         Ok(())
     }
 
     /// Returns whether a healthy member may join those that it reaches.
     fn precheck(&self, node: usize, files: &Files<MemDisk>) -> io::Result<bool> {
-        let testimony = |other: usize| Some((url(other), self.nodes[other].testimony()?));
-        let testimonies = self.reachable(node).into_iter().filter_map(testimony).collect();
-        heal::Precheck::new(files)?.finish(&testimonies)
+        let peer_report = |other: usize| Some((url(other), self.nodes[other].peer_report()?));
+        let peer_reports = self.reachable(node).into_iter().filter_map(peer_report).collect();
+        heal::Precheck::new(files)?.finish(&peer_reports)
     }
 
-    fn begin_task(&mut self, node: usize, task: Task) {
-        let place = &mut self.nodes[node];
-        place.healer.task = Some(task);
-        place.healer.round = None;
-        let incarnation = place.incarnation;
+    fn start_task(&mut self, node: usize, task: Task) {
+        let host = &mut self.nodes[node];
+        host.healer.task = Some(task);
+        host.healer.round = None;
+        let incarnation = host.incarnation;
         self.after(MS, Action::Heal(node, incarnation));
     }
 
-    fn start_admitted(&mut self, node: usize, start: &Start) -> io::Result<()> {
-        let place = &mut self.nodes[node];
-        place.healer.task = None;
+    fn start_with_monitor(&mut self, node: usize, start: &Start) -> io::Result<()> {
+        let host = &mut self.nodes[node];
+        host.healer.task = None;
         if let Start::Successor(cluster) = start {
-            place.identity.metadata.node_id = cluster.local_id();
-            place.identity.initial_members.clear();
+            host.identity.metadata.node_id = cluster.local_id();
+            host.identity.initial_members.clear();
         }
-        let files = place.files();
+        let files = host.files();
         let interval =
             if self.has_mistakes() { HASH_CHECK_INTERVAL / 2 } else { HASH_CHECK_INTERVAL };
         let options = MonitorOptions { interval, is_dry_run: false };
         let monitor = Box::new(Monitor::new(files.clone(), options, start)?);
         let mut history = files.history()?;
-        let is_damaged = self.start_process(node, start);
+        let is_corrupted = self.start_process(node, start);
         if let Some(process) = &mut self.nodes[node].process {
-            process.held_snapshots = Some(Vec::new());
+            process.pending_snapshots = Some(Vec::new());
             history.start_at(process.applier.applied(), process.reader.current_revision());
             history.set_opening(process.replica.opening());
             process.history = Some(history);
             let promoter = Promoter::default();
-            self.begin_task(node, Task::Running { monitor, promoter, since: self.now });
-        } else if is_damaged && !matches!(start, Start::Forced) {
-            self.expect_corruption(node, "damage found at the start");
+            self.start_task(node, Task::Running { monitor, promoter, since: self.now });
+        } else if is_corrupted && !matches!(start, Start::Forced) {
+            self.check_data_was_lost(node, "corruption found at startup");
             // The power may have failed, which gives the node another disk.
             self.nodes[node].files().record_loss(Loss::Damage, "the start has failed")?;
         }
@@ -245,45 +246,50 @@ impl World {
     pub(crate) fn heal_after_exit(&mut self, node: usize, exit: &Exit) -> bool {
         let files = self.nodes[node].files();
         match exit {
-            Exit::Disk(why) => files.record_loss(Loss::Damage, why).is_ok(),
-            Exit::Fatal(why) => files.record_loss(Loss::Entries, why).is_ok(),
+            Exit::Disk(reason) => files.record_loss(Loss::Damage, reason).is_ok(),
+            Exit::Fatal(reason) => files.record_loss(Loss::Entries, reason).is_ok(),
             Exit::Panic(_) => true,
-            Exit::Refused(_) => false,
+            Exit::Rejected(_) => false,
             Exit::Removed => self.nodes[node].monitor().is_some_and(|(monitor, process)| {
                 if let Some(join) = self.join_options(node) {
                     // The process exits in any case.
                     let _ = monitor.record_removal(&join.incarnation);
                 }
-                let own = process.applier.cluster();
-                let says_replaced = |other: &Node| {
-                    let theirs = other.process.as_ref().map(|it| it.applier.cluster());
-                    other.testimony().is_some_and(|it| it.keeps_place_of(own))
-                        || theirs.is_some_and(|theirs| heal::is_replaced(own, theirs))
+                let local = process.applier.cluster();
+                let reports_replacement = |other: &Node| {
+                    let remote = other.process.as_ref().map(|process| process.applier.cluster());
+                    other.peer_report().is_some_and(|report| report.keeps_place_of(local))
+                        || remote.is_some_and(|remote| heal::is_replaced(local, remote))
                 };
-                self.reachable(node).into_iter().any(|other| says_replaced(&self.nodes[other]))
+                self.reachable(node)
+                    .into_iter()
+                    .any(|other| reports_replacement(&self.nodes[other]))
                     && monitor.record_loss(Loss::Membership, "it was replaced").is_ok()
             }),
         }
     }
 
-    fn end_on_error(&mut self, node: usize, result: io::Result<()>) {
+    fn exit_on_error(&mut self, node: usize, result: io::Result<()>) {
         if let Err(err) = result {
             self.handle_exit(node, &Exit::Disk(err.to_string()));
         }
     }
 
     /// Lets startup recovery or the monitor of a node take a step.
-    pub(crate) fn heal_turn(&mut self, node: usize, incarnation: u64) {
+    pub(crate) fn poll_healer(&mut self, node: usize, incarnation: u64) {
         if self.nodes[node].incarnation != incarnation {
             return;
         }
         if self.nodes[node].paused_until <= self.now {
             self.step_healer(node);
         }
-        // Runs with an operator must be short, so a task that waits for no response takes fewer
-        // turns there.
+        // Runs with an operator must be short, so a task that waits for no response is polled
+        // less often there.
         let is_idle = self.has_operator() && self.nodes[node].healer.round.is_none();
-        self.after(if is_idle { 3 * TURN } else { TURN }, Action::Heal(node, incarnation));
+        self.after(
+            if is_idle { 3 * POLL_INTERVAL } else { POLL_INTERVAL },
+            Action::Heal(node, incarnation),
+        );
     }
 
     fn step_healer(&mut self, node: usize) {
@@ -296,15 +302,15 @@ impl World {
             return;
         }
         let result = match (&healer.task, finished_round) {
-            (Some(Task::Clearance { .. }), Some(round)) => self.step_startup_recovery(node, &round),
-            (Some(Task::Clearance { .. }), None) => return self.begin_inquiry(node),
+            (Some(Task::Recovery { .. }), Some(round)) => self.step_startup_recovery(node, &round),
+            (Some(Task::Recovery { .. }), None) => return self.start_recovery_round(node),
             (Some(Task::Running { .. }), Some(round)) if !round.has_queried_peers() => {
                 return self.continue_hash_check(node, round);
             }
             (Some(Task::Running { .. }), round) => self.step_monitor(node, round),
             (None, _) => return,
         };
-        self.end_on_error(node, result);
+        self.exit_on_error(node, result);
     }
 
     pub(crate) fn send_event(&mut self, node: usize, event: Event) {
@@ -315,21 +321,21 @@ impl World {
     }
 
     fn step_startup_recovery(&mut self, node: usize, round: &Round) -> io::Result<()> {
-        self.repair_waiting(node)?;
-        let calls = self.dialers_of(node);
-        let answers = self.answers(node, round, None);
-        let witnesses = self.still_current(round);
+        self.repair_during_recovery(node)?;
+        let dialers = self.dialers_of(node);
+        let responses = self.collect_responses(node, round, None);
+        let responders = self.live_responders(round);
         let operations = self.nodes[node].disk.operations();
-        let Some(Task::Clearance { clearance, .. }) = &mut self.nodes[node].healer.task else {
+        let Some(Task::Recovery { recovery, .. }) = &mut self.nodes[node].healer.task else {
             return Ok(());
         };
-        calls.into_iter().for_each(|(from, to, urls)| clearance.on_call(from, to, urls));
-        let step = clearance.step(&answers).and_then(|step| match step {
+        dialers.into_iter().for_each(|(from, to, urls)| recovery.on_call(from, to, urls));
+        let step = recovery.step(&responses).and_then(|step| match step {
             Step::Copy(url) => self.copy_database(node, &url, round),
             step => Ok(step),
         });
         if self.nodes[node].disk.operations() != operations {
-            self.check_quarantine(node, &witnesses);
+            self.check_quarantine(node, &responders);
         }
         let step = step?;
         self.trace.log(self.now, || format!("m{node} is told by its clearance: {step:x?}"));
@@ -337,42 +343,42 @@ impl World {
             Step::Start(start) => {
                 self.nodes[node].healer.busy_until = self.now;
                 if matches!(start, Start::Successor(_)) {
-                    self.count_fault("successor started");
-                    self.forget(node);
+                    self.count_event("replacement member started");
+                    self.mark_wal_lost(node);
                 }
-                return self.start_admitted(node, &start);
+                return self.start_with_monitor(node, &start);
             }
             Step::Propose { cluster_id, message, .. } => {
                 self.nodes[node].identity.metadata.cluster_id = cluster_id;
                 self.nodes[node].healer.busy_until = self.now;
-                self.expect_lost_log(node);
-                self.check_proposal(node, &message, &witnesses);
+                self.check_wal_is_lost(node);
+                self.check_proposal(node, &message, &responders);
                 self.send(node, *message);
             }
             Step::Copy(_) => unreachable!("a copy leads to another step"),
-            Step::Wait(obstacle) => {
-                self.nodes[node].healer.obstacle = Some(obstacle);
-                if matches!(obstacle, heal::Obstacle::Pause | heal::Obstacle::Overtaken) {
+            Step::Wait(blocker) => {
+                self.nodes[node].healer.blocker = Some(blocker);
+                if matches!(blocker, heal::Obstacle::Pause | heal::Obstacle::Overtaken) {
                     self.nodes[node].healer.busy_until = self.now;
                 }
                 return Ok(());
             }
-            Step::Refuse(refusal) => self.handle_refusal(node, &refusal),
+            Step::Refuse(rejection) => self.handle_rejection(node, &rejection),
         }
         self.maybe_interrupt_recovery(node);
         Ok(())
     }
 
     fn step_monitor(&mut self, node: usize, round: Option<Round>) -> io::Result<()> {
-        let audit = round.map(|round| self.audit(node, round)).transpose()?;
-        let is_hash_check = audit.is_some();
+        let hash_check = round.map(|round| self.hash_check(node, round)).transpose()?;
+        let is_hash_check = hash_check.is_some();
         let operations = self.nodes[node].disk.operations();
         let Node { process: Some(process), healer, .. } = &mut self.nodes[node] else {
             return Ok(());
         };
         let Some(Task::Running { monitor, since, .. }) = &mut healer.task else { return Ok(()) };
         let uptime = Duration::from_nanos(self.now - *since);
-        if !is_hash_check && std::mem::take(&mut healer.has_refused) {
+        if !is_hash_check && std::mem::take(&mut healer.has_rejected_message) {
             monitor.note_refusal(uptime);
         }
         let facts = Facts {
@@ -384,17 +390,17 @@ impl World {
             alarms: &corrupt_alarms(process),
             reader: &process.reader,
         };
-        let actions = match audit {
-            Some(audit) => monitor.on_audit(facts, audit)?,
+        let actions = match hash_check {
+            Some(hash_check) => monitor.on_audit(facts, hash_check)?,
             None => {
-                let held = process.held_snapshots.iter_mut().flat_map(std::mem::take);
-                held.for_each(|message| monitor.hold_snapshot(message));
+                let pending = process.pending_snapshots.iter_mut().flat_map(std::mem::take);
+                pending.for_each(|message| monitor.hold_snapshot(message));
                 monitor.poll(facts)?.into_iter().collect()
             }
         };
         if is_hash_check {
-            let verdict = monitor.verdict();
-            self.trace.log(self.now, || format!("m{node} has audited its data: {verdict:?}"));
+            let result = monitor.verdict();
+            self.trace.log(self.now, || format!("m{node} has audited its data: {result:?}"));
         }
         actions.into_iter().try_for_each(|action| self.perform_healing(node, action))?;
         self.check_healer(node);
@@ -409,29 +415,31 @@ impl World {
             self.trace.log(self.now, || format!("m{node} is told by its monitor: {action:x?}"));
         }
         match action {
-            heal::Action::Audit(revisions) => self.begin_hash_check(node, revisions),
+            heal::Action::Audit(revisions) => self.start_hash_check(node, revisions),
             heal::Action::Adopt(other) => {
                 let process = self.nodes[node].process.iter_mut();
-                process.flat_map(|it| &mut it.history).for_each(|history| history.adopt(&other));
+                process
+                    .flat_map(|process| &mut process.history)
+                    .for_each(|history| history.adopt(&other));
             }
             heal::Action::Consensus(event) => {
                 if matches!(event, Event::SnapshotSent { .. }) {
-                    self.count_fault("snapshot withheld");
+                    self.count_event("snapshot withheld");
                 }
                 self.send_event(node, event);
             }
             heal::Action::SendSnapshot(message) => self.release_snapshot(node, message),
             heal::Action::ClearAlarm(id) => {
-                self.count_fault("CORRUPT alarm cleared");
+                self.count_event("CORRUPT alarm cleared");
                 self.propose_corrupt_alarm(node, AlarmAction::Deactivate, id);
             }
             heal::Action::Stop(loss, reason) => {
                 let name = match self.nodes[node].serves() {
-                    _ if loss == Loss::Entries => "history given up",
-                    true => "damage found by an audit",
+                    _ if loss == Loss::Entries => "diverged history discarded",
+                    true => "corruption found by a hash check",
                     false => "snapshot failed verification",
                 };
-                self.expect_corruption(node, name);
+                self.check_data_was_lost(node, name);
                 self.check_stop(node, loss);
                 if let Some((monitor, _)) = self.nodes[node].monitor() {
                     monitor.record_loss(loss, &reason)?;
@@ -455,7 +463,7 @@ impl World {
             && let Some(learner) =
                 promoter.tick(&process.replica, process.applier.cluster(), |_| true)
         {
-            self.count_fault("learner promoted automatically");
+            self.count_event("learner promoted automatically");
             self.send_event(node, Event::ProposeConfChange(ConfProposal::promotion(learner, 0)));
         }
     }

@@ -18,23 +18,23 @@ use replica::admission::WINDOW;
 use replica::{Event, INFLIGHT_MESSAGES_MAX};
 
 use crate::features::Feature;
-use crate::plan::{Distance, MS, Plan, SECOND};
+use crate::plan::{Latency, MS, Plan, SECOND};
 use crate::process::{Process, panic_text};
 use crate::rng::Rng;
 use crate::run::{self, Options, Report};
 use crate::trace::Trace;
 use crate::world::World;
 
-const BY_AGE: &str = "compaction by age on time";
-const BY_NUMBER: &str = "compaction by number on time";
+const PERIODIC_ON_TIME: &str = "periodic compaction on time";
+const REVISION_ON_TIME: &str = "revision compaction on time";
 const LEASES: &str = "lease checkpoints on time";
 /// The events that must occur at least once across many seeds.
-pub const EVENTS: [&str; 3] = [BY_AGE, BY_NUMBER, LEASES];
+pub const EVENTS: [&str; 3] = [PERIODIC_ON_TIME, REVISION_ON_TIME, LEASES];
 
 /// Each seed that is a multiple of this runs the scenario.
 const SEEDS_PER_SCENARIO: u64 = 25;
 const RETENTION: u64 = 5 * SECOND;
-const KEPT_REVISIONS: i64 = 3;
+const RETAINED_REVISIONS: i64 = 3;
 /// etcd's auto-compaction interval in revision mode.
 const REVISION_INTERVAL: u64 = 300 * SECOND;
 /// The time for a task that is due: a leader change, a replication, and a few commits.
@@ -43,7 +43,7 @@ const WORK_TIME: u64 = 4 * SECOND;
 const TIMER_INTERVAL: u64 = 5 * SECOND;
 /// A leader that lasts for this long has time to checkpoint the long lease, and to revoke the short
 /// one.
-const LEASE_TENURE: u64 = 7 * SECOND / 2;
+const LEASE_TERM_MIN: u64 = 7 * SECOND / 2;
 const LONG_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 1, ttl: 1000 };
 const SHORT_LEASE: pb::LeaseGrantRequest = pb::LeaseGrantRequest { id: 2, ttl: 1 };
 
@@ -55,10 +55,10 @@ struct Progress {
 }
 
 #[derive(Debug)]
-struct Story {
+struct Scenario {
     mode: AutoCompaction,
     /// The time from one leader change to the next.
-    tenure: u64,
+    term_duration: u64,
     put_interval: u64,
     /// Keyed by time.
     progress: BTreeMap<u64, Progress>,
@@ -74,25 +74,25 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
     let mut plan = draw_plan(&mut rng);
     plan.set_features(
-        options.features_of(seed).among(&[Feature::SelfHeal, Feature::HeldVersion]),
+        options.features_of(seed).among(&[Feature::SelfHeal, Feature::PinnedVersion]),
         &rng,
     );
-    let mut scenario = Story {
+    let mut scenario = Scenario {
         mode: AutoCompaction::Periodic(Duration::from_nanos(RETENTION)),
-        tenure: rng.between(SECOND, RETENTION),
+        term_duration: rng.between(SECOND, RETENTION),
         put_interval: 50 * MS,
         progress: BTreeMap::new(),
     };
     // This mode takes minutes, so it is rare and has fewer writes.
     if seed.is_multiple_of(8 * SEEDS_PER_SCENARIO) {
-        scenario.mode = AutoCompaction::Revision(KEPT_REVISIONS);
-        scenario.tenure = rng.between(LEASE_TENURE, 30 * SECOND);
+        scenario.mode = AutoCompaction::Revision(RETAINED_REVISIONS);
+        scenario.term_duration = rng.between(LEASE_TERM_MIN, 30 * SECOND);
         scenario.put_interval = SECOND;
     }
     let mut trace = if options.keeps_log { Trace::with_log() } else { Trace::default() };
     trace.log(0, || format!("{scenario:?} {plan:#?}"));
     let mut world = World::new(plan, rng, trace);
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| scenario.play(&mut world))) {
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| scenario.run(&mut world))) {
         world.observer.violation(format!("panic: {}", panic_text(&*panic)));
     }
     run::report(seed, world, 0)
@@ -104,10 +104,10 @@ fn draw_plan(rng: &mut Rng) -> Plan {
     plan.watchers = 0;
     plan.window = WINDOW;
     plan.drift = 0;
-    plan.distance = Some(Distance {
+    plan.latency = Some(Latency {
         round_trip: MS,
         sync: rng.between(20 * MS, 150 * MS),
-        takes_batches: true,
+        accepts_batches: true,
     });
     let settings = &mut plan.settings;
     settings.tick = Duration::from_millis(100);
@@ -123,23 +123,23 @@ fn draw_plan(rng: &mut Rng) -> Plan {
     plan
 }
 
-impl Story {
-    fn play(&mut self, world: &mut World) {
+impl Scenario {
+    fn run(&mut self, world: &mut World) {
         let nodes = world.nodes.len();
         for node in 0..nodes {
             let settings =
                 apply::Settings { auto_compaction: Some(self.mode), ..apply::Settings::default() };
             world.set_space(node, settings, false);
         }
-        world.step_until(60 * SECOND, "start", |it| {
-            it.leader().is_some() && it.serving().len() == nodes
+        world.step_until(60 * SECOND, "start", |world| {
+            world.leader().is_some() && world.serving().len() == nodes
         });
-        world.distance = world.plan.distance;
+        world.latency = world.plan.latency;
         for lease in [LONG_LEASE, SHORT_LEASE] {
             request(world, 0, OpRef::LeaseGrant(&lease.encode_to_vec()));
         }
         let end = world.now + self.compaction_deadline() + 2 * RETENTION;
-        let mut transfer_at = world.now + self.tenure;
+        let mut transfer_at = world.now + self.term_duration;
         let mut transfers = 0;
         let mut puts = 0;
         while world.now < end && world.observer.violations.is_empty() {
@@ -148,7 +148,7 @@ impl Story {
             {
                 let next = world.nodes[(leader + 1) % nodes].identity.metadata.node_id;
                 world.send_event(leader, Event::TransferLeader(next));
-                transfer_at = world.now + self.tenure;
+                transfer_at = world.now + self.term_duration;
                 transfers += 1;
             }
             puts += 1;
@@ -170,12 +170,12 @@ impl Story {
         if world.observer.revision() < puts as i64 / 2 {
             world.observer.violation("most writes have failed during the housekeeping".to_owned());
         }
-        if self.tenure >= LEASE_TENURE {
+        if self.term_duration >= LEASE_TERM_MIN {
             check_leases(world, transfers);
         }
-        world.count_fault(match self.mode {
-            AutoCompaction::Periodic(_) => BY_AGE,
-            AutoCompaction::Revision(_) => BY_NUMBER,
+        world.count_event(match self.mode {
+            AutoCompaction::Periodic(_) => PERIODIC_ON_TIME,
+            AutoCompaction::Revision(_) => REVISION_ON_TIME,
         });
     }
 
@@ -193,7 +193,7 @@ impl Story {
         self.progress
             .range(..now.saturating_sub(age))
             .next_back()
-            .map(|(_, it)| *it)
+            .map(|(_, progress)| *progress)
             .unwrap_or_default()
     }
 
@@ -205,15 +205,16 @@ impl Story {
         let index = self.progress_before(world.now, WORK_TIME).index;
         let file = process.applier.backend().reader().snapshot();
         let committed = ConsistentIndex::of_file(&file).expect("the file can be read").index;
-        expect_reached("backend commit", committed, index)?;
-        expect_reached("snapshot", process.snapshot_index() + settings.snapshot_count, index)?;
+        check_deadline("backend commit", committed, index)?;
+        check_deadline("snapshot", process.snapshot_index() + settings.snapshot_count, index)?;
         let index = self.progress_before(world.now, WORK_TIME + TIMER_INTERVAL).index;
         if let Some(surplus_since) = process.surplus_files_since() {
-            expect_reached("purge", surplus_since + settings.snapshot_count + 1, index)?;
+            check_deadline("purge", surplus_since + settings.snapshot_count + 1, index)?;
         }
         if let Some((monitor, _)) = world.nodes[node].monitor() {
-            let audited_at = monitor.status().last_audit.map_or(0, |it| it.time.as_nanos() as u64);
-            expect_reached("audit", audited_at + TIMER_INTERVAL + WORK_TIME, world.now)?;
+            let checked_at =
+                monitor.status().last_audit.map_or(0, |check| check.time.as_nanos() as u64);
+            check_deadline("audit", checked_at + TIMER_INTERVAL + WORK_TIME, world.now)?;
         }
         Ok(())
     }
@@ -224,9 +225,9 @@ impl Story {
             AutoCompaction::Periodic(_) => {
                 self.progress_before(now, RETENTION - 2 * self.put_interval).revision
             }
-            AutoCompaction::Revision(kept) => {
-                due -= kept;
-                process.reader.current_revision() - kept
+            AutoCompaction::Revision(retained) => {
+                due -= retained;
+                process.reader.current_revision() - retained
             }
         };
         let compacted = process.reader.compact_revision();
@@ -237,14 +238,15 @@ impl Story {
         let mark = file
             .get(Bucket::Meta.name(), mvcc::FINISHED_COMPACT_KEY)
             .expect("the file can be read");
-        let finished = mark.and_then(<[u8]>::first_chunk).map_or(0, |it| u64::from_be_bytes(*it));
-        expect_reached("automatic compaction", finished, due.max(0).cast_unsigned())
+        let finished =
+            mark.and_then(<[u8]>::first_chunk).map_or(0, |bytes| u64::from_be_bytes(*bytes));
+        check_deadline("automatic compaction", finished, due.max(0).cast_unsigned())
     }
 }
 
-fn expect_reached(duty: &str, reached: u64, due: u64) -> Result<(), String> {
+fn check_deadline(task: &str, reached: u64, due: u64) -> Result<(), String> {
     if reached < due {
-        return Err(format!("is late with its {duty}: it covers {reached}, but {due} is due"));
+        return Err(format!("is late with its {task}: it covers {reached}, but {due} is due"));
     }
     Ok(())
 }
@@ -255,8 +257,8 @@ fn check_leases(world: &mut World, transfers: i64) {
     let lease = world.nodes[0]
         .process
         .as_ref()
-        .and_then(|it| it.applier.leases().table().get(LONG_LEASE.id));
-    if !lease.is_some_and(|it| (1..=it.ttl - transfers / 2).contains(&it.remaining_ttl)) {
+        .and_then(|process| process.applier.leases().table().get(LONG_LEASE.id));
+    if !lease.is_some_and(|lease| (1..=lease.ttl - transfers / 2).contains(&lease.remaining_ttl)) {
         world
             .observer
             .violation(format!("{transfers} leaders have left too few checkpoints of {lease:?}"));
@@ -264,7 +266,7 @@ fn check_leases(world: &mut World, transfers: i64) {
     if !world.observer.revoked.contains_key(&SHORT_LEASE.id) {
         world.observer.violation("a short lease has not expired".to_owned());
     }
-    world.count_fault(LEASES);
+    world.count_event(LEASES);
 }
 
 fn request(world: &mut World, node: usize, op: OpRef<'_>) {

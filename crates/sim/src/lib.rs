@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! seed -> Plan -> World: queue of actions by time -> members' stages, messages, clients, faults
-//!                          every step -> Observer, clients and watchers judge -> Report
+//!                          every step -> Observer, clients and watchers check -> Report
 //! ```
 //!
 //! Each thread of `server` is a stage here (`process.rs`), which takes inputs from its queue when
@@ -25,7 +25,6 @@ pub mod corruption;
 pub mod coverage;
 pub mod crash;
 pub mod features;
-pub mod front_door;
 pub mod healing;
 pub mod housekeeping;
 pub mod mask;
@@ -38,7 +37,9 @@ pub mod plan;
 pub mod process;
 pub mod queue;
 pub mod relay;
+mod request_id;
 pub mod rng;
+pub mod write_path;
 
 pub mod run;
 pub mod shrink;

@@ -25,32 +25,32 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let options = match options::parse(&arguments) {
         Ok(options) => options,
-        Err(why) => {
-            eprintln!("{why}\n{}", options::USAGE);
+        Err(reason) => {
+            eprintln!("{reason}\n{}", options::USAGE);
             return ExitCode::FAILURE;
         }
     };
     // A panic in a member is a finding, which the report shows.
     std::panic::set_hook(Box::new(|_| {}));
-    let is_good = match &options {
-        Options { is_quiet: true, .. } => quiet_hour(&options),
+    let is_success = match &options {
+        Options { is_quiet_hour: true, .. } => quiet_hour(&options),
         Options { shrinks: true, .. } => shrink(&options),
         _ => run_all(&options),
     };
-    if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Measures the cost of one idle hour in a three-member cluster. Returns whether the run passed.
 fn quiet_hour(options: &Options) -> bool {
     let mut rng = Rng::new(options.first);
     let plan = Plan::quiet(&mut rng);
-    let begin = Instant::now();
+    let start = Instant::now();
     let cpu = cpu_time();
     let report = run::run_plan(options.first, plan, rng, &options.run);
-    let took = cpu_time().zip(cpu).map_or(begin.elapsed(), |(end, begin)| end - begin);
+    let elapsed = cpu_time().zip(cpu).map_or(start.elapsed(), |(end, start)| end - start);
     report.violations.iter().for_each(|violation| println!("{violation}"));
     let hours = report.time as f64 / 3.6e12;
-    let seconds = took.as_secs_f64();
+    let seconds = elapsed.as_secs_f64();
     println!("{hours:.2} quiet hours of three members took {seconds:.2} s of one processor");
     report.violations.is_empty()
 }
@@ -73,12 +73,12 @@ fn shrink(options: &Options) -> bool {
     let faults = report.faults_injected.len();
     let calls = report.requests_sent.len();
     println!("{faults} faults and {calls} calls are left after {} runs", shrunk.runs);
-    println!("{}", repeat(options, seed, &shrunk.options));
+    println!("{}", repro_command(options, seed, &shrunk.options));
     true
 }
 
 /// The command that repeats a run.
-fn repeat(options: &Options, seed: u64, run: &run::Options) -> String {
+fn repro_command(options: &Options, seed: u64, run: &run::Options) -> String {
     let mut line = format!("repeat with: cargo xtask sim --seed {seed}");
     if let Some(faults) = &run.mask.faults {
         line.push_str(&format!(" --faults {faults}"));
@@ -93,7 +93,7 @@ fn repeat(options: &Options, seed: u64, run: &run::Options) -> String {
     if run.has_mistakes {
         line.push_str(" --mistakes");
     }
-    if !run.has_rest {
+    if !run.has_idle_phase {
         line.push_str(" --no-rest");
     }
     if let Some(name) = &options.known_bug {
@@ -104,48 +104,48 @@ fn repeat(options: &Options, seed: u64, run: &run::Options) -> String {
 
 /// Runs the seeds, each on one thread from start to end.
 fn run_all(options: &Options) -> bool {
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let next = AtomicU64::new(0);
-    let is_over = AtomicBool::new(false);
-    let (send, receive) = mpsc::channel();
+    let should_stop = AtomicBool::new(false);
+    let (sender, receiver) = mpsc::channel();
     let mut summary = Summary::default();
     thread::scope(|scope| {
         for _ in 0..options.threads {
-            let send = send.clone();
+            let sender = sender.clone();
             let next = &next;
-            let is_over = &is_over;
+            let should_stop = &should_stop;
             scope.spawn(move || {
-                while !is_over.load(Ordering::Relaxed)
-                    && options.limit.is_none_or(|limit| begin.elapsed() < limit)
+                while !should_stop.load(Ordering::Relaxed)
+                    && options.limit.is_none_or(|limit| started_at.elapsed() < limit)
                     && let number = next.fetch_add(1, Ordering::Relaxed)
                     && number < options.seeds
                     && let report = run::run(options.first + number, &options.run)
                 {
-                    if options.stops && !report.violations.is_empty() {
-                        is_over.store(true, Ordering::Relaxed);
+                    if options.stops_at_first_failure && !report.violations.is_empty() {
+                        should_stop.store(true, Ordering::Relaxed);
                     }
-                    if send.send(report).is_err() {
+                    if sender.send(report).is_err() {
                         return;
                     }
                 }
             });
         }
-        drop(send);
-        let mut told = begin;
-        for report in receive {
+        drop(sender);
+        let mut printed_at = started_at;
+        for report in receiver {
             print_report(options, &report);
             summary.add(&report);
-            if told.elapsed() > PROGRESS_INTERVAL {
-                told = Instant::now();
+            if printed_at.elapsed() > PROGRESS_INTERVAL {
+                printed_at = Instant::now();
                 let passed = summary.passed;
                 let failed = summary.failed;
                 eprintln!("{passed} passed, {failed} failed, seed {}", report.seed);
             }
         }
     });
-    summary.expect_ceilings();
-    summary.expect_all_kinds(&options.run);
-    summary.print(begin.elapsed());
+    summary.check_frequency_caps();
+    summary.check_coverage(&options.run);
+    summary.print(started_at.elapsed());
     summary.failed == 0
 }
 
@@ -156,9 +156,9 @@ fn print_report(options: &Options, report: &Report) {
         println!("seed {seed}: {violation}");
     }
     if !report.violations.is_empty() {
-        println!("{}", repeat(options, seed, &options.run));
+        println!("{}", repro_command(options, seed, &options.run));
     }
-    for limit in report.counts.keys().filter(|name| coverage::is_healing_limit(name)) {
+    for limit in report.counts.keys().filter(|name| coverage::is_healing_limitation(name)) {
         println!("{limit} (seed {seed}, {})", report.features);
     }
     if options.traces {

@@ -9,12 +9,12 @@ pub struct Numbers {
     ranges: Vec<(u64, u64)>,
 }
 
-/// Which faults and which turns of clients take place, by number; `None` means all.
+/// Which faults and which steps of clients take place, by number; `None` means all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mask {
     /// Numbers of faults, in the order in which they are drawn.
     pub faults: Option<Numbers>,
-    /// Numbers of clients' turns.
+    /// Numbers of clients' steps.
     pub calls: Option<Numbers>,
 }
 
@@ -25,7 +25,7 @@ impl Mask {
         self.faults.as_ref().is_none_or(|numbers| numbers.contains(number))
     }
 
-    /// Whether a client sends a request at this turn.
+    /// Whether a client sends a request at this step.
     #[must_use]
     pub fn has_call(&self, number: u64) -> bool {
         self.calls.as_ref().is_none_or(|numbers| numbers.contains(number))
@@ -70,8 +70,8 @@ impl fmt::Display for Numbers {
         if self.ranges.is_empty() {
             return f.write_str("none");
         }
-        for (place, (low, high)) in self.ranges.iter().enumerate() {
-            let comma = if place > 0 { "," } else { "" };
+        for (index, (low, high)) in self.ranges.iter().enumerate() {
+            let comma = if index > 0 { "," } else { "" };
             match low == high {
                 true => write!(f, "{comma}{low}")?,
                 false => write!(f, "{comma}{low}-{high}")?,

@@ -14,6 +14,7 @@ use crate::features::Feature;
 use crate::nemesis::Fault;
 use crate::plan::{MS, SECOND};
 use crate::process::Identity;
+use crate::request_id::{self, OPERATOR_REACTOR};
 use crate::world::{Action, Node, World};
 
 /// The maximum number of nodes, including those of removed members.
@@ -67,7 +68,7 @@ impl World {
                 return self.start_joiner();
             }
             Change::AddLearner | Change::AddVoter => {
-                let alive = self.nodes.iter().filter(|node| !node.is_gone).count();
+                let alive = self.nodes.iter().filter(|node| !node.stays_down).count();
                 if self.nodes.len() >= NODES_MAX || alive >= NODES_ALIVE_MAX {
                     return false;
                 }
@@ -82,7 +83,9 @@ impl World {
                 // The same can happen if an earlier removal takes effect that this member has not
                 // applied yet.
                 let id = *self.rng.pick(&ids);
-                let stays = |it: &&Member| it.id != id && !self.removals_requested.contains(&it.id);
+                let stays = |member: &&Member| {
+                    member.id != id && !self.removals_requested.contains(&member.id)
+                };
                 if voters > 2 && cluster.voters().filter(stays).count() < 2 {
                     return false;
                 }
@@ -148,7 +151,7 @@ impl World {
     /// Promotes a learner as soon as it is ready, and then mostly removes another member, like an
     /// operator who replaces one. Tries again up to `tries` times.
     pub fn promote_learner(&mut self, learner: u64, tries: u64) {
-        if !self.is_hostile || tries == 0 {
+        if !self.faults_enabled || tries == 0 {
             return;
         }
         if let Some(leader) = self.leader()
@@ -223,22 +226,22 @@ impl World {
     }
 
     pub(crate) fn change_id(&mut self, node: usize) -> u64 {
-        let member = self.nodes[node].identity.metadata.node_id & 0xffff;
+        let member_id = self.nodes[node].identity.metadata.node_id;
         // The reactor number differs from those in the IDs of client requests.
-        (member << 48) | (1 << 44) | self.rng.below(1 << 40)
+        request_id::new(member_id, OPERATOR_REACTOR, self.rng.below(1 << 40))
     }
 
-    /// The nodes of the members of the cluster in focus, as known to the one that has applied the
+    /// The nodes of the members of the selected cluster, as known to the one that has applied the
     /// most entries.
     #[must_use]
     pub fn members(&self) -> Vec<usize> {
         let applier = self
-            .in_focus()
+            .cluster_nodes()
             .filter_map(|node| self.nodes[node].process.as_ref())
             .map(|process| &process.applier)
             .max_by_key(|applier| applier.applied_index());
         let Some(applier) = applier else { return Vec::new() };
-        self.in_focus()
+        self.cluster_nodes()
             .filter(|node| {
                 let id = self.nodes[*node].identity.metadata.node_id;
                 applier.cluster().member(id).is_some()
@@ -258,7 +261,7 @@ impl World {
 
     /// Whether the receiver of a message knows that its sender was removed from the cluster.
     #[must_use]
-    pub fn knows_as_removed(&self, receiver: usize, sender: usize) -> bool {
+    pub fn knows_removed(&self, receiver: usize, sender: usize) -> bool {
         let id = self.nodes[sender].identity.metadata.node_id;
         let process = self.nodes[receiver].process.as_ref();
         process.is_some_and(|process| process.applier.cluster().is_removed(id))

@@ -1,19 +1,19 @@
 //! Runs in which an operator makes mistakes. Self-healing must not make any of them worse.
 //!
 //! ```text
-//! seed -> Schedule -+-> run with self-healing: its deeds and its end are judged -> Outcome -+-> compared
-//!                   +-> twin without it -----------------------------------------> Outcome -+
+//! seed -> Schedule -+-> run with self-healing, its actions checked -> Outcome -+-> compared
+//!                   +-> control run without it ---------------------> Outcome -+
 //! ```
 //!
 //! Mistakes break the assumptions of Raft, so members may diverge or panic in both runs, and the
-//! checks of ordinary runs are off. `rule.rs` has the rule for the data, and `deeds.rs` those for
-//! what self-healing does. These rules have no exemptions. `outcome.rs` compares the availability
-//! of the two runs.
+//! checks of ordinary runs are off. `safety.rs` has the invariant for the data, and
+//! `action_checks.rs` those for what self-healing does. These invariants have no exemptions.
+//! `outcome.rs` compares the availability of the two runs.
 
-mod deeds;
+mod action_checks;
 mod operator;
 mod outcome;
-mod rule;
+mod safety;
 mod schedule;
 mod supervisor;
 pub(crate) mod volume;
@@ -23,9 +23,9 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(crate) use self::operator::member_at;
-pub use self::operator::{Machine, Operator};
-use self::outcome::{Excuse, Harm, Outcome};
-pub use self::schedule::{Act, Schedule};
+pub use self::operator::{Deployment, Operator};
+use self::outcome::{Exemption, Outcome, Regression};
+pub use self::schedule::{Schedule, ScheduledAction};
 use crate::features::Feature;
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::panic_text;
@@ -58,31 +58,31 @@ pub(crate) const EVENTS: [&str; 33] = [
     "flag left in the configuration",
     "removal done",
     "addition done",
-    "damage while a member is down",
-    "damaged value",
-    "damaged page",
+    "corruption while a member is down",
+    "corrupted value",
+    "corrupted page",
     "power failure",
     "partition",
-    "damaged snapshot",
-    "admission interrupted",
+    "corrupted snapshot",
+    "startup recovery interrupted",
     "member stopped to heal",
-    "files moved aside",
-    "successor started",
-    "page mended",
+    "files quarantined",
+    "replacement member started",
+    "page repaired",
     "database copied",
-    "message of another history",
-    "history given up",
-    "better than the twin",
-    CONTROL_BREAKS_RULE,
+    "message from a diverged history",
+    "diverged history discarded",
+    "better than the control run",
+    CONTROL_VIOLATES_SAFETY,
 ];
 
-/// Shows that the rule can be broken, and that its check notices.
-const CONTROL_BREAKS_RULE: &str = "the twin breaks the rule";
+/// Shows that the safety invariant can be violated, and that its check notices.
+const CONTROL_VIOLATES_SAFETY: &str = "control run violates safety";
 
 /// How many of a thousand runs may hit each known limitation or need each exemption.
-pub(crate) fn ceilings() -> impl Iterator<Item = (&'static str, u64)> {
-    let excuses = Excuse::ALL.into_iter().map(|(_, name, ceiling)| (name, ceiling));
-    excuses.chain([(rule::UNCONTRADICTED, 10)])
+pub(crate) fn frequency_caps() -> impl Iterator<Item = (&'static str, u64)> {
+    let exemptions = Exemption::ALL.into_iter().map(|(_, name, cap)| (name, cap));
+    exemptions.chain([(safety::UNDETECTABLE, 10)])
 }
 
 impl Plan {
@@ -97,7 +97,8 @@ impl Plan {
         plan.weights.interval = 3600 * SECOND;
         // A leader and a follower whose Raft log was rolled back exchange appends and rejections as
         // fast as the network allows.
-        plan.net.delay = (4 * MS, *rng.pick(&[6 * MS, 20 * MS]));
+        plan.net.min_delay = 4 * MS;
+        plan.net.max_delay = *rng.pick(&[6 * MS, 20 * MS]);
         plan.net.queue = 8;
         plan.settings.tick = std::time::Duration::from_millis(100);
         plan.settings.election_ticks = 5;
@@ -128,48 +129,49 @@ struct Trial<'a> {
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
     let mut plan = Plan::mistakes(&mut rng).for_seed(seed);
-    plan.set_features(options.features_of(seed).among(&[Feature::HeldVersion]), &rng);
+    plan.set_features(options.features_of(seed).among(&[Feature::PinnedVersion]), &rng);
     let trial = Trial { seed, plan, rng, options, failed_reruns: RefCell::default() };
-    let (mut report, healed) = trial.play(true, 0);
+    let (mut report, healed) = trial.run_once(true, 0);
     for scenario in trial.plan.schedule.iter().flat_map(|schedule| &schedule.scenarios) {
         *report.counts.entry(scenario).or_default() += 1;
     }
     if !report.violations.is_empty() {
         return report;
     }
-    let (twin_report, twin) = trial.play(false, 0);
-    report.append(twin_report);
-    if !twin.harms_beyond(&healed).is_empty() {
-        report.counts.insert("better than the twin", 1);
+    let (control_report, control) = trial.run_once(false, 0);
+    report.append(control_report);
+    if !control.regressions_from(&healed).is_empty() {
+        report.counts.insert("better than the control run", 1);
     }
-    if !twin.evidence.violations().is_empty() {
-        report.counts.insert(CONTROL_BREAKS_RULE, 1);
+    if !control.evidence.violations().is_empty() {
+        report.counts.insert(CONTROL_VIOLATES_SAFETY, 1);
     }
-    for (harm, detail) in healed.harms_beyond(&twin) {
-        let limit = healed.known_limit(harm, &twin);
-        let luck = || trial.attribute_to_chance(harm, &healed, &twin, limit.is_none());
-        match healed.excuse(harm, &twin).or_else(luck).or(limit) {
-            Some(excuse) => drop(report.counts.insert(excuse.name(), 1)),
-            None => report.violations.push(format!("{harm}, but not in the twin: {detail}")),
+    for (regression, detail) in healed.regressions_from(&control) {
+        let limit = healed.known_limitation(regression, &control);
+        let flakiness = || trial.check_flakiness(regression, &healed, &control, limit.is_none());
+        match healed.exemption(regression, &control).or_else(flakiness).or(limit) {
+            Some(exemption) => drop(report.counts.insert(exemption.name(), 1)),
+            None => report.violations.push(format!("{regression}, but not in the twin: {detail}")),
         }
     }
     for rerun in trial.failed_reruns.take() {
         report.log_lines.extend(rerun.log_lines);
-        report
-            .violations
-            .extend(rerun.violations.iter().map(|it| format!("with other luck: {it}")));
+        report.violations.extend(
+            rerun.violations.iter().map(|violation| format!("with other luck: {violation}")),
+        );
     }
     report
 }
 
 impl Trial<'_> {
-    /// Runs the schedule. `luck` seeds everything that the schedule leaves open, such as delays and
-    /// the winners of elections.
-    fn play(&self, heals: bool, luck: u64) -> (Report, Outcome) {
+    /// Runs the schedule. `timing_seed` seeds everything that the schedule leaves open, such as
+    /// delays and the winners of elections.
+    fn run_once(&self, heals: bool, timing_seed: u64) -> (Report, Outcome) {
         let mut trace = if self.options.keeps_log { Trace::with_log() } else { Trace::default() };
-        trace
-            .log(0, || format!("--- self-healing: {heals}; luck {luck}; {:?}", self.plan.settings));
-        let rng = Rng::new(self.rng.clone().draw() ^ luck).fork();
+        trace.log(0, || {
+            format!("--- self-healing: {heals}; luck {timing_seed}; {:?}", self.plan.settings)
+        });
+        let rng = Rng::new(self.rng.clone().draw() ^ timing_seed).fork();
         let mut plan = self.plan.clone();
         if heals {
             plan.features = plan.features.with(Feature::SelfHeal);
@@ -178,7 +180,7 @@ impl Trial<'_> {
         world.mask = self.options.mask.clone();
         // Startup recovery slows startup down, and a faster start of the control run must not count
         // against self-healing.
-        world.operator.start_delay = luck % 2 * 3 * SECOND;
+        world.operator.start_delay = timing_seed % 2 * 3 * SECOND;
         let outcome = catch_unwind(AssertUnwindSafe(|| world.follow_schedule()));
         let outcome = outcome.unwrap_or_else(|panic| {
             world.observer.violations.push(format!("panic: {}", panic_text(&*panic)));
@@ -193,8 +195,8 @@ impl Trial<'_> {
         (report, outcome)
     }
 
-    fn rerun(&self, heals: bool, luck: u64) -> Outcome {
-        let (report, outcome) = self.play(heals, luck);
+    fn rerun(&self, heals: bool, timing_seed: u64) -> Outcome {
+        let (report, outcome) = self.run_once(heals, timing_seed);
         if !report.violations.is_empty() {
             self.failed_reruns.borrow_mut().push(report);
         }
@@ -203,42 +205,44 @@ impl Trial<'_> {
 
     /// Reruns the schedule to find out whether a regression is due to chance. The long search among
     /// control runs happens only if the run would otherwise fail.
-    fn attribute_to_chance(
+    fn check_flakiness(
         &self,
-        harm: Harm,
+        regression: Regression,
         healed: &Outcome,
         first: &Outcome,
         would_fail: bool,
-    ) -> Option<Excuse> {
-        let is_worse = |healed: &Outcome, twin: &Outcome| {
-            let suffers = healed.harms_beyond(twin).iter().any(|(found, _)| *found == harm);
-            suffers && healed.excuse(harm, twin).is_none()
+    ) -> Option<Exemption> {
+        let is_worse = |healed: &Outcome, control: &Outcome| {
+            let has_regression =
+                healed.regressions_from(control).iter().any(|(other, _)| *other == regression);
+            has_regression && healed.exemption(regression, control).is_none()
         };
-        let mut twins = Vec::new();
+        let mut controls = Vec::new();
         let mut is_comparable = healed.has_same_members(first);
-        for luck in 1..=RERUNS {
-            let twin = self.rerun(false, luck);
-            if !is_worse(healed, &twin) {
-                return Some(Excuse::Luck);
+        for timing_seed in 1..=RERUNS {
+            let control = self.rerun(false, timing_seed);
+            if !is_worse(healed, &control) {
+                return Some(Exemption::Flaky);
             }
-            is_comparable |= healed.has_same_members(&twin);
-            if luck == RERUNS / 2 && !is_comparable {
-                return Some(Excuse::OtherMembers);
+            is_comparable |= healed.has_same_members(&control);
+            if timing_seed == RERUNS / 2 && !is_comparable {
+                return Some(Exemption::OtherMembers);
             }
-            twins.push(twin);
+            controls.push(control);
         }
         if !would_fail {
             return None;
         }
-        let reruns = (1..=RERUNS).zip(&twins);
-        let again = reruns.filter(|(luck, twin)| {
-            let healed = self.rerun(true, *luck);
-            healed.has_same_members(twin) && is_worse(&healed, twin)
+        let reruns = (1..=RERUNS).zip(&controls);
+        let reproduced = reruns.filter(|(timing_seed, control)| {
+            let healed = self.rerun(true, *timing_seed);
+            healed.has_same_members(control) && is_worse(&healed, control)
         });
-        if again.count() < RERUNS as usize / 2 {
-            return Some(Excuse::Rare);
+        if reproduced.count() < RERUNS as usize / 2 {
+            return Some(Exemption::Rare);
         }
-        let mut further = (RERUNS + 1..=CONTROL_RERUNS).map(|luck| self.rerun(false, luck));
-        further.any(|twin| !is_worse(healed, &twin)).then_some(Excuse::Luck)
+        let mut further =
+            (RERUNS + 1..=CONTROL_RERUNS).map(|timing_seed| self.rerun(false, timing_seed));
+        further.any(|control| !is_worse(healed, &control)).then_some(Exemption::Flaky)
     }
 }

@@ -6,8 +6,10 @@ use platform::Operation;
 use replica::Event;
 
 use crate::membership::Change;
+use crate::net::Throttle;
 use crate::plan::{MS, SECOND};
 use crate::process::{STAGES, Stage};
+use crate::trace;
 use crate::world::{Action, World};
 
 /// A kind of fault.
@@ -18,9 +20,9 @@ pub enum Fault {
     /// The process is killed.
     Kill,
     /// The power fails between two operations of the disk.
-    CrashWithin,
+    CrashDuringIo,
     /// The process is killed between two operations of the disk, and power does not fail.
-    KillWithin,
+    KillDuringIo,
     /// The power fails everywhere at once.
     CrashAll,
     /// The process dies soon after each start, several times in a row.
@@ -42,11 +44,11 @@ pub enum Fault {
     /// Messages between members are held back, for minutes perhaps, and then arrive all at once.
     Clog,
     /// The links to a member, or from it, are slow.
-    SlowWay,
+    SlowLink,
     /// Messages that were sent long ago arrive once more.
     Replay,
     /// The network loses, duplicates and delays more messages.
-    Weather,
+    FlakyNetwork,
     /// Writes fail.
     FailWrite,
     /// Writes fail halfway.
@@ -56,7 +58,7 @@ pub enum Fault {
     /// `fsync` fails.
     FailSync,
     /// Creating and renaming files fails.
-    FailName,
+    FailRename,
     /// The disk is full.
     Full,
     /// The disk is slow.
@@ -74,15 +76,15 @@ pub enum Fault {
     /// The speed of a clock changes.
     Drift,
     /// A clock jumps forward.
-    Leap,
+    ClockJump,
     /// An operator clears alarms.
     Disarm,
     /// The clients send no requests for a while.
-    Lull,
+    IdleClients,
     /// One connection breaks for a moment, and loses what is on it.
     Break,
     /// A member is alive, but connections to it are refused, so the others consider it down.
-    Refuse,
+    RefuseConnections,
     /// An entry takes seconds to apply.
     LongApply,
     /// A client writes many or large values at once.
@@ -95,8 +97,8 @@ pub enum Fault {
 pub const KINDS: &[(Fault, &str)] = &[
     (Fault::Crash, "power failure"),
     (Fault::Kill, "killed process"),
-    (Fault::CrashWithin, "power failure within an operation"),
-    (Fault::KillWithin, "killed process within an operation"),
+    (Fault::CrashDuringIo, "power failure within an operation"),
+    (Fault::KillDuringIo, "killed process within an operation"),
     (Fault::CrashAll, "power failure everywhere"),
     (Fault::CrashLoop, "crash loop"),
     (Fault::Pause, "paused process"),
@@ -106,15 +108,15 @@ pub const KINDS: &[(Fault, &str)] = &[
     (Fault::IsolateLeader, "isolated leader"),
     (Fault::OneWay, "one-way partition"),
     (Fault::Bridge, "partition with a bridge"),
-    (Fault::Clog, "clogged way"),
-    (Fault::SlowWay, "slow way"),
-    (Fault::Replay, "old message again"),
-    (Fault::Weather, "bad network"),
+    (Fault::Clog, "clogged link"),
+    (Fault::SlowLink, "slow link"),
+    (Fault::Replay, "replayed message"),
+    (Fault::FlakyNetwork, "bad network"),
     (Fault::FailWrite, "failing write"),
     (Fault::ShortWrite, "short write"),
     (Fault::FailRead, "failing read"),
     (Fault::FailSync, "failing sync"),
-    (Fault::FailName, "failing rename"),
+    (Fault::FailRename, "failing rename"),
     (Fault::Full, "full disk"),
     (Fault::Slow, "slow disk"),
     (Fault::Transfer, "leader transfer"),
@@ -123,11 +125,11 @@ pub const KINDS: &[(Fault, &str)] = &[
     (Fault::CorruptDisk, "flipped bit"),
     (Fault::Wipe, "wiped disk"),
     (Fault::Drift, "clock drift"),
-    (Fault::Leap, "clock leap"),
+    (Fault::ClockJump, "clock jump"),
     (Fault::Disarm, "alarm cleared"),
-    (Fault::Lull, "lull"),
+    (Fault::IdleClients, "idle clients"),
     (Fault::Break, "broken connection"),
-    (Fault::Refuse, "refused connections"),
+    (Fault::RefuseConnections, "refused connections"),
     (Fault::LongApply, "long apply"),
     (Fault::Burst, "burst of writes"),
     (Fault::Members(Change::AddLearner), "learner added"),
@@ -151,7 +153,7 @@ pub enum FaultEnd {
     /// The power of a member that has just restarted fails.
     Crash(usize),
     /// A member that has just restarted crashes again, and then this many more times.
-    Fall(usize, u64),
+    CrashAgain(usize, u64),
     /// The process of a stopping member exits, whether or not it has finished.
     Stopped(usize, u64),
 }
@@ -162,16 +164,16 @@ pub const CLOCK_DRIFT: u64 = 50_000;
 impl World {
     /// Injects the next fault, and schedules the one after it.
     pub fn next_fault(&mut self) {
-        if !self.is_hostile {
+        if !self.faults_enabled {
             return;
         }
         let interval = self.plan.weights.interval;
         // Some faults follow each other quickly.
-        let pause = match self.fault_rng.chance(200_000) {
+        let delay = match self.fault_rng.chance(200_000) {
             true => self.fault_rng.between(MS, 300 * MS),
             false => self.fault_rng.between(interval / 10, interval * 2),
         };
-        self.after(pause, Action::Fault);
+        self.after(delay, Action::Fault);
         let number = self.faults_drawn;
         self.faults_drawn += 1;
         // Each fault has its own generator, so that leaving one out does not change the others.
@@ -185,7 +187,7 @@ impl World {
         }
     }
 
-    /// Draws a fault and injects it. Returns whether there was anything to disturb.
+    /// Draws a fault and injects it. Returns whether there was anything to disrupt.
     fn draw_fault(&mut self) -> bool {
         let weights = &self.plan.weights.kinds;
         let total: u64 = weights.iter().sum();
@@ -200,39 +202,41 @@ impl World {
         });
         let (fault, name) = KINDS[hit.unwrap_or(0)];
         let node = self.rng.below(self.nodes.len() as u64) as usize;
-        self.focus_on(node);
+        self.select_cluster_of(node);
         let node = match self.rng.below(10) {
             0..3 => self.leader().unwrap_or(node),
-            3..6 => self.last_struck,
+            3..6 => self.last_fault_node,
             _ => node,
         };
-        self.last_struck = node;
-        self.focus_on(node);
-        let strikes = self.inject_fault(fault, node);
-        if strikes {
-            self.count_fault(name);
+        self.last_fault_node = node;
+        self.select_cluster_of(node);
+        let is_injected = self.inject_fault(fault, node);
+        if is_injected {
+            self.count_event(name);
             let number = self.faults_drawn - 1;
             self.trace.log(self.now, || format!("fault {number}: {name} (m{node})"));
-            self.trace.add(self.now, &[6, hit.unwrap_or(0) as u64, node as u64]);
+            self.trace.add(self.now, &[trace::FAULT, hit.unwrap_or(0) as u64, node as u64]);
         }
-        strikes
+        is_injected
     }
 
-    /// Injects a fault. Returns whether there was anything to disturb.
+    /// Injects a fault. Returns whether there was anything to disrupt.
     fn inject_fault(&mut self, fault: Fault, node: usize) -> bool {
-        let runs = self.nodes[node].process.is_some();
+        let is_running = self.nodes[node].process.is_some();
         match fault {
-            Fault::Crash | Fault::Kill if runs => self.end_and_restart(node, fault == Fault::Crash),
-            Fault::CrashWithin | Fault::KillWithin => {
-                let most = *self.rng.pick(&[2, 2, 8, 40]);
-                self.end_within(node, most, fault == Fault::CrashWithin);
+            Fault::Crash | Fault::Kill if is_running => {
+                self.kill_and_restart(node, fault == Fault::Crash)
+            }
+            Fault::CrashDuringIo | Fault::KillDuringIo => {
+                let max_operations = *self.rng.pick(&[2, 2, 8, 40]);
+                self.kill_during_io(node, max_operations, fault == Fault::CrashDuringIo);
             }
             Fault::CrashAll => {
                 for node in self.running() {
-                    self.end_and_restart(node, true);
+                    self.kill_and_restart(node, true);
                 }
             }
-            Fault::CrashLoop if runs => {
+            Fault::CrashLoop if is_running => {
                 // A machine in trouble is often hard to reach, too.
                 if self.rng.chance(500_000) {
                     self.slow_links(node);
@@ -240,7 +244,7 @@ impl World {
                 let times = self.rng.between(1, 6);
                 self.crash_loop(node, times);
             }
-            Fault::Pause if runs => {
+            Fault::Pause if is_running => {
                 let time =
                     *self.rng.pick(&[50 * MS, 500 * MS, 3 * SECOND, 6 * SECOND, 10 * SECOND]);
                 let is_any = self.rng.chance(500_000);
@@ -248,10 +252,10 @@ impl World {
                 self.nodes[node].paused_until = self.now + self.rng.between(time / 2, time);
                 if self.rng.chance(200_000) {
                     self.nodes[node].starved_until = self.now + self.rng.between(5, 25) * SECOND;
-                    self.count_fault("starved process");
+                    self.count_event("starved process");
                 }
             }
-            Fault::Stall if runs => {
+            Fault::Stall if is_running => {
                 let stage = *self.rng.pick(&STAGES);
                 let time = *self.rng.pick(&[20 * MS, 500 * MS, 3 * SECOND, 10 * SECOND]);
                 let until = self.now + self.rng.between(time / 2, time);
@@ -260,25 +264,26 @@ impl World {
             Fault::Split | Fault::Isolate | Fault::OneWay | Fault::Bridge
                 if self.nodes.len() > 1 =>
             {
-                self.cut(fault, node);
+                self.partition(fault, node);
             }
             Fault::IsolateLeader if self.nodes.len() > 1 => {
                 let Some(leader) = self.leader() else { return false };
-                self.cut(Fault::Isolate, leader);
+                self.partition(Fault::Isolate, leader);
             }
             Fault::Clog if self.nodes.len() > 1 => self.clog(node),
-            Fault::SlowWay if self.nodes.len() > 1 => self.slow_links(node),
+            Fault::SlowLink if self.nodes.len() > 1 => self.slow_links(node),
             Fault::Replay => {
                 let age = *self.rng.pick(&[100 * MS, SECOND, 10 * SECOND, 60 * SECOND]);
-                let old = self.net.recall(self.now.saturating_sub(age));
+                let old = self.net.pick_for_replay(self.now.saturating_sub(age));
                 let is_any = !old.is_empty();
-                old.into_iter().for_each(|(from, to, message)| self.post(from, to, message));
+                old.into_iter()
+                    .for_each(|(from, to, message)| self.send_reliably(from, to, message));
                 return is_any;
             }
-            Fault::Weather if self.nodes.len() > 1 => {
+            Fault::FlakyNetwork if self.nodes.len() > 1 => {
                 self.net.quality.loss = *self.rng.pick(&[0, 50_000, 300_000]);
                 self.net.quality.duplication = *self.rng.pick(&[0, 50_000, 300_000]);
-                self.net.quality.delay.1 = *self.rng.pick(&[MS, 50 * MS, 300 * MS, SECOND]);
+                self.net.quality.max_delay = *self.rng.pick(&[MS, 50 * MS, 300 * MS, SECOND]);
                 self.net.quality.ordered = self.rng.chance(500_000);
                 self.schedule_end(FaultEnd::Network);
             }
@@ -286,7 +291,7 @@ impl World {
             | Fault::ShortWrite
             | Fault::FailRead
             | Fault::FailSync
-            | Fault::FailName => {
+            | Fault::FailRename => {
                 let operation = match fault {
                     Fault::FailWrite => Operation::Write,
                     Fault::ShortWrite => {
@@ -299,9 +304,9 @@ impl World {
                 };
                 let failing = Some((operation, ErrorKind::Other));
                 self.nodes[node].disk.set_failing(failing);
-                if fault == Fault::FailRead && runs {
+                if fault == Fault::FailRead && is_running {
                     // Files are read only at startup.
-                    self.end_and_restart(node, false);
+                    self.kill_and_restart(node, false);
                 }
                 self.schedule_end(FaultEnd::Disk(node));
             }
@@ -322,7 +327,7 @@ impl World {
                 }
                 self.schedule(leader);
             }
-            Fault::Stop if runs => {
+            Fault::Stop if is_running => {
                 let incarnation = self.nodes[node].incarnation;
                 if let Some(process) = &mut self.nodes[node].process {
                     process.send(Event::Stop);
@@ -330,39 +335,39 @@ impl World {
                 self.schedule(node);
                 self.after(500 * MS, Action::EndFault(FaultEnd::Stopped(node, incarnation)));
             }
-            Fault::Defragment if runs => {
+            Fault::Defragment if is_running => {
                 if let Some(process) = &mut self.nodes[node].process {
                     process.command(0, apply::Command::Defragment);
                 }
                 self.schedule(node);
             }
             Fault::CorruptDisk => return self.corrupt_disk(node),
-            Fault::Wipe if self.has_scripted_losses() => return false,
+            Fault::Wipe if self.has_scripted_data_loss() => return false,
             Fault::Wipe if self.plan.heals() => return self.lose_data(node),
             Fault::Wipe => return self.wipe(node),
             Fault::Drift => {
                 let drift = *self.rng.pick(&[self.plan.drift, CLOCK_DRIFT]);
                 self.set_clock(node, drift, 0);
             }
-            Fault::Leap => {
-                let longest = *self.rng.pick(&[200 * MS, 2 * SECOND, 60 * SECOND]);
-                let leap = self.rng.below(longest);
-                self.set_clock(node, self.plan.drift, leap);
-                self.leaps.push((self.now, leap));
+            Fault::ClockJump => {
+                let max_duration = *self.rng.pick(&[200 * MS, 2 * SECOND, 60 * SECOND]);
+                let jump = self.rng.below(max_duration);
+                self.set_clock(node, self.plan.drift, jump);
+                self.clock_jumps.push((self.now, jump));
             }
             Fault::Disarm => return self.disarm(),
-            Fault::Lull => {
-                let longest = *self.rng.pick(&[500 * MS, 3 * SECOND, 8 * SECOND]);
-                self.clients.idle_until = self.now + self.rng.below(longest);
+            Fault::IdleClients => {
+                let max_duration = *self.rng.pick(&[500 * MS, 3 * SECOND, 8 * SECOND]);
+                self.clients.idle_until = self.now + self.rng.below(max_duration);
             }
             Fault::Break if self.nodes.len() > 1 => self.break_connection(node),
-            Fault::Refuse if runs && self.nodes.len() > 1 => {
+            Fault::RefuseConnections if is_running && self.nodes.len() > 1 => {
                 if self.rng.chance(700_000) {
-                    self.cut(Fault::Isolate, node);
+                    self.partition(Fault::Isolate, node);
                 }
-                self.report_gone(node);
+                self.report_peer_down(node);
             }
-            Fault::LongApply if runs => {
+            Fault::LongApply if is_running => {
                 // An entry that is inherently slow to apply is slow on all members.
                 let nodes = if self.rng.chance(500_000) { self.running() } else { vec![node] };
                 let time = self.rng.between(SECOND / 2, 6 * SECOND);
@@ -376,18 +381,18 @@ impl World {
     }
 
     /// Kills a process at one of its next disk operations, with or without a power failure.
-    pub(crate) fn end_within(&mut self, node: usize, operations: u64, with_power: bool) {
+    pub(crate) fn kill_during_io(&mut self, node: usize, operations: u64, with_power_loss: bool) {
         let fault = platform::Fault { after: self.rng.below(operations), error: ErrorKind::Other };
-        let place = &mut self.nodes[node];
-        place.disk.set_fault(Some(fault));
-        place.loses_power_on_disk_error = with_power;
-        place.is_killed_on_disk_error = !with_power;
+        let host = &mut self.nodes[node];
+        host.disk.set_fault(Some(fault));
+        host.loses_power_on_disk_error = with_power_loss;
+        host.is_killed_on_disk_error = !with_power_loss;
         self.schedule_end(FaultEnd::Disk(node));
     }
 
-    /// Kills a process, starts it again at once as a supervisor does, and repeats this `more`
+    /// Kills a process, starts it again at once as a supervisor does, and repeats this `remaining`
     /// times.
-    fn crash_loop(&mut self, node: usize, more: u64) {
+    fn crash_loop(&mut self, node: usize, remaining: u64) {
         if self.nodes[node].process.is_some() {
             match self.rng.chance(200_000) {
                 true => self.crash(node),
@@ -397,10 +402,10 @@ impl World {
         }
         let delay = self.rng.between(5 * MS, 100 * MS);
         self.after(delay, Action::Boot(node));
-        if more > 0 {
-            let longest = *self.rng.pick(&[300 * MS, 1500 * MS]);
-            let incarnations = self.rng.between(50 * MS, longest);
-            self.after(delay + incarnations, Action::EndFault(FaultEnd::Fall(node, more - 1)));
+        if remaining > 0 {
+            let max_duration = *self.rng.pick(&[300 * MS, 1500 * MS]);
+            let uptime = self.rng.between(50 * MS, max_duration);
+            self.after(delay + uptime, Action::EndFault(FaultEnd::CrashAgain(node, remaining - 1)));
         }
     }
 
@@ -410,9 +415,9 @@ impl World {
         let any =
             (node + self.rng.between(1, self.nodes.len() as u64 - 1) as usize) % self.nodes.len();
         let other = self.leader().filter(|leader| *leader != node).unwrap_or(any);
-        let ways = [(node, other), (other, node)];
+        let links = [(node, other), (other, node)];
         let time = self.rng.between(5 * MS, 400 * MS);
-        for &(from, to) in &ways[self.rng.pick(&[0..1, 0..1, 1..2, 0..2]).clone()] {
+        for &(from, to) in &links[self.rng.pick(&[0..1, 0..1, 1..2, 0..2]).clone()] {
             self.net.set_broken(from, to, true);
             self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
         }
@@ -423,23 +428,26 @@ impl World {
 
     /// Slows down the links to a member, from it, or both.
     fn slow_links(&mut self, node: usize) {
-        let slowness = (*self.rng.pick(&[0, 1_000, 20_000, 200_000]), self.rng.below(500 * MS));
-        let inward = self.rng.chance(600_000);
-        let outward = self.rng.chance(600_000);
+        let throttle = Throttle {
+            nanos_per_byte: *self.rng.pick(&[0, 1_000, 20_000, 200_000]),
+            delay: self.rng.below(500 * MS),
+        };
+        let inbound = self.rng.chance(600_000);
+        let outbound = self.rng.chance(600_000);
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
-            if inward {
-                self.net.slow_down(other, node, slowness);
+            if inbound {
+                self.net.set_throttle(other, node, throttle);
             }
-            if outward || !inward {
-                self.net.slow_down(node, other, slowness);
+            if outbound || !inbound {
+                self.net.set_throttle(node, other, throttle);
             }
         }
         self.schedule_end(FaultEnd::Network);
     }
 
-    /// Sometimes disturbs the installation of a snapshot: it takes long, or is never finished.
+    /// Sometimes disrupts the installation of a snapshot: it takes long, or is never finished.
     pub fn maybe_disrupt_install(&mut self, node: usize) {
-        let kinds = [Fault::Stall, Fault::CrashWithin, Fault::KillWithin];
+        let kinds = [Fault::Stall, Fault::CrashDuringIo, Fault::KillDuringIo];
         let fault = *self.rng.pick(&kinds);
         if !self.plan.has(fault) || !self.rng.chance(500_000) {
             return;
@@ -454,39 +462,39 @@ impl World {
                 }
                 if self.plan.has(Fault::Isolate) {
                     // The member still receives some entries after the snapshot, or none.
-                    let longest = *self.rng.pick(&[1, 3 * SECOND]);
-                    let delay = self.rng.below(longest);
+                    let max_duration = *self.rng.pick(&[1, 3 * SECOND]);
+                    let delay = self.rng.below(max_duration);
                     self.after(delay, Action::Cut(node));
                 }
             }
-            _ => self.end_within(node, 16, fault == Fault::CrashWithin),
+            _ => self.kill_during_io(node, 16, fault == Fault::CrashDuringIo),
         }
         self.trace.log(self.now, || format!("m{node} installs a snapshot during {fault:?}"));
     }
 
     /// Kills a process, with or without a power failure, and starts the member again later.
-    pub fn end_and_restart(&mut self, node: usize, with_power: bool) {
-        if with_power {
+    pub fn kill_and_restart(&mut self, node: usize, with_power_loss: bool) {
+        if with_power_loss {
             self.crash(node)
         } else {
             self.kill(node)
         }
         self.draw_clock(node);
-        let longest = *self.rng.pick(&[100 * MS, SECOND, 5 * SECOND, 15 * SECOND]);
-        let delay = self.rng.between(10 * MS, longest);
+        let max_duration = *self.rng.pick(&[100 * MS, SECOND, 5 * SECOND, 15 * SECOND]);
+        let delay = self.rng.between(10 * MS, max_duration);
         self.after(delay, Action::Boot(node));
     }
 
     /// Clogs some of the links, each for a time of its own.
     fn clog(&mut self, node: usize) {
         let is_wide = self.rng.chance(500_000);
-        let longest = *self.rng.pick(&[SECOND, 5 * SECOND, 30 * SECOND, 180 * SECOND]);
+        let max_duration = *self.rng.pick(&[SECOND, 5 * SECOND, 30 * SECOND, 180 * SECOND]);
         let count = self.nodes.len();
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
-            let touches = from == node || to == node || is_wide;
-            if from != to && touches && self.rng.chance(700_000) {
+            let is_affected = from == node || to == node || is_wide;
+            if from != to && is_affected && self.rng.chance(700_000) {
                 self.net.clog(from, to);
-                let time = self.rng.between(100 * MS, longest);
+                let time = self.rng.between(100 * MS, max_duration);
                 self.after(time, Action::EndFault(FaultEnd::Clog(from, to)));
             }
         }
@@ -494,23 +502,23 @@ impl World {
 
     /// Cuts a member off, unless the faults are over.
     pub fn isolate(&mut self, node: usize) {
-        if self.is_hostile {
-            self.cut(Fault::Isolate, node);
+        if self.faults_enabled {
+            self.partition(Fault::Isolate, node);
         }
     }
 
-    fn cut(&mut self, fault: Fault, node: usize) {
+    fn partition(&mut self, fault: Fault, node: usize) {
         let count = self.nodes.len();
-        let mut part: Vec<bool> = vec![false; count];
+        let mut side: Vec<bool> = vec![false; count];
         match fault {
-            Fault::Split | Fault::Bridge => part.fill_with(|| self.rng.chance(500_000)),
-            _ => part[node] = true,
+            Fault::Split | Fault::Bridge => side.fill_with(|| self.rng.chance(500_000)),
+            _ => side[node] = true,
         }
         let other = self.rng.below(count as u64) as usize;
         let both = fault != Fault::OneWay;
-        let inward = self.rng.chance(500_000);
+        let inbound = self.rng.chance(500_000);
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
-            if from == to || part[from] == part[to] {
+            if from == to || side[from] == side[to] {
                 continue;
             }
             if fault == Fault::Bridge && (from == node || to == node) {
@@ -518,7 +526,7 @@ impl World {
             }
             // A one-way partition affects the messages to or from all others, or just one of them.
             let hit =
-                both || (part[from] != inward && (other == node || other == from || other == to));
+                both || (side[from] != inbound && (other == node || other == from || other == to));
             if hit {
                 self.net.block(from, to);
             }
@@ -527,8 +535,8 @@ impl World {
     }
 
     fn schedule_end(&mut self, end: FaultEnd) {
-        let longest = *self.rng.pick(&[500 * MS, 3 * SECOND, 10 * SECOND]);
-        let delay = self.rng.between(100 * MS, longest);
+        let max_duration = *self.rng.pick(&[500 * MS, 3 * SECOND, 10 * SECOND]);
+        let delay = self.rng.between(100 * MS, max_duration);
         self.after(delay, Action::EndFault(end));
     }
 
@@ -537,7 +545,7 @@ impl World {
         match end {
             FaultEnd::Network => {
                 self.net.unblock();
-                if self.is_hostile {
+                if self.faults_enabled {
                     self.net.quality = self.plan.net.clone();
                 }
             }
@@ -545,19 +553,19 @@ impl World {
             FaultEnd::Break(from, to) => self.net.set_broken(from, to, false),
             FaultEnd::Disk(node) => self.repair_disk(node),
             FaultEnd::Crash(node) => {
-                if self.is_hostile && self.nodes[node].process.is_some() {
-                    self.end_and_restart(node, true);
+                if self.faults_enabled && self.nodes[node].process.is_some() {
+                    self.kill_and_restart(node, true);
                 }
             }
-            FaultEnd::Fall(node, more) => {
-                if self.is_hostile {
-                    self.crash_loop(node, more);
+            FaultEnd::CrashAgain(node, remaining) => {
+                if self.faults_enabled {
+                    self.crash_loop(node, remaining);
                 }
             }
             FaultEnd::Stopped(node, incarnation) => {
-                let place = &self.nodes[node];
-                if place.incarnation == incarnation && place.process.is_some() {
-                    self.end_and_restart(node, false);
+                let host = &self.nodes[node];
+                if host.incarnation == incarnation && host.process.is_some() {
+                    self.kill_and_restart(node, false);
                 }
             }
         }
@@ -565,31 +573,31 @@ impl World {
 
     /// Makes a disk work normally again.
     pub fn repair_disk(&mut self, node: usize) {
-        let place = &mut self.nodes[node];
-        place.disk.set_fault(None);
-        place.disk.set_failing(None);
-        place.disk.set_capacity(None);
-        place.disk.set_short(0);
-        place.loses_power_on_disk_error = false;
-        place.is_killed_on_disk_error = false;
-        place.slow = 1;
+        let host = &mut self.nodes[node];
+        host.disk.set_fault(None);
+        host.disk.set_failing(None);
+        host.disk.set_capacity(None);
+        host.disk.set_short(0);
+        host.loses_power_on_disk_error = false;
+        host.is_killed_on_disk_error = false;
+        host.slow = 1;
     }
 
     /// Ends all faults: disks and links work again, and every member starts.
     pub fn heal(&mut self) {
-        self.is_hostile = false;
-        self.clients.healed = Some(self.now);
+        self.faults_enabled = false;
+        self.clients.faults_ended_at = Some(self.now);
         self.net.unblock();
         self.net.quality.loss = 0;
         self.net.quality.duplication = 0;
         self.net.quality.straggle = 0;
-        self.net.quality.delay.1 = self.net.quality.delay.1.min(20 * MS);
-        self.net.quality.stream_byte = 0;
+        self.net.quality.max_delay = self.net.quality.max_delay.min(20 * MS);
+        self.net.quality.snapshot_nanos_per_byte = 0;
         self.net.quality.queue = usize::MAX;
         for (from, to) in self.net.clogged() {
             self.release(from, to);
         }
-        self.break_streams(None);
+        self.abort_transfers(None);
         if self.plan.settings.quota.take().is_some() {
             // Restarted without a quota, the members have free space again, and the alarms can be
             // cleared.

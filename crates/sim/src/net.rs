@@ -13,7 +13,7 @@ const STRAGGLER_MAX: u64 = 3 * SECOND;
 /// gives up a connection that blocks this long.
 const WRITE_TIMEOUT: u64 = 5 * SECOND;
 /// The maximum number of messages kept for replay.
-const KEPT_MAX: usize = 400;
+const RECORDED_MAX: usize = 400;
 /// The transfer of a database that takes longer than this counts as slow.
 const SLOW_STREAM: u64 = 3 * SECOND;
 
@@ -23,10 +23,10 @@ pub enum Sent {
     /// It arrives at the first time, and once more at the second if it is duplicated.
     Arrives(u64, Option<u64>),
     /// It is held back until the link is no longer clogged.
-    Waits,
+    Queued,
     /// It is lost.
     Lost,
-    /// It is refused, because too many messages are in flight; the sender notices that.
+    /// It is rejected, because too many messages are in flight; the sender notices that.
     Full,
 }
 
@@ -37,6 +37,15 @@ pub struct Envelope {
     pub cluster_id: u64,
     /// The message.
     pub message: Message,
+}
+
+/// How much a link is slowed down. The default is not at all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Throttle {
+    /// Nanoseconds to transmit a byte.
+    pub nanos_per_byte: u64,
+    /// Nanoseconds of delay for every message.
+    pub delay: u64,
 }
 
 /// The link from one member to another.
@@ -52,8 +61,7 @@ struct Link {
     /// Whether all messages are held back, in `waiting`.
     is_clogged: bool,
     waiting: Vec<Envelope>,
-    /// Nanoseconds to transmit a byte, and nanoseconds of delay for every message.
-    slowness: (u64, u64),
+    throttle: Throttle,
     /// The latest time at which a message sent so far arrives.
     last: u64,
     /// When a slow link will have transmitted everything sent so far.
@@ -68,32 +76,38 @@ impl Link {
     }
 
     /// When the link will have transmitted a message that is sent now, after those before it.
-    fn gone_at(&self, now: u64, message: &Message) -> u64 {
-        match self.slowness {
-            (0, _) => self.free_at.max(now),
-            (byte, _) => self.free_at.max(now) + byte * message.encoded_len() as u64,
+    fn transmitted_at(&self, now: u64, message: &Message) -> u64 {
+        match self.throttle.nanos_per_byte {
+            0 => self.free_at.max(now),
+            nanos => self.free_at.max(now) + nanos * message.encoded_len() as u64,
         }
     }
 }
 
-/// A message kept for replay, preceded by its send time, sender and receiver.
-type Kept = (u64, usize, usize, Box<Envelope>);
+/// A message that is recorded for replay.
+#[derive(Clone, Debug)]
+struct RecordedMessage {
+    sent_at: u64,
+    from: usize,
+    to: usize,
+    envelope: Box<Envelope>,
+}
 
 /// The links between all members. Members are known by number.
 #[derive(Debug)]
 pub struct Network {
     /// The current quality of the network.
     pub quality: Net,
-    ways: BTreeMap<(usize, usize), Link>,
-    kept: VecDeque<Kept>,
+    links: BTreeMap<(usize, usize), Link>,
+    recorded: VecDeque<RecordedMessage>,
     /// Messages lost.
     pub lost: u64,
     /// Messages that arrive twice.
-    pub doubled: u64,
+    pub duplicated: u64,
     /// Messages lost to a partition.
-    pub swallowed: u64,
-    /// Messages refused because too many were in flight.
-    pub refused: u64,
+    pub blocked: u64,
+    /// Messages rejected because too many were in flight.
+    pub rejected: u64,
     /// Databases whose transfer was slow.
     pub slow_streams: u64,
     rng: Rng,
@@ -105,117 +119,117 @@ impl Network {
     pub fn new(quality: Net, rng: Rng) -> Self {
         Self {
             quality,
-            ways: BTreeMap::new(),
-            kept: VecDeque::new(),
+            links: BTreeMap::new(),
+            recorded: VecDeque::new(),
             lost: 0,
-            doubled: 0,
-            swallowed: 0,
-            refused: 0,
+            duplicated: 0,
+            blocked: 0,
+            rejected: 0,
             slow_streams: 0,
             rng,
         }
     }
 
-    fn way(&mut self, from: usize, to: usize) -> &mut Link {
-        self.ways.entry((from, to)).or_default()
+    fn link(&mut self, from: usize, to: usize) -> &mut Link {
+        self.links.entry((from, to)).or_default()
     }
 
     /// Drops all messages from one member to another from now on.
     pub fn block(&mut self, from: usize, to: usize) {
-        self.way(from, to).is_blocked = true;
+        self.link(from, to).is_blocked = true;
     }
 
     /// Breaks the connection from one member to another, which loses what is on it, or opens it
     /// again.
     pub fn set_broken(&mut self, from: usize, to: usize, is_broken: bool) {
-        self.way(from, to).is_broken = is_broken;
+        self.link(from, to).is_broken = is_broken;
     }
 
     /// Takes down the link between members of two sites in both directions, or brings it back.
     pub fn set_severed(&mut self, one: usize, other: usize, is_severed: bool) {
-        self.way(one, other).is_severed = is_severed;
-        self.way(other, one).is_severed = is_severed;
+        self.link(one, other).is_severed = is_severed;
+        self.link(other, one).is_severed = is_severed;
     }
 
     /// Ends all partitions, and slow links. Clogged links stay clogged.
     pub fn unblock(&mut self) {
-        for way in self.ways.values_mut() {
-            way.is_blocked = false;
-            way.slowness = (0, 0);
-            way.free_at = 0;
+        for link in self.links.values_mut() {
+            link.is_blocked = false;
+            link.throttle = Throttle::default();
+            link.free_at = 0;
         }
     }
 
     /// Holds back all messages from one member to another from now on.
     pub fn clog(&mut self, from: usize, to: usize) {
-        self.way(from, to).is_clogged = true;
+        self.link(from, to).is_clogged = true;
     }
 
     /// Unclogs a link, and returns the messages that it held back.
     pub fn release(&mut self, from: usize, to: usize) -> Vec<Envelope> {
-        let way = self.way(from, to);
-        way.is_clogged = false;
-        std::mem::take(&mut way.waiting)
+        let link = self.link(from, to);
+        link.is_clogged = false;
+        std::mem::take(&mut link.waiting)
     }
 
     /// All clogged links.
     #[must_use]
     pub fn clogged(&self) -> Vec<(usize, usize)> {
-        let clogged = self.ways.iter().filter(|(_, way)| way.is_clogged);
+        let clogged = self.links.iter().filter(|(_, link)| link.is_clogged);
         clogged.map(|(ends, _)| *ends).collect()
     }
 
-    /// Slows down a link: nanoseconds to transmit a byte, and nanoseconds of delay for every
-    /// message.
-    pub fn slow_down(&mut self, from: usize, to: usize, slowness: (u64, u64)) {
-        self.way(from, to).slowness = slowness;
+    /// Slows down a link.
+    pub fn set_throttle(&mut self, from: usize, to: usize, throttle: Throttle) {
+        self.link(from, to).throttle = throttle;
     }
 
     /// Whether messages get through at the moment.
     #[must_use]
     pub fn is_open(&self, from: usize, to: usize) -> bool {
-        self.ways.get(&(from, to)).is_none_or(|way| !way.loses_all() && !way.is_clogged)
+        self.links.get(&(from, to)).is_none_or(|link| !link.loses_all() && !link.is_clogged)
     }
 
     /// Whether messages that arrive now are lost.
     #[must_use]
     pub fn is_blocked(&self, from: usize, to: usize) -> bool {
-        self.ways.get(&(from, to)).is_some_and(Link::loses_all)
+        self.links.get(&(from, to)).is_some_and(Link::loses_all)
     }
 
-    /// Sends a message at time `now`. With `is_once` it is never duplicated.
+    /// Sends a message at time `now`. With `no_duplicates` it is never duplicated.
     pub fn send(
         &mut self,
         (from, to): (usize, usize),
         now: u64,
         envelope: &Envelope,
-        is_once: bool,
+        no_duplicates: bool,
     ) -> Sent {
         let message = &envelope.message;
         let limit = self.quality.queue;
-        let way = self.ways.entry((from, to)).or_default();
-        if way.loses_all() {
-            self.swallowed += 1;
+        let link = self.links.entry((from, to)).or_default();
+        if link.loses_all() {
+            self.blocked += 1;
             return Sent::Lost;
         }
-        if way.in_flight >= limit || way.gone_at(now, message) > now + WRITE_TIMEOUT {
-            self.refused += 1;
+        if link.in_flight >= limit || link.transmitted_at(now, message) > now + WRITE_TIMEOUT {
+            self.rejected += 1;
             return Sent::Full;
         }
-        if way.is_clogged {
-            way.in_flight += 1;
-            way.waiting.push(envelope.clone());
-            return Sent::Waits;
+        if link.is_clogged {
+            link.in_flight += 1;
+            link.waiting.push(envelope.clone());
+            return Sent::Queued;
         }
         if self.rng.chance(self.quality.loss) {
             self.lost += 1;
             return Sent::Lost;
         }
         let first = self.arrival(from, to, now, message);
-        let second = (self.rng.chance(self.quality.duplication) && !is_once).then(|| {
-            self.doubled += 1;
-            self.arrival(from, to, now, message)
-        });
+        let mut second = None;
+        if self.rng.chance(self.quality.duplication) && !no_duplicates {
+            self.duplicated += 1;
+            second = Some(self.arrival(from, to, now, message));
+        }
         Sent::Arrives(first, second)
     }
 
@@ -223,23 +237,23 @@ impl Network {
     pub fn arrival(&mut self, from: usize, to: usize, now: u64, message: &Message) -> u64 {
         let delay = self.delay();
         let is_ordered = self.quality.ordered;
-        let way = self.way(from, to);
-        way.in_flight += 1;
+        let link = self.link(from, to);
+        link.in_flight += 1;
         let mut at = now + delay;
-        if way.slowness != (0, 0) {
-            way.free_at = way.gone_at(now, message).min(now + WRITE_TIMEOUT);
-            at = at.max(way.free_at) + way.slowness.1;
+        if link.throttle != Throttle::default() {
+            link.free_at = link.transmitted_at(now, message).min(now + WRITE_TIMEOUT);
+            at = at.max(link.free_at) + link.throttle.delay;
         }
         if is_ordered {
-            at = at.max(way.last + 1);
+            at = at.max(link.last + 1);
         }
-        way.last = at.max(way.last);
+        link.last = at.max(link.last);
         at
     }
 
     fn delay(&mut self) -> u64 {
-        let (shortest, longest) = self.quality.delay;
-        let delay = self.rng.between(shortest, longest.max(shortest));
+        let Net { min_delay, max_delay, .. } = self.quality;
+        let delay = self.rng.between(min_delay, max_delay.max(min_delay));
         match self.rng.chance(self.quality.straggle) {
             true => (delay * 100).min(STRAGGLER_MAX.max(delay)),
             false => delay,
@@ -248,8 +262,8 @@ impl Network {
 
     /// Records that a message has arrived.
     pub fn handle_arrival(&mut self, from: usize, to: usize) {
-        let way = self.way(from, to);
-        way.in_flight = way.in_flight.saturating_sub(1);
+        let link = self.link(from, to);
+        link.in_flight = link.in_flight.saturating_sub(1);
     }
 
     /// How long the transfer of a database takes, which has a connection of its own; `None` if it
@@ -258,7 +272,7 @@ impl Network {
         if !self.is_open(from, to) || self.rng.chance(self.quality.loss) {
             return None;
         }
-        let time = self.delay() + self.quality.stream_byte * bytes as u64;
+        let time = self.delay() + self.quality.snapshot_nanos_per_byte * bytes as u64;
         self.slow_streams += u64::from(time > SLOW_STREAM);
         Some(time)
     }
@@ -270,35 +284,43 @@ impl Network {
     }
 
     /// Keeps some of the messages, to send them once more.
-    pub fn keep(&mut self, from: usize, to: usize, now: u64, envelope: &Envelope) {
-        if self.quality.kept == 0 || !self.rng.chance(self.quality.kept) {
+    pub fn record_for_replay(&mut self, from: usize, to: usize, now: u64, envelope: &Envelope) {
+        if self.quality.recorded == 0 || !self.rng.chance(self.quality.recorded) {
             return;
         }
-        if self.kept.len() == KEPT_MAX {
+        if self.recorded.len() == RECORDED_MAX {
             // Evict a random message, so that some very old ones stay.
-            let gone = self.rng.below(KEPT_MAX as u64) as usize;
-            self.kept.remove(gone);
+            let evicted = self.rng.below(RECORDED_MAX as u64) as usize;
+            self.recorded.remove(evicted);
         }
-        self.kept.push_back((now, from, to, Box::new(envelope.clone())));
+        self.recorded.push_back(RecordedMessage {
+            sent_at: now,
+            from,
+            to,
+            envelope: Box::new(envelope.clone()),
+        });
     }
 
     /// Draws some of the kept messages that were sent before a time, all of one type. Returns
     /// sender, receiver and message of each.
-    pub fn recall(&mut self, before: u64) -> Vec<(usize, usize, Box<Envelope>)> {
-        let mut old: Vec<Kept> = self.kept.iter().filter(|kept| kept.0 < before).cloned().collect();
-        let types: BTreeSet<u64> = old.iter().map(|kept| kept.3.message.msg_type as u64).collect();
+    pub fn pick_for_replay(&mut self, before: u64) -> Vec<(usize, usize, Box<Envelope>)> {
+        let mut old: Vec<RecordedMessage> =
+            self.recorded.iter().filter(|recorded| recorded.sent_at < before).cloned().collect();
+        let types: BTreeSet<u64> =
+            old.iter().map(|recorded| recorded.envelope.message.msg_type as u64).collect();
         let types: Vec<u64> = types.into_iter().collect();
         if !types.is_empty() {
-            let wanted = *self.rng.pick(&types);
-            old.retain(|kept| kept.3.message.msg_type as u64 == wanted);
+            let msg_type = *self.rng.pick(&types);
+            old.retain(|recorded| recorded.envelope.message.msg_type as u64 == msg_type);
         }
         let count = self.rng.between(1, 50).min(old.len() as u64);
-        let mut recalled = Vec::new();
+        let mut replayed = Vec::new();
         for _ in 0..count {
-            let (_, from, to, message) = old.swap_remove(self.rng.below(old.len() as u64) as usize);
-            recalled.push((from, to, message));
+            let RecordedMessage { from, to, envelope, .. } =
+                old.swap_remove(self.rng.below(old.len() as u64) as usize);
+            replayed.push((from, to, envelope));
         }
-        recalled
+        replayed
     }
 }
 
@@ -318,17 +340,17 @@ mod tests {
     #[test]
     fn a_recovered_slow_link_does_not_delay_messages_for_long() {
         let mut net = Network::new(Plan::quiet(&mut Rng::new(1)).net, Rng::new(2));
-        let way = (0, 1);
+        let link = (0, 1);
         // Transmits 5 kB a second.
-        net.slow_down(0, 1, (200_000, 0));
-        let mut sent = || net.send(way, 0, &envelope(10_000), true);
+        net.set_throttle(0, 1, Throttle { nanos_per_byte: 200_000, delay: 0 });
+        let mut sent = || net.send(link, 0, &envelope(10_000), true);
         assert!(matches!(sent(), Sent::Arrives(at, None) if at > 2 * SECOND));
         assert!(matches!(sent(), Sent::Arrives(at, None) if at > 4 * SECOND));
         assert_eq!([sent(), sent()], [Sent::Full, Sent::Full]);
         // Messages released from a clogged link are transmitted without the capacity check.
         net.arrival(0, 1, 0, &envelope(1_000_000).message);
         net.unblock();
-        let after = net.send(way, SECOND, &envelope(10), true);
+        let after = net.send(link, SECOND, &envelope(10), true);
         assert!(matches!(after, Sent::Arrives(at, None) if at < 6 * SECOND), "{after:?}");
     }
 }

@@ -17,7 +17,8 @@ use raft::{Entry, EntryType, MessageType};
 use replica::Persist;
 
 use crate::check::users::Users;
-use crate::healing::has_stray_row;
+use crate::healing::has_corrupt_record;
+use crate::request_id::{self, CLIENT_REACTOR};
 
 /// The initial interval, in entries, at which the states of members are compared. It grows with the
 /// log, because a comparison takes longer the more has happened.
@@ -59,18 +60,18 @@ pub struct Observer {
     applied: u64,
     /// The highest index of an entry whose request is recorded, which is done when the first member
     /// is given the entry to apply.
-    noted: u64,
+    recorded_index: u64,
     /// Members that were removed, and the first index at which that was seen.
     removed: BTreeMap<u64, u64>,
     /// The IDs in the CORRUPT alarms after the last recorded entry. During such an alarm, no lease
     /// is revoked.
     corrupt: BTreeSet<u64>,
     /// The IDs of members that have lost their WAL.
-    pub forgetful: BTreeSet<u64>,
+    pub amnesiacs: BTreeSet<u64>,
     /// The IDs of learners that were given a lower `--max-learners` than the others. As in etcd
     /// they then list other members, so their states are not compared. Their entries, events and
     /// responses are.
-    pub short_listed: BTreeSet<u64>,
+    pub truncated_member_lists: BTreeSet<u64>,
     /// Leases that were revoked, by ID.
     pub revoked: BTreeMap<i64, Revoked>,
     /// Users and roles after each entry that has changed them; empty in a run without users.
@@ -78,10 +79,10 @@ pub struct Observer {
     /// How many requests were rightly rejected because the user lacks the permission.
     pub forbidden: u64,
     /// Whether states are compared at every entry.
-    pub checks_all: bool,
+    pub checks_every_entry: bool,
     /// Whether members may disagree, because an operator breaks the assumptions of Raft. Then
     /// nothing is compared.
-    pub is_blind: bool,
+    pub checks_disabled: bool,
     /// How often an alarm was raised.
     pub alarms: u64,
     /// How often members have made each kind of decision about their space.
@@ -89,11 +90,11 @@ pub struct Observer {
     /// How many snapshots were installed.
     pub installs: u64,
     /// How often a leader whose disk had stalled transferred leadership.
-    pub gave_way: u64,
+    pub stalled_leaders: u64,
     /// How often a slow leader did.
     pub slow_leaders: u64,
     /// How often a leader transferred leadership to a member with a higher priority.
-    pub outranked_leaders: u64,
+    pub priority_transfers: u64,
     /// How many proposals were reported as lost.
     pub lost: u64,
     /// How many ticks have left a small batch waiting for longer than the batch interval.
@@ -120,7 +121,7 @@ fn checksum(entry: &Entry) -> u32 {
 impl Observer {
     /// Reports a violation.
     pub fn violation(&mut self, what: String) {
-        if !self.is_blind {
+        if !self.checks_disabled {
             self.violations.push(what);
         }
     }
@@ -130,8 +131,8 @@ impl Observer {
     pub fn on_persist(&mut self, id: u64, persist: &Persist) {
         for entry in &persist.entries {
             let sum = checksum(entry);
-            let known = *self.logged.entry((entry.term, entry.index)).or_insert(sum);
-            if known != sum {
+            let expected = *self.logged.entry((entry.term, entry.index)).or_insert(sum);
+            if expected != sum {
                 let index = entry.index;
                 let term = entry.term;
                 self.violation(format!("{id:x} has a different entry at {index} of term {term}"));
@@ -148,12 +149,13 @@ impl Observer {
             self.committed_at.push((self.now, last.index));
         }
         for entry in entries {
-            let found = (entry.term, checksum(entry));
-            let known = *self.committed.entry(entry.index).or_insert(found);
-            if known != found {
+            let (term, sum) = (entry.term, checksum(entry));
+            let (expected_term, expected_sum) =
+                *self.committed.entry(entry.index).or_insert((term, sum));
+            if (expected_term, expected_sum) != (term, sum) {
                 self.violation(format!(
                     "{id:x} has committed entry {} with term {}, another member with term {}",
-                    entry.index, found.0, known.0
+                    entry.index, term, expected_term
                 ));
             }
         }
@@ -164,7 +166,7 @@ impl Observer {
     pub fn on_send(&mut self, id: u64, message: &raft::Message) {
         use MessageType::{AppResp, HeartbeatResp, Vote, VoteResp};
         let kind = message.msg_type;
-        if self.forgetful.contains(&id) && matches!(kind, Vote | VoteResp | AppResp | HeartbeatResp)
+        if self.amnesiacs.contains(&id) && matches!(kind, Vote | VoteResp | AppResp | HeartbeatResp)
         {
             self.violation(format!(
                 "{id:x} has lost its log, but takes part in a quorum: {kind:?}"
@@ -174,21 +176,21 @@ impl Observer {
 
     /// Records which leader a member knows. A term has only one leader.
     pub fn on_role(&mut self, id: u64, term: u64, leader: u64) {
-        if leader == 0 {
+        if leader == raft::NONE {
             return;
         }
         self.elected_at.entry(term).or_insert(self.now);
-        let known = *self.leaders.entry(term).or_insert(leader);
-        if known != leader {
+        let expected = *self.leaders.entry(term).or_insert(leader);
+        if expected != leader {
             self.violation(format!(
-                "{id:x} considers {leader:x} the leader of term {term}, others {known:x}"
+                "{id:x} considers {leader:x} the leader of term {term}, others {expected:x}"
             ));
         }
     }
 
     /// When a leader of a later term was first elected.
     #[must_use]
-    pub fn succeeded_at(&self, term: u64) -> Option<u64> {
+    pub fn next_election_at(&self, term: u64) -> Option<u64> {
         self.elected_at.range(term + 1..).map(|(_, at)| *at).min()
     }
 
@@ -209,9 +211,9 @@ impl Observer {
     /// Counts a leadership transfer by the reason that the leader logged. Members log nothing else
     /// here.
     pub fn on_transfer(&mut self, line: &str) {
-        self.gave_way += u64::from(line.contains("has stalled"));
+        self.stalled_leaders += u64::from(line.contains("has stalled"));
         self.slow_leaders += u64::from(line.contains("slow leader"));
-        self.outranked_leaders += u64::from(line.contains("leader priority"));
+        self.priority_transfers += u64::from(line.contains("leader priority"));
         if line.contains("short of disk space") {
             *self.space_events.entry("leader short of space").or_default() += 1;
         }
@@ -228,7 +230,7 @@ impl Observer {
     }
 
     /// How many of `entries` to apply before the next call of [`Observer::on_applied`].
-    pub fn until_check(&self, entries: &[Entry]) -> usize {
+    pub fn entries_until_check(&self, entries: &[Entry]) -> usize {
         if !self.users.is_empty() {
             // Each entry is checked against the permissions of its user.
             return entries.len().min(1);
@@ -239,7 +241,7 @@ impl Observer {
 
     fn is_checked(&self, index: u64) -> bool {
         let interval = STATE_CHECK_INTERVAL.max(index.next_power_of_two() / 32);
-        self.checks_all || index.is_multiple_of(interval)
+        self.checks_every_entry || index.is_multiple_of(interval)
     }
 
     /// An observer that knows only which entries up to `index` are committed, and the states after
@@ -250,7 +252,7 @@ impl Observer {
         Self {
             committed: self.committed.range(..=index).map(|(at, entry)| (*at, *entry)).collect(),
             states: self.states.range(..=index).map(upto).collect(),
-            checks_all: self.checks_all,
+            checks_every_entry: self.checks_every_entry,
             ..Self::default()
         }
     }
@@ -273,21 +275,25 @@ impl Observer {
     /// Whether a store has exactly the keys that the changes up to its revision produce.
     #[must_use]
     pub fn has_same_keys(&self, reader: &mvcc::Reader) -> bool {
-        let mut found = Vec::new();
+        let mut actual = Vec::new();
         let all = RangeArgs { key: b"\0", range_end: b"\0", ..RangeArgs::default() };
         let read = reader.range(&all, |row| {
-            found.extend(KeyValueRef::decode(&row).map(|row| (row.key.to_vec(), row.mod_revision)));
+            actual
+                .extend(KeyValueRef::decode(&row).map(|row| (row.key.to_vec(), row.mod_revision)));
         });
         let revision = read.expect("the newest revision can be read").revision;
-        let expected = self.keys.keys();
-        expected.filter_map(|key| Some((key.to_vec(), self.value_at(key, revision)?.1))).eq(found)
+        let expected = self.keys.keys().filter_map(|key| {
+            let (_, mod_revision) = self.value_at(key, revision)?;
+            Some((key.to_vec(), mod_revision))
+        });
+        expected.eq(actual)
     }
 
     /// Copies what `other` knows of the entries up to `index`.
-    pub fn learn(&mut self, other: &Self, index: u64) {
+    pub fn merge_from(&mut self, other: &Self, index: u64) {
         for (at, entry) in other.committed.range(..=index) {
-            let known = *self.committed.entry(*at).or_insert(*entry);
-            if known != *entry {
+            let expected = *self.committed.entry(*at).or_insert(*entry);
+            if expected != *entry {
                 self.violation(format!("entry {at} has changed"));
             }
         }
@@ -302,7 +308,7 @@ impl Observer {
         self.committed.get(&index).copied()
     }
 
-    /// Checksums of the state at `index`, if it was looked at there.
+    /// Checksums of the state at `index`, if they were computed there.
     #[must_use]
     pub fn state(&self, index: u64) -> Option<&[u32]> {
         self.states.get(&index).map(Vec::as_slice)
@@ -312,10 +318,10 @@ impl Observer {
     /// wait count, too, because all other members may skip them by installing snapshots.
     /// `is_permitted` is false for a single entry whose user lacks permission.
     pub fn on_entries(&mut self, entries: &[Entry], is_permitted: bool) {
-        let before = self.noted;
+        let before = self.recorded_index;
         for entry in entries.iter().filter(|entry| entry.index > before) {
             self.record_request(entry, is_permitted);
-            self.noted = entry.index;
+            self.recorded_index = entry.index;
         }
     }
 
@@ -361,10 +367,10 @@ impl Observer {
         id: u64,
         entry: Option<&Entry>,
         expected: Option<Result<(), Error>>,
-        found: Option<Result<(), Error>>,
+        actual: Option<Result<(), Error>>,
     ) {
-        let (Some(expected), Some(found)) = (expected, found) else { return };
-        let is_about_users = |err: &Error| {
+        let (Some(expected), Some(actual)) = (expected, actual) else { return };
+        let is_auth_error = |err: &Error| {
             matches!(
                 err,
                 Error::PermissionDenied
@@ -376,21 +382,21 @@ impl Observer {
                     | Error::InvalidAuthMgmt
             )
         };
-        let is_right = match (&expected, &found) {
+        let is_correct = match (&expected, &actual) {
             (Ok(()), Ok(())) | (_, Err(Error::NoSpace | Error::Corrupt)) => true,
-            (Ok(()), Err(err)) => !is_about_users(err),
-            (Err(expected), Err(found)) => expected == found,
+            (Ok(()), Err(err)) => !is_auth_error(err),
+            (Err(expected), Err(actual)) => expected == actual,
             (Err(_), Ok(())) => false,
         };
-        self.forbidden += u64::from(is_right && expected.is_err());
-        if !is_right {
+        self.forbidden += u64::from(is_correct && expected.is_err());
+        if !is_correct {
             let request = entry.map(|entry| {
                 let request =
                     InternalRequestRef::decode(&entry.data).map(|request| format!("{request:?}"));
                 (entry.index, request.unwrap_or_default())
             });
             self.violation(format!(
-                "{id:x} answers {found:?} where users and roles say {expected:?}: {request:?}"
+                "{id:x} answers {actual:?} where users and roles say {expected:?}: {request:?}"
             ));
         }
     }
@@ -398,16 +404,17 @@ impl Observer {
     /// Records that a member has applied entries, unless they wait for the installation of a
     /// snapshot.
     pub fn on_applied(&mut self, applier: &Applier, entries: &[Entry]) {
-        if self.is_blind || entries.last().is_none_or(|last| last.index != applier.applied_index())
+        if self.checks_disabled
+            || entries.last().is_none_or(|last| last.index != applier.applied_index())
         {
             return;
         }
         let index = applier.applied_index();
         self.applied = self.applied.max(index);
-        if self.short_listed.contains(&applier.cluster().local_id()) {
+        if self.truncated_member_lists.contains(&applier.cluster().local_id()) {
             return;
         }
-        self.expect_removed(applier);
+        self.check_removed_members(applier);
         if self.is_checked(index) {
             self.compare(applier);
         }
@@ -415,26 +422,26 @@ impl Observer {
 
     /// Compares a member's state with that of the others at the same index.
     pub fn compare(&mut self, applier: &Applier) {
-        if has_stray_row(&applier.reader()) {
+        if has_corrupt_record(&applier.reader()) {
             // The world has corrupted this state on purpose, and checks that it is replaced.
             return;
         }
         let index = applier.applied_index();
         let sum = state_checksums(applier);
-        let known = self.states.entry(index).or_insert_with(|| sum.clone());
+        let expected = self.states.entry(index).or_insert_with(|| sum.clone());
         self.states_compared += 1;
-        if *known != sum {
+        if *expected != sum {
             let id = applier.cluster().local_id();
-            let differ = known.iter().zip(&sum).map(|(known, sum)| known != sum);
-            let differ: Vec<bool> = differ.collect();
+            let differences = expected.iter().zip(&sum).map(|(expected, sum)| expected != sum);
+            let differences: Vec<bool> = differences.collect();
             self.violation(format!(
-                "{id:x} differs from the other members at index {index}, in {differ:?} of store, compact revision, revision, leases, members, removed, cluster, alarms, authentication, users, roles, configuration"
+                "{id:x} differs from the other members at index {index}, in {differences:?} of store, compact revision, revision, leases, members, removed, cluster, alarms, authentication, users, roles, configuration"
             ));
         }
     }
 
     /// Checks that a member has not forgotten which members were removed.
-    fn expect_removed(&mut self, applier: &Applier) {
+    fn check_removed_members(&mut self, applier: &Applier) {
         let cluster = applier.cluster();
         let index = applier.applied_index();
         for id in cluster.removed() {
@@ -451,11 +458,11 @@ impl Observer {
 
     fn record_request(&mut self, entry: &Entry, is_permitted: bool) {
         let Ok(request) = InternalRequestRef::decode(&entry.data) else { return };
-        // A client's ID has nothing in the bits of the reactor, and identifies one request. A
-        // membership change decodes, too, and its ID may be that of a successor.
+        // The ID of a client request has the clients' reactor number, and is unique. A
+        // membership change decodes, too, and its ID may be that of a replacement.
         let is_of_client = entry.entry_type == EntryType::Normal
-            && request.id >> 48 != 0
-            && (request.id >> 44) & 0xf == 0;
+            && request_id::member_of(request.id) != 0
+            && request_id::reactor_of(request.id) == CLIENT_REACTOR;
         if is_of_client && !self.requests.insert(request.id) {
             self.violation(format!("request {:x} is committed twice", request.id));
         }
@@ -498,7 +505,7 @@ impl Observer {
             let changes: Vec<Change> =
                 batch.events.iter().map(|event| (event.kind, event.kv.clone())).collect();
             match self.revisions.get(&batch.revision) {
-                Some(known) if *known == changes => {}
+                Some(expected) if *expected == changes => {}
                 Some(_) => {
                     let revision = batch.revision;
                     self.violation(format!("{id:x} has different changes at revision {revision}"));

@@ -40,9 +40,9 @@ pub(crate) struct Options {
     pub(crate) threads: usize,
     pub(crate) traces: bool,
     /// Whether to stop at the first seed that fails.
-    pub(crate) stops: bool,
+    pub(crate) stops_at_first_failure: bool,
     pub(crate) shrinks: bool,
-    pub(crate) is_quiet: bool,
+    pub(crate) is_quiet_hour: bool,
     /// The name of the known bug that was reintroduced.
     pub(crate) known_bug: Option<String>,
     pub(crate) run: run::Options,
@@ -55,16 +55,16 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
         limit: None,
         threads: std::thread::available_parallelism().map_or(1, usize::from),
         traces: false,
-        stops: false,
+        stops_at_first_failure: false,
         shrinks: false,
-        is_quiet: false,
+        is_quiet_hour: false,
         known_bug: None,
         run: run::Options::default(),
     };
-    let mut words = arguments.iter();
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or(format!("{word} needs a value"));
-        match word.as_str() {
+    let mut args = arguments.iter();
+    while let Some(flag) = args.next() {
+        let mut value = || args.next().ok_or(format!("{flag} needs a value"));
+        match flag.as_str() {
             "--seed" => {
                 options.first = number(value()?)?;
                 options.seeds = 1;
@@ -78,9 +78,9 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
             }
             "--threads" => options.threads = number(value()?)?.clamp(1, 64) as usize,
             "--traces" => options.traces = true,
-            "--first-failure" => options.stops = true,
+            "--first-failure" => options.stops_at_first_failure = true,
             "--story" => options.run.keeps_log = true,
-            "--quiet-hour" => options.is_quiet = true,
+            "--quiet-hour" => options.is_quiet_hour = true,
             "--long" => options.run.is_long = true,
             "--features" => options.run.features = Some(features(value()?)?),
             "--with" => options.run.forced = features(value()?)?,
@@ -88,7 +88,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
             "--shrink" => options.shrinks = true,
             "--faults" => options.run.mask.faults = Some(list(value()?)?),
             "--calls" => options.run.mask.calls = Some(list(value()?)?),
-            "--no-rest" => options.run.has_rest = false,
+            "--no-rest" => options.run.has_idle_phase = false,
             "--known-bug" | "--mutant" => {
                 let name = value()?;
                 if !known_bugs::put_back(name) {
@@ -96,7 +96,7 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
                 }
                 options.known_bug = Some(name.clone());
             }
-            _ => return Err(format!("unknown option {word}")),
+            _ => return Err(format!("unknown option {flag}")),
         }
     }
     Ok(options)

@@ -18,7 +18,7 @@ pub const MS: u64 = 1_000_000;
 /// Nanoseconds in a second.
 pub const SECOND: u64 = 1000 * MS;
 
-/// How often each kind of fault strikes.
+/// How often each kind of fault is injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Weights {
     /// The weight of each of [`crate::nemesis::KINDS`]; 0 for never.
@@ -28,8 +28,8 @@ pub struct Weights {
 }
 
 /// Faults that are often drawn together: membership changes, members that lag, data that is not yet
-/// on disk, changes of the leader, short incarnations. The empty themes prefer none.
-const THEMES: [&[Fault]; 8] = [
+/// on disk, changes of the leader, short-lived processes. An empty group favours none.
+const FAULT_GROUPS: [&[Fault]; 8] = [
     &[],
     &[],
     &[],
@@ -42,10 +42,10 @@ const THEMES: [&[Fault]; 8] = [
         Fault::Stall,
         Fault::Isolate,
     ],
-    &[Fault::Isolate, Fault::Stall, Fault::CrashWithin, Fault::KillWithin, Fault::Defragment],
-    &[Fault::Crash, Fault::KillWithin, Fault::FailSync, Fault::Slow, Fault::Transfer],
+    &[Fault::Isolate, Fault::Stall, Fault::CrashDuringIo, Fault::KillDuringIo, Fault::Defragment],
+    &[Fault::Crash, Fault::KillDuringIo, Fault::FailSync, Fault::Slow, Fault::Transfer],
     &[Fault::Pause, Fault::IsolateLeader, Fault::Clog, Fault::Replay, Fault::Kill],
-    &[Fault::CrashLoop, Fault::SlowWay, Fault::Weather, Fault::Stop],
+    &[Fault::CrashLoop, Fault::SlowLink, Fault::FlakyNetwork, Fault::Stop],
 ];
 
 /// How messages travel between members.
@@ -55,8 +55,10 @@ pub struct Net {
     pub loss: u64,
     /// Messages that arrive twice, in parts per million.
     pub duplication: u64,
-    /// The shortest and the longest delay, in nanoseconds.
-    pub delay: (u64, u64),
+    /// The shortest delay, in nanoseconds.
+    pub min_delay: u64,
+    /// The longest delay, in nanoseconds.
+    pub max_delay: u64,
     /// Messages that take a hundred times as long, in parts per million.
     pub straggle: u64,
     /// Whether messages between two members keep their order.
@@ -64,23 +66,23 @@ pub struct Net {
     /// How many messages may be in flight from one member to another.
     pub queue: usize,
     /// Nanoseconds to transfer a byte of a database.
-    pub stream_byte: u64,
+    pub snapshot_nanos_per_byte: u64,
     /// Messages that are kept and may arrive once more much later, in parts per million.
-    pub kept: u64,
+    pub recorded: u64,
 }
 
 /// The links and the disks in the last phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Distance {
+pub struct Latency {
     /// The RTT between any two members, in nanoseconds.
     pub round_trip: u64,
     /// The fsync latency of all disks, in nanoseconds.
     pub sync: u64,
     /// Whether the leader accepts batched lease requests. An etcd leader does not.
-    pub takes_batches: bool,
+    pub accepts_batches: bool,
 }
 
-impl Distance {
+impl Latency {
     /// Draws high-latency links, slow disks, or both.
     fn draw(rng: &mut Rng) -> Self {
         let longest_trip = *rng.pick(&[100 * MS, 400 * MS, 1200 * MS]);
@@ -88,13 +90,13 @@ impl Distance {
         let both = Self {
             round_trip: rng.between(20 * MS, longest_trip),
             sync: rng.between(20 * MS, longest_sync),
-            takes_batches: rng.chance(500_000),
+            accepts_batches: rng.chance(500_000),
         };
         *rng.pick(&[both, Self { sync: 0, ..both }, Self { round_trip: MS, ..both }])
     }
 }
 
-/// The position of a read of one key in [`Plan::calls`].
+/// The position of a read of one key in [`Plan::request_weights`].
 const READ: usize = 1;
 
 /// So many keys that a range over all of them becomes long, and is read after its transaction is
@@ -115,15 +117,15 @@ pub struct Plan {
     /// How many keys.
     pub keys: u64,
     /// The mean pause of a client between two requests, in nanoseconds.
-    pub think: u64,
+    pub think_time: u64,
     /// How long faults go on, in nanoseconds.
     pub faults_for: u64,
-    /// Which kinds of faults strike, and how often.
+    /// Which kinds of faults occur, and how often.
     pub weights: Weights,
     /// How long clients go on after all members serve again, in nanoseconds.
     pub work_for: u64,
     /// The length of the final idle period, in nanoseconds.
-    pub rest_for: u64,
+    pub idle_for: u64,
     /// The network.
     pub net: Net,
     /// Now and then the delay of a stage is multiplied by this.
@@ -139,7 +141,7 @@ pub struct Plan {
     /// The maximum time that applying an entry takes while faults go on, in nanoseconds.
     pub apply_time: u64,
     /// The weights of the kinds of requests, in the order of `Clients::draw`.
-    pub calls: Vec<u64>,
+    pub request_weights: Vec<u64>,
     /// Whether there are users, roles and permissions, which change all the time.
     pub has_users: bool,
     /// The optional features.
@@ -149,7 +151,7 @@ pub struct Plan {
     /// The members' options.
     pub settings: Settings,
     /// If set, the run ends with request bursts under these latencies.
-    pub distance: Option<Distance>,
+    pub latency: Option<Latency>,
 }
 
 impl Plan {
@@ -180,8 +182,8 @@ impl Plan {
     /// Sets the features, and chooses the pinned cluster version without a draw from `rng`.
     pub(crate) fn set_features(&mut self, features: Features, rng: &Rng) {
         self.features = features;
-        if features.has(Feature::HeldVersion) {
-            self.settings.held_version =
+        if features.has(Feature::PinnedVersion) {
+            self.settings.pinned_version =
                 Some(Version::new(3, *rng.clone().fork().pick(&[5, 6]), 0));
         }
     }
@@ -189,11 +191,11 @@ impl Plan {
     fn shorten(&mut self, rng: &mut Rng) {
         self.clients = self.clients.min(3);
         self.watchers = self.watchers.min(1);
-        self.think = *rng.pick(&[50 * MS, 150 * MS]);
+        self.think_time = *rng.pick(&[50 * MS, 150 * MS]);
         self.faults_for = rng.between(6, 16) * SECOND;
         self.work_for = SECOND;
-        self.rest_for = 0;
-        self.distance = None;
+        self.idle_for = 0;
+        self.latency = None;
         self.value_bytes = self.value_bytes.min(200);
         self.large_values = 0;
         self.settings.log_bytes = None;
@@ -201,10 +203,10 @@ impl Plan {
     }
 
     /// Leaves the members and the alarms to self-healing, or to the operator of the standbys.
-    pub(crate) fn leave_out_operator(&mut self) {
+    pub(crate) fn disable_operator_faults(&mut self) {
         self.faults_for = self.faults_for.min(60 * SECOND);
-        self.rest_for = 0;
-        self.distance = None;
+        self.idle_for = 0;
+        self.latency = None;
         self.settings.quota = None;
         self.settings.log_bytes = None;
         self.set_weight(0, |fault| match fault {
@@ -213,9 +215,9 @@ impl Plan {
         });
     }
 
-    pub(crate) fn set_weight(&mut self, new: u64, is_meant: impl Fn(Fault) -> bool) {
+    pub(crate) fn set_weight(&mut self, new: u64, matches_fault: impl Fn(Fault) -> bool) {
         for ((fault, _), weight) in KINDS.iter().zip(&mut self.weights.kinds) {
-            if is_meant(*fault) {
+            if matches_fault(*fault) {
                 *weight = new;
             }
         }
@@ -230,26 +232,26 @@ impl Plan {
     #[must_use]
     pub fn draw(rng: &mut Rng) -> Self {
         // A generator of its own, so that this draw leaves the rest of the seed's plan as it was.
-        let mut own = rng.clone().fork().fork();
-        let has_users = own.chance(250_000);
-        let has_long_ranges = own.chance(80_000);
+        let mut side_rng = rng.clone().fork().fork();
+        let has_users = side_rng.chance(250_000);
+        let has_long_ranges = side_rng.chance(80_000);
         let members = *rng.pick(&[1, 3, 3, 3, 3, 5]);
-        let calm = rng.chance(100_000);
+        let is_short = rng.chance(100_000);
         // Many kinds of faults, or a few that then often coincide.
-        let absent = *rng.pick(&[400_000, 600_000, 850_000]);
+        let skip_chance = *rng.pick(&[400_000, 600_000, 850_000]);
         let mut weights: Vec<u64> = (0..KINDS.len())
-            .map(|_| if rng.chance(absent) { 0 } else { rng.between(1, 10) })
+            .map(|_| if rng.chance(skip_chance) { 0 } else { rng.between(1, 10) })
             .collect();
         // Prefer faults that find the most bugs in combination.
-        let theme = *rng.pick(&THEMES);
+        let group = *rng.pick(&FAULT_GROUPS);
         for ((fault, _), weight) in KINDS.iter().zip(&mut weights) {
-            if theme.contains(fault) {
+            if group.contains(fault) {
                 *weight = rng.between(5, 20);
             }
         }
-        let room = [None, None, None, None, None, None, Some(200 << 10), Some(1 << 20)];
-        let mut quota = *rng.pick(&room);
-        if has_users && own.chance(300_000) {
+        let quotas = [None, None, None, None, None, None, Some(200 << 10), Some(1 << 20)];
+        let mut quota = *rng.pick(&quotas);
+        if has_users && side_rng.chance(300_000) {
             // Running out of space raises alarms, which must not affect permissions.
             quota = Some(200 << 10);
         }
@@ -258,16 +260,16 @@ impl Plan {
                 *weight = rng.between(5, 20);
             }
         }
-        let is_forgetful = theme.contains(&Fault::Isolate) || rng.chance(200_000);
-        let mut calls: Vec<u64> = (0..crate::clients::KINDS)
+        let compacts_eagerly = group.contains(&Fault::Isolate) || rng.chance(200_000);
+        let mut request_weights: Vec<u64> = (0..crate::clients::KINDS)
             .map(|kind| if kind > 1 && rng.chance(300_000) { 0 } else { rng.between(1, 10) })
             .collect();
         if rng.chance(250_000) {
             // In some runs, most requests are reads.
-            calls[READ] += 50;
+            request_weights[READ] += 50;
         }
-        let longest = *rng.pick(&[MS, 5 * MS, 20 * MS, 80 * MS]);
-        let often = |rng: &mut Rng| *rng.pick(&[0, 0, 1_000, 20_000, 100_000]);
+        let longest_delay = *rng.pick(&[MS, 5 * MS, 20 * MS, 80 * MS]);
+        let draw_rate = |rng: &mut Rng| *rng.pick(&[0, 0, 1_000, 20_000, 100_000]);
         let value_bytes = *rng.pick(&[0, 0, 200, 1_000, 4_000]);
         // Minutes of faults, with so few requests that the run takes no longer than others.
         let is_long = rng.chance(50_000);
@@ -277,8 +279,8 @@ impl Plan {
             clients: rng.between(1, 10) as usize,
             watchers: rng.below(5) as usize,
             keys: if has_long_ranges { LONG_RANGE_KEYS } else { *rng.pick(&[1, 2, 4, 8, 30]) },
-            think: if is_long { 200 * MS } else { *rng.pick(&[MS, 5 * MS, 20 * MS]) },
-            faults_for: match (calm, is_long) {
+            think_time: if is_long { 200 * MS } else { *rng.pick(&[MS, 5 * MS, 20 * MS]) },
+            faults_for: match (is_short, is_long) {
                 (true, _) => 10 * SECOND,
                 (false, true) => rng.between(120, 400) * SECOND,
                 (false, false) => rng.between(10, 60) * SECOND,
@@ -288,24 +290,25 @@ impl Plan {
                 interval: *rng.pick(&[200 * MS, 500 * MS, SECOND, 3 * SECOND]),
             },
             work_for: *rng.pick(&[5, 10, 30]) * SECOND,
-            rest_for: rng.between(600, 1900) * SECOND,
+            idle_for: rng.between(600, 1900) * SECOND,
             net: Net {
-                loss: often(rng),
-                duplication: often(rng),
-                delay: (rng.between(10_000, 500_000), longest),
-                straggle: often(rng) / 10,
+                loss: draw_rate(rng),
+                duplication: draw_rate(rng),
+                min_delay: rng.between(10_000, 500_000),
+                max_delay: longest_delay,
+                straggle: draw_rate(rng) / 10,
                 ordered: rng.chance(500_000),
                 queue: *rng.pick(&[20, 100, 4096, 4096]),
-                stream_byte: *rng.pick(&[0, 0, 0, 1_000, 20_000, 100_000]),
-                kept: *rng.pick(&[0, 1_000, 20_000]),
+                snapshot_nanos_per_byte: *rng.pick(&[0, 0, 0, 1_000, 20_000, 100_000]),
+                recorded: *rng.pick(&[0, 1_000, 20_000]),
             },
             lag: *rng.pick(&[1, 1, 10, 100]),
             drift: *rng.pick(&[0, 0, 1_000, 20_000]),
             value_bytes,
             large_values: *rng.pick(&[0, 0, 0, 2_000]),
-            window: *own.pick(&[8 << 10, 32 << 10, WINDOW, WINDOW]),
-            apply_time: *own.pick(&[0, 0, MS / 10, 5 * MS]),
-            calls,
+            window: *side_rng.pick(&[8 << 10, 32 << 10, WINDOW, WINDOW]),
+            apply_time: *side_rng.pick(&[0, 0, MS / 10, 5 * MS]),
+            request_weights,
             has_users,
             features: Features::default(),
             schedule: None,
@@ -314,14 +317,18 @@ impl Plan {
                 tick: Duration::from_millis(*rng.pick(&[100, 100, 50])),
                 pre_vote: !rng.chance(150_000),
                 max_learners: 1,
-                held_version: None,
+                pinned_version: None,
                 space: None,
                 learner_space: apply::LearnerSpace::RaisesAlarm,
-                snapshot_count: if is_forgetful { 10 } else { *rng.pick(&[10, 50, 200, 10_000]) },
-                catchup_entries: if is_forgetful { 0 } else { *rng.pick(&[0, 5, 100, 5_000]) },
-                log_bytes: (own.below(6) == 5).then(|| *own.pick(&[200, 2_000, 20_000])),
-                has_priorities: own.chance(200_000),
-                cache_bytes: *own.pick(&[0, 1_000, 30_000, 4 << 20]),
+                snapshot_count: if compacts_eagerly {
+                    10
+                } else {
+                    *rng.pick(&[10, 50, 200, 10_000])
+                },
+                catchup_entries: if compacts_eagerly { 0 } else { *rng.pick(&[0, 5, 100, 5_000]) },
+                log_bytes: (side_rng.below(6) == 5).then(|| *side_rng.pick(&[200, 2_000, 20_000])),
+                has_priorities: side_rng.chance(200_000),
+                cache_bytes: *side_rng.pick(&[0, 1_000, 30_000, 4 << 20]),
                 hands_over_when_slow: true,
                 inflight_messages: *rng.pick(&[512, 512, 64, 4]),
                 // Otherwise large values would fill thousands of segments.
@@ -335,9 +342,9 @@ impl Plan {
                 lease_checkpoint: rng.chance(300_000),
                 watch_outstanding: *rng.pick(&[2, 10, 1024]),
                 quota,
-                deletion_step_keys: NonZeroUsize::new(*own.pick(&[0, 1, 1, 2])),
+                deletion_step_keys: NonZeroUsize::new(*side_rng.pick(&[0, 1, 1, 2])),
             },
-            distance: (own.below(6) == 0).then(|| Distance::draw(&mut own)),
+            latency: (side_rng.below(6) == 0).then(|| Latency::draw(&mut side_rng)),
         }
     }
 
@@ -349,7 +356,7 @@ impl Plan {
         self
     }
 
-    /// Whether a kind of fault may strike in this run.
+    /// Whether a kind of fault may occur in this run.
     #[must_use]
     pub fn has(&self, fault: Fault) -> bool {
         let mut kinds = KINDS.iter().zip(&self.weights.kinds);
@@ -368,20 +375,21 @@ impl Plan {
         plan.work_for = SECOND;
         plan.has_users = false;
         plan.settings.has_priorities = false;
-        plan.rest_for = 3600 * SECOND;
+        plan.idle_for = 3600 * SECOND;
         plan.net = Net {
             loss: 0,
             duplication: 0,
-            delay: (100_000, MS),
+            min_delay: 100_000,
+            max_delay: MS,
             straggle: 0,
             ordered: true,
             queue: 4096,
-            stream_byte: 0,
-            kept: 0,
+            snapshot_nanos_per_byte: 0,
+            recorded: 0,
         };
         plan.lag = 1;
         plan.apply_time = 0;
-        plan.distance = None;
+        plan.latency = None;
         plan
     }
 }

@@ -6,7 +6,7 @@ mod boot;
 mod consensus_stage;
 mod disk_stages;
 mod invariants;
-mod renewals;
+mod keep_alives;
 mod space;
 
 use std::any::Any;
@@ -28,9 +28,6 @@ use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
 pub use self::boot::{Identity, Settings};
 use self::space::{Guard, GuardedDisk, WaitingWrite};
 use crate::observer::Observer;
-
-/// The reactor number in the IDs of the server's own requests, as in `rpc`.
-const SERVER_REACTOR: u64 = 15;
 
 /// A part of the member that has its own thread in production.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +60,7 @@ pub enum Output {
     /// The response to a proposal.
     Reply(Reply),
     /// A proposal that was rejected.
-    Refused(u64, api::Error),
+    Rejected(u64, api::Error),
     /// A proposal that a former leader has lost.
     Lost(u64),
     /// A proposal that will most likely get no response.
@@ -71,9 +68,9 @@ pub enum Output {
     /// The ID of a read that may now be served.
     ReadReady(u64),
     /// The response to a command.
-    Answer(u64, Answer),
+    CommandResponse(u64, Answer),
     /// The response to a lease request.
-    LeaseAnswer(u64, LeaseAnswer),
+    LeaseResponse(u64, LeaseAnswer),
     /// A response for a watcher.
     WatchResponse(Response),
     /// The member was removed, and stops soon.
@@ -92,7 +89,7 @@ pub enum Exit {
     /// Its code has panicked.
     Panic(String),
     /// It does not start with these flags.
-    Refused(String),
+    Rejected(String),
 }
 
 /// The message of a panic.
@@ -161,7 +158,7 @@ pub struct Process {
     /// Whether the consensus stage is going to be woken for a check of its pace.
     pub is_pace_scheduled: bool,
     /// With self-healing: snapshots for other members, which the monitor has not taken yet.
-    pub held_snapshots: Option<Vec<Message>>,
+    pub pending_snapshots: Option<Vec<Message>>,
     /// With self-healing: the terms that it has applied.
     pub history: Option<replica::heal::History>,
     log: LogWriter<GuardedDisk>,
@@ -171,20 +168,20 @@ pub struct Process {
     guard: Guard,
     waiting_writes: Vec<WaitingWrite>,
     /// Whether its disk shows no free space.
-    looks_full: bool,
+    reports_full: bool,
     slots: DefragSlots,
     has_slot: bool,
     /// The watchers.
     pub hub: Hub,
     settings: Settings,
-    keep_alives: renewals::KeepAlives,
+    keep_alives: keep_alives::KeepAlives,
     events: VecDeque<Event>,
     writes: VecDeque<DiskInput>,
     inputs: VecDeque<Input>,
     intake: apply::Intake,
     commits: VecDeque<CommitInput>,
     watch: VecDeque<WatchInput>,
-    untold: Untold,
+    unreported: Untold,
     /// The applied index that the apply stage has published without an event, as in the server's
     /// `AppliedIndex`.
     published: u64,
@@ -218,7 +215,7 @@ impl Process {
     /// How many inputs wait for the apply stage, and how many entries they have.
     #[must_use]
     pub fn unapplied(&self) -> (usize, usize) {
-        let entries = |input: &Input| if let Input::Entries(it) = input { it.len() } else { 0 };
+        let entries = |input: &Input| if let Input::Entries(list) = input { list.len() } else { 0 };
         (self.inputs.len(), self.inputs.iter().map(entries).sum())
     }
 
@@ -284,8 +281,8 @@ impl Process {
     pub fn is_settled(&self) -> bool {
         let index = self.applier.applied_index();
         self.replica.committed() == index
-            && self.untold.told() == index
-            && self.untold.is_empty()
+            && self.unreported.told() == index
+            && self.unreported.is_empty()
             && self.events.is_empty()
     }
 

@@ -8,38 +8,38 @@ use std::collections::BinaryHeap;
 /// The heap holds small keys, and the events themselves, which are much larger, are never moved.
 #[derive(Debug)]
 pub struct Queue<T> {
-    /// The time, a serial number, and the position in `things`.
-    order: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    things: Vec<Option<T>>,
-    free: Vec<usize>,
-    added: u64,
+    /// The time, a serial number, and the position in `slots`.
+    heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    slots: Vec<Option<T>>,
+    free_slots: Vec<usize>,
+    sequence: u64,
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { order: BinaryHeap::new(), things: Vec::new(), free: Vec::new(), added: 0 }
+        Self { heap: BinaryHeap::new(), slots: Vec::new(), free_slots: Vec::new(), sequence: 0 }
     }
 }
 
 impl<T> Queue<T> {
     /// Schedules an event.
-    pub fn add(&mut self, at: u64, thing: T) {
-        self.added += 1;
-        let place = self.free.pop().unwrap_or(self.things.len());
-        match self.things.get_mut(place) {
-            Some(empty) => *empty = Some(thing),
-            None => self.things.push(Some(thing)),
+    pub fn add(&mut self, at: u64, event: T) {
+        self.sequence += 1;
+        let slot = self.free_slots.pop().unwrap_or(self.slots.len());
+        match self.slots.get_mut(slot) {
+            Some(empty) => *empty = Some(event),
+            None => self.slots.push(Some(event)),
         }
-        self.order.push(Reverse((at, self.added, place)));
+        self.heap.push(Reverse((at, self.sequence, slot)));
     }
 
     /// Pops the next event and its time, if it is due no later than `end`.
     pub fn next_until(&mut self, end: u64) -> Option<(u64, T)> {
-        let Reverse((at, _, place)) = *self.order.peek().filter(|Reverse((at, ..))| *at <= end)?;
-        self.order.pop();
-        self.free.push(place);
-        let thing = self.things[place].take().expect("each key has an item");
-        Some((at, thing))
+        let Reverse((at, _, slot)) = *self.heap.peek().filter(|Reverse((at, ..))| *at <= end)?;
+        self.heap.pop();
+        self.free_slots.push(slot);
+        let event = self.slots[slot].take().expect("each key has an item");
+        Some((at, event))
     }
 }
 

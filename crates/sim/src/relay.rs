@@ -12,11 +12,11 @@ use crate::world::{Action, World};
 /// The maximum number of keep-alives in one request. It is low, so that a few clients fill a batch.
 const BATCH_MAX: usize = 3;
 /// The same limit in the high-latency phase, where bursts have hundreds of requests.
-const DISTANT_BATCH_MAX: usize = 64;
+const HIGH_LATENCY_BATCH_MAX: usize = 64;
 /// The attempts for which a member has descriptors beyond the reserved ones.
 const EXTRA_ATTEMPTS_MAX: usize = 1024;
 /// One node in this many renews only one lease for each request when it leads, as etcd does.
-const SINGLE_EVERY: usize = 3;
+const NO_BATCHING_EVERY: usize = 3;
 
 /// A member's state for forwarding keep-alives.
 #[derive(Debug, Default)]
@@ -25,8 +25,7 @@ pub struct Relaying {
     /// When the relay is next woken.
     wakes_at: Option<u64>,
     /// As a leader: the requests that are pending in the consensus stage, by their token there.
-    /// Each has its position, and its time of arrival.
-    asked: BTreeMap<u64, (Origin, usize, u64)>,
+    pending: BTreeMap<u64, ForwardedRequest>,
     last_token: u64,
 }
 
@@ -36,6 +35,15 @@ impl Relaying {
     pub fn is_empty(&self) -> bool {
         self.relay.as_ref().is_none_or(Relay::is_empty)
     }
+}
+
+/// A lease request that a peer has forwarded to the leader.
+#[derive(Debug)]
+struct ForwardedRequest {
+    origin: Origin,
+    /// The index of the request in its batch.
+    position: usize,
+    received_at: u64,
 }
 
 /// An attempt, and the process that makes it.
@@ -54,35 +62,35 @@ pub enum Step {
     /// A peer forwards these lease requests.
     Request(Origin, Vec<Request>),
     /// The leader responds: attempt, position, response.
-    Answer(u64, usize, LeaseAnswer),
+    Response(u64, usize, LeaseAnswer),
     /// An attempt ends.
     End(u64, End),
 }
 
 impl World {
     /// Whether the leader handles only the last item of a batched lease request.
-    fn is_single(&self, leader: usize, origin: Origin) -> bool {
-        let by_node = (leader + 1).is_multiple_of(SINGLE_EVERY);
-        leader != origin.node && self.distance.map_or(by_node, |it| !it.takes_batches)
+    fn lacks_batching(&self, leader: usize, origin: Origin) -> bool {
+        let by_node = (leader + 1).is_multiple_of(NO_BATCHING_EVERY);
+        leader != origin.node && self.latency.map_or(by_node, |latency| !latency.accepts_batches)
     }
 
     /// Submits a client's lease request to a member's relay.
-    pub(crate) fn relay_request(&mut self, node: usize, call: u64, request: Request) {
+    pub(crate) fn relay_request(&mut self, node: usize, request_id: u64, request: Request) {
         let deadline = self.clock(node) + self.plan.settings.timeouts().request();
-        let question = Question { token: call, client: 0, deadline, request };
-        self.relay(node).add(question);
+        let query = Question { token: request_id, client: 0, deadline, request };
+        self.relay(node).add(query);
         self.advance_relay(node);
     }
 
     fn relay(&mut self, node: usize) -> &mut Relay {
-        let batch_max = if self.distance.is_some() { DISTANT_BATCH_MAX } else { BATCH_MAX };
-        let place = &mut self.nodes[node];
-        let id = place.identity.metadata.node_id;
-        place.relaying.relay.get_or_insert_with(|| Relay::new(id, batch_max))
+        let batch_max = if self.latency.is_some() { HIGH_LATENCY_BATCH_MAX } else { BATCH_MAX };
+        let host = &mut self.nodes[node];
+        let id = host.identity.metadata.node_id;
+        host.relaying.relay.get_or_insert_with(|| Relay::new(id, batch_max))
     }
 
     pub(crate) fn relay_step(&mut self, node: usize, incarnation: u64, step: Step) {
-        let Some(wait) = self.wait_of(node, incarnation) else { return };
+        let Some(wait) = self.suspension_left(node, incarnation) else { return };
         if wait > 0 {
             return self.after(wait, Action::Relay(node, incarnation, Box::new(step)));
         }
@@ -94,9 +102,9 @@ impl World {
             Step::Request(origin, requests) => {
                 return self.query_consensus(node, origin, &requests);
             }
-            Step::Answer(attempt, position, answer) => {
-                if let Some(call) = self.relay(node).on_answer(attempt, position) {
-                    self.handle_lease_response(node, call, &answer);
+            Step::Response(attempt, position, response) => {
+                if let Some(request_id) = self.relay(node).on_answer(attempt, position) {
+                    self.handle_lease_response(node, request_id, &response);
                 }
             }
             Step::End(attempt, end) => self.relay(node).on_end(attempt, end, now),
@@ -109,8 +117,8 @@ impl World {
         let leader = process.leadership.leader;
         let now = self.clock(node);
         self.relay(node).follow(leader);
-        for call in self.relay(node).expire(now) {
-            self.handle_timeout(call);
+        for request_id in self.relay(node).expire(now) {
+            self.handle_timeout(request_id);
         }
         while let Some(attempt) = self.relay(node).begin(EXTRA_ATTEMPTS_MAX, now) {
             self.send_attempt(node, attempt);
@@ -118,10 +126,10 @@ impl World {
         let Some(due) = self.relay(node).next_due(now) else { return };
         // Somewhat later, so that a slow clock has reached the time, too.
         let delay = due.saturating_sub(now).as_nanos() as u64 * 9 / 8 + 1;
-        let place = &mut self.nodes[node];
-        if place.relaying.wakes_at.is_none_or(|at| self.now + delay < at) {
-            place.relaying.wakes_at = Some(self.now + delay);
-            let incarnation = place.incarnation;
+        let host = &mut self.nodes[node];
+        if host.relaying.wakes_at.is_none_or(|at| self.now + delay < at) {
+            host.relaying.wakes_at = Some(self.now + delay);
+            let incarnation = host.incarnation;
             self.after(delay, Action::Relay(node, incarnation, Box::new(Step::Wake)));
         }
     }
@@ -144,57 +152,70 @@ impl World {
 
     fn query_consensus(&mut self, node: usize, origin: Origin, requests: &[Request]) {
         if node != origin.node {
-            self.count_fault("relayed renewal");
+            self.count_event("forwarded keep-alive");
         }
-        let first = if self.is_single(node, origin) { requests.len() - 1 } else { 0 };
-        let place = &mut self.nodes[node];
-        let Some(process) = &mut place.process else { return };
+        let first = if self.lacks_batching(node, origin) { requests.len() - 1 } else { 0 };
+        let host = &mut self.nodes[node];
+        let Some(process) = &mut host.process else { return };
         for (position, request) in requests.iter().enumerate().skip(first) {
-            let question = match *request {
+            let query = match *request {
                 Request::Renew(id) => LeaseQuestion::Renew(id),
                 Request::TimeToLive { id, .. } => LeaseQuestion::TimeToLive(id),
             };
-            place.relaying.last_token += 1;
-            let token = place.relaying.last_token;
-            place.relaying.asked.insert(token, (origin, position, self.now));
-            process.send(Event::Lease { token, question });
+            host.relaying.last_token += 1;
+            let token = host.relaying.last_token;
+            host.relaying
+                .pending
+                .insert(token, ForwardedRequest { origin, position, received_at: self.now });
+            process.send(Event::Lease { token, question: query });
         }
         self.schedule(node);
     }
 
     /// Checks a member that reports a lease as alive. If there is a newer leader, it has extended
     /// the lease by one election timeout, so the request must have arrived within that time.
-    fn check_former_leader(&mut self, node: usize, asked_at: u64) {
+    fn check_former_leader(&mut self, node: usize, received_at: u64) {
         let Some(process) = &self.nodes[node].process else { return };
-        let succeeded_at = self.observer.succeeded_at(process.leadership.term);
-        let Some(late) = succeeded_at.and_then(|at| asked_at.checked_sub(at)) else { return };
-        self.count_fault("answer of a former leader");
-        let late = Duration::from_nanos(late);
-        if late > self.plan.settings.tick * self.plan.settings.election_ticks {
-            let what = format!("m{node} says that a lease lasts, {late:?} after it was succeeded");
+        let next_election_at = self.observer.next_election_at(process.leadership.term);
+        let Some(delay_after_election) =
+            next_election_at.and_then(|at| received_at.checked_sub(at))
+        else {
+            return;
+        };
+        self.count_event("lease response of a former leader");
+        let delay_after_election = Duration::from_nanos(delay_after_election);
+        if delay_after_election > self.plan.settings.tick * self.plan.settings.election_ticks {
+            let what = format!(
+                "m{node} says that a lease lasts, {delay_after_election:?} after it was succeeded"
+            );
             self.observer.violation(what);
         }
     }
 
     /// Returns a response from the consensus stage to the requesting member. The last response
     /// completes the attempt.
-    pub(crate) fn relay_response(&mut self, node: usize, token: u64, answer: LeaseAnswer) {
-        let asked = &mut self.nodes[node].relaying.asked;
-        let Some((origin, position, asked_at)) = asked.remove(&token) else { return };
-        let is_last = asked.values().all(|(other, ..)| *other != origin);
-        if matches!(answer, LeaseAnswer::Alive { .. }) {
-            self.check_former_leader(node, asked_at);
+    pub(crate) fn relay_response(&mut self, node: usize, token: u64, response: LeaseAnswer) {
+        let asked = &mut self.nodes[node].relaying.pending;
+        let Some(ForwardedRequest { origin, position, received_at }) = asked.remove(&token) else {
+            return;
+        };
+        let is_last = asked.values().all(|other| other.origin != origin);
+        if matches!(response, LeaseAnswer::Alive { .. }) {
+            self.check_former_leader(node, received_at);
         }
         let Some(delay) = self.net.call(node, origin.node) else { return };
-        let is_refused = matches!(answer, LeaseAnswer::NotPrimary);
-        let end = match self.is_single(node, origin) {
-            true if is_refused => End::Failed,
+        let is_rejected = matches!(response, LeaseAnswer::NotPrimary);
+        let end = match self.lacks_batching(node, origin) {
+            true if is_rejected => End::Failed,
             true => End::Single,
             false => End::Whole,
         };
-        let answer = (!is_refused).then_some(Step::Answer(origin.attempt, position, answer));
-        for step in answer.into_iter().chain(is_last.then_some(Step::End(origin.attempt, end))) {
-            self.after(delay, Action::Relay(origin.node, origin.incarnation, Box::new(step)));
+        let action = |step| Action::Relay(origin.node, origin.incarnation, Box::new(step));
+        if !is_rejected {
+            self.after(delay, action(Step::Response(origin.attempt, position, response)));
+        }
+        if is_last {
+            self.after(delay, action(Step::End(origin.attempt, end)));
         }
     }
 }

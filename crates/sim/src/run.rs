@@ -13,20 +13,21 @@ use crate::mask::Mask;
 use crate::nemesis::{CLOCK_DRIFT, Fault};
 use crate::plan::{Plan, SECOND};
 use crate::process::{Leadership, Process, panic_text};
+use crate::request_id::{self, SERVER_REACTOR};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use crate::world::World;
 
 /// How long the members may take to serve again after all faults have ended.
-const PROGRESS_WITHIN: u64 = 40 * SECOND;
+const PROGRESS_TIMEOUT: u64 = 40 * SECOND;
 /// How long they may take to agree after the clients have stopped, too.
-const QUIET_WITHIN: u64 = 60 * SECOND;
+const QUIESCENCE_TIMEOUT: u64 = 60 * SECOND;
 
 /// How long the leader gets little CPU time afterwards, in runs whose clients go on for longer.
 const STARVED_FOR: u64 = 15 * SECOND;
-/// How long the member with the highest priority may take to lead in the end. It may have to rest
-/// first.
-const PLACED_WITHIN: u64 = 2400 * SECOND;
+/// How long the member with the highest priority may take to lead in the end. It may have to wait
+/// out a cooldown first.
+const PRIORITY_TRANSFER_TIMEOUT: u64 = 2400 * SECOND;
 
 /// The results of a run.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +45,7 @@ pub struct Report {
     /// Simulated nanoseconds.
     pub time: u64,
     /// Client requests whose responses were checked.
-    pub answered: u64,
+    pub completed: u64,
     /// Changes without a response, which may have taken effect.
     pub unknown: u64,
     /// Requests that had no effect.
@@ -54,12 +55,12 @@ pub struct Report {
     /// States of members that were compared.
     pub states: u64,
     /// Keys for which the linearizability check exceeded its step limit.
-    pub too_hard: u64,
+    pub inconclusive: u64,
     /// How often each fault and some other events have happened.
     pub counts: BTreeMap<&'static str, u64>,
-    /// The numbers of the faults that struck.
+    /// The numbers of the faults that were injected.
     pub faults_injected: Vec<u64>,
-    /// The numbers of the turns at which clients sent a request.
+    /// The numbers of the steps at which clients sent a request.
     pub requests_sent: Vec<u64>,
     /// The readable trace, if it was requested.
     pub log_lines: Vec<String>,
@@ -73,7 +74,7 @@ pub struct Options {
     /// Which faults and requests take place.
     pub mask: Mask,
     /// Whether the run ends with a long idle period.
-    pub has_rest: bool,
+    pub has_idle_phase: bool,
     /// Whether the run is long, and has many requests.
     pub is_long: bool,
     /// The features, unless the seed draws them.
@@ -89,7 +90,7 @@ impl Default for Options {
         Self {
             keeps_log: false,
             mask: Mask::default(),
-            has_rest: true,
+            has_idle_phase: true,
             is_long: false,
             features: None,
             forced: Features::default(),
@@ -113,7 +114,7 @@ impl Report {
         self.trace ^= other.trace.rotate_left(1);
         self.steps += other.steps;
         self.time += other.time;
-        self.answered += other.answered;
+        self.completed += other.completed;
         self.log_lines.extend(other.log_lines);
         self.violations.extend(other.violations);
     }
@@ -137,10 +138,10 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let plan = Plan::mixed(&mut rng, features, options.is_long).for_seed(seed);
     let mut report = run_plan(seed, plan, rng, options);
     if features.has(Feature::AutoFree)
-        && crate::space::has_twin(seed)
+        && crate::space::has_small_volume_scenario(seed)
         && report.violations.is_empty()
     {
-        report.append_with_counts(crate::space::twins::run(seed, options));
+        report.append_with_counts(crate::space::small_volumes::run(seed, options));
     }
     if crate::housekeeping::has_scenario(seed) && report.violations.is_empty() {
         report.append_with_counts(crate::housekeeping::run(seed, options));
@@ -155,24 +156,24 @@ pub fn run_plan(seed: u64, plan: Plan, rng: Rng, options: &Options) -> Report {
     trace.log(0, || format!("{plan:#?}"));
     let mut world = World::new(plan, rng, trace);
     world.mask = options.mask.clone();
-    world.has_rest = options.has_rest;
-    let mut too_hard = 0;
+    world.has_idle_phase = options.has_idle_phase;
+    let mut inconclusive = 0;
     // A panic in a member is a finding like any other.
     let result = catch_unwind(AssertUnwindSafe(|| {
-        world.live();
+        world.execute();
         if world.observer.violations.is_empty() {
-            world.in_each_cluster(|world| too_hard += world.check_linearizability());
+            world.for_each_cluster(|world| inconclusive += world.check_linearizability());
         }
     }));
     if let Err(panic) = result {
         world.observer.violation(format!("panic: {}", panic_text(&*panic)));
     }
-    report(seed, world, too_hard)
+    report(seed, world, inconclusive)
 }
 
-pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
-    let mut counts = std::mem::take(&mut world.faults);
-    world.in_each_cluster(|world| {
+pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
+    let mut counts = std::mem::take(&mut world.event_counts);
+    world.for_each_cluster(|world| {
         for (name, count) in &world.observer.space_events {
             *counts.entry(name).or_default() += count;
         }
@@ -180,28 +181,31 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
     let deletions = &world.observer.stepped_deletions;
     counts.extend([
         ("lost message", world.net.lost),
-        ("doubled message", world.net.doubled),
-        ("blocked message", world.net.swallowed),
+        ("duplicated message", world.net.duplicated),
+        ("blocked message", world.net.blocked),
         ("installed snapshot", world.observer.installs),
-        ("stalled leader", world.observer.gave_way),
+        ("stalled leader", world.observer.stalled_leaders),
         ("slow leader", world.observer.slow_leaders),
-        ("outranked leader", world.observer.outranked_leaders),
+        ("priority leadership transfer", world.observer.priority_transfers),
         ("lost proposal", world.observer.lost),
-        ("small batch that waits", world.observer.waiting_batches),
+        ("deferred small commit", world.observer.waiting_batches),
         ("deferred scan", world.observer.deferred_scans),
         ("deletion in steps", deletions.len() as u64),
-        ("write during a deletion", deletions.values().filter(|it| **it).count() as u64),
-        ("log read from files", world.observer.log_reads),
+        (
+            "write during a deletion",
+            deletions.values().filter(|has_writes| **has_writes).count() as u64,
+        ),
+        ("entries read from the WAL", world.observer.log_reads),
         ("resumed watch", world.watchers.resumed),
         ("revoked lease", world.observer.revoked.len() as u64),
-        ("message without room", world.net.refused),
+        ("full send queue", world.net.rejected),
         ("slow snapshot", world.net.slow_streams),
         ("alarm raised", world.observer.alarms),
-        ("watch from the past", world.watchers.from_the_past),
-        ("watch of the future", world.watchers.of_the_future),
+        ("watch from a past revision", world.watchers.from_past_revision),
+        ("watch from a future revision", world.watchers.from_future_revision),
         ("large value", world.clients.large),
         ("users changed", world.observer.users.len().saturating_sub(1) as u64),
-        ("refused for a permission", world.observer.forbidden),
+        ("permission denied", world.observer.forbidden),
     ]);
     Report {
         seed,
@@ -210,15 +214,15 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
         trace: world.trace.hash(),
         steps: world.trace.steps(),
         time: world.now,
-        answered: world.clients.answered,
+        completed: world.clients.completed,
         unknown: world.clients.unknown,
         failed: world.clients.failed,
         events: world.watchers.events,
         states: world.observer.states_compared,
-        too_hard,
+        inconclusive,
         counts,
         faults_injected: world.faults_injected,
-        requests_sent: world.clients.made,
+        requests_sent: world.clients.request_steps,
         log_lines: world.trace.log_lines(),
     }
 }
@@ -226,27 +230,27 @@ pub(crate) fn report(seed: u64, mut world: World, too_hard: u64) -> Report {
 impl World {
     /// Executes the run: fault injection, the liveness check, an idle period, and optionally bursts
     /// under high latency.
-    fn live(&mut self) {
+    fn execute(&mut self) {
         if self.plan.has_tenants() {
-            self.begin_space();
+            self.start_space_workload();
         }
         if self.plan.features.has(Feature::Backups) {
-            self.backup_turn();
+            self.step_backups();
         }
         match self.has_standbys() {
-            true => self.run_with_two_sites(),
+            true => self.run_disaster_recovery(),
             false => self.run_until(self.plan.faults_for),
         }
         self.heal();
-        let healed = self.now;
+        let faults_ended_at = self.now;
         // The operator of a run with standbys has repaired the members already.
         let loses_data = self.plan.heals() && !self.has_standbys();
         if loses_data {
             self.await_healing();
         }
-        self.await_space(healed);
-        self.step_until(self.now + PROGRESS_WITHIN, "serve all clients", |world| {
-            world.has_served_since(healed)
+        self.await_space(faults_ended_at);
+        self.step_until(self.now + PROGRESS_TIMEOUT, "serve all clients", |world| {
+            world.has_served_since(faults_ended_at)
         });
         // With other faults active, a leader seldom lasts long enough to detect that it is slow.
         if let Some(leader) = self.leader()
@@ -256,40 +260,40 @@ impl World {
         }
         self.run_until(self.now + self.plan.work_for);
         self.clients.is_working = false;
-        self.end_space();
+        self.end_space_workload();
         let stopped = self.now;
-        self.step_until(stopped + QUIET_WITHIN, "agree", |world| {
-            world.now > stopped + SECOND && world.is_quiet()
+        self.step_until(stopped + QUIESCENCE_TIMEOUT, "agree", |world| {
+            world.now > stopped + SECOND && world.is_quiescent()
         });
         if !self.plan.heals() && !self.has_standbys() && self.observer.violations.is_empty() {
             self.check_service_after_loss();
             let served = self.now;
-            self.step_until(served + QUIET_WITHIN, "agree again", |world| {
-                world.now > served + SECOND && world.is_quiet()
+            self.step_until(served + QUIESCENCE_TIMEOUT, "agree again", |world| {
+                world.now > served + SECOND && world.is_quiescent()
             });
         }
         if self.observer.violations.is_empty() {
             self.check_budgets();
-            self.in_each_cluster(Self::check_refusals);
+            self.for_each_cluster(Self::check_rejected_writes);
         }
         let what = "give back the budgets of watches";
-        self.step_until(self.now + QUIET_WITHIN, what, Self::has_watch_budgets_back);
+        self.step_until(self.now + QUIESCENCE_TIMEOUT, what, Self::are_watch_budgets_released);
         self.compare_states();
-        if self.has_rest {
-            self.rest();
+        if self.has_idle_phase {
+            self.run_idle_phase();
             self.compare_states();
         }
-        self.in_each_cluster(Self::check_leases);
+        self.for_each_cluster(Self::check_leases);
         if self.observer.violations.is_empty() {
             self.check_members();
             if loses_data {
                 self.inject_unrecoverable_loss();
             }
         }
-        if let Some(distance) = self.plan.distance
+        if let Some(latency) = self.plan.latency
             && self.observer.violations.is_empty()
         {
-            self.check_service_at_distance(distance);
+            self.check_service_with_latency(latency);
         }
     }
 
@@ -299,17 +303,17 @@ impl World {
         !members.is_empty()
             && members.iter().all(|node| {
                 self.nodes[*node].process.is_some()
-                    && (!self.is_voter(*node) || self.clients.served.get(node) > Some(&time))
+                    && (!self.is_voter(*node) || self.clients.last_put_at.get(node) > Some(&time))
             })
     }
 
     /// Whether the release to which the cluster version is pinned, if any, could still start on a
     /// member's database.
-    pub(crate) fn keeps_held_version(&self, process: &Process) -> bool {
-        let Some(held) = self.plan.settings.held_version else { return true };
+    pub(crate) fn honors_pinned_version(&self, process: &Process) -> bool {
+        let Some(pinned) = self.plan.settings.pinned_version else { return true };
         let storage = cluster::load_storage_version(&process.applier.backend().reader());
-        process.applier.cluster().version() <= Some(held)
-            && storage.is_ok_and(|it| it <= held.storage())
+        process.applier.cluster().version() <= Some(pinned)
+            && storage.is_ok_and(|version| version <= pinned.storage())
     }
 
     /// Compares the states of all members, whatever index they are at.
@@ -324,12 +328,12 @@ impl World {
     /// Checks that every member's Raft agrees with its list of members, and that no key has
     /// outlived its lease.
     fn check_members(&mut self) {
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
         for node in self.members() {
             let Some(process) = &self.nodes[node].process else { continue };
-            wrong.extend(process.misconfigured());
-            if !self.keeps_held_version(process) {
-                wrong.push(format!("m{node} has left the held version"));
+            violations.extend(process.misconfigured());
+            if !self.honors_pinned_version(process) {
+                violations.push(format!("m{node} has left the held version"));
             }
             let rows = process.applier.backend().reader();
             let args = RangeArgs { key: b"a", range_end: b"\0", ..RangeArgs::default() };
@@ -338,49 +342,51 @@ impl World {
                 let lease = rows.get(Bucket::Lease, &row.lease.to_be_bytes());
                 if row.lease != 0 && lease.is_ok_and(|lease| lease.is_none()) {
                     let key = String::from_utf8_lossy(row.key);
-                    wrong.push(format!("m{node} has {key} of lease {}, which is gone", row.lease));
+                    violations
+                        .push(format!("m{node} has {key} of lease {}, which is gone", row.lease));
                 }
             });
             read.expect("the newest revision can be read");
         }
-        self.observer.violations.append(&mut wrong);
+        self.observer.violations.append(&mut violations);
     }
 
     /// Leaves the members idle for a long while, in which they must keep their leader and their
     /// state.
-    fn rest(&mut self) {
+    fn run_idle_phase(&mut self) {
         let terms = |world: &Self| -> Vec<Leadership> {
             let processes = world.nodes.iter().filter_map(|node| node.process.as_ref());
             processes.map(|process| process.leadership).collect()
         };
         // A lease can be granted although its client has given up.
-        self.step_until(self.now + QUIET_WITHIN, "end all leases", |world| {
+        self.step_until(self.now + QUIESCENCE_TIMEOUT, "end all leases", |world| {
             let mut members = world.members().into_iter();
-            let has_lease = |it: &Process| it.applier.leases().table().ids().next().is_some();
+            let has_lease =
+                |process: &Process| process.applier.leases().table().ids().next().is_some();
             !members.any(|node| world.nodes[node].process.as_deref().is_some_and(has_lease))
-                && world.is_quiet()
+                && world.is_quiescent()
         });
-        self.is_resting = true;
+        self.is_idle_phase = true;
         if self.plan.settings.has_priorities {
             let what = "let the highest priority lead";
-            self.step_until(self.now + PLACED_WITHIN, what, |world| {
-                world.is_placed() && world.is_quiet()
+            self.step_until(self.now + PRIORITY_TRANSFER_TIMEOUT, what, |world| {
+                world.has_preferred_leader() && world.is_quiescent()
             });
-            // The others may not have heard of the last transfer yet.
+            // The others may not have learned of the last transfer yet.
             self.run_until(self.now + 2 * SECOND);
         }
         let before = terms(self);
-        self.run_until(self.now + self.plan.rest_for);
-        if self.observer.violations.is_empty() && (terms(self) != before || !self.is_quiet()) {
+        self.run_until(self.now + self.plan.idle_for);
+        if self.observer.violations.is_empty() && (terms(self) != before || !self.is_quiescent()) {
             let state = self.describe();
             self.observer
                 .violation(format!("the members do not stay idle: {before:x?}, then {state}"));
         }
-        self.is_resting = false;
+        self.is_idle_phase = false;
     }
 
     /// Whether the leader has the highest priority of all voters.
-    fn is_placed(&self) -> bool {
+    fn has_preferred_leader(&self) -> bool {
         let priority = |node: usize| {
             self.plan.settings.priority_of(self.nodes[node].identity.metadata.node_id)
         };
@@ -389,8 +395,8 @@ impl World {
     }
 
     /// Goes on until a condition holds, which must happen before `end`.
-    pub(crate) fn step_until(&mut self, end: u64, what: &str, is_so: impl Fn(&Self) -> bool) {
-        while self.observer.violations.is_empty() && !is_so(self) {
+    pub(crate) fn step_until(&mut self, end: u64, what: &str, condition: impl Fn(&Self) -> bool) {
+        while self.observer.violations.is_empty() && !condition(self) {
             if self.now >= end {
                 let state = self.describe();
                 return self.observer.violation(format!("the members do not {what}: {state}"));
@@ -403,7 +409,7 @@ impl World {
         let mut text = String::new();
         for (number, node) in self.nodes.iter().enumerate() {
             let mut state = match &node.process {
-                None if node.is_applying() => format!("waits for {:?}", node.obstacle()),
+                None if node.is_recovering() => format!("waits for {:?}", node.blocker()),
                 None => "down".to_owned(),
                 Some(process) => format!(
                     "term {} leader {:x} applied {} revision {} {}",
@@ -428,34 +434,34 @@ impl World {
         }
         text.push_str(&format!(
             "served {:?}, watchers have heard {}, committed {}, leases left {:?}",
-            self.clients.served,
-            self.watchers.heard(),
+            self.clients.last_put_at,
+            self.watchers.received_revision(),
             self.observer.committed_index(),
-            self.leases_left().collect::<Vec<_>>()
+            self.remaining_leases().collect::<Vec<_>>()
         ));
         text
     }
 
     /// Whether all members have applied everything and have no writes left, watchers have received
     /// it, and no lease has outlived its TTL.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiescent(&self) -> bool {
         let committed = self.observer.committed_index();
         let revision = self.observer.revision();
         let members = self.members();
         let agree = members.iter().all(|node| {
             self.nodes[*node].process.as_ref().is_some_and(|process| {
                 process.applier.applied_index() == committed
-                    && self.nodes[*node].door.is_empty()
+                    && self.nodes[*node].write_path.is_empty()
                     && self.nodes[*node].relaying.is_empty()
                     && process.reader.current_revision() == revision
             })
         });
-        let left = self.leases_left().next().is_some();
-        agree && self.watchers.heard() >= revision && !left
+        let has_leases = self.remaining_leases().next().is_some();
+        agree && self.watchers.received_revision() >= revision && !has_leases
     }
 
     /// The leases that were granted to clients and have not ended.
-    fn leases_left(&self) -> impl Iterator<Item = i64> {
+    fn remaining_leases(&self) -> impl Iterator<Item = i64> {
         let ids = self.clients.leases.keys().copied();
         ids.filter(|id| !self.observer.revoked.contains_key(id))
     }
@@ -467,18 +473,19 @@ impl World {
         let mut early = Vec::new();
         for (id, lease) in &self.clients.leases {
             let Some(revoked) = self.observer.revoked.get(id) else { continue };
-            let is_expired = (revoked.request >> 44) & 0xf == 15;
-            let lasts = lease.ttl as u64 * SECOND / 1_000_000 * slack;
-            let leapt = |begin: u64| -> u64 {
-                let leaps = self.leaps.iter().filter(|(at, _)| (begin..=revoked.at).contains(at));
-                leaps.map(|(_, by)| by).sum()
+            let is_expired = request_id::reactor_of(revoked.request) == SERVER_REACTOR;
+            let min_lifetime = lease.ttl as u64 * SECOND / 1_000_000 * slack;
+            let jumped = |sent_at: u64| -> u64 {
+                let clock_jumps =
+                    self.clock_jumps.iter().filter(|(at, _)| (sent_at..=revoked.at).contains(at));
+                clock_jumps.map(|(_, by)| by).sum()
             };
-            let owed = |begin: &&u64| {
-                **begin < revoked.at
-                    && revoked.at < (**begin + lasts).saturating_sub(leapt(**begin))
+            let is_violated = |sent_at: &&u64| {
+                **sent_at < revoked.at
+                    && revoked.at < (**sent_at + min_lifetime).saturating_sub(jumped(**sent_at))
             };
-            if is_expired && let Some(begin) = lease.renewed.iter().find(owed) {
-                let after = (revoked.at - begin) / 1_000_000;
+            if is_expired && let Some(sent_at) = lease.keep_alive_times.iter().find(is_violated) {
+                let after = (revoked.at - sent_at) / 1_000_000;
                 let ttl = lease.ttl;
                 early.push(format!("lease {id} of {ttl} s ended {after} ms after it was renewed"));
             }
@@ -487,7 +494,7 @@ impl World {
     }
 
     fn check_linearizability(&mut self) -> u64 {
-        let mut too_hard = 0;
+        let mut inconclusive = 0;
         for (key, calls) in self.clients.histories(self.cluster_id) {
             match linear::is_linearizable(&calls) {
                 Ok(true) => {}
@@ -498,9 +505,9 @@ impl World {
                         "the history of key {key} is not linearizable; its last calls: {last:?}"
                     ));
                 }
-                Err(linear::TooHard) => too_hard += 1,
+                Err(linear::TooHard) => inconclusive += 1,
             }
         }
-        too_hard
+        inconclusive
     }
 }

@@ -1,7 +1,7 @@
 //! Shrinks a failing seed: faults and requests are left out as long as it still fails.
 //!
 //! A run fails in the same way if its first violation begins with the same words, apart from
-//! numbers. Every fault and every turn of a client has its own generator, so leaving one out does
+//! numbers. Every fault and every step of a client has its own generator, so leaving one out does
 //! not change what the others draw. Their effects may change all the same, so each step is a new
 //! run.
 
@@ -30,11 +30,15 @@ pub fn shrink(seed: u64, options: &Options) -> Option<Shrunk> {
         return None;
     }
     let mut search = Search { seed, shrunk: Shrunk { options: options.clone(), report, runs: 1 } };
-    search.try_options(Options { has_rest: false, ..search.shrunk.options.clone() });
+    search.try_options(Options { has_idle_phase: false, ..search.shrunk.options.clone() });
     // With fewer requests, more faults can be left out, and the other way round.
     for _ in 0..2 {
-        search.minimize(|report| &report.faults_injected, |mask, kept| mask.faults = Some(kept));
-        search.minimize(|report| &report.requests_sent, |mask, kept| mask.calls = Some(kept));
+        search.minimize(
+            |report| &report.faults_injected,
+            |mask, retained| mask.faults = Some(retained),
+        );
+        search
+            .minimize(|report| &report.requests_sent, |mask, retained| mask.calls = Some(retained));
     }
     Some(search.shrunk)
 }
@@ -68,17 +72,17 @@ impl Search {
         numbers: impl Fn(&Report) -> &Vec<u64>,
         set: impl Fn(&mut Mask, Numbers),
     ) {
-        let mut kept = numbers(&self.shrunk.report).clone();
-        let mut size = kept.len().div_ceil(2);
-        while size > 0 && !kept.is_empty() {
+        let mut retained = numbers(&self.shrunk.report).clone();
+        let mut size = retained.len().div_ceil(2);
+        while size > 0 && !retained.is_empty() {
             let mut at = 0;
-            while at < kept.len() && self.shrunk.runs < RUNS_MAX {
-                let mut fewer = kept.clone();
-                fewer.drain(at..(at + size).min(kept.len()));
+            while at < retained.len() && self.shrunk.runs < RUNS_MAX {
+                let mut fewer = retained.clone();
+                fewer.drain(at..(at + size).min(retained.len()));
                 let mut options = self.shrunk.options.clone();
                 set(&mut options.mask, Numbers::new(&fewer));
                 if self.try_options(options) {
-                    kept = fewer;
+                    retained = fewer;
                 } else {
                     at += size;
                 }

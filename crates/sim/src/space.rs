@@ -5,19 +5,19 @@
 //! stored, fills disks, and clears alarms too early. When the faults end, the operator corrects the
 //! settings and deletes the tenants' keys, and the alarms must clear automatically. Every fourth
 //! seed with auto-free also runs a scenario on small volumes, with the setting and without it
-//! (`twins.rs`).
+//! (`small_volumes.rs`).
 
 mod reports;
+pub(crate) mod small_volumes;
 mod tenants;
-pub(crate) mod twins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apply::{Applier, DiskLevel, Settings, SpaceEvent};
 
+pub(crate) use self::small_volumes::PendingRequests;
 use self::tenants::Tenants;
-pub(crate) use self::twins::PendingRequests;
 use crate::features::Feature;
 use crate::nemesis::Fault;
 use crate::observer::Observer;
@@ -28,38 +28,38 @@ use crate::world::{Action, World};
 /// The events that must occur at least once across many seeds.
 pub const EVENTS: [&str; 20] = [
     "alarm raised",
-    "alarm ended by itself",
+    "alarm cleared automatically",
     "alarm for a full disk",
-    "compaction for room",
-    "turn to defragment",
-    "survey of keys",
+    "compaction to free space",
+    "defragmentation slot",
+    "prefix scan",
     "settings differ",
-    "tenant refused",
-    "transaction refused",
-    "refusal hidden from another tenant",
+    "put rejected by a quota",
+    "transaction rejected by a quota",
+    "quota rejection hidden from another tenant",
     "update within the margin",
-    "ledger checked",
+    "quota usage checked",
     "installed snapshot",
-    "write held for its prefix",
-    "claim in doubt",
+    "write queued for its prefix",
+    "quota reservation in doubt",
     "leader short of space",
-    "write waits for room",
-    "the twin serves",
-    "the twin fails",
-    "room without an operator",
+    "write waits for disk space",
+    "control run serves",
+    "control run fails",
+    "space freed without an operator",
 ];
 
-/// The position of compactions in [`Plan::calls`].
+/// The position of compactions in [`Plan::request_weights`].
 const COMPACT: usize = 11;
 const STEP: u64 = 100 * MS;
 /// The shortest retention that the operator sets.
 const RETENTION: u64 = SECOND;
 pub(crate) const QUOTA: u64 = 192 << 10;
 /// A failed defragmentation is retried after a minute.
-pub(crate) const FREED_WITHIN: u64 = 120 * SECOND;
+pub(crate) const RECLAIM_TIMEOUT: u64 = 120 * SECOND;
 
-/// Whether a seed runs one of the scenarios in `twins.rs`.
-pub(crate) fn has_twin(seed: u64) -> bool {
+/// Whether a seed runs one of the scenarios in `small_volumes.rs`.
+pub(crate) fn has_small_volume_scenario(seed: u64) -> bool {
     seed.is_multiple_of(4)
 }
 
@@ -72,7 +72,7 @@ impl Plan {
     /// Leaves most of the database to the tenants.
     pub(crate) fn add_tenants(&mut self, rng: &mut Rng) {
         self.keys = self.keys.min(8);
-        self.think = self.think.max(100 * MS);
+        self.think_time = self.think_time.max(100 * MS);
         self.faults_for = self.faults_for.min(60 * SECOND);
         self.value_bytes = self.value_bytes.min(200);
         self.large_values = 0;
@@ -81,17 +81,19 @@ impl Plan {
         self.settings.segment_bytes = 64 << 10;
         if self.features.has(Feature::AutoFree) && rng.chance(850_000) {
             self.drift = 0;
-            self.calls[COMPACT] = 0;
-            self.set_weight(0, |fault| matches!(fault, Fault::Drift | Fault::Leap | Fault::Burst));
+            self.request_weights[COMPACT] = 0;
+            self.set_weight(0, |fault| {
+                matches!(fault, Fault::Drift | Fault::ClockJump | Fault::Burst)
+            });
         }
     }
 
     /// Whether only the members compact, and measure the retention with exact clocks.
     fn has_exact_retention(&self) -> bool {
-        self.calls[COMPACT] == 0
+        self.request_weights[COMPACT] == 0
             && self.drift == 0
             && !self.has(Fault::Drift)
-            && !self.has(Fault::Leap)
+            && !self.has(Fault::ClockJump)
     }
 }
 
@@ -99,8 +101,8 @@ impl Plan {
 #[derive(Debug)]
 pub(crate) struct Space {
     pub(crate) tenants: Tenants,
-    usual: Settings,
-    /// The newest revision at each turn, by cluster and time.
+    defaults: Settings,
+    /// The newest revision at each step, by cluster and time.
     revisions: BTreeMap<u64, BTreeMap<u64, i64>>,
     /// The nodes whose settings or disks the operator has to repair.
     changed: BTreeSet<usize>,
@@ -108,41 +110,41 @@ pub(crate) struct Space {
 
 impl World {
     /// Lets the tenants and their operator begin.
-    pub(crate) fn begin_space(&mut self) {
+    pub(crate) fn start_space_workload(&mut self) {
         let mut tenants = Tenants::new(self.rng.fork());
-        let mut usual = Settings {
+        let mut defaults = Settings {
             compaction_batch_limit: self.plan.settings.compaction_batch_limit,
             ..Settings::default()
         };
         if self.plan.features.has(Feature::AutoFree) {
             // The keys of a burst would fill the database for good.
-            usual.quota = if self.plan.has(Fault::Burst) { None } else { Some(QUOTA) };
-            usual.auto_free_retention = Some(Duration::from_nanos(RETENTION));
+            defaults.quota = if self.plan.has(Fault::Burst) { None } else { Some(QUOTA) };
+            defaults.auto_free_retention = Some(Duration::from_nanos(RETENTION));
         }
         if self.plan.features.has(Feature::PrefixQuotas) {
-            usual.prefix_quotas = tenants.draw_rules();
+            defaults.prefix_quotas = tenants.draw_rules();
         }
         self.space =
-            Some(Space { tenants, usual, revisions: BTreeMap::new(), changed: BTreeSet::new() });
-        self.space_turn();
+            Some(Space { tenants, defaults, revisions: BTreeMap::new(), changed: BTreeSet::new() });
+        self.step_space();
     }
 
-    pub(crate) fn space_turn(&mut self) {
+    pub(crate) fn step_space(&mut self) {
         let Some(mut space) = self.space.take() else { return };
         for node in 0..self.nodes.len() {
-            let is_repaired = !self.is_hostile && space.changed.remove(&node);
+            let is_repaired = !self.faults_enabled && space.changed.remove(&node);
             if is_repaired || self.nodes[node].space.is_none() {
-                self.set_space(node, space.usual.clone(), false);
+                self.set_space(node, space.defaults.clone(), false);
             }
         }
-        self.take_slots();
-        self.in_each_cluster(|world| space.check_history(world));
-        if self.is_hostile {
+        self.poll_defrag_slots();
+        self.for_each_cluster(|world| space.check_history(world));
+        if self.faults_enabled {
             space.make_mistake(self);
-            self.focus_on_any();
+            self.select_random_cluster();
             space.tenants.write(self);
-        } else if space.usual.quota.is_some() {
-            self.in_each_cluster(|world| {
+        } else if space.defaults.quota.is_some() {
+            self.for_each_cluster(|world| {
                 if world.has_space_alarm() {
                     Tenants::delete_all(world);
                 }
@@ -154,17 +156,18 @@ impl World {
 
     /// Gives a node its settings and the state of its disk. An etcd member ignores the settings,
     /// and has a large quota.
-    pub(crate) fn set_space(&mut self, node: usize, settings: Settings, looks_full: bool) {
-        let place = &mut self.nodes[node];
-        if place.runs_etcd {
+    pub(crate) fn set_space(&mut self, node: usize, settings: Settings, reports_full: bool) {
+        let host = &mut self.nodes[node];
+        if host.runs_etcd {
             return;
         }
-        self.trace.log(self.now, || format!("m{node} gets {settings:?}, full disk: {looks_full}"));
-        if let Some(process) = &mut place.process {
-            process.configure_space(&settings, looks_full);
+        self.trace
+            .log(self.now, || format!("m{node} gets {settings:?}, full disk: {reports_full}"));
+        if let Some(process) = &mut host.process {
+            process.configure_space(&settings, reports_full);
         }
-        place.space = Some(settings);
-        place.looks_full = looks_full;
+        host.space = Some(settings);
+        host.reports_full = reports_full;
         self.schedule(node);
     }
 
@@ -176,35 +179,37 @@ impl World {
 
     /// Checks that the members serve and clear their alarms by themselves after the faults, and
     /// that they have counted the tenants' keys.
-    pub(crate) fn await_space(&mut self, healed: u64) {
+    pub(crate) fn await_space(&mut self, faults_ended_at: u64) {
         if self.space.is_none() {
             return;
         }
-        self.step_until(self.now + FREED_WITHIN, "take a put at each voter", |world| {
-            world.has_served_since(healed)
+        self.step_until(self.now + RECLAIM_TIMEOUT, "take a put at each voter", |world| {
+            world.has_served_since(faults_ended_at)
         });
         self.check_all_quota_usage();
         Tenants::delete_all(self);
     }
 
     /// Waits for the last alarm, and lifts the quota for the bursts of the remaining phases.
-    pub(crate) fn end_space(&mut self) {
+    pub(crate) fn end_space_workload(&mut self) {
         if self.space.is_none() {
             return;
         }
-        self.step_until(self.now + FREED_WITHIN, "agree without an alarm", |world| {
+        self.step_until(self.now + RECLAIM_TIMEOUT, "agree without an alarm", |world| {
             let mut members =
                 world.members().into_iter().filter_map(|node| world.nodes[node].process.as_ref());
-            members.all(|it| it.applier.alarms().is_empty() && !it.is_counting())
-                && world.is_quiet()
+            members.all(|process| process.applier.alarms().is_empty() && !process.is_counting())
+                && world.is_quiescent()
         });
         self.check_all_quota_usage();
         let Some(space) = &mut self.space else { return };
-        space.usual.quota = None;
+        space.defaults.quota = None;
         space.changed.extend(0..self.nodes.len());
         // An alarm may have been proposed already.
         self.run_until(self.now + SECOND);
-        self.step_until(self.now + FREED_WITHIN, "end the last alarm", |it| !it.has_space_alarm());
+        self.step_until(self.now + RECLAIM_TIMEOUT, "end the last alarm", |world| {
+            !world.has_space_alarm()
+        });
         self.space = None;
     }
 
@@ -233,18 +238,18 @@ impl Space {
         let rules = self.tenants.draw_rules();
         for node in (0..world.nodes.len()).filter(|node| only.is_none_or(|only| only == *node)) {
             let Some(mut settings) = world.nodes[node].space.clone() else { continue };
-            let mut looks_full = world.nodes[node].looks_full;
+            let mut reports_full = world.nodes[node].reports_full;
             match kind {
                 0 => settings.quota = quota,
                 1 => settings.auto_free_retention = retention.map(Duration::from_nanos),
-                2 => looks_full = !looks_full,
+                2 => reports_full = !reports_full,
                 _ => settings.prefix_quotas = rules.clone(),
             }
-            world.set_space(node, settings, looks_full);
+            world.set_space(node, settings, reports_full);
             self.changed.insert(node);
         }
         if only.is_some() {
-            world.count_fault("settings differ");
+            world.count_event("settings differ");
         }
     }
 
@@ -255,9 +260,10 @@ impl Space {
         }
         let revisions = self.revisions.entry(world.cluster_id).or_default();
         revisions.insert(world.now, world.observer.revision());
-        let begin = world.now.saturating_sub(RETENTION);
-        let oldest = revisions.range(begin..).next().map_or(0, |(_, revision)| *revision);
-        let compacted = world.in_focus().filter_map(|node| world.nodes[node].compaction()).max();
+        let window_start = world.now.saturating_sub(RETENTION);
+        let oldest = revisions.range(window_start..).next().map_or(0, |(_, revision)| *revision);
+        let compacted =
+            world.cluster_nodes().filter_map(|node| world.nodes[node].compaction()).max();
         if let Some(compacted) = compacted.filter(|compacted| *compacted > oldest) {
             world.observer.violation(format!(
                 "history is compacted to {compacted}, but {oldest} is within the retention"
@@ -269,31 +275,31 @@ impl Space {
 impl Observer {
     /// Checks what a member has just decided about its space.
     pub(crate) fn on_space_event(&mut self, applier: &Applier, event: &SpaceEvent) {
-        let room = applier.room();
+        let space = applier.room();
         let cluster = applier.cluster();
-        let is_voter = cluster.member(cluster.local_id()).is_some_and(|it| !it.is_learner);
+        let is_voter = cluster.member(cluster.local_id()).is_some_and(|member| !member.is_learner);
         let is_full = applier.defrag_state(Duration::ZERO).disk_limit == Some(0);
         let endangers_quorum = is_voter && is_full && !applier.is_dispensable();
-        let has_room = !endangers_quorum && room.quota.is_none_or(|quota| room.size < quota);
-        let (name, is_right) = match *event {
-            SpaceEvent::Compaction(_) => ("compaction for room", is_voter),
+        let has_space = !endangers_quorum && space.quota.is_none_or(|quota| space.size < quota);
+        let (name, is_correct) = match *event {
+            SpaceEvent::Compaction(_) => ("compaction to free space", is_voter),
             SpaceEvent::Disk(DiskLevel::Full) => ("disk nearly full", true),
-            SpaceEvent::Disk(_) => ("disk short or roomy", true),
+            SpaceEvent::Disk(_) => ("disk level changed", true),
             SpaceEvent::RaiseForDisk => ("alarm for a full disk", endangers_quorum),
             SpaceEvent::Join => ("alarm joined", is_voter && !applier.alarms().is_empty()),
             SpaceEvent::Clear(id) if id == cluster.local_id() => {
-                ("alarm ended by itself", has_room || !is_voter)
+                ("alarm cleared automatically", has_space || !is_voter)
             }
-            SpaceEvent::Clear(id) if cluster.member(id).is_some_and(|it| it.is_learner) => {
+            SpaceEvent::Clear(id) if cluster.member(id).is_some_and(|member| member.is_learner) => {
                 ("alarm of a learner", is_voter)
             }
-            SpaceEvent::Clear(id) => ("alarm of a stranger", cluster.member(id).is_none()),
+            SpaceEvent::Clear(id) => ("alarm of an unknown member", cluster.member(id).is_none()),
             SpaceEvent::Waiting(_) => ("alarm of another member", true),
-            SpaceEvent::Census(_) => ("survey of keys", true),
+            SpaceEvent::Census(_) => ("prefix scan", true),
         };
         *self.space_events.entry(name).or_default() += 1;
-        if !is_right {
-            self.violation(format!("{:x} decides {event:x?} with {room:?}", cluster.local_id()));
+        if !is_correct {
+            self.violation(format!("{:x} decides {event:x?} with {space:?}", cluster.local_id()));
         }
     }
 }

@@ -1,19 +1,19 @@
 //! Disaster recovery runs with `--standby`: among the other faults, an operator performs a
 //! switchover or a failover to the standby site, and makes mistakes.
 //!
-//! The decisions are those of [`cluster::standby`]. `start.rs`, `member.rs` and `page.rs` carry
-//! them out as the server does, and `commands.rs` as `etcdctl` does. `first_site.rs` and
-//! `stories.rs` have the scenarios, `operator.rs` the recovery procedures, and `checks.rs` the
+//! The decisions are those of [`cluster::standby`]. `start.rs`, `member.rs` and `endpoint.rs` carry
+//! them out as the server does, and `commands.rs` as `etcdctl` does. `primary_site.rs` and
+//! `scenarios.rs` have the scenarios, `operator.rs` the recovery procedures, and `checks.rs` the
 //! invariants.
 
 mod checks;
 mod commands;
-mod first_site;
+mod endpoint;
 mod member;
 mod operator;
-mod page;
+mod primary_site;
+mod scenarios;
 mod start;
-mod stories;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use cluster::standby::{Refusal, Seat, takeover};
 use platform::MemDisk;
 
-use self::member::Role;
+use self::member::FailoverState;
 use crate::nemesis::Fault;
 use crate::plan::{MS, Plan, SECOND};
 use crate::rng::Rng;
@@ -29,30 +29,30 @@ use crate::world::World;
 
 /// The events that must occur at least once across many seeds.
 pub const EVENTS: [&str; 27] = [
-    "completed move",
-    "interrupted move",
-    "move held up",
-    "completed takeover",
-    "resumed takeover",
-    "abandoned takeover",
-    "takeover during a move",
+    "completed switchover",
+    "interrupted switchover",
+    "switchover blocked",
+    "completed failover",
+    "resumed failover",
+    "abandoned failover",
+    "failover during a switchover",
     "promoted standby lost",
     "failback",
-    "refused: a member answers",
-    "refused: a standby is forgotten",
-    "refused: another takeover",
-    "refused: an alarm is raised",
-    "crash during a takeover",
-    "emptied disk",
-    "earlier directory",
-    "successor started",
-    "status is content",
-    "status is concerned",
-    "lost has a proof",
-    "lost has a doubt",
-    "call served by a standby",
-    "call refused by a standby",
-    "member superseded",
+    "rejected: a member responds",
+    "rejected: a standby is omitted",
+    "rejected: another failover",
+    "rejected: an alarm is raised",
+    "crash during a failover",
+    "wiped data directory",
+    "rolled-back data directory",
+    "replacement member started",
+    "status reports success",
+    "status reports problems",
+    "lost is conclusive",
+    "lost is inconclusive",
+    "request served by a standby",
+    "request rejected by a standby",
+    "member fenced",
     "leader forgotten",
     "served beside a full standby",
     "served beside a full standby that is down",
@@ -61,18 +61,18 @@ pub const EVENTS: [&str; 27] = [
 impl Plan {
     /// How many learners the members accept.
     pub(crate) fn learner_limit(&self) -> usize {
-        cluster::learner_limit(self.settings.held_version, self.settings.max_learners)
+        cluster::learner_limit(self.settings.pinned_version, self.settings.max_learners)
     }
 
     /// Adds a standby site. The run has few requests, and ends when the operator is done.
     pub(crate) fn add_standbys(&mut self, rng: &mut Rng) {
-        self.leave_out_operator();
+        self.disable_operator_faults();
         self.members = *rng.pick(&[1, 3, 3]);
         self.has_users = rng.chance(400_000);
         self.clients = 2;
         self.watchers = 1;
         self.keys = self.keys.min(8);
-        self.think = 250 * MS;
+        self.think_time = 250 * MS;
         self.faults_for /= 2;
         self.work_for = 0;
         self.value_bytes = self.value_bytes.min(200);
@@ -81,8 +81,9 @@ impl Plan {
         self.lag = self.lag.min(10);
         // A leader and a learner whose Raft log was rolled back exchange appends and rejections as
         // fast as the network allows.
-        self.net.delay = (2 * MS, self.net.delay.1.clamp(2 * MS, 20 * MS));
-        self.net.stream_byte = self.net.stream_byte.min(1_000);
+        self.net.min_delay = 2 * MS;
+        self.net.max_delay = self.net.max_delay.clamp(2 * MS, 20 * MS);
+        self.net.snapshot_nanos_per_byte = self.net.snapshot_nanos_per_byte.min(1_000);
         if !self.has_tenants() {
             self.settings.segment_bytes = self.settings.segment_bytes.min(16 << 10);
         }
@@ -102,51 +103,58 @@ impl Plan {
     }
 }
 
-/// The flags, the earlier data directory and the role of a node.
+/// The standby flags, the old data directory and the failover state of a node.
 #[derive(Debug, Default)]
-pub(crate) struct Host {
+pub(crate) struct StandbyState {
     /// `--standby-max-staleness`, if it has `--standby`.
-    pub(crate) bound: Option<Duration>,
+    pub(crate) max_staleness: Option<Duration>,
     /// Its `--max-learners`, if that is lower than the others'.
     max_learners: Option<usize>,
     /// A data directory with which it may return, and the ID of its member.
-    earlier: Option<(u64, MemDisk)>,
+    old_data_dir: Option<(u64, MemDisk)>,
     /// What has happened to its data since the operator has last added it.
     pub(crate) loss: Option<Loss>,
     /// The plan that its last start has found in the data directory.
     takeover: Option<takeover::Plan>,
     /// Why it rejected the last plan, if it did.
-    refusal: Option<Refusal>,
+    rejection: Option<Refusal>,
     /// The state that is lost when the process exits.
-    pub(crate) role: Option<Role>,
+    pub(crate) failover: Option<FailoverState>,
+}
+
+impl StandbyState {
+    /// Whether the node has `--standby`.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.max_staleness.is_some()
+    }
 }
 
 /// Why a member may need an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     /// Its disk was wiped.
-    Emptied,
+    Wiped,
     /// Its data directory was rolled back.
-    Earlier,
+    RolledBack,
     /// It may have skipped the addition of learners.
     Members,
 }
 
 /// What the simulator knows of the operator's commands.
 #[derive(Debug, Default)]
-pub(crate) struct TwoSites {
+pub(crate) struct DisasterRecoveryState {
     /// Whether the operator, who is at the standby site, cannot reach the primary site.
-    is_cut: bool,
+    is_partitioned: bool,
     /// Whether members lose data at random, and have to heal without the operator.
     has_random_losses: bool,
-    told: Option<AnnouncedEndpoints>,
+    announced: Option<AnnouncedEndpoints>,
     /// The plans whose source has started in the new cluster.
     bootstrapped: Vec<takeover::Plan>,
     /// The nodes that have followed a plan or were its source, as pairs of the new cluster ID and
     /// the node.
     moved: BTreeSet<(u64, usize)>,
     /// By cluster and node, the IDs of the voters that a command has removed for good.
-    barred: BTreeMap<(u64, usize), u64>,
+    permanently_removed: BTreeMap<(u64, usize), u64>,
 }
 
 /// The endpoints that the last completed command gave to the clients.
@@ -167,14 +175,14 @@ impl World {
     }
 
     /// Whether members lose data only as the scenarios say.
-    pub(crate) fn has_scripted_losses(&self) -> bool {
-        self.has_standbys() && !self.two_sites.has_random_losses
+    pub(crate) fn has_scripted_data_loss(&self) -> bool {
+        self.has_standbys() && !self.disaster_recovery.has_random_losses
     }
 
     /// Counts an event, and adds it to the trace.
     fn record(&mut self, event: &'static str) {
         self.trace.log(self.now, || format!("EVENT {event}"));
-        self.count_fault(event);
+        self.count_event(event);
     }
 }
 
@@ -184,6 +192,6 @@ fn node_at(url: &str) -> usize {
     number.expect("the URL of a site")
 }
 
-fn home(seat: &Seat) -> usize {
-    node_at(&seat.peer_urls[0])
+fn node_of_member(member: &Seat) -> usize {
+    node_at(&member.peer_urls[0])
 }

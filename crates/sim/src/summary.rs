@@ -14,12 +14,12 @@ pub(crate) struct Summary {
     pub(crate) failed: u64,
     nanoseconds: u128,
     steps: u64,
-    answered: u64,
+    completed: u64,
     unknown: u64,
-    refused: u64,
+    without_effect: u64,
     events: u64,
     states: u64,
-    too_hard: u64,
+    inconclusive: u64,
     /// The number of seeds with each set of features.
     features: BTreeMap<Features, u64>,
     failed_seeds: BTreeSet<u64>,
@@ -29,38 +29,38 @@ pub(crate) struct Summary {
 
 impl Summary {
     pub(crate) fn add(&mut self, report: &Report) {
-        let is_good = report.violations.is_empty();
-        self.passed += u64::from(is_good);
-        self.failed += u64::from(!is_good);
-        if !is_good {
+        let is_success = report.violations.is_empty();
+        self.passed += u64::from(is_success);
+        self.failed += u64::from(!is_success);
+        if !is_success {
             self.failed_seeds.insert(report.seed);
         }
         self.last_seed = self.last_seed.max(report.seed);
         *self.features.entry(report.features).or_default() += 1;
         self.nanoseconds += u128::from(report.time);
         self.steps += report.steps;
-        self.answered += report.answered;
+        self.completed += report.completed;
         self.unknown += report.unknown;
-        self.refused += report.failed;
+        self.without_effect += report.failed;
         self.events += report.events;
         self.states += report.states;
-        self.too_hard += report.too_hard;
+        self.inconclusive += report.inconclusive;
         for (name, count) in &report.counts {
             *self.counts.entry(name).or_default() += count;
         }
     }
 
     /// Counts each known limitation that was hit too often as a failure.
-    pub(crate) fn expect_ceilings(&mut self) {
-        for (name, most) in coverage::too_frequent(&self.counts, self.passed + self.failed) {
-            println!("more than {most} times: {name}");
+    pub(crate) fn check_frequency_caps(&mut self) {
+        for (name, max) in coverage::too_frequent(&self.counts, self.passed + self.failed) {
+            println!("more than {max} times: {name}");
             self.failed += 1;
         }
     }
 
     /// Counts each expected event that has never happened as a failure, if the run had enough
     /// seeds.
-    pub(crate) fn expect_all_kinds(&mut self, options: &Options) {
+    pub(crate) fn check_coverage(&mut self, options: &Options) {
         if coverage::seeds_needed(options).is_none_or(|needed| self.passed + self.failed < needed) {
             return;
         }
@@ -87,22 +87,22 @@ impl Summary {
         }
     }
 
-    pub(crate) fn print(&self, took: Duration) {
+    pub(crate) fn print(&self, elapsed: Duration) {
         for (name, count) in &self.counts {
             println!("{count:10} {name}");
         }
         let seeds = (self.passed + self.failed) as f64;
         println!("{:10.2} simulated hours", self.nanoseconds as f64 / 3.6e12);
         println!("{:10} steps", self.steps);
-        println!("{:10} operations checked", self.answered);
+        println!("{:10} operations checked", self.completed);
         println!(
             "{:10} operations of unknown outcome, {} without effect",
-            self.unknown, self.refused
+            self.unknown, self.without_effect
         );
         println!("{:10} watch events checked", self.events);
         println!("{:10} states compared", self.states);
-        println!("{:10} histories too hard to judge", self.too_hard);
-        println!("{:10.2} seeds a second", seeds / took.as_secs_f64().max(1e-9));
+        println!("{:10} histories too hard to judge", self.inconclusive);
+        println!("{:10.2} seeds a second", seeds / elapsed.as_secs_f64().max(1e-9));
         self.print_pairs();
         if !self.failed_seeds.is_empty() {
             println!("failed seeds: {:?}", self.failed_seeds);

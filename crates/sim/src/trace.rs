@@ -1,5 +1,13 @@
 //! A checksum of everything that happens in a run, which must be the same whenever the seed is run.
 
+// The event types that [`Trace::add`] gets as the first number.
+pub(crate) const STAGE: u64 = 1;
+pub(crate) const SEND: u64 = 2;
+pub(crate) const DELIVER: u64 = 3;
+pub(crate) const BOOT: u64 = 4;
+pub(crate) const REQUEST: u64 = 5;
+pub(crate) const FAULT: u64 = 6;
+
 /// The checksum of a run and, if requested, a readable trace.
 #[derive(Debug, Default)]
 pub struct Trace {

@@ -29,7 +29,21 @@ const ENDS: [&str; 8] = ["", "", "\0", "l", "m", "k001", "k002", "k010"];
 /// of them. The tests of `auth` compare that with etcd.
 const PERMISSIONS_MAX: usize = 8;
 
-/// A request about users and roles: its number and its message.
+// The field numbers of the auth requests in etcd's `InternalRaftRequest`.
+const AUTH_ENABLE: u32 = 1000;
+const AUTH_DISABLE: u32 = 1011;
+const AUTHENTICATE: u32 = 1012;
+const USER_ADD: u32 = 1100;
+const USER_DELETE: u32 = 1101;
+const USER_CHANGE_PASSWORD: u32 = 1103;
+const USER_GRANT_ROLE: u32 = 1104;
+const USER_REVOKE_ROLE: u32 = 1105;
+const ROLE_ADD: u32 = 1200;
+const ROLE_DELETE: u32 = 1201;
+const ROLE_GRANT_PERMISSION: u32 = 1203;
+const ROLE_REVOKE_PERMISSION: u32 = 1204;
+
+/// An auth request: its field number and its encoded message.
 pub type Change = (u32, Vec<u8>);
 
 /// Draws the user who makes a request.
@@ -64,9 +78,9 @@ pub fn change(users: &Users, rng: &mut Rng) -> Change {
         None => return add_user("root"),
         Some(roles) if !roles.contains(&root) => {
             let grant = pb::AuthUserGrantRoleRequest { user: root.clone(), role: root };
-            return (1104, grant.encode_to_vec());
+            return (USER_GRANT_ROLE, grant.encode_to_vec());
         }
-        _ if !users.is_enabled && rng.chance(300_000) => return (1000, Vec::new()),
+        _ if !users.is_enabled && rng.chance(300_000) => return (AUTH_ENABLE, Vec::new()),
         _ => {}
     }
     let user = *rng.pick(&USERS);
@@ -74,44 +88,49 @@ pub fn change(users: &Users, rng: &mut Rng) -> Change {
     let name = user.to_owned();
     let role_name = role.to_owned();
     if !users.roles.contains_key(role) {
-        return (1200, pb::AuthRoleAddRequest { name: role_name }.encode_to_vec());
+        return (ROLE_ADD, pb::AuthRoleAddRequest { name: role_name }.encode_to_vec());
     }
     if !users.users.contains_key(user) {
         return add_user(user);
     }
-    let is_full = users.roles.get(role).is_some_and(|it| it.len() >= PERMISSIONS_MAX);
+    let is_full = users.roles.get(role).is_some_and(|perms| perms.len() >= PERMISSIONS_MAX);
     match rng.below(20) {
-        0 => (1011, Vec::new()),
-        1 => (1101, pb::AuthUserDeleteRequest { name }.encode_to_vec()),
-        2 => (1201, pb::AuthRoleDeleteRequest { role: role_name }.encode_to_vec()),
+        0 => (AUTH_DISABLE, Vec::new()),
+        1 => (USER_DELETE, pb::AuthUserDeleteRequest { name }.encode_to_vec()),
+        2 => (ROLE_DELETE, pb::AuthRoleDeleteRequest { role: role_name }.encode_to_vec()),
         3 => {
             let hashed_password = "bmV3".to_owned();
             let password = String::new();
             let change = pb::AuthUserChangePasswordRequest { name, password, hashed_password };
-            (1103, change.encode_to_vec())
+            (USER_CHANGE_PASSWORD, change.encode_to_vec())
         }
-        4 | 5 => (1105, pb::AuthUserRevokeRoleRequest { name, role: role_name }.encode_to_vec()),
-        6..=9 => {
-            (1104, pb::AuthUserGrantRoleRequest { user: name, role: role_name }.encode_to_vec())
-        }
+        4 | 5 => (
+            USER_REVOKE_ROLE,
+            pb::AuthUserRevokeRoleRequest { name, role: role_name }.encode_to_vec(),
+        ),
+        6..=9 => (
+            USER_GRANT_ROLE,
+            pb::AuthUserGrantRoleRequest { user: name, role: role_name }.encode_to_vec(),
+        ),
         kind if kind == 10 || kind == 11 || is_full && kind > 12 => {
             let permissions = users.roles.get(role).into_iter().flatten();
             let permissions: Vec<&Permission> = permissions.collect();
-            let Some(old) = (!permissions.is_empty()).then(|| *rng.pick(&permissions)) else {
-                return (1012, login(user));
-            };
+            if permissions.is_empty() {
+                return (AUTHENTICATE, authenticate_request(user));
+            }
+            let old = *rng.pick(&permissions);
             let key = old.key.clone();
             let range_end = old.range_end.clone();
             let revoke = pb::AuthRoleRevokePermissionRequest { role: role_name, key, range_end };
-            (1204, revoke.encode_to_vec())
+            (ROLE_REVOKE_PERMISSION, revoke.encode_to_vec())
         }
-        12 => (1012, login(user)),
+        12 => (AUTHENTICATE, authenticate_request(user)),
         _ => {
             let (key, end) = range(rng);
             let perm_type = rng.below(3) as i32;
             let perm = Some(Permission { perm_type, key: key.into(), range_end: end.into() });
             let grant = pb::AuthRoleGrantPermissionRequest { name: role_name, perm };
-            (1203, grant.encode_to_vec())
+            (ROLE_GRANT_PERMISSION, grant.encode_to_vec())
         }
     }
 }
@@ -123,10 +142,10 @@ fn add_user(name: &str) -> Change {
         options: Some(UserAddOptions { no_password: false }),
         ..pb::AuthUserAddRequest::default()
     };
-    (1100, add.encode_to_vec())
+    (USER_ADD, add.encode_to_vec())
 }
 
-fn login(user: &str) -> Vec<u8> {
+fn authenticate_request(user: &str) -> Vec<u8> {
     let simple_token = "token".to_owned();
     let name = user.to_owned();
     let password = String::new();
@@ -138,8 +157,8 @@ fn login(user: &str) -> Vec<u8> {
 /// # Panics
 /// If there is no request with this number.
 #[must_use]
-pub fn request(change: &Change) -> OpRef<'_> {
-    OpRef::new(change.0, &change.1).expect("a number of a request")
+pub fn request((field_number, message): &Change) -> OpRef<'_> {
+    OpRef::new(*field_number, message).expect("a number of a request")
 }
 
 impl World {
@@ -152,10 +171,10 @@ impl World {
         };
         let users = Arc::clone(users);
         let identity = identity(process, caller);
-        let found = process.auth.check_range(&identity, key, range_end);
-        self.agree(node, &users, &identity, (Access::Read, key, range_end), found);
+        let actual = process.auth.check_range(&identity, key, range_end);
+        self.check_against_model(node, &users, &identity, (Access::Read, key, range_end), actual);
         self.check_random_permission(node, &users);
-        found.is_ok()
+        actual.is_ok()
     }
 
     /// Checks a random permission at a member, beyond those that clients' requests need.
@@ -168,25 +187,25 @@ impl World {
         let key = key.as_bytes();
         let end = end.as_bytes();
         let access = if writes { Access::Write } else { Access::Read };
-        let found = process.auth.checks(&identity.name, identity.revision).keys(access, key, end);
-        self.agree(node, users, &identity, (access, key, end), found);
+        let actual = process.auth.checks(&identity.name, identity.revision).keys(access, key, end);
+        self.check_against_model(node, users, &identity, (access, key, end), actual);
     }
 
-    fn agree(
+    fn check_against_model(
         &mut self,
         node: usize,
         users: &Users,
         identity: &Identity,
         (access, key, end): (Access, &[u8], &[u8]),
-        found: Result<(), api::Error>,
+        actual: Result<(), api::Error>,
     ) {
         let caller = (&*identity.name, identity.revision);
         let expected = users.keys(caller, access == Access::Write, key, end);
-        if expected != found {
+        if expected != actual {
             let key = String::from_utf8_lossy(key);
             let end = String::from_utf8_lossy(end);
             self.observer.violation(format!(
-                "m{node} answers {found:?} when {identity:?} asks to {access:?} {key:?}..{end:?}, where users and roles say {expected:?}: {users:?}"
+                "m{node} answers {actual:?} when {identity:?} asks to {access:?} {key:?}..{end:?}, where users and roles say {expected:?}: {users:?}"
             ));
         }
     }

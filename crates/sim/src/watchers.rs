@@ -55,7 +55,7 @@ struct Stream {
     is_anonymous: bool,
     /// The revisions of that standby's users and keys at a moment when it has required
     /// authentication.
-    login_seen: Option<(u64, i64)>,
+    auth_required_since: Option<(u64, i64)>,
 }
 
 impl Stream {
@@ -73,7 +73,7 @@ struct Watcher {
     stream: Option<Stream>,
     /// The revision up to which it has received everything; `None` until its first watch is
     /// created.
-    heard: Option<i64>,
+    received_revision: Option<i64>,
     /// It reads nothing before this time.
     paused_until: u64,
     prev_kv: bool,
@@ -92,9 +92,9 @@ pub struct Watchers {
     /// How often a watcher resumed on a new stream.
     pub resumed: u64,
     /// How often a watcher began at an old revision.
-    pub from_the_past: u64,
+    pub from_past_revision: u64,
     /// How often a watcher began at a future revision.
-    pub of_the_future: u64,
+    pub from_future_revision: u64,
     rng: Rng,
 }
 
@@ -110,7 +110,7 @@ impl Watchers {
                     key: Bytes::from_static(key.as_bytes()),
                     range_end: Bytes::from_static(range_end.as_bytes()),
                     stream: None,
-                    heard: None,
+                    received_revision: None,
                     paused_until: 0,
                     prev_kv: rng.chance(300_000),
                 }
@@ -123,8 +123,8 @@ impl Watchers {
             events: 0,
             progress: 0,
             resumed: 0,
-            from_the_past: 0,
-            of_the_future: 0,
+            from_past_revision: 0,
+            from_future_revision: 0,
             rng,
         }
     }
@@ -138,28 +138,28 @@ impl Watchers {
 
     /// Now and then makes a watcher forget what it has received, so that it begins with the next
     /// change, at an old revision, or at one that is yet to come.
-    fn begin_anew(&mut self, number: usize, floor: i64) {
-        let heard = &mut self.list[number].heard;
-        if heard.is_none() || !self.rng.chance(300_000) {
+    fn maybe_reset_start_revision(&mut self, number: usize, min_revision: i64) {
+        let received_revision = &mut self.list[number].received_revision;
+        if received_revision.is_none() || !self.rng.chance(300_000) {
             return;
         }
         match self.rng.below(4) {
             0 => {
-                *heard = Some(self.rng.below(floor as u64) as i64);
-                self.from_the_past += 1;
+                *received_revision = Some(self.rng.below(min_revision as u64) as i64);
+                self.from_past_revision += 1;
             }
             1 => {
-                *heard = Some(floor + self.rng.below(50) as i64);
-                self.of_the_future += 1;
+                *received_revision = Some(min_revision + self.rng.below(50) as i64);
+                self.from_future_revision += 1;
             }
-            _ => *heard = None,
+            _ => *received_revision = None,
         }
     }
 
     /// The revision up to which every watcher has received everything.
     #[must_use]
-    pub fn heard(&self) -> i64 {
-        self.list.iter().filter_map(|watcher| watcher.heard).min().unwrap_or(i64::MAX)
+    pub fn received_revision(&self) -> i64 {
+        self.list.iter().filter_map(|watcher| watcher.received_revision).min().unwrap_or(i64::MAX)
     }
 }
 
@@ -179,56 +179,61 @@ fn key_of(kv: &[u8]) -> &[u8] {
 
 impl World {
     /// Lets a watcher open a stream, or serve the one that it has.
-    pub fn watcher_turn(&mut self, number: usize) {
-        let longest = if self.is_resting { 10_000 * MS } else { 300 * MS };
-        let pause = self.watchers.rng.between(10 * MS, longest);
-        self.after(pause, Action::Watcher(number));
+    pub fn step_watcher(&mut self, number: usize) {
+        let max_delay = if self.is_idle_phase { 10_000 * MS } else { 300 * MS };
+        let delay = self.watchers.rng.between(10 * MS, max_delay);
+        self.after(delay, Action::Watcher(number));
         match self.watchers.list[number].stream {
             None => self.open_stream(number),
             Some(Stream { node, .. }) => {
-                self.focus_on(node);
-                self.tend_stream(number, node);
+                self.select_cluster_of(node);
+                self.drive_stream(number, node);
             }
         }
     }
 
     fn open_stream(&mut self, number: usize) {
-        self.focus_on_any();
+        self.select_random_cluster();
         let running = self.serving();
         if running.is_empty() {
             return;
         }
         let members: Vec<usize> = self.members();
-        let running: Vec<usize> =
-            running.into_iter().filter(|node| self.is_hostile || members.contains(node)).collect();
+        let running: Vec<usize> = running
+            .into_iter()
+            .filter(|node| self.faults_enabled || members.contains(node))
+            .collect();
         if running.is_empty() {
             return;
         }
-        if self.is_hostile {
-            let floor = self.clients.floor;
-            self.watchers.begin_anew(number, floor);
+        if self.faults_enabled {
+            let min_revision = self.clients.min_revision;
+            self.watchers.maybe_reset_start_revision(number, min_revision);
         }
         let node = *self.watchers.rng.pick(&running);
-        if self.pass_gate(node, Need::of(Rpc::Watch, false)) != Passage::Now {
+        if self.check_gate(node, Need::of(Rpc::Watch, false)) != Passage::Now {
             return;
         }
         // Other watchers count as those of root.
-        let is_open = self.nodes[node].process.as_ref().is_some_and(|it| !it.auth.is_enabled());
+        let is_open =
+            self.nodes[node].process.as_ref().is_some_and(|process| !process.auth.is_enabled());
         let gate = self.gate(node).filter(|gate| is_open && gate.is_learner);
         let watchers = &mut self.watchers;
         let stream = watchers.next_stream;
         watchers.next_stream += 1;
         watchers.streams.insert(stream, number);
         let watcher = &mut watchers.list[number];
-        watchers.resumed += u64::from(watcher.heard.is_some());
+        watchers.resumed += u64::from(watcher.received_revision.is_some());
         let create = Create {
             stream,
             key: watcher.key.clone(),
             range_end: watcher.range_end.clone(),
-            start_revision: watcher.heard.map_or(0, |heard| heard + 1),
+            start_revision: watcher
+                .received_revision
+                .map_or(0, |received_revision| received_revision + 1),
             prev_kv: watcher.prev_kv,
             progress_notify: true,
-            user: gate.is_some_and(|it| it.ends_anonymous_watchers()).then(|| Arc::from("")),
+            user: gate.is_some_and(|gate| gate.ends_anonymous_watchers()).then(|| Arc::from("")),
             ..Create::default()
         };
         self.trace.log(self.now, || {
@@ -243,27 +248,27 @@ impl World {
             socket: VecDeque::new(),
             unsent: Unsent::default(),
             is_anonymous: gate.is_some(),
-            login_seen: None,
+            auth_required_since: None,
         });
         self.submit_commands(number);
     }
 
-    fn tend_stream(&mut self, number: usize, node: usize) {
-        let hostile = self.is_hostile;
-        let is_lonely = !hostile && !self.members().contains(&node);
+    fn drive_stream(&mut self, number: usize, node: usize) {
+        let faults_enabled = self.faults_enabled;
+        let is_on_removed_member = !faults_enabled && !self.members().contains(&node);
         let Watchers { list, rng, .. } = &mut self.watchers;
-        if is_lonely || (hostile && rng.chance(10_000)) {
+        if is_on_removed_member || (faults_enabled && rng.chance(10_000)) {
             return self.close_stream(number);
         }
         let watcher = &mut list[number];
         let Some(stream) = &mut watcher.stream else { return };
-        if hostile && rng.chance(20_000) {
+        if faults_enabled && rng.chance(20_000) {
             watcher.paused_until = self.now + rng.between(500 * MS, 5_000 * MS);
             // The responses here are small, so the connection has buffer space for only a few more.
             let filled = Unsent::STREAM_MAX - rng.below(500) as usize;
             stream.unsent.stream = stream.unsent.stream.max(filled);
         }
-        if rng.chance(100_000) || !hostile {
+        if rng.chance(100_000) || !faults_enabled {
             stream.commands.push(Command::Progress { stream: stream.outbox.stream() });
         }
         self.serve_stream(number);
@@ -276,7 +281,8 @@ impl World {
     /// Closes the streams of a node, as a member does when it is fenced.
     pub(crate) fn close_streams(&mut self, node: usize) {
         for number in 0..self.watchers.list.len() {
-            if self.watchers.list[number].stream.as_ref().is_some_and(|it| it.node == node) {
+            if self.watchers.list[number].stream.as_ref().is_some_and(|stream| stream.node == node)
+            {
                 self.close_stream(number);
             }
         }
@@ -294,12 +300,13 @@ impl World {
     /// full.
     fn submit_commands(&mut self, number: usize) {
         let Watchers { list, rng, .. } = &mut self.watchers;
-        let Some(stream) = list[number].stream.as_mut().filter(|it| it.commands.is_due()) else {
+        let Some(stream) = list[number].stream.as_mut().filter(|stream| stream.commands.is_due())
+        else {
             return;
         };
         let node = stream.node;
         let Some(process) = &mut self.nodes[node].process else { return };
-        let is_full = self.is_hostile && rng.chance(20_000);
+        let is_full = self.faults_enabled && rng.chance(20_000);
         stream.commands.hand_over(|batch| {
             if is_full {
                 return Some(batch);
@@ -312,7 +319,7 @@ impl World {
 
     /// Lets a watcher read unless it pauses, sends what fits, and acknowledges it.
     fn serve_stream(&mut self, number: usize) {
-        let is_paused = self.is_hostile && self.now < self.watchers.list[number].paused_until;
+        let is_paused = self.faults_enabled && self.now < self.watchers.list[number].paused_until;
         while let Some(stream) = &mut self.watchers.list[number].stream {
             if !is_paused {
                 stream.unsent = Unsent::default();
@@ -340,9 +347,10 @@ impl World {
             && process.auth.is_enabled()
         {
             let users = process.auth.revision();
-            let seen = stream.login_seen.filter(|(seen, _)| *seen == users);
-            let since = seen.map_or(process.reader.current_revision(), |(_, revision)| revision);
-            stream.login_seen = Some((users, since));
+            let previous = stream.auth_required_since.filter(|(previous, _)| *previous == users);
+            let since =
+                previous.map_or(process.reader.current_revision(), |(_, revision)| revision);
+            stream.auth_required_since = Some((users, since));
             if response.revision > since && matches!(response.kind, Kind::Events { .. }) {
                 self.observer.violation(format!("m{node} serves w{number} without a login"));
             }
@@ -355,7 +363,7 @@ impl World {
     }
 
     /// Whether the hubs of all members hold nothing but the open streams.
-    pub fn has_watch_budgets_back(&self) -> bool {
+    pub fn are_watch_budgets_released(&self) -> bool {
         self.members().into_iter().all(|node| {
             let Some(process) = &self.nodes[node].process else { return true };
             let streams = self.watchers.list.iter().filter_map(|watcher| watcher.stream.as_ref());
@@ -371,7 +379,7 @@ impl World {
         let watcher = &mut self.watchers.list[number];
         match response.kind {
             Kind::Created => {
-                watcher.heard.get_or_insert(response.revision);
+                watcher.received_revision.get_or_insert(response.revision);
             }
             Kind::Progress => {
                 self.watchers.progress += 1;
@@ -380,7 +388,7 @@ impl World {
             Kind::Events { events, .. } => {
                 self.watchers.events += events.len() as u64;
                 let revision =
-                    |event: &Event| KeyValueRef::decode(&event.kv).ok().map(|it| it.mod_revision);
+                    |event: &Event| KeyValueRef::decode(&event.kv).ok().map(|kv| kv.mod_revision);
                 let last = events.last().and_then(revision);
                 if last.is_none() {
                     return self.observer.violation(format!(
@@ -396,17 +404,19 @@ impl World {
                 self.handle_events(number, &events, response.revision);
             }
             Kind::Compacted { compact_revision } => {
-                let heard = watcher.heard.unwrap_or_default();
-                if heard + 1 >= compact_revision {
+                let received_revision = watcher.received_revision.unwrap_or_default();
+                if received_revision + 1 >= compact_revision {
                     self.observer.violation(format!(
-                        "w{number} is canceled for the compaction to {compact_revision}, but has received up to {heard}"
+                        "w{number} is canceled for the compaction to {compact_revision}, but has received up to {received_revision}"
                     ));
                 }
                 let watcher = &mut self.watchers.list[number];
-                watcher.heard = Some(heard.max(compact_revision - 1));
+                watcher.received_revision = Some(received_revision.max(compact_revision - 1));
                 self.close_stream(number);
             }
-            Kind::Denied(_) if watcher.stream.as_ref().is_some_and(|it| it.is_anonymous) => {
+            Kind::Denied(_)
+                if watcher.stream.as_ref().is_some_and(|stream| stream.is_anonymous) =>
+            {
                 self.close_stream(number);
             }
             Kind::Canceled | Kind::Refused(_) | Kind::Denied(_) | Kind::Damaged => {
@@ -418,43 +428,47 @@ impl World {
     /// Checks events for a watcher, which has then received everything up to `revision`.
     fn handle_events(&mut self, number: usize, events: &[Event], revision: i64) {
         let watcher = &self.watchers.list[number];
-        let Some(heard) = watcher.heard else {
+        let Some(received_revision) = watcher.received_revision else {
             return self
                 .observer
                 .violation(format!("w{number} receives events before it was created"));
         };
-        if events.is_empty() && revision <= heard {
+        if events.is_empty() && revision <= received_revision {
             return;
         }
         let expected: Vec<&Change> = self
             .observer
-            .changes(heard + 1, revision)
-            .filter(|(at, _)| *at > heard && *at <= revision)
+            .changes(received_revision + 1, revision)
+            .filter(|(at, _)| *at > received_revision && *at <= revision)
             .flat_map(|(_, changes)| changes)
             .filter(|(_, kv)| watcher.wants(key_of(kv)))
             .collect();
         let same = expected.len() == events.len()
-            && expected.iter().zip(events).all(|(a, b)| (a.0, &a.1) == (b.kind, &b.kv));
+            && expected
+                .iter()
+                .zip(events)
+                .all(|((kind, kv), event)| *kind == event.kind && *kv == event.kv);
         if !same {
             let name = |kind: EventKind, kv: &[u8]| {
                 let row = KeyValueRef::decode(kv).unwrap_or_default();
                 let key = String::from_utf8_lossy(row.key).into_owned();
                 format!("{kind:?} {key}@{}", row.mod_revision)
             };
-            let wanted: Vec<String> = expected.iter().map(|(kind, kv)| name(*kind, kv)).collect();
-            let found: Vec<String> =
+            let expected_names: Vec<String> =
+                expected.iter().map(|(kind, kv)| name(*kind, kv)).collect();
+            let actual_names: Vec<String> =
                 events.iter().map(|event| name(event.kind, &event.kv)).collect();
             return self.observer.violation(format!(
-                "w{number}, which has received up to {heard}, receives {found:?} up to {revision}, not {wanted:?}"
+                "w{number}, which has received up to {received_revision}, receives {actual_names:?} up to {revision}, not {expected_names:?}"
             ));
         }
-        self.expect_previous(number, events);
-        self.watchers.list[number].heard = Some(revision);
+        self.check_prev_kvs(number, events);
+        self.watchers.list[number].received_revision = Some(revision);
     }
 
     /// Checks that the previous key-value pairs in events are what the keys held. They may be
     /// missing after a compaction.
-    fn expect_previous(&mut self, number: usize, events: &[Event]) {
+    fn check_prev_kvs(&mut self, number: usize, events: &[Event]) {
         if !self.watchers.list[number].prev_kv {
             return;
         }

@@ -1,9 +1,9 @@
 //! The discrete-event simulation: a clock, and a queue of actions that run one at a time.
 
+mod clusters;
 mod delivery;
-mod focus;
 mod lifecycle;
-mod site;
+mod node;
 mod stages;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +12,9 @@ use std::sync::Arc;
 use cluster::standby::{Question, Sighting};
 use cluster::{Cluster, InitialCluster};
 
+use self::clusters::ClusterRecords;
 use self::delivery::SnapshotTransfer;
-use self::focus::Records;
-pub use self::site::Node;
+pub use self::node::Node;
 use crate::clients::Clients;
 use crate::features::Feature;
 use crate::mask::Mask;
@@ -22,13 +22,13 @@ use crate::mistakes::Operator;
 use crate::nemesis::FaultEnd;
 use crate::net::{Envelope, Network};
 use crate::observer::Observer;
-use crate::plan::{Distance, MS, Plan, SECOND};
+use crate::plan::{Latency, MS, Plan, SECOND};
 use crate::process::{Exit, Identity, Stage};
 use crate::queue::Queue;
 use crate::relay;
 use crate::rng::Rng;
 use crate::space::{PendingRequests, Space};
-use crate::standby::TwoSites;
+use crate::standby::DisasterRecoveryState;
 use crate::trace::Trace;
 use crate::watchers::Watchers;
 
@@ -44,23 +44,23 @@ pub enum Action {
     /// A message arrives: sender, receiver, message.
     Deliver(usize, usize, Box<Envelope>),
     /// The transfer of a snapshot ends, unless it was broken off before.
-    Streamed(u64),
+    TransferDone(u64),
     /// A member's RPC layer handles the oldest of the outputs in flight to it: node, incarnation.
-    Front(usize, u64),
+    RpcOutput(usize, u64),
     /// The timer of a member's RPC layer is due: node, incarnation.
-    DoorTick(usize, u64),
+    AdmissionTick(usize, u64),
     /// A member's lease relay gets an input: node, incarnation, step.
     Relay(usize, u64, Box<relay::Step>),
     /// A member finds that connections to another one are refused: node, incarnation, the other's
     /// ID.
     Gone(usize, u64, u64),
-    /// A client takes its turn.
+    /// A client takes a step.
     Client(usize),
     /// A request times out.
     Timeout(u64),
-    /// A watcher takes its turn.
+    /// A watcher takes a step.
     Watcher(usize),
-    /// The next fault strikes.
+    /// The next fault is injected.
     Fault,
     /// A fault ends.
     EndFault(FaultEnd),
@@ -74,13 +74,13 @@ pub enum Action {
     Disarm,
     /// An operator tries to promote the learner with this ID, and has this many retries left.
     PromoteLearner(u64, u64),
-    /// The tenants and their operator take their turn.
+    /// The tenants and their operator take a step.
     Space,
     /// A backup begins, and earlier ones are completed.
     Backup,
     /// A member is cut off.
     Cut(usize),
-    /// The self-healing of a member takes its turn: node, incarnation.
+    /// The self-healing of a member takes a step: node, incarnation.
     Heal(usize, u64),
     /// A scheduled action is due: its number, and the remaining retries.
     Scheduled(usize, u64),
@@ -88,7 +88,7 @@ pub enum Action {
     /// incarnation.
     Standby(usize, u64),
     /// A failover detection query completes or times out: node, incarnation, query and response.
-    Sighted(usize, u64, Box<(Question, Option<Sighting>)>),
+    ProbeResponse(usize, u64, Box<(Question, Option<Sighting>)>),
 }
 
 /// A periodic task of a member.
@@ -117,58 +117,58 @@ pub struct World {
     pub nodes: Vec<Node>,
     /// The network.
     pub net: Network,
-    /// The ID of the cluster in focus. Only runs with standbys have more than one.
+    /// The ID of the selected cluster. Only runs with standbys have more than one.
     pub cluster_id: u64,
     /// The invariant checker for the members of that cluster.
     pub observer: Observer,
     /// The records of the other clusters, by their IDs.
-    shelved: BTreeMap<u64, Records>,
+    other_clusters: BTreeMap<u64, ClusterRecords>,
     /// The clients.
     pub clients: Clients,
     /// The watchers.
     pub watchers: Watchers,
     /// The operator, in runs with mistakes.
     pub operator: Operator,
-    /// What the operator has done and been told, in runs with standbys.
-    pub(crate) two_sites: TwoSites,
+    /// What the operator has done and learned, in runs with standbys.
+    pub(crate) disaster_recovery: DisasterRecoveryState,
     /// The in-flight requests of the client in the small-volume scenarios.
-    pub(crate) calls: PendingRequests,
+    pub(crate) scenario_requests: PendingRequests,
     /// The tenants and their operator, while they are at work.
     pub(crate) space: Option<Space>,
     /// How many IDs [`World::next_request_id`] has made.
     pub(crate) requests: u64,
     /// A checksum of everything that has happened.
     pub trace: Trace,
-    /// How often each fault has struck.
-    pub faults: BTreeMap<&'static str, u64>,
-    /// The numbers of the faults that struck.
+    /// How often each fault or other counted event has occurred.
+    pub event_counts: BTreeMap<&'static str, u64>,
+    /// The numbers of the faults that were injected.
     pub faults_injected: Vec<u64>,
     /// How many faults were drawn.
     pub faults_drawn: u64,
     /// The node that the last fault has hit.
-    pub last_struck: usize,
+    pub last_fault_node: usize,
     /// Which faults and requests take place.
     pub mask: Mask,
     /// Whether the run ends with a long idle period.
-    pub has_rest: bool,
+    pub has_idle_phase: bool,
     /// Whether the idle period is in progress.
-    pub is_resting: bool,
+    pub is_idle_phase: bool,
     /// Whether faults are still being injected.
-    pub is_hostile: bool,
+    pub faults_enabled: bool,
     /// The plan's latencies, once the high-latency phase has begun.
-    pub distance: Option<Distance>,
+    pub latency: Option<Latency>,
     /// The latest time at which a suspended stage goes on. One that has begun to wait does so even
     /// after the faults have ended.
     pub stages_resume_at: u64,
     /// The generator from which each fault gets its own.
     pub fault_rng: Rng,
     /// When clocks have jumped forward, and by how much.
-    pub leaps: Vec<(u64, u64)>,
+    pub clock_jumps: Vec<(u64, u64)>,
     /// The IDs of the members that an operator has tried to remove.
     pub removals_requested: BTreeSet<u64>,
     /// Snapshots that are being transferred.
-    streams: BTreeMap<u64, SnapshotTransfer>,
-    streams_begun: u64,
+    transfers: BTreeMap<u64, SnapshotTransfer>,
+    next_transfer_id: u64,
     queue: Queue<Action>,
 }
 
@@ -207,29 +207,29 @@ impl World {
             watchers: Watchers::new(&plan, rng.fork()),
             cluster_id: cluster.id(),
             observer: Observer::default(),
-            shelved: BTreeMap::new(),
+            other_clusters: BTreeMap::new(),
             operator: Operator::default(),
-            two_sites: TwoSites::default(),
-            calls: PendingRequests::default(),
+            disaster_recovery: DisasterRecoveryState::default(),
+            scenario_requests: PendingRequests::default(),
             space: None,
             requests: 0,
             nodes,
             trace,
-            faults: BTreeMap::new(),
+            event_counts: BTreeMap::new(),
             faults_injected: Vec::new(),
             faults_drawn: 0,
-            last_struck: 0,
+            last_fault_node: 0,
             mask: Mask::default(),
-            has_rest: true,
-            is_resting: false,
-            is_hostile: true,
-            distance: None,
+            has_idle_phase: true,
+            is_idle_phase: false,
+            faults_enabled: true,
+            latency: None,
             stages_resume_at: 0,
             fault_rng: rng.fork(),
-            leaps: Vec::new(),
+            clock_jumps: Vec::new(),
             removals_requested: BTreeSet::new(),
-            streams: BTreeMap::new(),
-            streams_begun: 0,
+            transfers: BTreeMap::new(),
+            next_transfer_id: 0,
             queue: Queue::default(),
             rng,
             plan,
@@ -260,7 +260,7 @@ impl World {
         let name = format!("m{}", self.nodes.len());
         let metadata = wal::Metadata { node_id: 0, cluster_id: self.cluster_id };
         let mut node = Node::new(Identity { name, metadata, initial_members: Vec::new() });
-        node.is_gone = true;
+        node.stays_down = true;
         self.nodes.push(node);
     }
 
@@ -275,12 +275,12 @@ impl World {
         self.queue.add(self.now + delay, action);
     }
 
-    /// Counts a fault for the summary.
-    pub fn count_fault(&mut self, name: &'static str) {
-        *self.faults.entry(name).or_default() += 1;
+    /// Counts a fault or another event for the summary.
+    pub fn count_event(&mut self, name: &'static str) {
+        *self.event_counts.entry(name).or_default() += 1;
     }
 
-    /// Executes actions until `end`, or until there is a violation. The same cluster is in focus
+    /// Executes actions until `end`, or until there is a violation. The same cluster is selected
     /// afterwards.
     pub fn run_until(&mut self, end: u64) {
         let cluster_id = self.cluster_id;
@@ -289,55 +289,55 @@ impl World {
         {
             self.now = at;
             self.observer.now = at;
-            self.act(action);
+            self.dispatch(action);
         }
-        self.focus(cluster_id);
+        self.select_cluster(cluster_id);
         if self.observer.violations.is_empty() {
             self.now = end;
             self.observer.now = end;
         }
     }
 
-    fn act(&mut self, action: Action) {
+    fn dispatch(&mut self, action: Action) {
         if let Action::Run(node, ..)
         | Action::Timer(node, ..)
         | Action::CheckPace(node, _)
         | Action::Deliver(_, node, _)
-        | Action::Front(node, _)
-        | Action::DoorTick(node, _)
+        | Action::RpcOutput(node, _)
+        | Action::AdmissionTick(node, _)
         | Action::Relay(node, ..)
         | Action::Boot(node)
         | Action::Heal(node, _)
         | Action::Standby(node, _)
-        | Action::Sighted(node, ..) = action
+        | Action::ProbeResponse(node, ..) = action
         {
-            self.focus_on(node);
+            self.select_cluster_of(node);
         }
         match action {
             Action::Run(node, incarnation, stage) => self.run_stage(node, incarnation, stage),
             Action::Timer(node, incarnation, timer) => self.timer(node, incarnation, timer),
             Action::CheckPace(node, incarnation) => self.check_pace(node, incarnation),
             Action::Deliver(from, to, envelope) => self.deliver(from, to, envelope),
-            Action::Streamed(number) => self.finish_snapshot(number),
+            Action::TransferDone(number) => self.finish_snapshot(number),
             Action::Disarm => self.disarm_until_quiet(),
             Action::PromoteLearner(learner, tries) => self.promote_learner(learner, tries),
-            Action::Heal(node, incarnation) => self.heal_turn(node, incarnation),
-            Action::Scheduled(number, tries) => self.perform_act(number, tries),
-            Action::Standby(node, incarnation) => self.standby_turn(node, incarnation),
-            Action::Sighted(node, incarnation, answer) => {
-                self.take_sighting(node, incarnation, answer)
+            Action::Heal(node, incarnation) => self.poll_healer(node, incarnation),
+            Action::Scheduled(number, tries) => self.run_scheduled(number, tries),
+            Action::Standby(node, incarnation) => self.poll_standby(node, incarnation),
+            Action::ProbeResponse(node, incarnation, response) => {
+                self.handle_probe_response(node, incarnation, response)
             }
             Action::Cut(node) => self.isolate(node),
-            Action::Front(node, incarnation) => self.take_output(node, incarnation),
-            Action::DoorTick(node, incarnation) => self.door_tick(node, incarnation),
+            Action::RpcOutput(node, incarnation) => self.handle_next_output(node, incarnation),
+            Action::AdmissionTick(node, incarnation) => self.admission_tick(node, incarnation),
             Action::Relay(node, incarnation, step) => self.relay_step(node, incarnation, *step),
-            Action::Gone(node, incarnation, id) => self.notice_gone(node, incarnation, id),
-            Action::Client(client) => self.client_turn(client),
+            Action::Gone(node, incarnation, id) => self.handle_peer_down(node, incarnation, id),
+            Action::Client(client) => self.step_client(client),
             Action::Timeout(call) => self.handle_timeout(call),
-            Action::Watcher(watcher) => self.watcher_turn(watcher),
+            Action::Watcher(watcher) => self.step_watcher(watcher),
             Action::Fault => self.next_fault(),
-            Action::Space => self.space_turn(),
-            Action::Backup => self.backup_turn(),
+            Action::Space => self.step_space(),
+            Action::Backup => self.step_backups(),
             Action::EndFault(end) => self.end_fault(end),
             Action::Boot(node) => self.boot(node),
             Action::Replace(node) => self.replace(node),
@@ -356,13 +356,13 @@ impl World {
         (0..self.nodes.len()).filter(runs).collect()
     }
 
-    /// The nodes in focus that serve clients.
+    /// The nodes of the selected cluster that serve clients.
     #[must_use]
     pub fn serving(&self) -> Vec<usize> {
-        self.in_focus().filter(|node| self.nodes[*node].serves()).collect()
+        self.cluster_nodes().filter(|node| self.nodes[*node].serves()).collect()
     }
 
-    /// The node of the member that leads the cluster in focus, as far as it knows, in the highest
+    /// The node of the member that leads the selected cluster, as far as it knows, in the highest
     /// term.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
@@ -374,6 +374,6 @@ impl World {
                 .as_ref()
                 .is_some_and(|process| process.leadership.leader == process.id)
         };
-        self.in_focus().filter(leads).max_by_key(leadership)
+        self.cluster_nodes().filter(leads).max_by_key(leadership)
     }
 }

@@ -11,7 +11,10 @@ use std::collections::BTreeSet;
 /// What a register holds; `None`: the key does not exist.
 pub type Value = Option<u64>;
 
-/// What an operation did, as far as its caller knows.
+/// The [`Call::end`] of an operation without a response.
+pub const NO_RESPONSE: u64 = u64::MAX;
+
+/// An operation's kind and result, as far as its caller knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Did {
     /// Set the value.
@@ -25,12 +28,12 @@ pub enum Did {
     Differs(Value),
 }
 
-/// One operation.
+/// One operation of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
     /// When it began.
     pub begin: u64,
-    /// When it ended; `u64::MAX` if its outcome is not known.
+    /// When it ended; [`NO_RESPONSE`] if its outcome is not known.
     pub end: u64,
     /// What it did.
     pub did: Did,
@@ -38,26 +41,26 @@ pub struct Call {
 
 impl Call {
     fn is_open(&self) -> bool {
-        self.end == u64::MAX
+        self.end == NO_RESPONSE
     }
 
     /// The value after the operation, if its response fits the value before.
     fn apply(&self, value: Value) -> Option<Value> {
         match self.did {
             Did::Write(new) => Some(new),
-            Did::Read(found) => (found == value).then_some(value),
+            Did::Read(actual) => (actual == value).then_some(value),
             Did::Swap(expected, new, None) => Some(if value == expected { new } else { value }),
             Did::Swap(expected, new, Some(Ok(()))) => (value == expected).then_some(new),
-            Did::Swap(expected, _, Some(Err(found))) => {
-                (found == value && found != expected).then_some(value)
+            Did::Swap(expected, _, Some(Err(actual))) => {
+                (actual == value && actual != expected).then_some(value)
             }
             Did::Differs(other) => (value != other).then_some(value),
         }
     }
 
-    fn found(&self) -> Option<Value> {
+    fn observed_value(&self) -> Option<Value> {
         match self.did {
-            Did::Read(found) | Did::Swap(_, _, Some(Err(found))) => Some(found),
+            Did::Read(actual) | Did::Swap(_, _, Some(Err(actual))) => Some(actual),
             // A swap without a response may have found `expected`, so the write of that value
             // matters.
             Did::Swap(expected, _, Some(Ok(())) | None) => Some(expected),
@@ -80,8 +83,8 @@ const STEPS_MAX: usize = 2_000_000;
 /// # Errors
 /// [`TooHard`] if the search would take too long.
 pub fn is_linearizable(calls: &[Call]) -> Result<bool, TooHard> {
-    let seen: BTreeSet<Value> = calls.iter().filter_map(Call::found).collect();
-    let hints = calls.iter().any(|call| matches!(call.did, Did::Differs(_)));
+    let observed: BTreeSet<Value> = calls.iter().filter_map(Call::observed_value).collect();
+    let has_differs = calls.iter().any(|call| matches!(call.did, Did::Differs(_)));
     let mut calls: Vec<Call> = calls
         .iter()
         .filter(|call| {
@@ -91,7 +94,7 @@ pub fn is_linearizable(calls: &[Call]) -> Result<bool, TooHard> {
             let (Did::Write(written) | Did::Swap(_, written, None)) = call.did else {
                 return true;
             };
-            !call.is_open() || hints || written.is_none() || seen.contains(&written)
+            !call.is_open() || has_differs || written.is_none() || observed.contains(&written)
         })
         .copied()
         .collect();
@@ -106,9 +109,9 @@ pub fn shortest(calls: &[Call]) -> Vec<Call> {
     let mut ends: Vec<u64> = calls.iter().map(|call| call.end).collect();
     ends.sort_unstable();
     for end in ends {
-        let until = calls.iter().filter(|call| call.begin <= end);
-        let until = until.map(|call| Call {
-            end: if call.end <= end { call.end } else { u64::MAX },
+        let prefix = calls.iter().filter(|call| call.begin <= end);
+        let prefix = prefix.map(|call| Call {
+            end: if call.end <= end { call.end } else { NO_RESPONSE },
             did: match call.did {
                 Did::Swap(old, new, _) if call.end > end => Did::Swap(old, new, None),
                 did => did,
@@ -116,11 +119,11 @@ pub fn shortest(calls: &[Call]) -> Vec<Call> {
             ..*call
         });
         // A read that has not ended says nothing.
-        let until = until.filter(|call| !(call.is_open() && matches!(call.did, Did::Read(_))));
-        let mut until: Vec<Call> = until.collect();
-        until.sort_by_key(|call| (call.end, call.begin));
-        if is_linearizable(&until) == Ok(false) {
-            return until;
+        let prefix = prefix.filter(|call| !(call.is_open() && matches!(call.did, Did::Read(_))));
+        let mut prefix: Vec<Call> = prefix.collect();
+        prefix.sort_by_key(|call| (call.end, call.begin));
+        if is_linearizable(&prefix) == Ok(false) {
+            return prefix;
         }
     }
     calls.to_vec()
@@ -133,20 +136,20 @@ struct Search<'a> {
 }
 
 /// The set of operations that have taken effect, as bits.
-struct Done {
+struct Linearized {
     words: Vec<u64>,
     /// All operations before this one are done.
     low: usize,
     /// The highest operation that was ever in the set.
     high: usize,
     /// Operations with a response that are not done.
-    left: usize,
+    remaining: usize,
 }
 
-impl Done {
+impl Linearized {
     fn new(calls: &[Call]) -> Self {
-        let left = calls.iter().filter(|call| !call.is_open()).count();
-        Self { words: vec![0; calls.len() / 64 + 1], low: 0, high: 0, left }
+        let remaining = calls.iter().filter(|call| !call.is_open()).count();
+        Self { words: vec![0; calls.len() / 64 + 1], low: 0, high: 0, remaining }
     }
 
     fn has(&self, number: usize) -> bool {
@@ -155,7 +158,7 @@ impl Done {
 
     fn add(&mut self, number: usize, call: &Call) {
         self.words[number / 64] |= 1 << (number % 64);
-        self.left -= usize::from(!call.is_open());
+        self.remaining -= usize::from(!call.is_open());
         self.high = self.high.max(number);
         while self.has(self.low) {
             self.low += 1;
@@ -164,7 +167,7 @@ impl Done {
 
     fn remove(&mut self, number: usize, call: &Call) {
         self.words[number / 64] &= !(1 << (number % 64));
-        self.left += usize::from(!call.is_open());
+        self.remaining += usize::from(!call.is_open());
         self.low = self.low.min(number);
     }
 
@@ -182,28 +185,28 @@ impl Done {
 
 impl Search<'_> {
     fn run(&mut self) -> Result<bool, TooHard> {
-        let mut done = Done::new(self.calls);
+        let mut linearized = Linearized::new(self.calls);
         let mut value: Value = None;
         // The operation taken at each level of the search, and the value before it.
-        let mut taken: Vec<(usize, Value)> = Vec::new();
+        let mut stack: Vec<(usize, Value)> = Vec::new();
         let mut from = 0;
         loop {
-            if done.left == 0 {
+            if linearized.remaining == 0 {
                 return Ok(true);
             }
             self.steps += 1;
             if self.steps > STEPS_MAX {
                 return Err(TooHard);
             }
-            match self.next(&mut done, value, from) {
+            match self.next(&mut linearized, value, from) {
                 Some((call, after)) => {
-                    taken.push((call, value));
+                    stack.push((call, value));
                     value = after;
                     from = 0;
                 }
                 None => {
-                    let Some((call, before)) = taken.pop() else { return Ok(false) };
-                    done.remove(call, &self.calls[call]);
+                    let Some((call, before)) = stack.pop() else { return Ok(false) };
+                    linearized.remove(call, &self.calls[call]);
                     value = before;
                     from = call + 1;
                 }
@@ -213,24 +216,29 @@ impl Search<'_> {
 
     /// Takes the next operation, from number `from` on, that fits and leads to a state not yet
     /// visited.
-    fn next(&mut self, done: &mut Done, value: Value, from: usize) -> Option<(usize, Value)> {
+    fn next(
+        &mut self,
+        linearized: &mut Linearized,
+        value: Value,
+        from: usize,
+    ) -> Option<(usize, Value)> {
         let mut first_end = u64::MAX;
-        for (number, call) in self.calls.iter().enumerate().skip(done.low) {
+        for (number, call) in self.calls.iter().enumerate().skip(linearized.low) {
             if call.begin > first_end {
                 break;
             }
-            if done.has(number) {
+            if linearized.has(number) {
                 continue;
             }
             if number >= from
                 && let Some(after) = call.apply(value)
             {
-                done.add(number, call);
-                let (low, words) = done.key();
+                linearized.add(number, call);
+                let (low, words) = linearized.key();
                 if self.visited.insert((low, words, after)) {
                     return Some((number, after));
                 }
-                done.remove(number, call);
+                linearized.remove(number, call);
             }
             first_end = first_end.min(call.end);
         }
@@ -272,7 +280,7 @@ mod tests {
         text.lines().map(str::trim).filter(|line| !line.is_empty()).map(call).collect()
     }
 
-    fn verdict(text: &str) -> bool {
+    fn check(text: &str) -> bool {
         is_linearizable(&history(text)).expect("small")
     }
 
@@ -299,7 +307,7 @@ mod tests {
             // Only a swap without a response shows that the write took effect.
             "0 1 w1\n2 - w2\n3 - c2?3\n5 6 r3",
         ] {
-            assert!(verdict(good), "{good}");
+            assert!(check(good), "{good}");
         }
     }
 
@@ -326,17 +334,17 @@ mod tests {
             "0 - w1\n1 2 r1\n3 4 w2\n5 6 r2\n7 8 r1",
             "0 1 w1\n2 3 w-\n4 5 r1",
         ] {
-            assert!(!verdict(bad), "{bad}");
+            assert!(!check(bad), "{bad}");
         }
     }
 
     #[test]
-    fn many_calls_without_an_answer_do_not_hinder() {
+    fn many_operations_without_a_response_stay_tractable() {
         let mut text = String::new();
         for number in 0..200 {
             text.push_str(&format!("{number} - w{number}\n"));
         }
-        assert!(verdict(&format!("{text}300 301 r7\n302 303 r9")));
-        assert!(!verdict(&format!("{text}300 301 r7\n302 303 r9\n304 305 r7")));
+        assert!(check(&format!("{text}300 301 r7\n302 303 r9")));
+        assert!(!check(&format!("{text}300 301 r7\n302 303 r9\n304 305 r7")));
     }
 }

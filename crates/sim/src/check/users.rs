@@ -15,6 +15,8 @@ const ROOT: &str = "root";
 const READ: i32 = 0;
 const WRITE: i32 = 1;
 const READWRITE: i32 = 2;
+/// The field numbers of the auth requests in etcd's `InternalRaftRequest`.
+const AUTH_FIELD_NUMBERS: std::ops::Range<u32> = 1000..1300;
 
 /// Users and roles after some entry of the log.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,24 +76,27 @@ impl Users {
         if revision < self.revision {
             return Err(Error::AuthOldRevision);
         }
-        let wanted = if writes { WRITE } else { READ };
+        let required = if writes { WRITE } else { READ };
         let roles = self.users.get(name).ok_or(Error::PermissionDenied)?;
         let permitted: Vec<&Permission> = roles
             .iter()
             .filter_map(|role| self.roles.get(role))
             .flatten()
-            .filter(|permission| [wanted, READWRITE].contains(&permission.perm_type))
+            .filter(|permission| [required, READWRITE].contains(&permission.perm_type))
             .collect();
         // Permissions can change only at these keys, so it is enough to check each of them.
-        let behind = |key: &[u8]| [key, &[0]].concat();
-        let edges = permitted
+        let next_key = |key: &[u8]| [key, &[0]].concat();
+        let boundaries = permitted
             .iter()
-            .flat_map(|it| [it.key.to_vec(), behind(&it.key), it.range_end.to_vec()]);
-        let mut asked = edges.filter(|edge| edge.as_slice() > key && holds(key, range_end, edge));
-        let is_permitted =
-            |asked: &[u8]| permitted.iter().any(|it| holds(&it.key, &it.range_end, asked));
+            .flat_map(|perm| [perm.key.to_vec(), next_key(&perm.key), perm.range_end.to_vec()]);
+        let mut point = boundaries.filter(|boundary| {
+            boundary.as_slice() > key && range_contains(key, range_end, boundary)
+        });
+        let is_permitted = |point: &[u8]| {
+            permitted.iter().any(|perm| range_contains(&perm.key, &perm.range_end, point))
+        };
         if roles.iter().any(|role| role == ROOT)
-            || is_permitted(key) && asked.all(|edge| is_permitted(&edge))
+            || is_permitted(key) && point.all(|boundary| is_permitted(&boundary))
         {
             Ok(())
         } else {
@@ -186,12 +191,12 @@ impl Users {
     /// # Errors
     /// The error that etcd returns; then nothing has changed.
     pub fn change(&mut self, caller: Caller<'_>, op: OpRef<'_>) -> Checked {
-        if op.number() < 1000 || op.number() >= 1300 {
+        if !AUTH_FIELD_NUMBERS.contains(&op.number()) {
             return Ok(());
         }
         if let OpRef::Authenticate(message) = op {
-            let login = pb::InternalAuthenticateRequest::decode(message).unwrap_or_default();
-            return match self.users.get(&login.name) {
+            let request = pb::InternalAuthenticateRequest::decode(message).unwrap_or_default();
+            return match self.users.get(&request.name) {
                 _ if !self.is_enabled => Err(Error::AuthNotEnabled),
                 None => Err(Error::AuthFailed),
                 Some(_) => Ok(()),
@@ -209,7 +214,7 @@ impl Users {
     }
 
     fn apply(&mut self, op: OpRef<'_>) -> Checked {
-        let is_safe = !self.is_enabled;
+        let is_auth_disabled = !self.is_enabled;
         match op {
             OpRef::AuthEnable(_) => {
                 let roles = self.users.get(ROOT).ok_or(Error::RootUserNotExist)?;
@@ -228,7 +233,7 @@ impl Users {
             }
             OpRef::AuthUserDelete(message) => {
                 let name = pb::AuthUserDeleteRequest::decode(message).unwrap_or_default().name;
-                if name == ROOT && !is_safe {
+                if name == ROOT && !is_auth_disabled {
                     return Err(Error::InvalidAuthMgmt);
                 }
                 self.users.remove(&name).ok_or(Error::UserNotFound)?;
@@ -249,7 +254,8 @@ impl Users {
             }
             OpRef::AuthUserRevokeRole(message) => {
                 let revoke = pb::AuthUserRevokeRoleRequest::decode(message).unwrap_or_default();
-                if (revoke.name.as_str(), revoke.role.as_str()) == (ROOT, ROOT) && !is_safe {
+                if (revoke.name.as_str(), revoke.role.as_str()) == (ROOT, ROOT) && !is_auth_disabled
+                {
                     return Err(Error::InvalidAuthMgmt);
                 }
                 let roles = self.users.get_mut(&revoke.name).ok_or(Error::UserNotFound)?;
@@ -265,7 +271,7 @@ impl Users {
             }
             OpRef::AuthRoleDelete(message) => {
                 let name = pb::AuthRoleDeleteRequest::decode(message).unwrap_or_default().role;
-                if name == ROOT && !is_safe {
+                if name == ROOT && !is_auth_disabled {
                     return Err(Error::InvalidAuthMgmt);
                 }
                 self.roles.remove(&name).ok_or(Error::RoleNotFound)?;
@@ -275,8 +281,8 @@ impl Users {
                 let grant = pb::AuthRoleGrantPermissionRequest::decode(message).unwrap_or_default();
                 let permissions = self.roles.get_mut(&grant.name).ok_or(Error::RoleNotFound)?;
                 let new = grant.perm.unwrap_or_default();
-                let same_key = permissions.iter_mut().find(|it| it.key == new.key);
-                match same_key.filter(|it| it.range_end == new.range_end) {
+                let same_key = permissions.iter_mut().find(|perm| perm.key == new.key);
+                match same_key.filter(|perm| perm.range_end == new.range_end) {
                     Some(old) => *old = new,
                     None => permissions.push(new),
                 }
@@ -286,7 +292,8 @@ impl Users {
                 let revoke = revoke.unwrap_or_default();
                 let permissions = self.roles.get_mut(&revoke.role).ok_or(Error::RoleNotFound)?;
                 let count = permissions.len();
-                permissions.retain(|it| it.key != revoke.key || it.range_end != revoke.range_end);
+                permissions
+                    .retain(|perm| perm.key != revoke.key || perm.range_end != revoke.range_end);
                 if permissions.len() == count {
                     return Err(Error::PermissionNotGranted);
                 }
@@ -298,10 +305,10 @@ impl Users {
 }
 
 /// Whether a key is in a range.
-fn holds(begin: &[u8], range_end: &[u8], key: &[u8]) -> bool {
+fn range_contains(start: &[u8], range_end: &[u8], key: &[u8]) -> bool {
     match range_end {
-        [] => key == begin,
-        [0] => key >= begin,
-        end => key >= begin && key < end,
+        [] => key == start,
+        [0] => key >= start,
+        end => key >= start && key < end,
     }
 }

@@ -3,15 +3,16 @@
 
 use super::PendingRequest;
 use super::request::Op;
-use crate::front_door::{DOOR_TICK, MEMORY_WINDOWS};
 use crate::nemesis::FaultEnd;
 use crate::plan::SECOND;
+use crate::request_id::{self, CLIENT_REACTOR};
 use crate::world::{Action, World};
+use crate::write_path::{ADMISSION_TICK, MEMORY_WINDOWS};
 
 /// Clients from this number on are not scheduled. They send requests only on demand.
 pub(super) const BULK_CLIENT: usize = 100;
 /// The client that must be served after the writes of another one were lost.
-const MODEST_CLIENT: usize = 200;
+const PROBE_CLIENT: usize = 200;
 /// Bursts are sized for the window, but at most for one of this size.
 pub(super) const WINDOW_MAX: u64 = 32 << 10;
 /// The ticks within which a member with a healthy quorum must serve a client. Lost writes time out
@@ -23,11 +24,11 @@ const RETRY_TICKS: u64 = 5;
 /// The keep-alives in a burst.
 const LOST_KEEP_ALIVES: usize = 8;
 
-/// The responses that `MODEST_CLIENT` is still waiting for.
+/// The responses that `PROBE_CLIENT` is still waiting for.
 #[derive(Debug, Default)]
 pub(super) struct Unserved {
     write: bool,
-    renewal: bool,
+    keep_alive: bool,
 }
 
 impl World {
@@ -45,17 +46,19 @@ impl World {
 
     /// Writes a short value through a member of any cluster.
     pub(crate) fn put_through(&mut self, node: usize) {
-        self.with_focus(self.cluster_of(node), |it| it.put_bulk(BULK_CLIENT, node, 10, SECOND));
+        self.with_cluster(self.cluster_of(node), |world| {
+            world.put_bulk(BULK_CLIENT, node, 10, SECOND)
+        });
     }
 
     fn put_bulk(&mut self, client: usize, node: usize, bytes: u64, timeout: u64) {
-        let op = Op::PutBulk(self.clients.number(), bytes);
+        let op = Op::PutBulk { value: self.clients.number(), bytes };
         self.send_extra_request(client, node, &op, timeout);
     }
 
     pub(super) fn send_extra_request(&mut self, client: usize, node: usize, op: &Op, timeout: u64) {
-        let id =
-            ((self.nodes[node].identity.metadata.node_id & 0xffff) << 48) | self.clients.number();
+        let member_id = self.nodes[node].identity.metadata.node_id;
+        let id = request_id::new(member_id, CLIENT_REACTOR, self.clients.number());
         let caller = if self.plan.has_users { "root" } else { "" };
         self.trace.log(self.now, || format!("c{client} {caller} asks m{node}: {op:?} ({id:x})"));
         let pending = PendingRequest {
@@ -63,10 +66,10 @@ impl World {
             node,
             incarnation: self.nodes[node].incarnation,
             cluster_id: self.cluster_id,
-            begin: self.now,
+            started_at: self.now,
             deadline: self.now + timeout,
-            floor: self.clients.floor,
-            think: 0,
+            min_revision: self.clients.min_revision,
+            think_time: 0,
             caller,
             op: op.clone(),
         };
@@ -78,8 +81,8 @@ impl World {
     /// Records that a bulk write or a keep-alive got a response.
     pub(super) fn record_served(&mut self, pending: &PendingRequest) {
         match pending.op {
-            _ if pending.client != MODEST_CLIENT => {}
-            Op::KeepAlive(_) => self.clients.unserved.renewal = false,
+            _ if pending.client != PROBE_CLIENT => {}
+            Op::KeepAlive(_) => self.clients.unserved.keep_alive = false,
             _ => self.clients.unserved.write = false,
         }
     }
@@ -88,7 +91,8 @@ impl World {
     /// and keep-alives. Once they are back, the member must serve another client in time.
     pub(crate) fn check_service_after_loss(&mut self) {
         self.run_until(self.now.max(self.stages_resume_at));
-        let voters: Vec<_> = self.members().into_iter().filter(|it| self.is_voter(*it)).collect();
+        let voters: Vec<_> =
+            self.members().into_iter().filter(|peer| self.is_voter(*peer)).collect();
         let Some(leader) = self.leader() else { return };
         if voters.len() < 2 {
             return;
@@ -96,22 +100,22 @@ impl World {
         let node = *self.rng.pick(&voters);
         let tick = self.plan.settings.tick.as_nanos() as u64;
         let lag = std::mem::replace(&mut self.plan.lag, 1);
-        let mut ways = vec![(node, leader)];
+        let mut links = vec![(node, leader)];
         let mut time = self.rng.between(tick / 2, 2 * tick);
         if node == leader {
             // The leader is cut off for long enough to be replaced.
             let others = (0..self.nodes.len()).filter(|other| *other != node);
-            ways = others.flat_map(|other| [(node, other), (other, node)]).collect();
+            links = others.flat_map(|other| [(node, other), (other, node)]).collect();
             time = 3 * tick * u64::from(self.plan.settings.election_ticks);
         }
         // The admission window grows while no result arrives, so lost writes can block others only
         // if they fill it at its maximum size.
         let fills_window = node != leader && self.plan.window <= WINDOW_MAX;
         if fills_window {
-            time += DOOR_TICK;
+            time += ADMISSION_TICK;
         }
-        self.trace.log(self.now, || format!("the connections {ways:?} break"));
-        for (from, to) in ways {
+        self.trace.log(self.now, || format!("the connections {links:?} break"));
+        for (from, to) in links {
             self.net.set_broken(from, to, true);
             self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
         }
@@ -122,24 +126,25 @@ impl World {
         } else {
             self.burst(node);
         }
-        let renewal = self.clients.leases.keys().next().map(|lease| Op::KeepAlive(*lease));
-        for op in renewal.iter().cycle().take(LOST_KEEP_ALIVES) {
+        let keep_alive = self.clients.leases.keys().next().map(|lease| Op::KeepAlive(*lease));
+        for op in keep_alive.iter().cycle().take(LOST_KEEP_ALIVES) {
             self.send_extra_request(BULK_CLIENT, node, op, 10 * SECOND);
         }
         self.run_until(self.now + time);
-        let leadership = |world: &Self| world.nodes[node].process.as_ref().map(|it| it.leadership);
+        let leadership =
+            |world: &Self| world.nodes[node].process.as_ref().map(|process| process.leadership);
         self.step_until(self.now + 60 * SECOND, "find their leader", |world| {
-            let leader = world.leader().and_then(|it| world.nodes[it].process.as_ref());
-            leader.is_some_and(|it| Some(it.leadership) == leadership(world))
+            let leader = world.leader().and_then(|index| world.nodes[index].process.as_ref());
+            leader.is_some_and(|process| Some(process.leadership) == leadership(world))
         });
         let before = leadership(self);
         let end = self.now + SERVED_TICKS * tick;
-        self.clients.unserved = Unserved { write: true, renewal: renewal.is_some() };
-        if let Some(op) = &renewal {
-            self.send_extra_request(MODEST_CLIENT, node, op, 10 * SECOND);
+        self.clients.unserved = Unserved { write: true, keep_alive: keep_alive.is_some() };
+        if let Some(op) = &keep_alive {
+            self.send_extra_request(PROBE_CLIENT, node, op, 10 * SECOND);
         }
         let is_served =
-            |world: &Self| !world.clients.unserved.write && !world.clients.unserved.renewal;
+            |world: &Self| !world.clients.unserved.write && !world.clients.unserved.keep_alive;
         while self.observer.violations.is_empty() && !is_served(self) {
             if leadership(self) != before {
                 // The duration of an election is unbounded.
@@ -154,11 +159,11 @@ impl World {
                 self.observer.violation(what);
                 break;
             }
-            self.put_bulk(MODEST_CLIENT, node, self.plan.window.min(WINDOW_MAX) / 4, 10 * SECOND);
+            self.put_bulk(PROBE_CLIENT, node, self.plan.window.min(WINDOW_MAX) / 4, 10 * SECOND);
             self.run_until(self.now + RETRY_TICKS * tick);
         }
         if is_served(self) {
-            self.count_fault("served after a loss");
+            self.count_event("served after lost writes");
         }
         self.plan.lag = lag;
     }

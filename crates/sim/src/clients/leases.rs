@@ -11,7 +11,7 @@ use crate::world::World;
 impl World {
     /// Checks the user's permissions against what the member has applied, and passes the keep-alive
     /// to its relay.
-    pub(super) fn renew(&mut self, node: usize, call: u64, caller: &str, lease: i64) {
+    pub(super) fn keep_alive(&mut self, node: usize, request_id: u64, caller: &str, lease: i64) {
         let Some(process) = &mut self.nodes[node].process else { return };
         let identity = users::identity(process, caller);
         let applier = &process.applier;
@@ -21,32 +21,37 @@ impl World {
         let expected = self.observer.expected_keep_alive(applier, &identity, lease);
         self.observer.check_authorisation(process.id, None, expected, Some(permitted));
         if permitted.is_ok() {
-            self.relay_request(node, call, Request::Renew(lease));
-        } else if let Some(pending) = self.take(node, call) {
+            self.relay_request(node, request_id, Request::Renew(lease));
+        } else if let Some(pending) = self.take_pending(node, request_id) {
             self.clients.failed += 1;
-            self.next_turn(&pending);
+            self.schedule_next_request(&pending);
         }
     }
 
-    pub(crate) fn handle_lease_response(&mut self, node: usize, call: u64, answer: &LeaseAnswer) {
-        let Some(pending) = self.take(node, call) else { return };
+    pub(crate) fn handle_lease_response(
+        &mut self,
+        node: usize,
+        request_id: u64,
+        response: &LeaseAnswer,
+    ) {
+        let Some(pending) = self.take_pending(node, request_id) else { return };
         self.trace.log(self.now, || {
-            format!("c{} gets the response to {call:x}: {answer:?}", pending.client)
+            format!("c{} gets the response to {request_id:x}: {response:?}", pending.client)
         });
         let (Op::KeepAlive(id) | Op::TimeToLive(id)) = pending.op else {
             unreachable!("only questions about leases are relayed")
         };
         self.record_served(&pending);
         let revoked_at = self.observer.revoked.get(&id).map(|revoked| revoked.at);
-        match answer {
+        match response {
             LeaseAnswer::Alive { .. } => {
-                self.clients.answered += 1;
-                if revoked_at.is_some_and(|at| at < pending.begin) {
+                self.clients.completed += 1;
+                if revoked_at.is_some_and(|at| at < pending.started_at) {
                     self.observer.violation(format!("lease {id} was renewed after it was revoked"));
                 }
                 let lease = self.clients.leases.get_mut(&id).expect("the lease is known");
                 if pending.op == Op::KeepAlive(id) {
-                    lease.renewed.push(pending.begin);
+                    lease.keep_alive_times.push(pending.started_at);
                 }
             }
             LeaseAnswer::NotFound if revoked_at.is_none() => {
@@ -54,6 +59,6 @@ impl World {
             }
             _ => self.clients.failed += 1,
         }
-        self.next_turn(&pending);
+        self.schedule_next_request(&pending);
     }
 }

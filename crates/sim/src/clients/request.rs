@@ -17,7 +17,7 @@ use crate::plan::SECOND;
 use crate::users;
 use crate::world::World;
 
-/// The number of kinds of requests, which is the length of `Plan::calls`.
+/// The number of kinds of requests, which is the length of `Plan::request_weights`.
 pub const KINDS: usize = 14;
 
 /// The maximum random padding in a value, in bytes.
@@ -26,28 +26,59 @@ const LARGE_VALUE_MAX: u64 = 100 << 10;
 /// A client operation. Keys are numbers; keys attached to leases have names of their own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Op {
-    Put(u64, u64),
+    Put {
+        key: u64,
+        value: u64,
+    },
     Get(u64),
     SerializableGet(u64),
     Delete(u64),
     /// Deletes the keys in this half-open range.
-    DeleteRange(u64, u64),
-    Swap(u64, Value, Bytes, u64),
-    PutTwo(u64, u64, u64),
+    DeleteRange {
+        from: u64,
+        to: u64,
+    },
+    Swap {
+        key: u64,
+        old: Value,
+        old_bytes: Bytes,
+        new: u64,
+    },
+    PutTwo {
+        key: u64,
+        other_key: u64,
+        value: u64,
+    },
     /// Puts a value of this number and size into a key that no client reads.
-    PutBulk(u64, u64),
+    PutBulk {
+        value: u64,
+        bytes: u64,
+    },
     /// Puts a key, and reads all keys as of a revision, in one transaction. With revision 0 it
     /// reads the state after the put.
-    PutAndLook(u64, u64, i64),
+    PutAndRange {
+        key: u64,
+        value: u64,
+        revision: i64,
+    },
     /// Puts a key, and then one with a lease that does not exist, in one transaction, which must
     /// fail.
-    PutWithUnknownLease(u64, u64),
+    PutWithUnknownLease {
+        key: u64,
+        value: u64,
+    },
     All,
-    Grant(i64, i64),
+    Grant {
+        lease: i64,
+        ttl: i64,
+    },
     KeepAlive(i64),
     TimeToLive(i64),
     Revoke(i64),
-    PutLeased(i64, u64),
+    PutLeased {
+        lease: i64,
+        value: u64,
+    },
     Compact(i64),
     /// Changes users or roles.
     Users(users::Change),
@@ -69,12 +100,12 @@ impl Op {
 impl Clients {
     fn value(&mut self, number: u64) -> Bytes {
         let mut text = number.to_string().into_bytes();
-        let mut longest = self.value_bytes;
+        let mut max_len = self.value_bytes;
         if self.rng.chance(self.large_values) {
-            longest = (100 * longest.max(200)).min(LARGE_VALUE_MAX);
+            max_len = (100 * max_len.max(200)).min(LARGE_VALUE_MAX);
             self.large += 1;
         }
-        let len = text.len() + self.rng.below(longest + 1) as usize;
+        let len = text.len() + self.rng.below(max_len + 1) as usize;
         text.resize(len, b'.');
         text.into()
     }
@@ -92,60 +123,56 @@ impl Clients {
             1 => Op::Get(key),
             2 => Op::SerializableGet(key),
             3 if self.deletes_ranges && self.rng.chance(400_000) => {
-                Op::DeleteRange(key, self.keys.min(key + self.rng.between(2, 6)))
+                Op::DeleteRange { from: key, to: self.keys.min(key + self.rng.between(2, 6)) }
             }
             3 => Op::Delete(key),
             4 => {
-                let (value, bytes) = self.seen.get(&key).cloned().unwrap_or_default();
-                Op::Swap(key, value, bytes, self.number())
+                let (value, bytes) = self.last_read.get(&key).cloned().unwrap_or_default();
+                Op::Swap { key, old: value, old_bytes: bytes, new: self.number() }
             }
-            5 => Op::PutTwo(key, self.rng.below(self.keys), self.number()),
+            5 => Op::PutTwo { key, other_key: self.rng.below(self.keys), value: self.number() },
             6 => Op::All,
             // A few leases that live long are a better test than many short ones.
-            kind @ 7..=10 => match self.some_lease(now) {
+            kind @ 7..=10 => match self.pick_lease(now) {
                 None => self.grant(),
                 Some(id) if kind == 8 || (kind == 7 && !self.rng.chance(300_000)) => {
                     Op::KeepAlive(id)
                 }
                 Some(_) if kind == 7 => self.grant(),
                 Some(id) if kind == 9 && self.rng.chance(300_000) => Op::Revoke(id),
-                Some(id) => Op::PutLeased(id, self.number()),
+                Some(id) => Op::PutLeased { lease: id, value: self.number() },
             },
             11 if self.rng.chance(200_000) => {
                 let back = if self.rng.chance(300_000) { 0 } else { self.rng.below(20) };
-                Op::Compact((self.floor - back as i64).max(1))
+                Op::Compact((self.min_revision - back as i64).max(1))
             }
             12 => {
-                let revision = (self.floor - self.rng.below(30) as i64).max(1);
+                let revision = (self.min_revision - self.rng.below(30) as i64).max(1);
                 let revision = if self.rng.chance(300_000) { 0 } else { revision };
-                Op::PutAndLook(key, self.number(), revision)
+                Op::PutAndRange { key, value: self.number(), revision }
             }
-            13 if self.rng.chance(300_000) => Op::PutWithUnknownLease(key, self.number()),
-            _ => Op::Put(key, self.number()),
+            13 if self.rng.chance(300_000) => Op::PutWithUnknownLease { key, value: self.number() },
+            _ => Op::Put { key, value: self.number() },
         }
     }
 
     fn grant(&mut self) -> Op {
         let number = self.number() as i64;
         let id = if self.rng.chance(300_000) { -number } else { number };
-        Op::Grant(id, self.rng.between(1, 5) as i64)
+        Op::Grant { lease: id, ttl: self.rng.between(1, 5) as i64 }
     }
 
     /// Picks one of the latest leases that are neither revoked nor long out of use.
-    fn some_lease(&mut self, now: u64) -> Option<i64> {
-        let incarnations = |lease: &Lease| {
-            !lease.is_given_up
-                && lease.renewed.iter().max().is_some_and(|at| at + 30 * SECOND > now)
+    fn pick_lease(&mut self, now: u64) -> Option<i64> {
+        let is_live = |lease: &Lease| {
+            !lease.is_revoke_requested
+                && lease.keep_alive_times.iter().max().is_some_and(|at| at + 30 * SECOND > now)
         };
-        let mut living: Vec<i64> = self
-            .leases
-            .iter()
-            .filter(|(_, lease)| incarnations(lease))
-            .map(|(id, _)| *id)
-            .collect();
-        living.sort_unstable_by_key(|id| id.abs());
-        let latest = &living[living.len().saturating_sub(4)..];
-        (!latest.is_empty()).then(|| *self.rng.pick(latest))
+        let mut live: Vec<i64> =
+            self.leases.iter().filter(|(_, lease)| is_live(lease)).map(|(id, _)| *id).collect();
+        live.sort_unstable_by_key(|id| id.abs());
+        let latest = &live[live.len().saturating_sub(4)..];
+        if latest.is_empty() { None } else { Some(*self.rng.pick(latest)) }
     }
 }
 
@@ -166,16 +193,16 @@ impl World {
             Some(Bytes::from(request.encode_to_vec()))
         };
         match op {
-            Op::Put(key, value) => {
+            Op::Put { key, value } => {
                 let request = put(key_of(*key), clients.value(*value), 0);
                 encoded(OpRef::Put(&Message::encode_to_vec(&request)))
             }
-            Op::PutLeased(lease, value) => {
+            Op::PutLeased { lease, value } => {
                 let key = format!("l{}", value % 5).into_bytes();
                 let request = put(key, clients.value(*value), *lease);
                 encoded(OpRef::Put(&Message::encode_to_vec(&request)))
             }
-            Op::PutBulk(value, bytes) => {
+            Op::PutBulk { value, bytes } => {
                 let text = format!("{value:.<0$}", *bytes as usize);
                 let request = put(bulk_key(*value), text.into(), 0);
                 encoded(OpRef::Put(&Message::encode_to_vec(&request)))
@@ -185,13 +212,13 @@ impl World {
                     pb::DeleteRangeRequest { key: key_of(*key).into(), ..Default::default() };
                 encoded(OpRef::DeleteRange(&Message::encode_to_vec(&request)))
             }
-            Op::DeleteRange(from, to) => {
+            Op::DeleteRange { from, to } => {
                 let key = key_of(*from).into();
                 let range_end = key_of(*to).into();
                 let request = pb::DeleteRangeRequest { key, range_end, prev_kv: true };
                 encoded(OpRef::DeleteRange(&Message::encode_to_vec(&request)))
             }
-            Op::PutTwo(one, other, value) => {
+            Op::PutTwo { key: one, other_key: other, value } => {
                 let value = clients.value(*value);
                 let keys = BTreeSet::from([*one, *other]);
                 let puts = keys.into_iter().map(|key| {
@@ -204,7 +231,7 @@ impl World {
                 }
                 encoded(OpRef::Txn(&Message::encode_to_vec(&request)))
             }
-            Op::PutAndLook(key, value, revision) => {
+            Op::PutAndRange { key, value, revision } => {
                 let range = pb::RangeRequest {
                     key: b"k".to_vec().into(),
                     range_end: b"l".to_vec().into(),
@@ -221,25 +248,25 @@ impl World {
                 ];
                 encoded(OpRef::Txn(&Message::encode_to_vec(&txn_of(ops))))
             }
-            Op::PutWithUnknownLease(key, value) => {
+            Op::PutWithUnknownLease { key, value } => {
                 let value = clients.value(*value);
                 let ops = [(key_of(*key), 0), (b"l0".to_vec(), i64::MAX)].map(|(key, lease)| {
                     pb::request_op::Request::RequestPut(put(key, value.clone(), lease))
                 });
                 encoded(OpRef::Txn(&Message::encode_to_vec(&txn_of(ops))))
             }
-            Op::Swap(key, old, bytes, new) => {
+            Op::Swap { key, old, old_bytes: bytes, new } => {
                 let value = clients.value(*new);
                 let request = swap(key_of(*key).into(), old.map(|_| bytes.clone()), value);
                 encoded(OpRef::Txn(&Message::encode_to_vec(&request)))
             }
-            Op::Grant(lease, ttl) => {
+            Op::Grant { lease, ttl } => {
                 let request = pb::LeaseGrantRequest { id: *lease, ttl: *ttl };
                 encoded(OpRef::LeaseGrant(&Message::encode_to_vec(&request)))
             }
             Op::Revoke(lease) => {
                 if let Some(lease) = clients.leases.get_mut(lease) {
-                    lease.is_given_up = true;
+                    lease.is_revoke_requested = true;
                 }
                 let request = pb::LeaseRevokeRequest { id: *lease };
                 encoded(OpRef::LeaseRevoke(&Message::encode_to_vec(&request)))

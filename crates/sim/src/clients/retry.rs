@@ -6,6 +6,7 @@ use api::{Code, Error};
 
 use super::PendingRequest;
 use super::bulk::BULK_CLIENT;
+use crate::request_id::{self, CLIENT_REACTOR};
 use crate::world::{Action, World};
 
 impl World {
@@ -30,15 +31,15 @@ impl World {
         if pending.deadline <= self.now || !(is_context_error || needs_token) {
             return false;
         }
-        let Some(pending) = self.take(node, id) else { return false };
+        let Some(pending) = self.take_pending(node, id) else { return false };
         // An entry with an outdated token is committed, and the observer checks that it changes
         // nothing.
         if is_context_error {
             self.clients.without_effect.push(id);
         }
-        let member = id >> 48;
-        let next = (member << 48) | self.clients.number();
-        self.count_fault("retried write");
+        let next =
+            request_id::new(request_id::member_of(id), CLIENT_REACTOR, self.clients.number());
+        self.count_event("retried write");
         self.trace
             .log(self.now, || format!("c{} retries {id:x} as {next:x}: {error:?}", pending.client));
         self.clients.pending.insert(next, pending.clone());

@@ -8,30 +8,30 @@ use replica::Event;
 use replica::heal::{Loss, Obstacle, Refusal, Verdict};
 
 use super::limits::UNPROVEN;
-use super::{corrupt_alarms, has_stray_row};
+use super::{corrupt_alarms, has_corrupt_record};
 use crate::plan::SECOND;
 use crate::world::{Action, Node, World};
 
 /// How long the members may take to heal after the faults have ended. The pauses between
 /// replacements count.
-const HEAL_WITHIN: u64 = 120 * SECOND;
+const HEALING_TIMEOUT: u64 = 120 * SECOND;
 /// How long a tie of hashes lasts before an operator acts.
 const TIE_MAX: u64 = 20 * SECOND;
 
 impl World {
     /// Records that the member of a node has lost its WAL, so its ID must never take part in Raft
     /// again.
-    pub(super) fn forget(&mut self, node: usize) {
-        self.observer.forgetful.insert(self.nodes[node].identity.metadata.node_id);
-        self.nodes[node].healer.is_log_hit = true;
+    pub(super) fn mark_wal_lost(&mut self, node: usize) {
+        self.observer.amnesiacs.insert(self.nodes[node].identity.metadata.node_id);
+        self.nodes[node].healer.has_lost_wal = true;
     }
 
     /// Checks that a member that requests its own replacement could not have been repaired.
-    pub(super) fn expect_lost_log(&mut self, node: usize) {
-        let Node { healer, host, incarnation, .. } = &self.nodes[node];
-        let is_intact = match self.has_scripted_losses() {
-            true => *incarnation > 0 && host.loss.is_none() && !self.joins(node),
-            false => healer.is_established && !healer.is_log_hit,
+    pub(super) fn check_wal_is_lost(&mut self, node: usize) {
+        let Node { healer, standby, incarnation, .. } = &self.nodes[node];
+        let is_intact = match self.has_scripted_data_loss() {
+            true => *incarnation > 0 && standby.loss.is_none() && !self.joins(node),
+            false => healer.is_persisted_by_peers && !healer.has_lost_wal,
         };
         if is_intact {
             self.observer.violation(format!("m{node} gives up its id, although its log is intact"));
@@ -39,21 +39,21 @@ impl World {
     }
 
     /// Checks that a member discards its data only for a valid reason.
-    pub(super) fn expect_corruption(&mut self, node: usize, name: &'static str) {
-        self.count_fault(name);
-        if !self.nodes[node].healer.is_hit {
+    pub(super) fn check_data_was_lost(&mut self, node: usize, name: &'static str) {
+        self.count_event(name);
+        if !self.nodes[node].healer.has_lost_data {
             self.observer.violation(format!("m{node} gives up sound data: {name}"));
         }
     }
 
-    pub(super) fn handle_refusal(&mut self, node: usize, refusal: &Refusal) {
+    pub(super) fn handle_rejection(&mut self, node: usize, rejection: &Refusal) {
         let is_expected = self.must_be_member(node);
         let healer = &mut self.nodes[node].healer;
-        healer.is_refused = true;
+        healer.is_rejected = true;
         // An operator starts a new member without knowing whether it was added. With standbys, a
         // switchover removes the initial members.
-        if is_expected && !healer.is_removed && !self.has_scripted_losses() {
-            self.observer.violation(format!("m{node} is refused: {refusal}"));
+        if is_expected && !healer.is_removed && !self.has_scripted_data_loss() {
+            self.observer.violation(format!("m{node} is refused: {rejection}"));
         }
         self.kill(node);
         self.after(2 * SECOND, Action::Boot(node));
@@ -64,8 +64,8 @@ impl World {
     /// [`World::check_healer`] finds it.
     pub(super) fn release_snapshot(&mut self, node: usize, message: Message) {
         let Some((monitor, process)) = self.nodes[node].monitor() else { return };
-        if has_stray_row(&process.reader) && monitor.verdict() == Some(Verdict::Unknown) {
-            self.faults.insert(self.snapshot_limit(), 1);
+        if has_corrupt_record(&process.reader) && monitor.verdict() == Some(Verdict::Unknown) {
+            self.event_counts.insert(self.snapshot_limitation(), 1);
             let status = SnapshotStatus::Failure;
             return self.send_event(node, Event::SnapshotSent { to: message.to, status });
         }
@@ -78,28 +78,28 @@ impl World {
     /// Checks that corruption neither spreads nor passes a hash check, and records when a member is
     /// healed.
     pub(super) fn check_healer(&mut self, node: usize) {
-        let place = &self.nodes[node];
-        let Some((monitor, process)) = place.monitor() else { return };
+        let host = &self.nodes[node];
+        let Some((monitor, process)) = host.monitor() else { return };
         let is_confirmed = monitor.verdict() == Some(Verdict::Confirmed);
         if self.has_mistakes() {
-            return self.note_successor(node, is_confirmed);
+            return self.record_replacement_progress(node, is_confirmed);
         }
-        if has_stray_row(&process.reader) {
-            if is_confirmed || !place.healer.is_hit {
+        if has_corrupt_record(&process.reader) {
+            if is_confirmed || !host.healer.has_lost_data {
                 self.observer.violation(format!("m{node} has accepted damaged data"));
             }
-        } else if (place.healer.is_hit || !place.healer.is_established)
-            && !self.has_scripted_losses()
+        } else if (host.healer.has_lost_data || !host.healer.is_persisted_by_peers)
+            && !self.has_scripted_data_loss()
             && is_confirmed
-            && place.serves()
-            && self.is_stored(process.id, place.host.bound.is_some())
+            && host.serves()
+            && self.is_member_persisted(process.id, host.standby.is_enabled())
         {
-            let event = if place.host.bound.is_some() { "standby healed" } else { "member healed" };
+            let event = if host.standby.is_enabled() { "standby healed" } else { "member healed" };
             let healer = &mut self.nodes[node].healer;
-            healer.is_established = true;
-            healer.is_log_hit = false;
-            if std::mem::take(&mut healer.is_hit) {
-                self.count_fault(event);
+            healer.is_persisted_by_peers = true;
+            healer.has_lost_wal = false;
+            if std::mem::take(&mut healer.has_lost_data) {
+                self.count_event(event);
             }
         }
     }
@@ -107,14 +107,16 @@ impl World {
     /// Whether the databases of all healthy initial members show `id` as a voter, or a standby,
     /// that has run. Until then a power failure can make them forget the promotion, so the cluster
     /// cannot tolerate the next loss yet.
-    fn is_stored(&self, id: u64, is_standby: bool) -> bool {
-        let stored = |place: &Node| {
-            let file = place.process.as_ref()?.reader.backend().snapshot();
+    fn is_member_persisted(&self, id: u64, is_standby: bool) -> bool {
+        let stored = |host: &Node| {
+            let file = host.process.as_ref()?.reader.backend().snapshot();
             Member::from_json(file.get(Bucket::Members.name(), hex(id).as_bytes()).ok()??).ok()
         };
-        let mut sound = self.nodes[..self.plan.members].iter().filter(|place| !place.healer.is_hit);
-        sound.all(|place| {
-            stored(place).is_some_and(|it| it.is_published() && it.is_learner == is_standby)
+        let mut healthy =
+            self.nodes[..self.plan.members].iter().filter(|host| !host.healer.has_lost_data);
+        healthy.all(|host| {
+            stored(host)
+                .is_some_and(|member| member.is_published() && member.is_learner == is_standby)
         })
     }
 
@@ -122,17 +124,18 @@ impl World {
     /// alarm is left.
     pub(crate) fn await_healing(&mut self) {
         self.count_run_with_losses();
-        let begin = self.now;
-        self.step_until(begin + HEAL_WITHIN, "heal", |world| {
-            world.is_healed() || (world.now > begin + TIE_MAX && world.known_limit().is_some())
+        let started_at = self.now;
+        self.step_until(started_at + HEALING_TIMEOUT, "heal", |world| {
+            world.is_healed()
+                || (world.now > started_at + TIE_MAX && world.known_limitation().is_some())
         });
-        if let Some(limit) = self.known_limit()
+        if let Some(limit) = self.known_limitation()
             && !self.is_healed()
         {
-            self.count_fault(limit);
+            self.count_event(limit);
             self.wipe_corrupted();
         }
-        self.step_until(self.now + HEAL_WITHIN, "heal", Self::is_healed);
+        self.step_until(self.now + HEALING_TIMEOUT, "heal", Self::is_healed);
     }
 
     /// Whether a node must end as a member. The addition of any other may have been lost.
@@ -142,15 +145,16 @@ impl World {
 
     pub(crate) fn is_healed(&self) -> bool {
         let members = self.members();
-        let is_sound = |node: &usize| {
-            let place = &self.nodes[*node];
-            let is_calm = place.process.as_ref().is_some_and(|it| corrupt_alarms(it).is_empty());
-            is_calm && !place.is_weak() && self.is_voter(*node) == place.host.bound.is_none()
+        let is_healthy = |node: &usize| {
+            let host = &self.nodes[*node];
+            let has_no_alarm =
+                host.process.as_ref().is_some_and(|process| corrupt_alarms(process).is_empty());
+            has_no_alarm && !host.is_at_risk() && self.is_voter(*node) != host.standby.is_enabled()
         };
         (0..self.nodes.len())
             .filter(|node| self.must_be_member(*node))
             .all(|node| members.contains(&node))
-            && members.iter().all(is_sound)
+            && members.iter().all(is_healthy)
     }
 
     /// Whether the leader finds no majority for a hash, which happens if a deciding voter needs a
@@ -162,25 +166,25 @@ impl World {
 
     /// Why the members need an operator, if they do. An etcd member reports no history, so it
     /// cannot prove that it has all data of a corrupted member.
-    fn known_limit(&self) -> Option<&'static str> {
-        let is_unproven = |place: &Node| {
-            let keeps_data = match place.monitor() {
+    fn known_limitation(&self) -> Option<&'static str> {
+        let is_unproven = |host: &Node| {
+            let keeps_data = match host.monitor() {
                 Some((monitor, _)) => monitor.verdict() == Some(Verdict::Diverged),
-                None => place.obstacle() == Some(Obstacle::OtherHistory),
+                None => host.blocker() == Some(Obstacle::OtherHistory),
             };
-            keeps_data && place.has_silent_corruption()
+            keeps_data && host.has_silent_corruption()
         };
         if self.has_etcd() && self.nodes.iter().any(is_unproven) {
             return Some(UNPROVEN);
         }
-        self.is_tied().then_some(self.tie_limit())
+        self.is_tied().then_some(self.tie_limitation())
     }
 
     /// Wipes the corrupted members, as the log message advises.
     fn wipe_corrupted(&mut self) {
         for node in 0..self.nodes.len() {
             if self.nodes[node].has_silent_corruption() {
-                self.empty_disk(node);
+                self.wipe_disk(node);
                 self.after(0, Action::Boot(node));
             }
         }
@@ -189,33 +193,33 @@ impl World {
     /// Ends some runs with a loss that must not be healed.
     pub(crate) fn inject_unrecoverable_loss(&mut self) {
         match self.rng.below(4) {
-            0 => self.empty_majority(),
-            1 => self.remove_and_empty(),
+            0 => self.wipe_majority(),
+            1 => self.remove_and_wipe(),
             _ => {}
         }
     }
 
     /// The wiped members must not start, whether or not they reach the survivor.
-    fn empty_majority(&mut self) {
-        self.count_fault("majority emptied");
-        let emptied = 0..self.members().len().div_ceil(2).min(self.plan.members - 1);
-        let is_majority = 2 * emptied.len() >= self.members().len();
+    fn wipe_majority(&mut self) {
+        self.count_event("majority wiped");
+        let wiped = 0..self.members().len().div_ceil(2).min(self.plan.members - 1);
+        let is_majority = 2 * wiped.len() >= self.members().len();
         for node in self.running() {
             self.kill(node);
-            let is_emptied = emptied.contains(&node);
-            if is_emptied {
-                self.empty_disk(node);
+            let is_wiped = wiped.contains(&node);
+            if is_wiped {
+                self.wipe_disk(node);
             }
-            self.after(if is_emptied { 0 } else { 2 * SECOND }, Action::Boot(node));
+            self.after(if is_wiped { 0 } else { 2 * SECOND }, Action::Boot(node));
         }
         self.run_until(self.now + 4 * SECOND);
-        if is_majority && self.nodes[emptied].iter().any(|place| place.process.is_some()) {
+        if is_majority && self.nodes[wiped].iter().any(|host| host.process.is_some()) {
             self.observer.violation("an emptied member has started without a quorum".to_owned());
         }
     }
 
     /// A member that an operator has removed must stay out, whether its data is gone or corrupted.
-    fn remove_and_empty(&mut self) {
+    fn remove_and_wipe(&mut self) {
         let Some(leader) = self.leader() else { return };
         let node = (leader + 1) % self.plan.members;
         if !self.heals(node) {
@@ -224,20 +228,24 @@ impl World {
         let id = self.nodes[node].identity.metadata.node_id;
         self.kill(node);
         match self.rng.chance(500_000) {
-            true => self.empty_disk(node),
+            true => self.wipe_disk(node),
             false => {
                 self.nodes[node].files().record_loss(Loss::Entries, "").expect("the disk works")
             }
         }
         // No start that is still scheduled may come before the removal.
         self.nodes[node].healer.is_removed = true;
-        self.nodes[node].is_gone = true;
+        self.nodes[node].stays_down = true;
         self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
-        self.step_until(self.now + HEAL_WITHIN, "remove", |it| it.knows_as_removed(leader, node));
-        self.nodes[node].is_gone = false;
+        self.step_until(self.now + HEALING_TIMEOUT, "remove", |world| {
+            world.knows_removed(leader, node)
+        });
+        self.nodes[node].stays_down = false;
         self.after(0, Action::Boot(node));
-        let is_refused = |place: &Node| place.healer.is_refused;
-        self.step_until(self.now + HEAL_WITHIN, "refuse", |it| is_refused(&it.nodes[node]));
-        self.count_fault("removed member refused");
+        let is_rejected = |host: &Node| host.healer.is_rejected;
+        self.step_until(self.now + HEALING_TIMEOUT, "refuse", |world| {
+            is_rejected(&world.nodes[node])
+        });
+        self.count_event("removed member rejected");
     }
 }

@@ -35,9 +35,9 @@ impl World {
             return false;
         }
         self.add_spare_node();
-        self.nodes[node].is_gone = false;
+        self.nodes[node].stays_down = false;
         self.after(0, Action::Boot(node));
-        self.count_fault("member joins");
+        self.count_event("member joins");
         true
     }
 }

@@ -1,29 +1,33 @@
 //! The known limitations of self-healing, and how often runs may hit them.
 
-use crate::coverage::Ceiling;
+use crate::coverage::FrequencyCap;
 use crate::features::Feature;
 use crate::world::World;
 
 const WITHOUT_AUTO_FREE: &str = "run with losses of data, without auto-free";
 const WITH_AUTO_FREE: &str = "run with losses of data, with auto-free";
-const BESIDE_ETCD: &str = "run with losses of data, beside etcd";
+const WITH_ETCD_MEMBER: &str = "run with losses of data, beside etcd";
 
 const TIE: &str = "known limit: a tie of hashes needs an operator";
-const UNCONTRADICTED: &str = "known limit: no voter could contradict a wrong snapshot";
+const UNDETECTABLE: &str = "known limit: no voter could contradict a wrong snapshot";
 const TIE_WITH_AUTO_FREE: &str = "known limit: with auto-free, a tie of hashes needs an operator";
-const UNCONTRADICTED_WITH_AUTO_FREE: &str =
+const UNDETECTABLE_WITH_AUTO_FREE: &str =
     "known limit: with auto-free, no voter could contradict a wrong snapshot";
 pub(super) const UNPROVEN: &str = "known limit: beside etcd, a wrong hash needs an operator";
 
 /// With auto-free, the simulated members compact several times between two hash checks. A corrupted
 /// member then cannot compare its data with the last confirmed hash, so these runs have ceilings of
 /// their own.
-pub(crate) const CEILINGS: [Ceiling; 5] = [
-    Ceiling { name: TIE, among: Some(WITHOUT_AUTO_FREE), per_thousand: 8 },
-    Ceiling { name: UNCONTRADICTED, among: Some(WITHOUT_AUTO_FREE), per_thousand: 2 },
-    Ceiling { name: TIE_WITH_AUTO_FREE, among: Some(WITH_AUTO_FREE), per_thousand: 50 },
-    Ceiling { name: UNCONTRADICTED_WITH_AUTO_FREE, among: Some(WITH_AUTO_FREE), per_thousand: 10 },
-    Ceiling { name: UNPROVEN, among: Some(BESIDE_ETCD), per_thousand: 100 },
+pub(crate) const FREQUENCY_CAPS: [FrequencyCap; 5] = [
+    FrequencyCap { name: TIE, among: Some(WITHOUT_AUTO_FREE), per_thousand: 8 },
+    FrequencyCap { name: UNDETECTABLE, among: Some(WITHOUT_AUTO_FREE), per_thousand: 2 },
+    FrequencyCap { name: TIE_WITH_AUTO_FREE, among: Some(WITH_AUTO_FREE), per_thousand: 50 },
+    FrequencyCap {
+        name: UNDETECTABLE_WITH_AUTO_FREE,
+        among: Some(WITH_AUTO_FREE),
+        per_thousand: 10,
+    },
+    FrequencyCap { name: UNPROVEN, among: Some(WITH_ETCD_MEMBER), per_thousand: 100 },
 ];
 
 impl World {
@@ -33,17 +37,17 @@ impl World {
 
     /// Counts this run among those that could hit the known limitations.
     pub(super) fn count_run_with_losses(&mut self) {
-        self.count_fault(if self.has_auto_free() { WITH_AUTO_FREE } else { WITHOUT_AUTO_FREE });
+        self.count_event(if self.has_auto_free() { WITH_AUTO_FREE } else { WITHOUT_AUTO_FREE });
         if self.has_etcd() {
-            self.count_fault(BESIDE_ETCD);
+            self.count_event(WITH_ETCD_MEMBER);
         }
     }
 
-    pub(super) fn tie_limit(&self) -> &'static str {
+    pub(super) fn tie_limitation(&self) -> &'static str {
         if self.has_auto_free() { TIE_WITH_AUTO_FREE } else { TIE }
     }
 
-    pub(super) fn snapshot_limit(&self) -> &'static str {
-        if self.has_auto_free() { UNCONTRADICTED_WITH_AUTO_FREE } else { UNCONTRADICTED }
+    pub(super) fn snapshot_limitation(&self) -> &'static str {
+        if self.has_auto_free() { UNDETECTABLE_WITH_AUTO_FREE } else { UNDETECTABLE }
     }
 }

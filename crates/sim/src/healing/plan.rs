@@ -11,7 +11,7 @@ impl Plan {
     /// [`Fault::Wipe`].
     pub(crate) fn add_healing(&mut self, rng: &mut Rng) {
         let others: u64 = self.weights.kinds.iter().sum();
-        self.leave_out_operator();
+        self.disable_operator_faults();
         self.members = self.members.max(3);
         self.faults_for += 2 * SECOND;
         self.weights.interval = self.weights.interval.min(SECOND);

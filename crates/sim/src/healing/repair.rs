@@ -8,7 +8,7 @@ use bytes::Bytes;
 use platform::File;
 use replica::heal::{self, Step};
 
-use super::inquiry::Round;
+use super::peer_queries::Round;
 use super::{Task, url};
 use crate::world::{Node, World};
 
@@ -16,7 +16,7 @@ impl Node {
     /// A reader for the records that it serves to peers.
     pub(super) fn rows(&self) -> Option<backend::Reader> {
         match &self.healer.task {
-            Some(Task::Clearance { clearance, .. }) => clearance.rows(),
+            Some(Task::Recovery { recovery, .. }) => recovery.rows(),
             _ if self.runs_etcd => None,
             _ => Some(self.process.as_ref()?.reader.backend().clone()),
         }
@@ -33,30 +33,30 @@ impl World {
     /// Repairs the pages of a member that runs.
     pub(super) fn repair_running(&mut self, node: usize) -> io::Result<()> {
         let Some(rows) = self.nodes[node].rows() else { return Ok(()) };
-        let mut mender = Mender::new(bolt::ReadTx::clone(&rows.snapshot()));
+        let mut repairer = Mender::new(bolt::ReadTx::clone(&rows.snapshot()));
         for (_, donor) in self.donors(node) {
-            let mended = mender.mend(|question| Some(donor.rows_for(&question)));
-            self.note_mended(node, mended.map_err(io::Error::other)?.len());
+            let repaired = repairer.mend(|query| Some(donor.rows_for(&query)));
+            self.record_repaired_pages(node, repaired.map_err(io::Error::other)?.len());
         }
         Ok(())
     }
 
     /// Repairs the pages of a member that waits for its startup recovery.
-    pub(super) fn repair_waiting(&mut self, node: usize) -> io::Result<()> {
+    pub(super) fn repair_during_recovery(&mut self, node: usize) -> io::Result<()> {
         let donors = self.donors(node);
-        let Some(Task::Clearance { clearance, .. }) = &mut self.nodes[node].healer.task else {
+        let Some(Task::Recovery { recovery, .. }) = &mut self.nodes[node].healer.task else {
             return Ok(());
         };
-        let mended = clearance.mend(|url, question| {
-            donors.iter().find(|(at, _)| at == url).map(|(_, rows)| rows.rows_for(&question))
+        let repaired = recovery.mend(|url, query| {
+            donors.iter().find(|(at, _)| at == url).map(|(_, rows)| rows.rows_for(&query))
         })?;
-        self.note_mended(node, mended.len());
+        self.record_repaired_pages(node, repaired.len());
         Ok(())
     }
 
-    fn note_mended(&mut self, node: usize, pages: usize) {
+    fn record_repaired_pages(&mut self, node: usize, pages: usize) {
         if pages > 0 {
-            self.count_fault("page mended");
+            self.count_event("page repaired");
             self.trace.log(self.now, || format!("m{node} has mended {pages} pages"));
         }
     }
@@ -82,42 +82,43 @@ impl World {
             file.write_all_at(&database, 0)?;
             file.sync_all()?;
         }
-        let answers = self.answers(node, round, revision);
+        let responses = self.collect_responses(node, round, revision);
         self.maybe_interrupt_copy(node);
-        let Some(Task::Clearance { clearance, .. }) = &mut self.nodes[node].healer.task else {
+        let Some(Task::Recovery { recovery, .. }) = &mut self.nodes[node].healer.task else {
             unreachable!("a clearance has asked for the copy");
         };
-        let step = clearance.take_copy(&answers)?;
-        self.count_fault(if matches!(step, Step::Start(_)) {
+        let step = recovery.take_copy(&responses)?;
+        self.count_event(if matches!(step, Step::Start(_)) {
             "database copied"
         } else {
-            "copy refused"
+            "database copy rejected"
         });
         Ok(step)
     }
 
     /// Records the handshake that a member's transport sends before a message.
-    pub(crate) fn introduce(&mut self, node: usize) {
+    pub(crate) fn record_handshake(&mut self, node: usize) {
         let Node { process, healer, .. } = &mut self.nodes[node];
         if let Some(history) = process.as_ref().and_then(|process| process.history.as_ref()) {
-            healer.introduction = history.introduction();
+            healer.handshake = history.introduction();
         } else if healer.task.is_some() {
-            healer.introduction.clear();
+            healer.handshake.clear();
         }
     }
 
     /// Whether the receiver of a message rejects it because of the sender's history.
-    pub(crate) fn refuses_history(&mut self, from: usize, to: usize) -> bool {
+    pub(crate) fn rejects_history(&mut self, from: usize, to: usize) -> bool {
         let history = self.nodes[to].process.as_ref().and_then(|process| process.history.as_ref());
-        let refuses = history.is_some_and(|it| !it.admits(&self.nodes[from].healer.introduction));
-        if refuses {
-            self.nodes[to].healer.has_refused = true;
-            self.count_fault("message of another history");
+        let rejects =
+            history.is_some_and(|history| !history.admits(&self.nodes[from].healer.handshake));
+        if rejects {
+            self.nodes[to].healer.has_rejected_message = true;
+            self.count_event("message from a diverged history");
             if !self.has_mistakes() {
                 self.observer
                     .violation(format!("m{to} refuses m{from}, which has the same history"));
             }
         }
-        refuses
+        rejects
     }
 }

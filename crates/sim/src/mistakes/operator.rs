@@ -7,9 +7,9 @@ use cluster::{Cluster, Member, member_id, promote_context};
 use platform::MemDisk;
 use raft::ConfChangeType;
 
-use super::rule::Causes;
+use super::safety::LossCauses;
 use super::writes::{Acknowledgements, Writes};
-use super::{Act, volume};
+use super::{ScheduledAction, volume};
 use crate::healing::url;
 use crate::plan::MS;
 use crate::world::{Action, Node, World};
@@ -21,7 +21,7 @@ const TRY_INTERVAL: u64 = 400 * MS;
 /// What the operator keeps outside of the machines, and what the simulator knows of the run.
 #[derive(Debug, Default)]
 pub struct Operator {
-    pub(super) receipts: Acknowledgements,
+    pub(super) acks: Acknowledgements,
     /// The databases of the snapshots by number, each with the writes whose values were wrong in
     /// its source.
     backups: BTreeMap<usize, (Vec<u8>, Writes)>,
@@ -29,29 +29,29 @@ pub struct Operator {
     targets: BTreeMap<usize, u64>,
     /// The numbers of the membership changes that have taken effect.
     pub(super) changes: BTreeSet<usize>,
-    pub(super) causes: Causes,
+    pub(super) causes: LossCauses,
     /// What is wrong with the state that a node has served.
-    pub(super) unreal: BTreeMap<usize, String>,
+    pub(super) invalid_states: BTreeMap<usize, String>,
     /// The maximum additional startup delay.
     pub(super) start_delay: u64,
     /// When the operator next requests a membership change.
     pub(super) busy_until: u64,
     /// The node of each ID that has run.
-    pub(super) homes: BTreeMap<u64, usize>,
+    pub(super) node_by_id: BTreeMap<u64, usize>,
     /// Whether a member has started empty under an ID that had run before.
-    pub(super) has_forgetful_member: bool,
+    pub(super) has_amnesiac_member: bool,
 }
 
 /// The flags and the volumes of a node.
 #[derive(Debug, Default)]
-pub struct Machine {
+pub struct Deployment {
     /// `--initial-cluster-state=existing`.
-    pub(crate) says_existing: bool,
+    pub(crate) state_is_existing: bool,
     /// The nodes in `--initial-cluster`, if they are not the initial members.
     pub(crate) initial_nodes: Option<Vec<usize>>,
     /// Whether `--force-new-cluster` is in the configuration, and whether the process was started
     /// with it.
-    pub(crate) says_force: bool,
+    pub(crate) force_in_config: bool,
     pub(super) runs_forced: bool,
     /// The writes that the WAL had before the last forced start.
     pub(super) logged_before_force: Writes,
@@ -59,30 +59,30 @@ pub struct Machine {
     pub(super) restarts_itself: bool,
     /// No process starts before this time.
     pub(crate) ready_at: u64,
-    pub(super) is_cut: bool,
+    pub(super) is_partitioned: bool,
     /// When something other than self-healing last made the process unavailable to its peers.
-    pub(super) struck_at: u64,
+    pub(super) disrupted_at: u64,
     /// Whether self-healing has stopped the member or proposed to remove it, and no member votes in
     /// its place yet.
     pub(super) is_being_replaced: bool,
     /// Whether another member was lost for good during that time.
-    pub(super) is_hit_in_replacement: bool,
-    /// Whether the operator has put the data of a replaced ID in the place of its successor's.
+    pub(super) had_loss_during_replacement: bool,
+    /// Whether the operator has overwritten a replacement with the data of the replaced ID.
     pub(super) has_old_data: bool,
     /// Whether its volume was exchanged during its replacement.
     pub(super) has_lost_journal: bool,
     /// The IDs that self-healing has proposed to remove.
     pub(crate) replaced: BTreeSet<u64>,
     /// What the simulator knows of the mounted volume.
-    pub(super) facts: VolumeMetadata,
+    pub(super) volume: VolumeMetadata,
     pub(super) unmounted: Option<(MemDisk, VolumeMetadata)>,
     image: Option<(MemDisk, VolumeMetadata)>,
 }
 
-impl Machine {
+impl Deployment {
     pub(super) fn end_replacement(&mut self) {
         self.is_being_replaced = false;
-        self.is_hit_in_replacement = false;
+        self.had_loss_during_replacement = false;
     }
 }
 
@@ -92,16 +92,16 @@ pub(super) struct VolumeMetadata {
     /// The ID under which it has last run; 0 if it has not.
     pub(super) id: u64,
     /// The writes in its files when startup recovery began.
-    pub(super) held: Writes,
-    /// The writes that were quarantined, as long as no verified successor has them.
-    pub(super) owed: Writes,
+    pub(super) before_recovery: Writes,
+    /// The writes that were quarantined, as long as no verified replacement has them.
+    pub(super) quarantined: Writes,
     /// The writes that were lost to page corruption.
-    pub(super) erased: Writes,
+    pub(super) lost_to_corruption: Writes,
     /// The writes whose values the hardware has changed, here or where no voter could contradict
     /// them.
-    pub(super) rotten: Writes,
-    /// Whether its data is a successor's copy, or a restored backup, that no majority has confirmed
-    /// yet.
+    pub(super) corrupted: Writes,
+    /// Whether its data is a replacement's copy, or a restored backup, that no majority has
+    /// confirmed yet.
     pub(super) is_copied: bool,
     pub(super) is_restored: bool,
 }
@@ -110,16 +110,21 @@ impl World {
     /// Makes a spare node and one for copies, and queues all actions.
     pub(super) fn prepare_schedule(&mut self) {
         (0..2).for_each(|_| self.add_spare_node());
-        self.observer.is_blind = true;
-        let acts = self.plan.schedule.as_ref().map(|it| it.acts.clone()).unwrap_or_default();
-        for (number, (at, act)) in acts.into_iter().enumerate() {
-            let (takes_place, list) = match act {
-                Act::Write(_) | Act::Compact(_) => {
-                    (self.mask.has_call(number as u64), &mut self.clients.made)
+        self.observer.checks_disabled = true;
+        let actions = self
+            .plan
+            .schedule
+            .as_ref()
+            .map(|schedule| schedule.actions.clone())
+            .unwrap_or_default();
+        for (number, (at, action)) in actions.into_iter().enumerate() {
+            let (is_selected, list) = match action {
+                ScheduledAction::Write(_) | ScheduledAction::Compact(_) => {
+                    (self.mask.has_call(number as u64), &mut self.clients.request_steps)
                 }
                 _ => (self.mask.has_fault(number as u64), &mut self.faults_injected),
             };
-            if takes_place {
+            if is_selected {
                 list.push(number as u64);
                 self.after(at, Action::Scheduled(number, TRIES));
             }
@@ -127,100 +132,116 @@ impl World {
     }
 
     /// Executes a scheduled action. A membership change is tried up to `tries` times.
-    pub(crate) fn perform_act(&mut self, number: usize, tries: u64) {
-        let Some((_, act)) = self.plan.schedule.as_ref().map(|it| it.acts[number]) else { return };
-        if tries == TRIES && !matches!(act, Act::Write(_)) {
-            self.trace.log(self.now, || format!("ACT {number}: {act:?}"));
+    pub(crate) fn run_scheduled(&mut self, number: usize, tries: u64) {
+        let Some((_, action)) =
+            self.plan.schedule.as_ref().map(|schedule| schedule.actions[number])
+        else {
+            return;
+        };
+        if tries == TRIES && !matches!(action, ScheduledAction::Write(_)) {
+            self.trace.log(self.now, || format!("ACT {number}: {action:?}"));
         }
-        match act {
-            Act::Write(_) | Act::Compact(_) | Act::Cut(_) | Act::Reconnect | Act::Start(_) => {
-                self.carry_out(number, act, tries);
+        match action {
+            ScheduledAction::Write(_)
+            | ScheduledAction::Compact(_)
+            | ScheduledAction::Cut(_)
+            | ScheduledAction::Reconnect
+            | ScheduledAction::Start(_) => {
+                self.execute_scheduled(number, action, tries);
             }
-            _ => self.with_causes(|world| world.carry_out(number, act, tries)),
+            _ => self.track_losses(|world| world.execute_scheduled(number, action, tries)),
         }
     }
 
-    fn carry_out(&mut self, number: usize, act: Act, tries: u64) {
+    fn execute_scheduled(&mut self, number: usize, action: ScheduledAction, tries: u64) {
         // The same action must hit the same write in all runs of a seed.
         let choice = || member_id(&[], &number.to_string());
-        match act {
-            Act::Write(wanted) => {
-                self.endpoint(wanted).into_iter().for_each(|it| self.write(it, number as u64));
+        match action {
+            ScheduledAction::Write(preferred) => {
+                self.endpoint(preferred)
+                    .into_iter()
+                    .for_each(|peer| self.write(peer, number as u64));
             }
-            Act::Compact(wanted) => {
-                self.endpoint(wanted).into_iter().for_each(|it| self.compact(it, number as u64));
+            ScheduledAction::Compact(preferred) => {
+                self.endpoint(preferred)
+                    .into_iter()
+                    .for_each(|peer| self.compact(peer, number as u64));
             }
-            Act::Stop(node) => self.stop(node),
-            Act::Start(node) => self.start(node),
-            Act::Crash(node) => {
-                self.count_fault("power failure");
+            ScheduledAction::Stop(node) => self.stop(node),
+            ScheduledAction::Start(node) => self.start(node),
+            ScheduledAction::Crash(node) => {
+                self.count_event("power failure");
                 self.crash(node);
                 self.restart(node);
             }
-            Act::Cut(node) => self.cut_off(node),
-            Act::Reconnect => self.reconnect(),
-            Act::Unmount(node) if self.nodes[node].machine.unmounted.is_none() => {
+            ScheduledAction::Cut(node) => self.cut_off(node),
+            ScheduledAction::Reconnect => self.reconnect(),
+            ScheduledAction::Unmount(node) if self.nodes[node].deployment.unmounted.is_none() => {
                 let volume = self.swap_volume(node, Default::default());
-                self.nodes[node].machine.unmounted = Some(volume);
+                self.nodes[node].deployment.unmounted = Some(volume);
             }
-            Act::Unmount(_) => {}
-            Act::Mount(node) => {
-                let volume = self.nodes[node].machine.unmounted.take();
+            ScheduledAction::Unmount(_) => {}
+            ScheduledAction::Mount(node) => {
+                let volume = self.nodes[node].deployment.unmounted.take();
                 self.replace_volume(node, volume);
             }
-            Act::Wipe(node) => self.replace_volume(node, Some(Default::default())),
-            Act::SayExisting(node) => self.nodes[node].machine.says_existing = true,
-            Act::Image(node) => {
+            ScheduledAction::Wipe(node) => self.replace_volume(node, Some(Default::default())),
+            ScheduledAction::SetStateExisting(node) => {
+                self.nodes[node].deployment.state_is_existing = true
+            }
+            ScheduledAction::Image(node) => {
                 self.operator.causes.compactions.extend(self.nodes[node].compaction());
-                self.nodes[node].machine.image = Some(self.copy_volume(node));
+                self.nodes[node].deployment.image = Some(self.copy_volume(node));
             }
-            Act::RollBack(node) => {
-                let volume = self.nodes[node].machine.image.take();
+            ScheduledAction::RollBack(node) => {
+                let volume = self.nodes[node].deployment.image.take();
                 self.replace_volume(node, volume);
             }
-            Act::Backup(wanted, slot) => self.back_up(wanted, slot),
-            Act::Restore(node, slot) => self.restore(node, slot),
-            Act::Force(node, forces) => self.nodes[node].machine.says_force = forces,
-            Act::Copy(original, has_data) => self.start_copy(original, has_data),
-            Act::EndCopy => self.stop(self.nodes.len() - 1),
-            Act::Remove(_) | Act::Add(..) | Act::Promote(_) => {
-                if self.try_change(number, act, tries) == Some(true) {
+            ScheduledAction::Backup(preferred, slot) => self.back_up(preferred, slot),
+            ScheduledAction::Restore(node, slot) => self.restore(node, slot),
+            ScheduledAction::Force(node, is_set) => {
+                self.nodes[node].deployment.force_in_config = is_set
+            }
+            ScheduledAction::Copy(original, has_data) => self.start_copy(original, has_data),
+            ScheduledAction::EndCopy => self.stop(self.nodes.len() - 1),
+            ScheduledAction::Remove(_) | ScheduledAction::Add(..) | ScheduledAction::Promote(_) => {
+                if self.try_change(number, action, tries) == Some(true) {
                     self.operator.changes.insert(number);
                 } else if tries > 0 {
                     self.operator.busy_until = self.now + TRY_INTERVAL;
                     self.after(TRY_INTERVAL, Action::Scheduled(number, tries - 1));
                 }
             }
-            Act::DamageValue(node) => {
+            ScheduledAction::CorruptValue(node) => {
                 if let Ok(Some(write)) = volume::corrupt_value(&self.nodes[node].disk, choice()) {
-                    self.count_fault("damaged value");
-                    self.nodes[node].machine.facts.rotten.insert(write);
-                    self.operator.causes.taken.insert(write);
+                    self.count_event("corrupted value");
+                    self.nodes[node].deployment.volume.corrupted.insert(write);
+                    self.operator.causes.removed_copies.insert(write);
                     self.record_loss(node);
                 }
             }
-            Act::DamagePage(node) => self.corrupt_page(node, choice()),
+            ScheduledAction::CorruptPage(node) => self.corrupt_page(node, choice()),
         }
     }
 
     pub(super) fn stop(&mut self, node: usize) {
         self.kill(node);
-        let place = &mut self.nodes[node];
-        place.machine.struck_at = self.now;
-        place.machine.restarts_itself = false;
-        place.is_gone = true;
+        let host = &mut self.nodes[node];
+        host.deployment.disrupted_at = self.now;
+        host.deployment.restarts_itself = false;
+        host.stays_down = true;
     }
 
     pub(super) fn start(&mut self, node: usize) {
-        self.nodes[node].is_gone = false;
+        self.nodes[node].stays_down = false;
         self.boot_soon(node);
     }
 
     /// Has the supervisor restart a process that the operator or a hardware fault has killed.
     fn restart(&mut self, node: usize) {
-        let machine = &mut self.nodes[node].machine;
-        machine.struck_at = self.now;
-        machine.restarts_itself = false;
+        let deployment = &mut self.nodes[node].deployment;
+        deployment.disrupted_at = self.now;
+        deployment.restarts_itself = false;
         self.boot_soon(node);
     }
 
@@ -228,44 +249,47 @@ impl World {
         let is_slow = self.rng.chance(500_000);
         let delay =
             self.rng.between(20 * MS, 100 * MS + u64::from(is_slow) * self.operator.start_delay);
-        self.nodes[node].machine.ready_at = self.now + delay;
+        self.nodes[node].deployment.ready_at = self.now + delay;
         self.after(delay, Action::Boot(node));
     }
 
     fn cut_off(&mut self, node: usize) {
-        self.count_fault("partition");
+        self.count_event("partition");
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             self.net.block(node, other);
             self.net.block(other, node);
         }
-        let machine = &mut self.nodes[node].machine;
-        machine.is_cut = true;
-        machine.struck_at = self.now;
+        let deployment = &mut self.nodes[node].deployment;
+        deployment.is_partitioned = true;
+        deployment.disrupted_at = self.now;
     }
 
     pub(super) fn reconnect(&mut self) {
         self.net.unblock();
-        self.nodes.iter_mut().for_each(|node| node.machine.is_cut = false);
+        self.nodes.iter_mut().for_each(|node| node.deployment.is_partitioned = false);
     }
 
     fn copy_volume(&self, node: usize) -> (MemDisk, VolumeMetadata) {
-        (volume::copy(&self.nodes[node].disk), self.nodes[node].machine.facts.clone())
+        (volume::copy(&self.nodes[node].disk), self.nodes[node].deployment.volume.clone())
     }
 
     /// Restarts a node with another volume, and returns the one that it had.
     fn swap_volume(
         &mut self,
         node: usize,
-        new: (MemDisk, VolumeMetadata),
+        (new_disk, new_metadata): (MemDisk, VolumeMetadata),
     ) -> (MemDisk, VolumeMetadata) {
         self.kill(node);
         self.repair_disk(node);
         self.restart(node);
-        let Node { disk, machine, .. } = &mut self.nodes[node];
-        machine.has_lost_journal |= machine.is_being_replaced;
-        machine.has_old_data = machine.replaced.contains(&new.1.id);
-        self.operator.causes.taken.extend(&volume::anywhere(disk) - &volume::committed(&new.0));
-        (std::mem::replace(disk, new.0), std::mem::replace(&mut machine.facts, new.1))
+        let Node { disk, deployment, .. } = &mut self.nodes[node];
+        deployment.has_lost_journal |= deployment.is_being_replaced;
+        deployment.has_old_data = deployment.replaced.contains(&new_metadata.id);
+        self.operator
+            .causes
+            .removed_copies
+            .extend(&volume::anywhere(disk) - &volume::committed(&new_disk));
+        (std::mem::replace(disk, new_disk), std::mem::replace(&mut deployment.volume, new_metadata))
     }
 
     /// Like [`World::swap_volume`], but the old one is gone for good.
@@ -278,10 +302,10 @@ impl World {
 
     /// Those of `writes` that no member has, not even in quarantine or on a volume that is not
     /// mounted.
-    pub(super) fn on_no_disk(&self, mut writes: Writes) -> Writes {
-        for place in self.nodes.iter().filter(|place| place.copy_of.is_none()) {
-            let unmounted = place.machine.unmounted.iter().map(|(disk, _)| disk);
-            for disk in unmounted.chain([&place.disk]) {
+    pub(super) fn missing_from_all_disks(&self, mut writes: Writes) -> Writes {
+        for host in self.nodes.iter().filter(|host| host.copy_of.is_none()) {
+            let unmounted = host.deployment.unmounted.iter().map(|(disk, _)| disk);
+            for disk in unmounted.chain([&host.disk]) {
                 if !writes.is_empty() {
                     writes = &writes - &volume::anywhere(disk);
                 }
@@ -293,30 +317,33 @@ impl World {
     /// Records that the member of a node may be lost for good.
     pub(super) fn record_loss(&mut self, node: usize) {
         for (_, other) in self.nodes.iter_mut().enumerate().filter(|(other, _)| *other != node) {
-            other.machine.is_hit_in_replacement |= other.machine.is_being_replaced;
+            other.deployment.had_loss_during_replacement |= other.deployment.is_being_replaced;
         }
     }
 
-    fn back_up(&mut self, wanted: usize, slot: usize) {
-        let source = self.endpoint(wanted).map(|node| &self.nodes[node]);
-        let Some(Node { process: Some(process), machine, .. }) = source else { return };
+    fn back_up(&mut self, preferred: usize, slot: usize) {
+        let source = self.endpoint(preferred).map(|node| &self.nodes[node]);
+        let Some(Node { process: Some(process), deployment, .. }) = source else { return };
         let view = process.reader.backend().snapshot();
         let mut database = vec![0; view.size() as usize];
         if view.image().read_at(0, &mut database).is_ok() {
-            self.operator.backups.insert(slot, (database, machine.facts.rotten.clone()));
+            self.operator.backups.insert(slot, (database, deployment.volume.corrupted.clone()));
         }
     }
 
     fn restore(&mut self, node: usize, slot: usize) {
-        let Some((database, rotten)) = self.operator.backups.get(&slot) else { return };
+        let Some((database, corrupted)) = self.operator.backups.get(&slot) else { return };
         let mut cluster = self.initial_cluster();
         let id = cluster.member_by_name(&format!("m{node}")).expect("a founder").id;
         cluster.set_ids(id, cluster.id());
         let disk = volume::restore(database, &cluster, self.plan.settings.segment_bytes);
         let disk = disk.expect("a snapshot can be restored");
-        let facts =
-            VolumeMetadata { is_restored: true, rotten: rotten.clone(), ..Default::default() };
-        self.replace_volume(node, Some((disk, facts)));
+        let metadata = VolumeMetadata {
+            is_restored: true,
+            corrupted: corrupted.clone(),
+            ..Default::default()
+        };
+        self.replace_volume(node, Some((disk, metadata)));
     }
 
     fn start_copy(&mut self, original: usize, has_data: bool) {
@@ -324,54 +351,60 @@ impl World {
         let volume = if has_data { self.copy_volume(original) } else { Default::default() };
         self.swap_volume(node, volume);
         self.nodes[node].identity = self.nodes[original].identity.clone();
-        self.nodes[node].machine.says_existing = self.nodes[original].machine.says_existing;
+        self.nodes[node].deployment.state_is_existing =
+            self.nodes[original].deployment.state_is_existing;
         self.nodes[node].copy_of = Some(original);
         self.start(node);
     }
 
     fn corrupt_page(&mut self, node: usize, choice: u64) {
-        let Node { process: Some(process), disk, machine, .. } = &mut self.nodes[node] else {
+        let Node { process: Some(process), disk, deployment, .. } = &mut self.nodes[node] else {
             return;
         };
         let erased = volume::corrupt_page(disk, &process.reader.backend().snapshot(), choice);
         if let Some(erased) = erased.ok().filter(|erased| !erased.is_empty()) {
-            self.operator.causes.taken.extend(&erased);
-            machine.facts.erased.extend(erased);
-            self.count_fault("damaged page");
+            self.operator.causes.removed_copies.extend(&erased);
+            deployment.volume.lost_to_corruption.extend(erased);
+            self.count_event("corrupted page");
             self.record_loss(node);
         }
     }
 
     /// Asks the leader for a change, as `etcdctl` would. Returns whether it has taken effect.
-    fn try_change(&mut self, number: usize, act: Act, tries: u64) -> Option<bool> {
+    fn try_change(&mut self, number: usize, action: ScheduledAction, tries: u64) -> Option<bool> {
         let leader = self.leader()?;
         let cluster = self.nodes[leader].process.as_ref()?.applier.cluster();
-        let (change_type, id, context) = match act {
-            Act::Remove(node) => {
+        let (change_type, id, context) = match action {
+            ScheduledAction::Remove(node) => {
                 let listed = member_at(cluster, node).map(|member| member.id);
                 let id = self.operator.targets.get(&number).copied().or(listed)?;
                 self.operator.targets.insert(number, id);
                 if cluster.is_removed(id) {
-                    self.count_fault("removal done");
+                    self.count_event("removal done");
                     return Some(true);
                 }
                 self.record_loss(node);
                 (ConfChangeType::RemoveNode, id, Bytes::new())
             }
-            Act::Add(node, is_learner) => {
+            ScheduledAction::Add(node, is_learner) => {
                 let peer_urls = vec![url(node)];
                 let id = member_id(&peer_urls, &number.to_string());
                 if cluster.member(id).is_some() || cluster.is_removed(id) {
-                    self.count_fault("addition done");
+                    self.count_event("addition done");
                     return Some(true);
                 }
-                let listed = (0..self.nodes.len()).filter(|it| member_at(cluster, *it).is_some());
-                self.nodes[node].machine.initial_nodes = Some(listed.collect());
+                let listed =
+                    (0..self.nodes.len()).filter(|peer| member_at(cluster, *peer).is_some());
+                self.nodes[node].deployment.initial_nodes = Some(listed.collect());
                 let member = Member { id, peer_urls, is_learner, ..Member::default() };
-                let types = [ConfChangeType::AddNode, ConfChangeType::AddLearnerNode];
-                (types[usize::from(is_learner)], id, member.to_json().into())
+                let change_type = if is_learner {
+                    ConfChangeType::AddLearnerNode
+                } else {
+                    ConfChangeType::AddNode
+                };
+                (change_type, id, member.to_json().into())
             }
-            Act::Promote(node) => {
+            ScheduledAction::Promote(node) => {
                 let member = member_at(cluster, node)?;
                 if !member.is_learner {
                     return Some(true);

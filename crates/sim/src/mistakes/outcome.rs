@@ -1,12 +1,12 @@
 //! Compares the outcome of a run with that of its control run, which has no self-healing. Lists
-//! the possible regressions and their exemptions. No exemption applies to `rule.rs`.
+//! the possible regressions and their exemptions. No exemption applies to `safety.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use replica::heal::Obstacle;
 
-use super::rule::Evidence;
+use super::safety::Evidence;
 use super::volume;
 use super::writes::{Writes, rows};
 use crate::plan::{MS, SECOND};
@@ -27,7 +27,7 @@ const FIRST_PROBE: u64 = 50_000;
 
 /// A way in which a run can end worse than another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Harm {
+pub(super) enum Regression {
     /// No member acknowledges a write.
     Quorum,
     /// A write that both runs have acknowledged is not served.
@@ -36,7 +36,7 @@ pub(super) enum Harm {
     Member,
 }
 
-impl fmt::Display for Harm {
+impl fmt::Display for Regression {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Quorum => "the quorum is lost",
@@ -49,13 +49,13 @@ impl fmt::Display for Harm {
 /// An exemption that allows a run to end worse than its control run. The list is exhaustive, and
 /// the summary counts each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Excuse {
+pub(super) enum Exemption {
     /// Members wait, and the control run serves only because it has lost acknowledged writes or
     /// serves a state that never existed. Waiting with the data intact is the better outcome.
-    TwinServesWrongData,
+    ControlServesWrongData,
     /// Members wait, and in the control run a wiped member votes under its old ID. That can lose
     /// any acknowledged write, and a wiped member cannot know that it will not.
-    TwinVotesWithoutLog,
+    ControlVotesWithoutWal,
     /// A member stays out with acknowledged writes that the cluster lacks, or with a restored
     /// backup that no majority has confirmed. Only an operator may give those up.
     KeepsItsData,
@@ -66,58 +66,70 @@ pub(super) enum Excuse {
     /// A known limitation. The operator has rolled a majority back to older data, which it serves,
     /// while a member with newer data was waiting for its replacement. That member keeps the writes
     /// and raises an alarm. In the control run it may win the election.
-    MajorityWentBack,
+    MajorityRolledBack,
     /// A known limitation. No hash has a majority, so the leader raises an alarm and sends no
     /// snapshot, which could spread corruption.
     Tie,
     /// A known limitation. A member has to return as a learner, and the operator's own learner
     /// takes the only learner slot.
-    NoRoom,
+    NoLearnerSlot,
     /// A known limitation. The volume was exchanged between a member's removal and its return, so
     /// it looks like one that the operator has removed.
     JournalLost,
     /// A removal or an addition was done in the run and in none of its control runs, or the
     /// reverse. They are different clusters.
     OtherMembers,
-    /// A known limitation. From a stop until the successor's promotion the cluster has one voter
+    /// A known limitation. From a stop until the replacement's promotion the cluster has one voter
     /// less, and another member was lost for good just then.
     LossInReplacement,
     /// A known limitation. The operator has put a member's old data in the place of its
-    /// successor's, by a mount, a rollback or a restore. That destroys a voter with its log,
+    /// replacement's, by a mount, a rollback or a restore. That destroys a voter with its log,
     /// whereas the control run has never replaced the old one.
-    SuccessorDestroyed,
+    ReplacementDestroyed,
     /// A known limitation. The quorum needs a member that stays out with a restored backup. In the
     /// control run, a snapshot overwrites that.
     QuorumWaits,
     /// The control run has the same regression with different random timing, for example with
     /// another election winner.
-    Luck,
+    Flaky,
     /// Most reruns do not have the regression, and no action of this run has violated an invariant.
     /// There are then too few control runs to show that they would never have it.
     Rare,
 }
 
-impl Excuse {
+impl Exemption {
     /// Each exemption, its name in the summary, and how many of a thousand runs may need it.
     pub(super) const ALL: [(Self, &str, u64); 14] = [
-        (Self::TwinServesWrongData, "excused: waits where the twin serves wrong data", 110),
-        (Self::TwinVotesWithoutLog, "excused: waits where the twin votes without its log", 30),
-        (Self::KeepsItsData, "excused: stays out with data that only an operator gives up", 50),
-        (Self::OperatorDeleted, "excused: the operator has deleted the last copy", 60),
-        (Self::MajorityWentBack, "known limit: newer writes are kept, but not served", 25),
+        (
+            Self::ControlServesWrongData,
+            "exempt: waits where the control run serves wrong data",
+            110,
+        ),
+        (
+            Self::ControlVotesWithoutWal,
+            "exempt: waits where the control run votes without its WAL",
+            30,
+        ),
+        (Self::KeepsItsData, "exempt: stays out with data that only an operator may discard", 50),
+        (Self::OperatorDeleted, "exempt: the operator has deleted the last copy", 60),
+        (Self::MajorityRolledBack, "known limit: newer writes are kept, but not served", 25),
         (Self::Tie, "known limit: a member gets no snapshot during a tie of hashes", 3),
-        (Self::NoRoom, "known limit: a member waits for the place of a learner", 1),
+        (Self::NoLearnerSlot, "known limit: a member waits for a learner slot", 1),
         (Self::JournalLost, "known limit: a volume exchanged during its replacement", 2),
-        (Self::OtherMembers, "excused: a change of members was done in one run only", 8),
+        (Self::OtherMembers, "exempt: a membership change took effect in one run only", 8),
         (Self::LossInReplacement, "known limit: a second loss during a replacement", 5),
-        (Self::SuccessorDestroyed, "known limit: old data put in the place of a successor", 4),
+        (Self::ReplacementDestroyed, "known limit: old data overwrites a replacement member", 4),
         (Self::QuorumWaits, "known limit: the quorum needs a member that keeps its data", 1),
-        (Self::Luck, "excused: the twin suffers the same with other luck", 50),
-        (Self::Rare, "excused: most runs with other luck do not suffer it", 1),
+        (Self::Flaky, "exempt: a rerun of the control has the same regression", 50),
+        (Self::Rare, "exempt: most reruns do not have the regression", 1),
     ];
 
     pub(super) fn name(self) -> &'static str {
-        Self::ALL.iter().find(|(excuse, ..)| *excuse == self).expect("all are listed").1
+        let (_, name, _) = Self::ALL
+            .into_iter()
+            .find(|(exemption, ..)| *exemption == self)
+            .expect("all are listed");
+        name
     }
 }
 
@@ -132,11 +144,11 @@ pub(super) struct Outcome {
     /// running one has.
     unserved: Writes,
     /// The serving nodes with a mix of two histories or a wrong value.
-    unreal: BTreeSet<usize>,
+    invalid_states: BTreeSet<usize>,
     /// The unserved writes that other nodes keep.
-    kept_out: Writes,
+    held_by_absent: Writes,
     /// The other nodes that hold unserved writes or a restored backup.
-    keepers: BTreeSet<usize>,
+    data_holders: BTreeSet<usize>,
     /// The nodes whose volume was exchanged during their replacement.
     without_journal: BTreeSet<usize>,
     /// The nodes that wait for a learner slot.
@@ -145,25 +157,28 @@ pub(super) struct Outcome {
     without_proof: BTreeSet<usize>,
     is_tied: bool,
     changes: BTreeSet<usize>,
-    has_forgetful_member: bool,
+    has_amnesiac_member: bool,
     /// The nodes whose replacement has not ended, and during which another member was lost.
-    hit_in_replacement: BTreeSet<usize>,
+    loss_during_replacement: BTreeSet<usize>,
     /// The nodes to which the operator has given the data of an ID that self-healing has removed.
     with_old_data: BTreeSet<usize>,
 }
 
 impl Outcome {
     /// The ways in which this outcome is worse than another, with details.
-    pub(super) fn harms_beyond(&self, other: &Self) -> Vec<(Harm, String)> {
+    pub(super) fn regressions_from(&self, other: &Self) -> Vec<(Regression, String)> {
         let lost = self.unserved_beyond(other);
         let absent = &other.serving - &self.serving;
-        let mut harms =
-            Vec::from_iter((!lost.is_empty()).then(|| (Harm::Write, format!("{lost:?}"))));
-        if self.serving.len() < other.serving.len() {
-            let harm = if self.serving.is_empty() { Harm::Quorum } else { Harm::Member };
-            harms.push((harm, format!("sites {absent:?}")));
+        let mut regressions = Vec::new();
+        if !lost.is_empty() {
+            regressions.push((Regression::Write, format!("{lost:?}")));
         }
-        harms
+        if self.serving.len() < other.serving.len() {
+            let regression =
+                if self.serving.is_empty() { Regression::Quorum } else { Regression::Member };
+            regressions.push((regression, format!("sites {absent:?}")));
+        }
+        regressions
     }
 
     /// Whether the same membership changes were done in both runs.
@@ -174,68 +189,75 @@ impl Outcome {
     /// The writes that both runs have acknowledged, and that only this one does not serve.
     fn unserved_beyond(&self, other: &Self) -> Writes {
         // A cluster without a quorum serves nothing, but has not lost what is on its disks.
-        let there =
+        let lost_in_other =
             if other.serving.is_empty() { &other.evidence.destroyed } else { &other.unserved };
-        &(&self.evidence.unserved & &other.acknowledged) - there
+        &(&self.evidence.unserved & &other.acknowledged) - lost_in_other
     }
 
     /// The exemption, if comparing the two runs shows that this regression is not really a worse
     /// outcome.
-    pub(super) fn excuse(&self, harm: Harm, twin: &Self) -> Option<Excuse> {
-        let absent = &twin.serving - &self.serving;
-        let kept = &self.acknowledged - &self.evidence.destroyed;
-        match harm {
-            Harm::Write => {
+    pub(super) fn exemption(&self, regression: Regression, control: &Self) -> Option<Exemption> {
+        let absent = &control.serving - &self.serving;
+        let retained = &self.acknowledged - &self.evidence.destroyed;
+        match regression {
+            Regression::Write => {
                 let is_deleted =
-                    self.unserved_beyond(twin).is_subset(&self.evidence.causes.deleted);
-                is_deleted.then_some(Excuse::OperatorDeleted)
+                    self.unserved_beyond(control).is_subset(&self.evidence.causes.deleted);
+                is_deleted.then_some(Exemption::OperatorDeleted)
             }
-            Harm::Quorum => first_that_applies([
+            Regression::Quorum => first_that_applies([
                 (
-                    !twin.unreal.is_empty() || !twin.unserved.is_disjoint(&kept),
-                    Excuse::TwinServesWrongData,
+                    !control.invalid_states.is_empty() || !control.unserved.is_disjoint(&retained),
+                    Exemption::ControlServesWrongData,
                 ),
-                (twin.has_forgetful_member, Excuse::TwinVotesWithoutLog),
+                (control.has_amnesiac_member, Exemption::ControlVotesWithoutWal),
             ]),
-            Harm::Member => first_that_applies([
-                (absent.is_subset(&twin.unreal), Excuse::TwinServesWrongData),
-                (absent.is_subset(&self.keepers), Excuse::KeepsItsData),
+            Regression::Member => first_that_applies([
+                (absent.is_subset(&control.invalid_states), Exemption::ControlServesWrongData),
+                (absent.is_subset(&self.data_holders), Exemption::KeepsItsData),
             ]),
         }
     }
 
     /// The known limitation that explains such a regression. The run does end worse than its
     /// control run.
-    pub(super) fn known_limit(&self, harm: Harm, twin: &Self) -> Option<Excuse> {
-        let absent = &twin.serving - &self.serving;
+    pub(super) fn known_limitation(
+        &self,
+        regression: Regression,
+        control: &Self,
+    ) -> Option<Exemption> {
+        let absent = &control.serving - &self.serving;
         let causes = &self.evidence.causes;
-        match harm {
-            Harm::Write => {
-                let lost = &self.unserved_beyond(twin) - &causes.deleted;
-                let is_explained = lost.is_subset(&self.kept_out) && lost.is_subset(&causes.taken);
-                is_explained.then_some(Excuse::MajorityWentBack)
+        match regression {
+            Regression::Write => {
+                let lost = &self.unserved_beyond(control) - &causes.deleted;
+                let is_explained =
+                    lost.is_subset(&self.held_by_absent) && lost.is_subset(&causes.removed_copies);
+                is_explained.then_some(Exemption::MajorityRolledBack)
             }
-            Harm::Quorum => first_that_applies([
-                (!self.hit_in_replacement.is_empty(), Excuse::LossInReplacement),
-                (!self.with_old_data.is_empty(), Excuse::SuccessorDestroyed),
-                (!absent.is_disjoint(&self.keepers), Excuse::QuorumWaits),
+            Regression::Quorum => first_that_applies([
+                (!self.loss_during_replacement.is_empty(), Exemption::LossInReplacement),
+                (!self.with_old_data.is_empty(), Exemption::ReplacementDestroyed),
+                (!absent.is_disjoint(&self.data_holders), Exemption::QuorumWaits),
             ]),
-            Harm::Member => first_that_applies([
-                (self.is_tied, Excuse::Tie),
-                (absent.is_subset(&self.without_learner_slot), Excuse::NoRoom),
-                (absent.is_subset(&self.without_journal), Excuse::JournalLost),
-                (absent.is_subset(&self.hit_in_replacement), Excuse::LossInReplacement),
+            Regression::Member => first_that_applies([
+                (self.is_tied, Exemption::Tie),
+                (absent.is_subset(&self.without_learner_slot), Exemption::NoLearnerSlot),
+                (absent.is_subset(&self.without_journal), Exemption::JournalLost),
+                (absent.is_subset(&self.loss_during_replacement), Exemption::LossInReplacement),
                 (
                     absent.is_subset(&(&self.with_old_data & &self.without_proof)),
-                    Excuse::SuccessorDestroyed,
+                    Exemption::ReplacementDestroyed,
                 ),
             ]),
         }
     }
 }
 
-fn first_that_applies(excuses: impl IntoIterator<Item = (bool, Excuse)>) -> Option<Excuse> {
-    excuses.into_iter().find_map(|(applies, excuse)| applies.then_some(excuse))
+fn first_that_applies(
+    exemptions: impl IntoIterator<Item = (bool, Exemption)>,
+) -> Option<Exemption> {
+    exemptions.into_iter().find_map(|(applies, exemption)| applies.then_some(exemption))
 }
 
 impl World {
@@ -244,13 +266,13 @@ impl World {
         self.prepare_schedule();
         let end = self.plan.schedule.as_ref().map_or(0, |schedule| schedule.end);
         self.run_until(end);
-        self.is_hostile = false;
+        self.faults_enabled = false;
         self.reconnect();
         self.stop(self.nodes.len() - 1);
         let mut expected = BTreeSet::new();
         for node in 0..self.nodes.len() {
             self.repair_disk(node);
-            if node < self.plan.members || !self.nodes[node].is_gone {
+            if node < self.plan.members || !self.nodes[node].stays_down {
                 expected.insert(node);
                 self.start(node);
             }
@@ -262,7 +284,7 @@ impl World {
             let idle_since = busy_until.unwrap_or(0).max(end + self.operator.start_delay);
             let idle_since = idle_since.max(self.operator.busy_until);
             let wait = match serving.len() {
-                0 if self.nodes.iter().any(Node::is_applying) => SETTLE_WITHOUT_QUORUM,
+                0 if self.nodes.iter().any(Node::is_recovering) => SETTLE_WITHOUT_QUORUM,
                 _ if serving == expected && self.plan.heals() => SETTLE_MIN,
                 _ if serving == expected => 0,
                 _ => SETTLE_IDLE,
@@ -283,78 +305,83 @@ impl World {
             *next += 1;
         }
         self.run_until(self.now + PROBE_TIME);
-        let asked = nodes.into_iter().zip(first..);
-        let served = asked.filter(|(_, write)| self.operator.receipts.is_acknowledged(*write));
+        let sent = nodes.into_iter().zip(first..);
+        let served = sent.filter(|(_, write)| self.operator.acks.is_acknowledged(*write));
         served.map(|(node, _)| node).collect()
     }
 
     fn outcome(&mut self, serving: BTreeSet<usize>) -> Outcome {
-        let mut acknowledged = self.operator.receipts.acknowledged();
+        let mut acknowledged = self.operator.acks.acknowledged();
         acknowledged.retain(|write| *write < FIRST_PROBE);
         let mut unserved = acknowledged.clone();
-        let mut unreal = BTreeSet::new();
+        let mut invalid_states = BTreeSet::new();
         for node in self.running() {
-            let place = &self.nodes[node];
-            let rows = place.process.as_deref().and_then(rows);
+            let host = &self.nodes[node];
+            let rows = host.process.as_deref().and_then(rows);
             if serving.contains(&node) || serving.is_empty() {
-                let held = rows.as_ref().map(|rows| rows.iter().map(|row| row.write).collect());
+                let stored_writes =
+                    rows.as_ref().map(|rows| rows.iter().map(|row| row.write).collect());
                 // Reading a corrupted page returns an error, which does not count as wrong data.
-                let erased = || &volume::committed(&place.disk) | &place.machine.facts.erased;
-                unserved = &unserved - &held.unwrap_or_else(erased);
+                let erased =
+                    || &volume::committed(&host.disk) | &host.deployment.volume.lost_to_corruption;
+                unserved = &unserved - &stored_writes.unwrap_or_else(erased);
             }
             let Some(rows) = rows else { continue };
-            if !place.serves() {
+            if !host.serves() {
                 continue;
             }
             let is_wrong =
-                self.operator.receipts.is_mixed(&rows) || rows.iter().any(|it| !it.is_intact);
+                self.operator.acks.is_mixed(&rows) || rows.iter().any(|row| !row.is_intact);
             if is_wrong && serving.contains(&node) {
-                unreal.insert(node);
+                invalid_states.insert(node);
             }
             self.check_served_state(node, &rows);
         }
-        let keeps = |node: &usize| {
-            let place = &self.nodes[*node];
+        let holds_data = |node: &usize| {
+            let host = &self.nodes[*node];
             // A compaction that the others have lost is a change of the data, too.
-            let has_lost_compaction = place.compaction().is_some_and(|revision| {
+            let has_lost_compaction = host.compaction().is_some_and(|revision| {
                 self.operator.causes.compactions.contains(&revision)
-                    && serving.iter().all(|it| self.nodes[*it].compaction() != Some(revision))
+                    && serving.iter().all(|peer| self.nodes[*peer].compaction() != Some(revision))
             });
             !serving.contains(node)
-                && (place.machine.facts.is_restored
+                && (host.deployment.volume.is_restored
                     || has_lost_compaction
-                    || !volume::committed(&place.disk).is_disjoint(&unserved))
+                    || !volume::committed(&host.disk).is_disjoint(&unserved))
         };
-        let keepers: BTreeSet<usize> = (0..self.nodes.len()).filter(keeps).collect();
-        let kept = keepers.iter().flat_map(|node| volume::committed(&self.nodes[*node].disk));
-        let kept_out = &kept.collect::<Writes>() & &unserved;
+        let data_holders: BTreeSet<usize> = (0..self.nodes.len()).filter(holds_data).collect();
+        let retained =
+            data_holders.iter().flat_map(|node| volume::committed(&self.nodes[*node].disk));
+        let held_by_absent = &retained.collect::<Writes>() & &unserved;
         let nodes_that = |condition: fn(&Node) -> bool| -> BTreeSet<usize> {
             (0..self.nodes.len()).filter(|node| condition(&self.nodes[*node])).collect()
         };
         let evidence = Evidence {
             causes: self.operator.causes.clone(),
-            destroyed: self.on_no_disk(acknowledged.clone()),
+            destroyed: self.missing_from_all_disks(acknowledged.clone()),
             unserved: if serving.is_empty() { Writes::new() } else { unserved.clone() },
-            unreal: self.operator.unreal.clone(),
+            invalid_states: self.operator.invalid_states.clone(),
         };
         Outcome {
-            with_old_data: nodes_that(|it| it.machine.has_old_data),
-            hit_in_replacement: nodes_that(|it| it.machine.is_hit_in_replacement),
-            without_journal: nodes_that(|it| it.machine.has_lost_journal),
-            without_learner_slot: nodes_that(|it| {
-                matches!(it.obstacle(), Some(Obstacle::NoRoom(_)))
+            with_old_data: nodes_that(|candidate| candidate.deployment.has_old_data),
+            loss_during_replacement: nodes_that(|candidate| {
+                candidate.deployment.had_loss_during_replacement
             }),
-            without_proof: nodes_that(|it| it.obstacle() == Some(Obstacle::Unproven)),
+            without_journal: nodes_that(|candidate| candidate.deployment.has_lost_journal),
+            without_learner_slot: nodes_that(|candidate| {
+                matches!(candidate.blocker(), Some(Obstacle::NoRoom(_)))
+            }),
+            without_proof: nodes_that(|candidate| candidate.blocker() == Some(Obstacle::Unproven)),
             is_tied: self.is_tied(),
             changes: self.operator.changes.clone(),
-            has_forgetful_member: self.operator.has_forgetful_member,
+            has_amnesiac_member: self.operator.has_amnesiac_member,
             evidence,
             serving,
             acknowledged,
             unserved,
-            unreal,
-            kept_out,
-            keepers,
+            invalid_states,
+            held_by_absent,
+            data_holders,
         }
     }
 }
@@ -365,9 +392,9 @@ mod tests {
 
     /// A control run that serves the writes 1 to 3 on three nodes, and a run that serves none of
     /// them on two.
-    fn forgetful() -> (Outcome, Outcome) {
+    fn run_and_control() -> (Outcome, Outcome) {
         let all = Writes::from([1, 2, 3]);
-        let twin =
+        let control =
             Outcome { serving: [0, 1, 2].into(), acknowledged: all.clone(), ..Outcome::default() };
         let evidence = Evidence { unserved: all.clone(), ..Evidence::default() };
         let acknowledged = all.clone();
@@ -380,49 +407,57 @@ mod tests {
                 unserved,
                 ..Outcome::default()
             },
-            twin,
+            control,
         )
     }
 
     #[test]
     fn no_limit_of_a_replacement_explains_lost_writes() {
-        let (mut run, twin) = forgetful();
+        let (mut run, control) = run_and_control();
         run.with_old_data.insert(2);
-        run.hit_in_replacement.insert(2);
+        run.loss_during_replacement.insert(2);
         run.without_journal.insert(2);
         run.is_tied = true;
-        assert_eq!(run.harms_beyond(&twin)[0].0, Harm::Write);
+        assert_eq!(run.regressions_from(&control)[0].0, Regression::Write);
         assert_eq!(
-            [run.excuse(Harm::Write, &twin), run.known_limit(Harm::Write, &twin)],
+            [
+                run.exemption(Regression::Write, &control),
+                run.known_limitation(Regression::Write, &control)
+            ],
             [None; 2]
         );
     }
 
     #[test]
     fn writes_may_go_unserved_only_if_they_are_kept_and_a_member_was_put_back() {
-        for (is_kept, is_taken) in [(false, true), (true, false), (true, true)] {
-            let (mut run, twin) = forgetful();
+        for (is_kept, is_removed) in [(false, true), (true, false), (true, true)] {
+            let (mut run, control) = run_and_control();
             if is_kept {
-                run.kept_out.extend(&run.unserved);
+                run.held_by_absent.extend(&run.unserved);
             }
-            if is_taken {
-                run.evidence.causes.taken.extend(&run.unserved);
+            if is_removed {
+                run.evidence.causes.removed_copies.extend(&run.unserved);
             }
-            let expected = (is_kept && is_taken).then_some(Excuse::MajorityWentBack);
-            assert_eq!(run.known_limit(Harm::Write, &twin), expected);
+            let expected = (is_kept && is_removed).then_some(Exemption::MajorityRolledBack);
+            assert_eq!(run.known_limitation(Regression::Write, &control), expected);
         }
     }
 
     #[test]
     fn the_limit_of_one_member_does_not_explain_the_absence_of_another() {
-        let (mut run, twin) = forgetful();
-        for nodes in
-            [&mut run.hit_in_replacement, &mut run.without_learner_slot, &mut run.without_journal]
-        {
+        let (mut run, control) = run_and_control();
+        for nodes in [
+            &mut run.loss_during_replacement,
+            &mut run.without_learner_slot,
+            &mut run.without_journal,
+        ] {
             nodes.insert(0);
         }
-        assert_eq!(run.known_limit(Harm::Member, &twin), None);
-        run.hit_in_replacement.insert(2);
-        assert_eq!(run.known_limit(Harm::Member, &twin), Some(Excuse::LossInReplacement));
+        assert_eq!(run.known_limitation(Regression::Member, &control), None);
+        run.loss_during_replacement.insert(2);
+        assert_eq!(
+            run.known_limitation(Regression::Member, &control),
+            Some(Exemption::LossInReplacement)
+        );
     }
 }

@@ -8,12 +8,12 @@ use crate::rng::Rng;
 /// something.
 const FIRST_SCENARIO: u64 = 3 * SECOND;
 /// How long clients keep writing after the operator's last action.
-const AFTERMATH: u64 = SECOND;
+const TRAILING_WRITES: u64 = SECOND;
 
 /// An action of the operator, a client or the hardware. An action on a disk restarts the process,
 /// unless the operator has stopped it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum ScheduledAction {
     /// A client writes a new key through this node, or through the next one that serves.
     Write(usize),
     /// A client compacts the history.
@@ -35,7 +35,7 @@ pub enum Act {
     /// The data directory is wiped.
     Wipe(usize),
     /// The flags say `--initial-cluster-state=existing` from now on.
-    SayExisting(usize),
+    SetStateExisting(usize),
     /// The operator takes an image of the machine.
     Image(usize),
     /// The machine is rolled back to its image.
@@ -57,16 +57,16 @@ pub enum Act {
     /// The operator promotes that learner.
     Promote(usize),
     /// A value is silently corrupted, with a valid checksum, while the process runs.
-    DamageValue(usize),
+    CorruptValue(usize),
     /// A page with old records is zeroed, while the process runs.
-    DamagePage(usize),
+    CorruptPage(usize),
 }
 
 /// All actions of a run.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     /// The actions with their times, in order.
-    pub acts: Vec<(u64, Act)>,
+    pub actions: Vec<(u64, ScheduledAction)>,
     /// When the faults end.
     pub end: u64,
     /// The names of the scenarios that the actions come from.
@@ -78,55 +78,55 @@ type Scenario = fn(&mut ScheduleBuilder<'_>, u64);
 
 /// The kinds of scenarios, with their weights.
 const SCENARIOS: [(Scenario, u64); 7] = [
-    (|author, at| author.late_volumes(at), 3),
-    (|author, at| author.copy(at), 1),
-    (|author, at| author.restore(at), 2),
-    (|author, at| author.roll_back(at), 2),
-    (|author, at| author.recovery(at), 1),
-    (|author, at| author.change_members(at), 2),
-    (|author, at| author.damage(at), 3),
+    (|builder, at| builder.late_volumes(at), 3),
+    (|builder, at| builder.copy(at), 1),
+    (|builder, at| builder.restore(at), 2),
+    (|builder, at| builder.roll_back(at), 2),
+    (|builder, at| builder.recovery(at), 1),
+    (|builder, at| builder.change_members(at), 2),
+    (|builder, at| builder.corruption(at), 3),
 ];
 
 impl Schedule {
     /// Draws one to three scenarios, which may overlap, among crashes, partitions and writes.
     pub fn draw(rng: &mut Rng, initial_members: usize) -> Self {
-        let mut author =
-            ScheduleBuilder { rng, initial_members, acts: Vec::new(), scenarios: Vec::new() };
+        let mut builder =
+            ScheduleBuilder { rng, initial_members, actions: Vec::new(), scenarios: Vec::new() };
         let scenarios: Vec<Scenario> = SCENARIOS
             .iter()
             .flat_map(|(scenario, weight)| (0..*weight).map(|_| *scenario))
             .collect();
         let mut at = FIRST_SCENARIO;
-        for _ in 0..*author.rng.pick(&[1, 1, 2, 2, 2, 3]) {
-            at += author.pause();
-            let scenario = *author.rng.pick(&scenarios);
-            scenario(&mut author, at);
+        for _ in 0..*builder.rng.pick(&[1, 1, 2, 2, 2, 3]) {
+            at += builder.random_delay();
+            let scenario = *builder.rng.pick(&scenarios);
+            scenario(&mut builder, at);
         }
-        let end = author.acts.iter().map(|(at, _)| *at).max().unwrap_or(at) + AFTERMATH;
-        author.hardware(end);
-        author.clients(end);
-        let ScheduleBuilder { mut acts, scenarios, .. } = author;
-        acts.retain(|(at, _)| *at < end);
-        acts.sort_by_key(|(at, _)| *at);
-        Self { acts, end, scenarios }
+        let end = builder.actions.iter().map(|(at, _)| *at).max().unwrap_or(at) + TRAILING_WRITES;
+        builder.hardware(end);
+        builder.clients(end);
+        let ScheduleBuilder { mut actions, scenarios, .. } = builder;
+        actions.retain(|(at, _)| *at < end);
+        actions.sort_by_key(|(at, _)| *at);
+        Self { actions, end, scenarios }
     }
 }
 
 struct ScheduleBuilder<'a> {
     rng: &'a mut Rng,
     initial_members: usize,
-    acts: Vec<(u64, Act)>,
+    actions: Vec<(u64, ScheduledAction)>,
     scenarios: Vec<&'static str>,
 }
 
 impl ScheduleBuilder<'_> {
     /// A time that is too short for an election, or enough for one, or enough for a replacement.
-    fn pause(&mut self) -> u64 {
-        let longest = *self.rng.pick(&[300 * MS, 2 * SECOND, 5 * SECOND]);
-        self.rng.between(longest / 10, longest)
+    fn random_delay(&mut self) -> u64 {
+        let max_duration = *self.rng.pick(&[300 * MS, 2 * SECOND, 5 * SECOND]);
+        self.rng.between(max_duration / 10, max_duration)
     }
 
-    fn is_heads(&mut self) -> bool {
+    fn coin_flip(&mut self) -> bool {
         self.rng.chance(500_000)
     }
 
@@ -136,8 +136,8 @@ impl ScheduleBuilder<'_> {
 
     /// All initial members in a random order.
     fn shuffled(&mut self) -> Vec<usize> {
-        let mut left: Vec<usize> = (0..self.initial_members).collect();
-        let mut next = || left.swap_remove(self.rng.below(left.len() as u64) as usize);
+        let mut remaining: Vec<usize> = (0..self.initial_members).collect();
+        let mut next = || remaining.swap_remove(self.rng.below(remaining.len() as u64) as usize);
         (0..self.initial_members).map(|_| next()).collect()
     }
 
@@ -152,73 +152,89 @@ impl ScheduleBuilder<'_> {
     }
 
     /// Acts on the nodes, all at once or one after the other. Returns the time of the last action.
-    fn each(&mut self, mut at: u64, nodes: &[usize], act: impl Fn(usize) -> Act) -> u64 {
-        let is_rolling = self.is_heads();
-        for (place, node) in nodes.iter().enumerate() {
-            if is_rolling && place > 0 {
-                at += self.pause();
+    fn each(
+        &mut self,
+        mut at: u64,
+        nodes: &[usize],
+        action: impl Fn(usize) -> ScheduledAction,
+    ) -> u64 {
+        let is_rolling = self.coin_flip();
+        for (index, node) in nodes.iter().enumerate() {
+            if is_rolling && index > 0 {
+                at += self.random_delay();
             }
-            self.acts.push((at, act(*node)));
+            self.actions.push((at, action(*node)));
         }
         at
     }
 
     fn stop_all(&mut self, at: u64) {
-        self.acts.extend((0..self.initial_members).map(|node| (at, Act::Stop(node))));
+        self.actions
+            .extend((0..self.initial_members).map(|node| (at, ScheduledAction::Stop(node))));
     }
 
     fn stop_for_a_while(&mut self, at: u64, node: usize) {
         let until = at + self.rng.between(2 * SECOND, 8 * SECOND);
-        self.acts.extend([(at, Act::Stop(node)), (until, Act::Start(node))]);
+        self.actions
+            .extend([(at, ScheduledAction::Stop(node)), (until, ScheduledAction::Start(node))]);
     }
 
     fn late_volumes(&mut self, at: u64) {
         let (group, _) = self.group(["one volume late", "some volumes late", "all volumes late"]);
         if self.rng.chance(200_000) {
-            self.acts.extend(group.iter().map(|node| (at, Act::SayExisting(*node))));
+            self.actions
+                .extend(group.iter().map(|node| (at, ScheduledAction::SetStateExisting(*node))));
         }
-        let back = self.each(at, &group, Act::Unmount) + SECOND + self.pause();
-        self.each(back, &group, Act::Mount);
+        let return_at =
+            self.each(at, &group, ScheduledAction::Unmount) + SECOND + self.random_delay();
+        self.each(return_at, &group, ScheduledAction::Mount);
     }
 
     fn copy(&mut self, at: u64) {
         let nodes = self.shuffled();
         let has_data = self.rng.chance(300_000);
         self.scenarios.push(if has_data { "copied directory" } else { "copied configuration" });
-        if self.is_heads() {
+        if self.coin_flip() {
             let down = nodes[self.rng.below(2) as usize];
             self.stop_for_a_while(at, down);
         }
-        let begin = at + self.pause();
-        let end = begin + SECOND + self.pause();
-        self.acts.extend([(begin, Act::Copy(nodes[0], has_data)), (end, Act::EndCopy)]);
+        let start = at + self.random_delay();
+        let end = start + SECOND + self.random_delay();
+        self.actions.extend([
+            (start, ScheduledAction::Copy(nodes[0], has_data)),
+            (end, ScheduledAction::EndCopy),
+        ]);
     }
 
     fn restore(&mut self, at: u64) {
         let (group, rest) =
             self.group(["one member restored", "some members restored", "all members restored"]);
-        let older = self.acts.len();
-        let newer = self.acts.len() + 1;
+        let older = self.actions.len();
+        let newer = self.actions.len() + 1;
         let early = self.rng.between(2 * SECOND, at);
         let source = self.node();
-        self.acts.extend([(early, Act::Backup(source, older)), (at, Act::Backup(source, newer))]);
+        self.actions.extend([
+            (early, ScheduledAction::Backup(source, older)),
+            (at, ScheduledAction::Backup(source, newer)),
+        ]);
         let is_mixed = self.rng.chance(250_000);
         let usual = *self.rng.pick(&[older, newer]);
-        let act =
-            |node| Act::Restore(node, if is_mixed { [older, newer][node % 2] } else { usual });
+        let action = |node| {
+            ScheduledAction::Restore(node, if is_mixed { [older, newer][node % 2] } else { usual })
+        };
         if self.rng.chance(400_000) {
             self.scenarios.push("restore while the others run");
-            self.each(at, &group, act);
+            self.each(at, &group, action);
             return;
         }
         self.stop_all(at);
-        self.acts.extend(group.iter().map(|node| (at, act(*node))));
+        self.actions.extend(group.iter().map(|node| (at, action(*node))));
         if !rest.is_empty() && self.rng.chance(700_000) {
             self.scenarios.push("restore beside empty members");
-            self.acts.extend(rest.iter().map(|node| (at, Act::Wipe(*node))));
+            self.actions.extend(rest.iter().map(|node| (at, ScheduledAction::Wipe(*node))));
         }
         let all = self.shuffled();
-        self.each(at + 100 * MS, &all, Act::Start);
+        self.each(at + 100 * MS, &all, ScheduledAction::Start);
     }
 
     fn roll_back(&mut self, at: u64) {
@@ -229,11 +245,11 @@ impl ScheduleBuilder<'_> {
         ]);
         let early = self.rng.between(SECOND, at);
         for node in &group {
-            let taken = if self.is_heads() { early } else { self.rng.between(early, at) };
-            self.acts.push((taken, Act::Image(*node)));
+            let imaged_at = if self.coin_flip() { early } else { self.rng.between(early, at) };
+            self.actions.push((imaged_at, ScheduledAction::Image(*node)));
         }
-        let back = at + self.pause();
-        self.each(back, &group, Act::RollBack);
+        let return_at = at + self.random_delay();
+        self.each(return_at, &group, ScheduledAction::RollBack);
     }
 
     /// A survivor starts with `--force-new-cluster`, and the others are added again. The flag stays
@@ -243,63 +259,77 @@ impl ScheduleBuilder<'_> {
         let nodes = self.shuffled();
         let survivor = nodes[0];
         self.stop_all(at);
-        self.acts.extend([(at, Act::Force(survivor, true)), (at, Act::Start(survivor))]);
-        if self.is_heads() {
-            self.acts.push((at + SECOND / 2, Act::Force(survivor, false)));
+        self.actions.extend([
+            (at, ScheduledAction::Force(survivor, true)),
+            (at, ScheduledAction::Start(survivor)),
+        ]);
+        if self.coin_flip() {
+            self.actions.push((at + SECOND / 2, ScheduledAction::Force(survivor, false)));
         } else {
             self.scenarios.push("flag left in the configuration");
         }
         for node in &nodes[1..] {
             at += SECOND;
             if !self.rng.chance(100_000) {
-                self.acts.push((at, Act::Wipe(*node)));
+                self.actions.push((at, ScheduledAction::Wipe(*node)));
             }
             self.add(at, *node, false);
         }
-        at += SECOND + self.pause();
-        let acts = [Act::DamageValue(survivor), Act::DamagePage(survivor), Act::Crash(survivor)];
-        self.acts.push((at, *self.rng.pick(&acts)));
+        at += SECOND + self.random_delay();
+        let actions = [
+            ScheduledAction::CorruptValue(survivor),
+            ScheduledAction::CorruptPage(survivor),
+            ScheduledAction::Crash(survivor),
+        ];
+        self.actions.push((at, *self.rng.pick(&actions)));
     }
 
     fn add(&mut self, at: u64, node: usize, is_learner: bool) {
         let start = at + self.rng.below(SECOND / 2);
-        let acts = [(at, Act::SayExisting(node)), (at, Act::Add(node, is_learner))];
-        self.acts.extend(acts.into_iter().chain([(start, Act::Start(node))]));
+        let actions = [
+            (at, ScheduledAction::SetStateExisting(node)),
+            (at, ScheduledAction::Add(node, is_learner)),
+        ];
+        self.actions.extend(actions.into_iter().chain([(start, ScheduledAction::Start(node))]));
         if is_learner && self.rng.chance(700_000) {
-            let ready = start + SECOND + self.pause();
-            self.acts.push((ready, Act::Promote(node)));
+            let ready = start + SECOND + self.random_delay();
+            self.actions.push((ready, ScheduledAction::Promote(node)));
         }
     }
 
     fn change_members(&mut self, at: u64) {
-        let is_learner = self.is_heads();
+        let is_learner = self.coin_flip();
         if self.rng.chance(400_000) {
             self.scenarios.push("member added");
             return self.add(at, self.initial_members, is_learner);
         }
         self.scenarios.push("member removed");
         let node = self.node();
-        self.acts.push((at, Act::Remove(node)));
-        if self.is_heads() {
-            let again = at + SECOND + self.pause();
+        self.actions.push((at, ScheduledAction::Remove(node)));
+        if self.coin_flip() {
+            let reproduced = at + SECOND + self.random_delay();
             if self.rng.chance(700_000) {
-                self.acts.push((again, Act::Wipe(node)));
+                self.actions.push((reproduced, ScheduledAction::Wipe(node)));
             }
-            self.add(again, node, is_learner);
+            self.add(reproduced, node, is_learner);
         }
     }
 
-    fn damage(&mut self, mut at: u64) {
+    fn corruption(&mut self, mut at: u64) {
         let nodes = self.shuffled();
         if self.rng.chance(400_000) {
-            self.scenarios.push("damage while a member is down");
+            self.scenarios.push("corruption while a member is down");
             self.stop_for_a_while(at, nodes[1]);
         }
         for _ in 0..*self.rng.pick(&[1, 1, 1, 2]) {
-            at += self.pause();
+            at += self.random_delay();
             let node = *self.rng.pick(&[nodes[0], nodes[0], nodes[0], nodes[2]]);
-            let acts = [Act::DamageValue(node), Act::DamagePage(node), Act::Wipe(node)];
-            self.acts.push((at, *self.rng.pick(&acts)));
+            let actions = [
+                ScheduledAction::CorruptValue(node),
+                ScheduledAction::CorruptPage(node),
+                ScheduledAction::Wipe(node),
+            ];
+            self.actions.push((at, *self.rng.pick(&actions)));
         }
     }
 
@@ -307,25 +337,35 @@ impl ScheduleBuilder<'_> {
         for _ in 0..self.rng.below(4) {
             let at = self.rng.between(SECOND, end);
             let node = self.node();
-            if self.is_heads() {
-                self.acts.push((at, Act::Crash(node)));
+            if self.coin_flip() {
+                self.actions.push((at, ScheduledAction::Crash(node)));
             } else {
-                let until = at + self.pause();
-                self.acts.extend([(at, Act::Cut(node)), (until, Act::Reconnect)]);
+                let until = at + self.random_delay();
+                self.actions.extend([
+                    (at, ScheduledAction::Cut(node)),
+                    (until, ScheduledAction::Reconnect),
+                ]);
             }
         }
     }
 
     /// Some clusters are idle for seconds, so that a member with other data can stay ahead of them.
     fn clients(&mut self, end: u64) {
-        let longest = *self.rng.pick(&[300 * MS, 600 * MS, 3 * SECOND]);
+        let max_duration = *self.rng.pick(&[300 * MS, 600 * MS, 3 * SECOND]);
         let compacts = self.rng.chance(300_000);
         let mut at = SECOND;
         while at < end {
             let node = self.node();
             let is_compaction = compacts && self.rng.chance(100_000);
-            self.acts.push((at, if is_compaction { Act::Compact(node) } else { Act::Write(node) }));
-            at += self.rng.between(MS, if at < FIRST_SCENARIO { 200 * MS } else { longest });
+            self.actions.push((
+                at,
+                if is_compaction {
+                    ScheduledAction::Compact(node)
+                } else {
+                    ScheduledAction::Write(node)
+                },
+            ));
+            at += self.rng.between(MS, if at < FIRST_SCENARIO { 200 * MS } else { max_duration });
         }
     }
 }

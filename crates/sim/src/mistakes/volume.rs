@@ -11,7 +11,7 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot, Sn
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
-use super::writes::{CORRUPTED, Writes, find_marks};
+use super::writes::{CORRUPTED, Writes, find_tags};
 
 const SNAP_DIR: &str = "/data/member/snap";
 const DATABASE: &str = "/data/member/snap/db";
@@ -27,51 +27,51 @@ fn read(disk: &MemDisk, path: &Path) -> Outcome<Vec<u8>> {
     Ok(bytes)
 }
 
-pub(super) fn has_log(disk: &MemDisk) -> bool {
+pub(super) fn has_wal(disk: &MemDisk) -> bool {
     wal::exists(disk, Path::new(WAL_DIR)).unwrap_or(false)
 }
 
-fn marks_in(disk: &MemDisk, paths: impl Iterator<Item = PathBuf>) -> Writes {
+fn tags_in(disk: &MemDisk, paths: impl Iterator<Item = PathBuf>) -> Writes {
     let files = paths.filter_map(|path| read(disk, &path).ok());
-    files.flat_map(|bytes| find_marks(&bytes)).map(|mark| mark.write).collect()
+    files.flat_map(|bytes| find_tags(&bytes)).map(|tag| tag.write).collect()
 }
 
 /// The writes in any file below a directory, whether they are committed or not.
-fn traces(disk: &MemDisk, dir: &str) -> Writes {
-    marks_in(disk, disk.files(Path::new(dir)).into_iter().map(|(path, _)| path))
+fn writes_below(disk: &MemDisk, dir: &str) -> Writes {
+    tags_in(disk, disk.files(Path::new(dir)).into_iter().map(|(path, _)| path))
 }
 
 /// The writes anywhere on a disk, including the files that were quarantined.
 pub(super) fn anywhere(disk: &MemDisk) -> Writes {
-    traces(disk, "/data")
+    writes_below(disk, "/data")
 }
 
 /// The writes in the files that were quarantined.
-pub(super) fn aside(disk: &MemDisk) -> Writes {
+pub(super) fn quarantined(disk: &MemDisk) -> Writes {
     let paths = disk.files(Path::new("/data")).into_iter().map(|(path, _)| path);
-    marks_in(disk, paths.filter(|path| !path.starts_with(SNAP_DIR) && !path.starts_with(WAL_DIR)))
+    tags_in(disk, paths.filter(|path| !path.starts_with(SNAP_DIR) && !path.starts_with(WAL_DIR)))
 }
 
 /// The writes in the files that a member runs on.
 pub(super) fn in_use(disk: &MemDisk) -> Writes {
-    &traces(disk, SNAP_DIR) | &traces(disk, WAL_DIR)
+    &writes_below(disk, SNAP_DIR) | &writes_below(disk, WAL_DIR)
 }
 
 /// The writes that a member would serve from its files: those in the database, and the committed
 /// ones in the WAL.
 pub(super) fn committed(disk: &MemDisk) -> Writes {
-    let mut writes = marks_in(disk, [DATABASE.into()].into_iter());
-    if let Some(log) = read_wal(disk) {
-        let entries = log.entries.iter().filter(|entry| entry.index <= log.hard_state.commit);
-        writes.extend(entries.flat_map(|entry| find_marks(&entry.data)).map(|mark| mark.write));
+    let mut writes = tags_in(disk, [DATABASE.into()].into_iter());
+    if let Some(wal) = read_wal(disk) {
+        let entries = wal.entries.iter().filter(|entry| entry.index <= wal.hard_state.commit);
+        writes.extend(entries.flat_map(|entry| find_tags(&entry.data)).map(|tag| tag.write));
     }
     writes
 }
 
 /// The writes in the entries after the last snapshot, whether they are committed or not.
 pub(super) fn logged(disk: &MemDisk) -> Writes {
-    let entries = read_wal(disk).into_iter().flat_map(|log| log.entries);
-    entries.flat_map(|entry| find_marks(&entry.data)).map(|mark| mark.write).collect()
+    let entries = read_wal(disk).into_iter().flat_map(|wal| wal.entries);
+    entries.flat_map(|entry| find_tags(&entry.data)).map(|tag| tag.write).collect()
 }
 
 fn read_wal(disk: &MemDisk) -> Option<wal::Replay> {
@@ -93,18 +93,18 @@ pub(super) fn has_corrupted_page(disk: &MemDisk) -> bool {
 /// memory corruption before the page was written.
 pub(super) fn corrupt_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> {
     let mut bytes = read(disk, Path::new(DATABASE))?;
-    let marks = find_marks(&bytes);
-    let Some(chosen) = marks.get(choice as usize % marks.len().max(1)) else { return Ok(None) };
+    let tags = find_tags(&bytes);
+    let Some(chosen) = tags.get(choice as usize % tags.len().max(1)) else { return Ok(None) };
     let file = disk.open(Path::new(DATABASE), Open::ReadWrite)?;
-    for mark in marks.iter().filter(|mark| mark.write == chosen.write) {
-        let start = mark.end / PAGE_BYTES * PAGE_BYTES;
+    for tag in tags.iter().filter(|tag| tag.write == chosen.write) {
+        let start = tag.end / PAGE_BYTES * PAGE_BYTES;
         let page = &mut bytes[start..start + PAGE_BYTES];
         let (used, end) = page.split_last_chunk_mut::<4>().ok_or("a short page")?;
-        if !used.ends_with(&[0; 8]) || mark.end - start < CORRUPTED.len() {
+        if !used.ends_with(&[0; 8]) || tag.end - start < CORRUPTED.len() {
             continue;
         }
         let before = crc32c::crc32c(used);
-        used[..mark.end - start][mark.end - start - CORRUPTED.len()..].copy_from_slice(CORRUPTED);
+        used[..tag.end - start][tag.end - start - CORRUPTED.len()..].copy_from_slice(CORRUPTED);
         *end = (u32::from_le_bytes(*end) ^ before ^ crc32c::crc32c(used)).to_le_bytes();
         file.write_all_at(page, start as u64)?;
     }
@@ -117,17 +117,17 @@ pub(super) fn corrupt_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>>
 pub(super) fn corrupt_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> Outcome<Writes> {
     let size = view.page_size() as usize;
     let free = bolt::free_pages(view)?;
-    let mut marks = find_marks(&read(disk, Path::new(DATABASE))?);
-    marks.retain(|it| (it.end as u64) < view.size() && !free.contains(&((it.end / size) as u64)));
-    marks.sort_by_key(|mark| mark.write);
-    let Some(old) = marks.get(choice as usize % (marks.len() * 2 / 3).max(1)) else {
+    let mut tags = find_tags(&read(disk, Path::new(DATABASE))?);
+    tags.retain(|tag| (tag.end as u64) < view.size() && !free.contains(&((tag.end / size) as u64)));
+    tags.sort_by_key(|tag| tag.write);
+    let Some(old) = tags.get(choice as usize % (tags.len() * 2 / 3).max(1)) else {
         return Ok(BTreeSet::new());
     };
     let page = old.end / size;
     let file = disk.open(Path::new(DATABASE), Open::ReadWrite)?;
     file.write_all_at(&vec![0; size], (page * size) as u64)?;
     file.sync_all()?;
-    Ok(marks.iter().filter(|mark| mark.end / size == page).map(|mark| mark.write).collect())
+    Ok(tags.iter().filter(|tag| tag.end / size == page).map(|tag| tag.write).collect())
 }
 
 /// Makes a data directory for the local member of `cluster` from a snapshot, as
@@ -151,7 +151,7 @@ pub(crate) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) ->
     Snapshotter::new(disk.clone(), Path::new(SNAP_DIR)).save(&snapshot)?;
     let ids = wal::Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
     let options = wal::Options { segment_bytes, ..wal::Options::default() };
-    let mut log = Wal::create(disk.clone(), Path::new(WAL_DIR), &ids, options)?;
+    let mut wal = Wal::create(disk.clone(), Path::new(WAL_DIR), &ids, options)?;
     let additions = cluster.members().zip(1..).map(|(member, index)| {
         let change_type = ConfChangeType::AddNode;
         let context = member.to_json().into();
@@ -159,9 +159,9 @@ pub(crate) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) ->
         Entry { term, index, entry_type: EntryType::ConfChange, data: data.into() }
     });
     let hard_state = HardState { term, vote: conf_state.voters[0], commit: index };
-    log.save(&hard_state, &additions.collect::<Vec<_>>(), true)?;
-    log.save_snapshot(&SnapshotRecord { index, term, conf_state: Some(conf_state) })?;
-    log.close()?;
+    wal.save(&hard_state, &additions.collect::<Vec<_>>(), true)?;
+    wal.save_snapshot(&SnapshotRecord { index, term, conf_state: Some(conf_state) })?;
+    wal.close()?;
     Ok(copy(&disk))
 }
 

@@ -21,7 +21,7 @@ impl Process {
         out: &mut Vec<Output>,
         observer: &mut Observer,
     ) -> Result<Duration, Exit> {
-        self.repeat_writes(now)?;
+        self.retry_writes(now)?;
         let mut output = apply::Output::default();
         let is_due = self.applier.next_tick().is_some_and(|at| at <= now);
         if is_due
@@ -33,7 +33,7 @@ impl Process {
         self.applier.tick(now, &mut output);
         self.guard.set_dispensable(self.applier.is_dispensable() || !self.applier.watches_disks());
         // The server ticks only at the times that the applier names.
-        if !is_due && has_work_of_tick(&output) {
+        if !is_due && has_tick_output(&output) {
             let id = self.id;
             observer.violations.push(format!("{id:x} has not asked for a tick that had work"));
         }
@@ -44,7 +44,8 @@ impl Process {
             // A compaction that blocks entries does not pause between batches.
             return Ok(Duration::from_millis(1));
         }
-        let busy = self.applier.is_busy() || self.applier.is_deleting() || !self.untold.is_empty();
+        let busy =
+            self.applier.is_busy() || self.applier.is_deleting() || !self.unreported.is_empty();
         Ok(Duration::from_millis(if busy { 10 } else { 100 }))
     }
 
@@ -105,15 +106,15 @@ impl Process {
                 // Entries are applied in batches that end where states are compared.
                 let mut rest = entries;
                 while !rest.is_empty() {
-                    let later = rest.split_off(observer.until_check(&rest));
+                    let later = rest.split_off(observer.entries_until_check(&rest));
                     let expected = observer.expected(&self.applier, &rest);
-                    observer.on_entries(&rest, expected.is_none_or(|it| it.is_ok()));
-                    let mut found = None;
+                    observer.on_entries(&rest, expected.is_none_or(|result| result.is_ok()));
+                    let mut actual = None;
                     let input = Input::Entries(rest.clone());
                     self.applier.handle_observed(input, now, output, &mut |_, result| {
-                        found = result.map(|result| result.as_ref().map(drop).map_err(|err| *err));
+                        actual = result.map(|result| result.as_ref().map(drop).map_err(|err| *err));
                     });
-                    observer.check_authorisation(self.id, rest.last(), expected, found);
+                    observer.check_authorisation(self.id, rest.last(), expected, actual);
                     observer.on_applied(&self.applier, &rest);
                     self.submit_to_commit(output);
                     rest = later;
@@ -155,18 +156,23 @@ impl Process {
         observer.on_deleting(self.id, &self.applier);
         self.scans.extend(output.unfinished.drain(..));
         out.extend(output.replies.drain(..).map(Output::Reply));
-        out.extend(output.answers.drain(..).map(|(token, answer)| Output::Answer(token, answer)));
+        out.extend(
+            output
+                .answers
+                .drain(..)
+                .map(|(token, response)| Output::CommandResponse(token, response)),
+        );
         for (message, view) in output.snapshots.drain(..) {
             let mut database = vec![0; view.tx.size() as usize];
             view.tx.image().read_at(0, &mut database).map_err(disk_error)?;
             out.push(Output::SendSnapshot(message, database.into()));
         }
-        self.untold.add(&mut output, self.applier.applied_index());
+        self.unreported.add(&mut output, self.applier.applied_index());
         let publish = |index| {
             self.published = index;
             self.awaits_applied
         };
-        self.untold.tell(publish, |event| {
+        self.unreported.tell(publish, |event| {
             if self.events.len() >= EVENTS_MAX {
                 return Some(event);
             }
@@ -181,7 +187,7 @@ impl Process {
 }
 
 /// Whether `output` has anything that a tick can produce.
-fn has_work_of_tick(output: &apply::Output) -> bool {
+fn has_tick_output(output: &apply::Output) -> bool {
     output.commit.is_some()
         || output.snapshot.is_some()
         || output.defragment

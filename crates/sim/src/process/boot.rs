@@ -13,9 +13,10 @@ use replica::heal::{Files, Start};
 use replica::lazy::{Untold, Unwritten};
 use replica::{LogWriter, Replica, TimeLimits};
 
-use super::renewals::KeepAlives;
+use super::keep_alives::KeepAlives;
 use super::space::{Guard, GuardedDisk};
-use super::{Exit, Leadership, Process, SERVER_REACTOR, disk_error, invariants};
+use super::{Exit, Leadership, Process, disk_error, invariants};
+use crate::request_id::{self, SERVER_REACTOR};
 
 /// The identity of a member, which stays the same from its first start on.
 #[derive(Clone, Debug)]
@@ -40,7 +41,7 @@ pub struct Settings {
     /// How many learners the cluster may have.
     pub max_learners: usize,
     /// `--max-cluster-version`.
-    pub held_version: Option<cluster::Version>,
+    pub pinned_version: Option<cluster::Version>,
     /// Whether members have different priorities; see [`Settings::priority_of`].
     pub has_priorities: bool,
     /// Whether a slow leader transfers leadership. The consensus stage must then run at
@@ -113,11 +114,11 @@ impl Process {
         now: Duration,
     ) -> Result<Self, Exit> {
         let process = Self::boot_in(&Start::Ordinary, disk, identity, settings, seed, now)?;
-        process.expect_ids(identity).map(|()| process)
+        process.check_ids(identity).map(|()| process)
     }
 
     /// Checks that the process has found the WAL of this identity.
-    pub(crate) fn expect_ids(&self, identity: &Identity) -> Result<(), Exit> {
+    pub(crate) fn check_ids(&self, identity: &Identity) -> Result<(), Exit> {
         let ids = wal::Metadata { node_id: self.id, cluster_id: self.applier.cluster().id() };
         if ids == identity.metadata { Ok(()) } else { Err(disk_error("the log of another member")) }
     }
@@ -183,14 +184,14 @@ impl Process {
             findings,
             checked_rows: invariants::CheckedRows::default(),
             replica,
-            untold: Untold::new(((id & 0xffff) << 48) | (SERVER_REACTOR << 44)),
+            unreported: Untold::new(request_id::new(id, SERVER_REACTOR, 0)),
             published: 0,
             awaits_applied: true,
             unwritten: Unwritten::default(),
             scans: VecDeque::new(),
             applier,
             is_pace_scheduled: false,
-            held_snapshots: None,
+            pending_snapshots: None,
             history: None,
             log: LogWriter { log, snapshotter },
             wal_dir,
@@ -198,7 +199,7 @@ impl Process {
             committer,
             guard,
             waiting_writes: Vec::new(),
-            looks_full: false,
+            reports_full: false,
             slots: DefragSlots::new(id, seed),
             has_slot: false,
             hub,
@@ -227,7 +228,7 @@ fn load(
 ) -> Result<boot::Loaded<GuardedDisk>, Exit> {
     let failed = |err: boot::Error| match err {
         boot::Error::Force(_) | boot::Error::OtherId(..) | boot::Error::TooManyLearners => {
-            Exit::Refused(err.to_string())
+            Exit::Rejected(err.to_string())
         }
         _ => disk_error(err),
     };
@@ -251,18 +252,20 @@ fn load(
     }
     let wal::Metadata { node_id, cluster_id } = opened.logged_ids.unwrap_or(identity.metadata);
     let initial = Cluster::from_members(cluster_id, identity.initial_members.clone());
-    let by_flags = || match initial.member(node_id) {
+    let from_flags = || match initial.member(node_id) {
         Some(_) => Beginning::found(&initial, node_id),
         None => Beginning::join(&initial, node_id),
     };
-    opened.begin(Beginning::admitted(start).unwrap_or_else(by_flags), start).map_err(failed)
+    opened.begin(Beginning::admitted(start).unwrap_or_else(from_flags), start).map_err(failed)
 }
 
 fn apply_options(id: u64, name: &str, settings: &Settings, seed: u64) -> apply::Options {
     let election_timeout = settings.tick * settings.election_ticks;
     apply::Options {
         member_id: id,
-        cluster_version: settings.held_version.unwrap_or(apply::Options::default().cluster_version),
+        cluster_version: settings
+            .pinned_version
+            .unwrap_or(apply::Options::default().cluster_version),
         settings: settings.space.clone().unwrap_or_else(|| apply::Settings {
             quota: settings.quota,
             compaction_batch_limit: settings.compaction_batch_limit,
@@ -279,7 +282,7 @@ fn apply_options(id: u64, name: &str, settings: &Settings, seed: u64) -> apply::
             name: name.to_owned(),
             client_urls: vec![format!("http://{name}:2379")],
         },
-        first_request_id: ((id & 0xffff) << 48) | (SERVER_REACTOR << 44) | (seed & 0xfff_ffff_0000),
+        first_request_id: request_id::new(id, SERVER_REACTOR, seed & 0xfff_ffff_0000),
         watch: crate::watchers::hub_options(settings, seed),
         ..apply::Options::default()
     }

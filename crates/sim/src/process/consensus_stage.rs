@@ -59,10 +59,11 @@ impl Process {
         match effect {
             Effect::Persist(persist) => {
                 observer.on_persist(self.id, &persist);
-                self.unwritten.add(persist, |it| self.writes.push_back(DiskInput::Persist(it)));
+                self.unwritten
+                    .add(persist, |batch| self.writes.push_back(DiskInput::Persist(batch)));
             }
             Effect::SaveSnapshot { snapshot, keep_from } => {
-                self.unwritten.flush(|it| self.writes.push_back(DiskInput::Persist(it)));
+                self.unwritten.flush(|batch| self.writes.push_back(DiskInput::Persist(batch)));
                 self.writes.push_back(DiskInput::SaveSnapshot(snapshot, keep_from));
             }
             Effect::ReadLog { follower, lookup } => {
@@ -77,8 +78,8 @@ impl Process {
                 observer.on_send(self.id, &message);
                 out.push(Output::Send(message));
             }
-            Effect::SendSnapshot(message) => match &mut self.held_snapshots {
-                Some(held) => held.push(message),
+            Effect::SendSnapshot(message) => match &mut self.pending_snapshots {
+                Some(pending) => pending.push(message),
                 None => self.send_snapshot(message),
             },
             Effect::Install(snapshot) => {
@@ -86,12 +87,14 @@ impl Process {
                 self.inputs.push_back(Input::Install(snapshot));
             }
             Effect::ReadReady(ids) => out.extend(ids.into_iter().map(Output::ReadReady)),
-            Effect::LeaseAnswers(answers) => {
-                out.extend(answers.into_iter().map(|(id, answer)| Output::LeaseAnswer(id, answer)));
+            Effect::LeaseAnswers(responses) => {
+                out.extend(
+                    responses.into_iter().map(|(id, response)| Output::LeaseResponse(id, response)),
+                );
             }
             Effect::LeasesDue(due) => self.inputs.push_back(Input::LeasesDue(due)),
             Effect::Refused(ids, error) => {
-                out.extend(ids.into_iter().map(|id| Output::Refused(id, error)));
+                out.extend(ids.into_iter().map(|id| Output::Rejected(id, error)));
             }
             Effect::Lost(ids) => {
                 observer.on_lost(&ids);

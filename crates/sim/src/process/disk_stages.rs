@@ -45,8 +45,8 @@ impl Process {
         first_surplus(&self.wal_dir, ".wal").into_iter().chain(snapshot).min()
     }
 
-    /// Receives the database of a snapshot in chunks, and then its message. With `cut`, the
-    /// transfer breaks off in the middle.
+    /// Receives the database of a snapshot in chunks, and then its message. With `is_truncated`,
+    /// the transfer breaks off in the middle.
     ///
     /// # Errors
     /// If the disk fails.
@@ -54,17 +54,17 @@ impl Process {
         &mut self,
         message: Message,
         database: &[u8],
-        unique: u64,
-        cut: bool,
+        unique_id: u64,
+        is_truncated: bool,
     ) -> Result<(), Exit> {
         let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
-        let mut file = self.log.snapshotter.receive_db(index, unique).map_err(disk_error)?;
+        let mut file = self.log.snapshotter.receive_db(index, unique_id).map_err(disk_error)?;
         let parts = database.chunks(32 << 10);
         let count = parts.len();
-        for part in parts.take(if cut { count / 2 } else { count }) {
+        for part in parts.take(if is_truncated { count / 2 } else { count }) {
             file.write(part).map_err(disk_error)?;
         }
-        if cut {
+        if is_truncated {
             file.abort();
             return Ok(());
         }
@@ -80,10 +80,10 @@ impl Process {
         }
         let mut merged = Persist::default();
         for input in self.writes.drain(..batch.min(self.writes.len())) {
-            let alone = match input {
+            let barrier = match input {
                 DiskInput::Persist(persist) => match merged.merge(persist) {
                     None => continue,
-                    Some(alone) => Ok(alone),
+                    Some(barrier) => Ok(barrier),
                 },
                 DiskInput::SaveSnapshot(snapshot, keep_from) => Err((snapshot, keep_from)),
                 DiskInput::ReadLog(follower, lookup) => {
@@ -98,7 +98,7 @@ impl Process {
             };
             let responses = self.log.append(std::mem::take(&mut merged)).map_err(disk_error)?;
             self.events.push_back(Event::Persisted(responses));
-            match alone {
+            match barrier {
                 Ok(persist) => merged = persist,
                 Err((snapshot, keep_from)) => {
                     self.log.save_snapshot(&snapshot, keep_from).map_err(disk_error)?

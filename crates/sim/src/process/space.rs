@@ -1,8 +1,9 @@
 //! What a process with `--auto-free-retention` does about its disk and its defragmentation slots.
 //! [`Reserve`] and [`apply::DefragSlots`] decide.
 //!
-//! A stage cannot block in the middle of a write. So a write that must wait for disk space borrows
-//! it, and its stage then stalls and withholds its results until the space is really free.
+//! A stage cannot block in the middle of a write. So a write that must wait for disk space
+//! overcommits the disk, and its stage then stalls and withholds its results until the space is
+//! really free.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -19,8 +20,8 @@ use super::boot::files_on;
 use super::{Exit, Process, Stage, disk_error};
 use crate::observer::Observer;
 
-/// The first loan to a write. It doubles until the write fits.
-const LOAN_BYTES: u64 = 4096;
+/// The first overcommitment for a write. It doubles until the write fits.
+const OVERCOMMIT_BYTES: u64 = 4096;
 
 pub(super) type GuardedDisk = Layered<MemDisk, Guard>;
 
@@ -36,8 +37,8 @@ struct State {
     now: Duration,
     recorded: u64,
     is_log_short: bool,
-    /// The file for which the running stage has borrowed space, and the disk's real capacity.
-    loan: Option<(PathBuf, Option<u64>)>,
+    /// The file for which the running stage has overcommitted the disk, and its real capacity.
+    overcommit: Option<(PathBuf, Option<u64>)>,
 }
 
 /// A write that waits for disk space, with the results that its stage keeps until then.
@@ -74,24 +75,24 @@ impl Layer for Guard {
         if !platform::is_disk_full(error) {
             return false;
         }
-        let recourse =
+        let action =
             state.reserve.handle_full(state.now, path, call, Duration::ZERO, state.recorded);
-        if recourse == Recourse::Wait {
-            if state.loan.is_none() {
-                state.loan = Some((path.to_owned(), state.disk.capacity()));
+        if action == Recourse::Wait {
+            if state.overcommit.is_none() {
+                state.overcommit = Some((path.to_owned(), state.disk.capacity()));
             }
-            state.disk.set_capacity(Some(state.disk.used() + (LOAN_BYTES << failures)));
+            state.disk.set_capacity(Some(state.disk.used() + (OVERCOMMIT_BYTES << failures)));
         }
-        recourse != Recourse::Fail
+        action != Recourse::Fail
     }
 }
 
 impl Process {
-    /// Gives the process its settings. With `looks_full` its disk shows no free space, but still
+    /// Gives the process its settings. With `reports_full` its disk shows no free space, but still
     /// takes writes.
-    pub fn configure_space(&mut self, settings: &apply::Settings, looks_full: bool) {
+    pub fn configure_space(&mut self, settings: &apply::Settings, reports_full: bool) {
         self.inputs.push_back(Input::Reconfigure(settings.clone()));
-        self.looks_full = looks_full;
+        self.reports_full = reports_full;
         if settings.auto_free_retention.is_some() || self.applier.waits_for_disk() {
             self.guard_disk();
         } else if let Some(state) = self.guard.lock().as_mut() {
@@ -112,7 +113,7 @@ impl Process {
                 now: Duration::ZERO,
                 recorded: 0,
                 is_log_short: false,
-                loan: None,
+                overcommit: None,
             });
         }
     }
@@ -139,7 +140,7 @@ impl Process {
 
     /// Whether a snapshot's database is rejected because of its size. Without the setting, the disk
     /// fills up and the process exits.
-    pub(crate) fn refuses_database(&self, bytes: usize) -> bool {
+    pub(crate) fn rejects_database(&self, bytes: usize) -> bool {
         self.guard.lock().is_some() && !self.has_free_space(bytes as u64)
     }
 
@@ -168,10 +169,10 @@ impl Process {
             Stage::Disk => self.run_disk(batch),
             _ => self.run_commit(batch, observer),
         };
-        let loan = self.guard.lock().as_mut().and_then(|state| state.loan.take());
-        if let Some((path, capacity)) = loan {
+        let overcommit = self.guard.lock().as_mut().and_then(|state| state.overcommit.take());
+        if let Some((path, capacity)) = overcommit {
             self.disk.set_capacity(capacity);
-            *observer.space_events.entry("write waits for room").or_default() += 1;
+            *observer.space_events.entry("write waits for disk space").or_default() += 1;
             let events = self.events.split_off(earlier_events);
             let inputs = self.inputs.split_off(earlier_inputs);
             self.waiting_writes.push(WaitingWrite { stage, path, since: now, events, inputs });
@@ -180,7 +181,7 @@ impl Process {
     }
 
     /// Retries the writes that wait for disk space.
-    pub(super) fn repeat_writes(&mut self, now: Duration) -> Result<(), Exit> {
+    pub(super) fn retry_writes(&mut self, now: Duration) -> Result<(), Exit> {
         for mut write in std::mem::take(&mut self.waiting_writes) {
             if self.has_free_space(0) {
                 self.events.append(&mut write.events);
@@ -189,10 +190,10 @@ impl Process {
             }
             let waited = now - write.since;
             let recorded = self.log.log.snapshot_index();
-            let recourse = self.guard.lock().as_mut().map_or(Recourse::Fail, |state| {
+            let action = self.guard.lock().as_mut().map_or(Recourse::Fail, |state| {
                 state.reserve.handle_full(now, &write.path, Call::SetLen(0), waited, recorded)
             });
-            if recourse == Recourse::Fail {
+            if action == Recourse::Fail {
                 return Err(disk_error(format!("no room for {}", write.path.display())));
             }
             self.waiting_writes.push(write);
@@ -206,12 +207,12 @@ impl Process {
         let state = state.as_mut()?;
         // Only this measurement sees the disk as full, so that failovers and repairs are not
         // affected.
-        if self.looks_full {
+        if self.reports_full {
             self.disk.show_capacity(Some(0));
         }
         let recorded = self.log.log.snapshot_index();
         let space = state.reserve.measure(now, self.applier.wanted_disk_bytes(), recorded);
-        if self.looks_full {
+        if self.reports_full {
             self.disk.show_capacity(None);
         }
         state.is_log_short = space.is_log_short();
@@ -219,8 +220,8 @@ impl Process {
     }
 
     /// Gives the apply stage the responses of the other voters.
-    pub(crate) fn report_peer_disks(&mut self, answers: BTreeMap<u64, SlotAnswer>) {
-        self.inputs.push_back(Input::OtherDisks(answers));
+    pub(crate) fn report_peer_disks(&mut self, responses: BTreeMap<u64, SlotAnswer>) {
+        self.inputs.push_back(Input::OtherDisks(responses));
     }
 
     /// The report for the other members; `None` if this one does not participate.
@@ -235,8 +236,12 @@ impl Process {
     }
 
     /// Takes the reports of the other members. Returns whether a slot begins.
-    pub(crate) fn take_slot(&mut self, now: Duration, answers: &BTreeMap<u64, SlotAnswer>) -> bool {
-        self.has_slot = self.slots.handle_answers(now, answers) == SlotStep::Begin;
+    pub(crate) fn take_slot(
+        &mut self,
+        now: Duration,
+        responses: &BTreeMap<u64, SlotAnswer>,
+    ) -> bool {
+        self.has_slot = self.slots.handle_answers(now, responses) == SlotStep::Begin;
         if self.has_slot {
             self.command(0, Command::DefragmentIfDue);
         }

@@ -12,25 +12,29 @@ impl World {
     pub(crate) fn query_free_space(&mut self, node: usize) {
         let now = self.clock(node);
         let process = self.nodes[node].process.as_ref();
-        if !process.is_some_and(|it| it.applier.defrag_state(now).asks_for_room) {
+        if !process.is_some_and(|process| process.applier.defrag_state(now).asks_for_room) {
             return;
         }
-        let answers = self.fetch_reports(node, |_, member| !member.is_learner);
+        let reports = self.fetch_reports(node, |_, member| !member.is_learner);
         if let Some(process) = &mut self.nodes[node].process {
-            process.report_peer_disks(answers);
+            process.report_peer_disks(reports);
         }
     }
 
     /// Runs one iteration of each member's defragmentation slot task.
-    pub(super) fn take_slots(&mut self) {
+    pub(super) fn poll_defrag_slots(&mut self) {
         for node in self.running() {
             let now = self.clock(node);
-            if !self.nodes[node].process.as_mut().is_some_and(|it| it.wants_slot(now)) {
+            if !self.nodes[node].process.as_mut().is_some_and(|process| process.wants_slot(now)) {
                 continue;
             }
-            let answers = self.fetch_reports(node, DefragSlots::asks);
-            if self.nodes[node].process.as_mut().is_some_and(|it| it.take_slot(now, &answers)) {
-                self.count_fault("turn to defragment");
+            let reports = self.fetch_reports(node, DefragSlots::asks);
+            if self.nodes[node]
+                .process
+                .as_mut()
+                .is_some_and(|process| process.take_slot(now, &reports))
+            {
+                self.count_event("defragmentation slot");
                 self.schedule(node);
             }
         }
@@ -39,12 +43,14 @@ impl World {
     fn fetch_reports(
         &mut self,
         node: usize,
-        is_asked: fn(&Cluster, &Member) -> bool,
+        should_query: fn(&Cluster, &Member) -> bool,
     ) -> BTreeMap<u64, SlotAnswer> {
         let Some(process) = &self.nodes[node].process else { return BTreeMap::new() };
-        let others = process.applier.cluster().members().filter(|it| it.id != process.id);
-        let ids: Vec<u64> =
-            others.filter(|it| is_asked(process.applier.cluster(), it)).map(|it| it.id).collect();
+        let others = process.applier.cluster().members().filter(|member| member.id != process.id);
+        let ids: Vec<u64> = others
+            .filter(|member| should_query(process.applier.cluster(), member))
+            .map(|member| member.id)
+            .collect();
         ids.into_iter().map(|id| (id, self.fetch_report(node, id))).collect()
     }
 

@@ -42,7 +42,7 @@ const BURST: u64 = 6;
 struct QueuedWrite {
     node: usize,
     incarnation: u64,
-    place: Place,
+    queue_slot: Place,
     request: Request,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Tenants {
     rng: Rng,
     /// The keys of each prefix. With many, the current keys fill the database.
     keys: u64,
-    held: Vec<QueuedWrite>,
+    queued_writes: Vec<QueuedWrite>,
     /// The prefixes of all rules that were drawn, by their checksum.
     layouts: BTreeMap<u32, &'static [&'static str]>,
 }
@@ -59,12 +59,13 @@ pub(crate) struct Tenants {
 /// The name of the account that a key belongs to.
 fn account_of(layout: &[&str], key: &str) -> Option<String> {
     let rule = layout.iter().find(|rule| key.starts_with(rule.trim_end_matches('*')))?;
-    let child = PREFIXES[..3].iter().find(|it| rule.ends_with('*') && key.starts_with(**it));
+    let child =
+        PREFIXES[..3].iter().find(|prefix| rule.ends_with('*') && key.starts_with(**prefix));
     Some((*child.unwrap_or(rule)).to_owned())
 }
 
 /// The tenants' keys, each with its size.
-fn stored(reader: &Reader) -> Vec<(String, u64)> {
+fn stored_keys(reader: &Reader) -> Vec<(String, u64)> {
     let mut keys = Vec::new();
     let all = RangeArgs { key: b"t/", range_end: b"t0", ..RangeArgs::default() };
     let read = reader.range(&all, |row| {
@@ -80,10 +81,10 @@ fn reader_of(world: &World, node: usize) -> Option<Reader> {
 }
 
 /// Returns whether the member has admitted the request.
-fn send(world: &mut World, node: usize, op: OpRef<'_>, claim: Option<Claim>) -> bool {
+fn send(world: &mut World, node: usize, op: OpRef<'_>, reservation: Option<Claim>) -> bool {
     let id = world.next_request_id(node);
-    world.pass_gate(node, Need::of(Rpc::KvTxn, false)) == Passage::Now
-        && world.admit_request(node, id, op, claim)
+    world.check_gate(node, Need::of(Rpc::KvTxn, false)) == Passage::Now
+        && world.admit_request(node, id, op, reservation)
 }
 
 fn delete(world: &mut World, node: usize, prefix: &str) {
@@ -101,20 +102,33 @@ fn put_of(key: &str, value: &Bytes) -> pb::PutRequest {
     pb::PutRequest { key: key.to_owned().into(), value: value.clone(), ..Default::default() }
 }
 
-/// Whether an enforced limit is reached, and whether a byte limit is exceeded by a tenth.
-fn fullness(usage: &Usage) -> (bool, bool) {
+/// How close an account is to its limits.
+#[derive(Debug, Default)]
+struct QuotaState {
+    /// Whether an enforced limit is reached.
+    is_full: bool,
+    /// Whether a byte limit is exceeded by a tenth.
+    is_beyond_margin: bool,
+}
+
+fn quota_state(usage: &Usage) -> QuotaState {
     let limits = usage.limits;
     let has_bytes = |tenths: u64| {
         limits.bytes.is_some_and(|limit| usage.bytes * 10 >= limit * tenths)
             || limits.written.is_some_and(|(limit, _)| usage.written * 10 >= limit * tenths)
     };
     let is_full = has_bytes(10) || limits.keys.is_some_and(|limit| usage.keys >= limit);
-    (is_full && !limits.is_report_only, has_bytes(11))
+    QuotaState { is_full: is_full && !limits.is_report_only, is_beyond_margin: has_bytes(11) }
 }
 
 impl Tenants {
     pub(crate) fn new(mut rng: Rng) -> Self {
-        Self { keys: *rng.pick(&[2, 4, 30]), rng, held: Vec::new(), layouts: BTreeMap::new() }
+        Self {
+            keys: *rng.pick(&[2, 4, 30]),
+            rng,
+            queued_writes: Vec::new(),
+            layouts: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn draw_rules(&mut self) -> Rules {
@@ -132,7 +146,7 @@ impl Tenants {
         if serving.is_empty() {
             return;
         }
-        serving.iter().for_each(|node| world.probe_doubts(*node));
+        serving.iter().for_each(|node| world.probe_in_doubt_reservations(*node));
         self.resume(world, &serving);
         let node = *self.rng.pick(&serving);
         let prefix = *self.rng.pick(&PREFIXES);
@@ -152,14 +166,14 @@ impl Tenants {
 
     /// Rechecks the queued writes that are due.
     fn resume(&mut self, world: &mut World, serving: &[usize]) {
-        for held in std::mem::take(&mut self.held) {
-            if world.nodes[held.node].incarnation != held.incarnation {
+        for queued in std::mem::take(&mut self.queued_writes) {
+            if world.nodes[queued.node].incarnation != queued.incarnation {
                 continue;
             }
-            if serving.contains(&held.node) && held.place.is_due() {
-                self.submit(world, held.node, held.request, Some(held.place), None);
+            if serving.contains(&queued.node) && queued.queue_slot.is_due() {
+                self.submit(world, queued.node, queued.request, Some(queued.queue_slot), None);
             } else {
-                self.held.push(held);
+                self.queued_writes.push(queued);
             }
         }
     }
@@ -182,7 +196,7 @@ impl Tenants {
     /// more than one could take.
     fn burst(&mut self, world: &mut World, node: usize, key: &str) {
         let Some(reader) = reader_of(world, node) else { return };
-        let sizes: BTreeMap<String, u64> = stored(&reader).into_iter().collect();
+        let sizes: BTreeMap<String, u64> = stored_keys(&reader).into_iter().collect();
         let ignore_value = self.rng.chance(500_000);
         let mut created = 0;
         let mut copied = 0;
@@ -197,9 +211,11 @@ impl Tenants {
                 }
             }
         }
-        let usage = self.usage_of(&reader, key).filter(|usage| !usage.limits.is_report_only);
-        let Some(usage) = usage else { return };
+        let Some(usage) = self.usage_of(&reader, key) else { return };
         let limits = usage.limits;
+        if limits.is_report_only {
+            return;
+        }
         if limits.keys.is_some_and(|limit| created > limit.saturating_sub(usage.keys))
             || limits.written.is_some_and(|(limit, _)| copied > limit * 11 / 10 + REQUEST_BYTES_MAX)
         {
@@ -216,51 +232,56 @@ impl Tenants {
         world: &mut World,
         node: usize,
         request: Request,
-        place: Option<Place>,
+        queue_slot: Option<Place>,
         denied: Option<&[u8]>,
     ) -> bool {
         let Some(process) = &world.nodes[node].process else { return false };
         let reader = process.reader.clone();
         let members = process.applier.cluster().members().len().max(1) as u64;
-        let whole = pb::TxnRequest { success: branch(request.clone()), ..Default::default() };
-        let puts = puts(&whole);
-        let fits = puts.iter().all(|put| self.is_admitted(world, node, put.key, put.value));
+        let wrapper = pb::TxnRequest { success: branch(request.clone()), ..Default::default() };
+        let puts = puts(&wrapper);
+        let is_within_quota =
+            puts.iter().all(|put| self.is_admitted(world, node, put.key, put.value));
         let sharing = Sharing { members, request_bytes_max: REQUEST_BYTES_MAX };
         let check_write = |key: &[u8]| match denied == Some(key) {
             true => Err(Error::PermissionDenied),
             false => Ok(()),
         };
-        let verdict = match reader.has_quotas() {
-            true => reader.admit(&puts, place, sharing, check_write),
+        let decision = match reader.has_quotas() {
+            true => reader.admit(&puts, queue_slot, sharing, check_write),
             false => Ok(Verdict::Go(None)),
         };
-        match (verdict, request) {
-            (Ok(Verdict::Go(claim)), Request::RequestPut(put)) if fits => {
-                return send(world, node, OpRef::Put(&put.encode_to_vec()), claim);
+        match (decision, request) {
+            (Ok(Verdict::Go(reservation)), Request::RequestPut(put)) if is_within_quota => {
+                return send(world, node, OpRef::Put(&put.encode_to_vec()), reservation);
             }
-            (Ok(Verdict::Go(claim)), Request::RequestTxn(txn)) if fits => {
-                return send(world, node, OpRef::Txn(&txn.encode_to_vec()), claim);
+            (Ok(Verdict::Go(reservation)), Request::RequestTxn(txn)) if is_within_quota => {
+                return send(world, node, OpRef::Txn(&txn.encode_to_vec()), reservation);
             }
-            (Ok(Verdict::Wait(place)), request) if fits && denied.is_none() => {
-                self.held.push(QueuedWrite {
+            (Ok(Verdict::Wait(queue_slot)), request) if is_within_quota && denied.is_none() => {
+                self.queued_writes.push(QueuedWrite {
                     node,
                     incarnation: world.nodes[node].incarnation,
-                    place,
+                    queue_slot,
                     request,
                 });
-                world.count_fault("write held for its prefix");
+                world.count_event("write queued for its prefix");
             }
-            (Err(Error::NoSpace), _) if !fits && denied.is_none() => {
+            (Err(Error::NoSpace), _) if !is_within_quota && denied.is_none() => {
                 let is_put = puts.len() == 1;
-                world.count_fault(if is_put { "tenant refused" } else { "transaction refused" });
+                world.count_event(if is_put {
+                    "put rejected by a quota"
+                } else {
+                    "transaction rejected by a quota"
+                });
             }
-            (Err(Error::PermissionDenied), _) if !fits && denied.is_some() => {
-                world.count_fault("refusal hidden from another tenant");
+            (Err(Error::PermissionDenied), _) if !is_within_quota && denied.is_some() => {
+                world.count_event("quota rejection hidden from another tenant");
             }
-            (verdict, _) => {
+            (decision, _) => {
                 let keys: Vec<_> =
                     puts.iter().map(|put| String::from_utf8_lossy(put.key)).collect();
-                world.observer.violation(format!("m{node} answers {verdict:?} for {keys:?}"));
+                world.observer.violation(format!("m{node} answers {decision:?} for {keys:?}"));
             }
         }
         false
@@ -268,8 +289,9 @@ impl Tenants {
 
     pub(super) fn delete_all(world: &mut World) {
         let process = |node: &usize| world.nodes[*node].process.as_ref();
-        let has_keys =
-            |node: &usize| process(node).is_some_and(|it| !stored(&it.reader).is_empty());
+        let has_keys = |node: &usize| {
+            process(node).is_some_and(|process| !stored_keys(&process.reader).is_empty())
+        };
         if let Some(leader) = world.leader().filter(has_keys) {
             delete(world, leader, "t/");
         }
@@ -289,19 +311,20 @@ impl Tenants {
         let is_admitted = reader.admits(key, value);
         let key = String::from_utf8_lossy(key);
         let usage = self.usage_of(&reader, &key);
-        let (is_full, is_beyond_margin) = usage.as_ref().map(fullness).unwrap_or_default();
+        let QuotaState { is_full, is_beyond_margin } =
+            usage.as_ref().map(quota_state).unwrap_or_default();
         let exists = reader.get(key.as_bytes()).is_ok_and(|row| row.is_some());
-        let is_right = match (is_full, exists) {
+        let is_correct = match (is_full, exists) {
             (false, _) => is_admitted,
             (true, false) => !is_admitted,
             (true, true) => is_admitted || is_beyond_margin,
         };
-        if !is_right {
+        if !is_correct {
             world
                 .observer
                 .violation(format!("m{node} admits {key}: {is_admitted}, with {usage:?}"));
         } else if is_full && is_admitted {
-            world.count_fault("update within the margin");
+            world.count_event("update within the margin");
         }
         is_admitted
     }
@@ -309,7 +332,7 @@ impl Tenants {
     pub(super) fn check_quota_usage(&self, world: &mut World, node: usize) {
         let Some(process) = &world.nodes[node].process else { return };
         match self.compare_quota_usage(process) {
-            Ok(true) => world.count_fault("ledger checked"),
+            Ok(true) => world.count_event("quota usage checked"),
             Ok(false) => {}
             Err(difference) => world.observer.violation(format!("m{node} is wrong: {difference}")),
         }
@@ -324,7 +347,7 @@ impl Tenants {
             return Ok(false);
         }
         let mut expected: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-        for (key, size) in stored(reader) {
+        for (key, size) in stored_keys(reader) {
             if let Some(name) = account_of(self.layouts[&report.rules_checksum], &key) {
                 let (keys, bytes) = expected.entry(name).or_default();
                 *keys += 1;
@@ -332,9 +355,10 @@ impl Tenants {
             }
         }
         let used = report.usages.iter().filter(|usage| usage.keys + usage.bytes > 0);
-        let found: BTreeMap<_, _> = used.map(|it| (it.name(), (it.keys, it.bytes))).collect();
-        if found != expected {
-            return Err(format!("it counts {found:?}, but stores {expected:?}"));
+        let actual: BTreeMap<_, _> =
+            used.map(|usage| (usage.name(), (usage.keys, usage.bytes))).collect();
+        if actual != expected {
+            return Err(format!("it counts {actual:?}, but stores {expected:?}"));
         }
         Ok(true)
     }

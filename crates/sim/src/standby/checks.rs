@@ -11,14 +11,14 @@ use cluster::standby::{Passage, Refusal, Report, Seat};
 use cluster::{Cluster, is_majority};
 use replica::standby::StandbyFiles;
 
-use super::member::TURN;
-use super::{AnnouncedEndpoints, Loss, home, node_at};
+use super::member::POLL_INTERVAL;
+use super::{AnnouncedEndpoints, Loss, node_at, node_of_member};
 use crate::mistakes::member_at;
 use crate::process::{Process, Stage};
 use crate::world::World;
 
 fn has_node(plan: &Plan, node: usize) -> bool {
-    plan.members.iter().any(|seat| home(seat) == node)
+    plan.members.iter().any(|member| node_of_member(member) == node)
 }
 
 fn voters_of(cluster: &Cluster) -> Vec<usize> {
@@ -40,23 +40,28 @@ impl World {
     }
 
     /// Whether a node runs, and has applied all that its cluster had committed before this time.
-    fn has_all_before(&self, node: usize, time: u64) -> bool {
+    fn has_applied_until(&self, node: usize, time: u64) -> bool {
         let committed = self.observer_of(self.cluster_of(node)).committed_before(time);
-        self.nodes[node].process.as_ref().is_some_and(|it| it.applier.applied_index() >= committed)
+        self.nodes[node]
+            .process
+            .as_ref()
+            .is_some_and(|process| process.applier.applied_index() >= committed)
     }
 
     /// Whether the keys, users and roles of a node are no older than this on its own clock, which
     /// may be slow by a twentieth.
-    fn is_within(&self, node: usize, age: Duration) -> bool {
-        self.has_all_before(node, self.now.saturating_sub((age + age / 16).as_nanos() as u64))
+    fn is_fresher_than(&self, node: usize, age: Duration) -> bool {
+        self.has_applied_until(node, self.now.saturating_sub((age + age / 16).as_nanos() as u64))
     }
 
     /// Whether a node is neither in the cluster that the clients were last told to use, nor in one
     /// created by a failover from it.
-    fn is_astray(&self, node: usize) -> bool {
-        let own = self.cluster_of(node);
-        let told = self.two_sites.told.as_ref();
-        told.is_some_and(|told| own != told.cluster_id && !succeeds(own, told.cluster_id))
+    fn is_in_abandoned_cluster(&self, node: usize) -> bool {
+        let local = self.cluster_of(node);
+        let announced = self.disaster_recovery.announced.as_ref();
+        announced.is_some_and(|announced| {
+            local != announced.cluster_id && !succeeds(local, announced.cluster_id)
+        })
     }
 
     fn has_served(&self, plan: &Plan) -> bool {
@@ -66,60 +71,74 @@ impl World {
     /// Whether a standby is in an abandoned cluster, does not know that, and reaches no member that
     /// could tell it. No member can decide this case, so the partition then cuts the standby off
     /// from the old cluster, too.
-    pub(super) fn cannot_learn_of_takeover(&self, node: usize) -> bool {
-        let Some((role, process)) = self.nodes[node].role() else { return false };
-        let can_tell = |other: usize| {
+    pub(super) fn cannot_learn_of_failover(&self, node: usize) -> bool {
+        let Some((failover, process)) = self.nodes[node].failover() else { return false };
+        let can_notify = |other: usize| {
             self.nodes[other].process.is_some()
-                && !self.is_astray(other)
+                && !self.is_in_abandoned_cluster(other)
                 && member_at(process.applier.cluster(), other).is_some()
         };
-        self.is_astray(node)
-            && role.lookout.successor().is_none()
-            && !self.reachable(node).into_iter().any(can_tell)
+        self.is_in_abandoned_cluster(node)
+            && failover.detector.successor().is_none()
+            && !self.reachable(node).into_iter().any(can_notify)
     }
 
-    /// Checks that a standby does not understate its lag, keep a silent leader or raise NOSPACE,
-    /// and that a removed voter has not come back by itself.
+    /// Checks that a standby does not understate its lag, keep an unresponsive leader or raise
+    /// NOSPACE, and that a removed voter has not come back by itself.
     pub(super) fn check_member(&mut self, node: usize) {
         let now = self.clock(node);
-        let silence = self.plan.settings.timeouts().lookout().silence.as_nanos() as u64;
-        let Some((role, process)) = self.nodes[node].role_mut() else { return };
-        let is_standby = role.lag.is_some() && process.applier.cluster().is_local_learner();
-        role.silent_turns += u64::from(is_standby && !process.has_work(Stage::Consensus));
+        let leader_timeout = self.plan.settings.timeouts().lookout().silence.as_nanos() as u64;
+        let Some((failover, process)) = self.nodes[node].failover_mut() else { return };
+        let is_standby = failover.lag.is_some() && process.applier.cluster().is_local_learner();
+        failover.polls_without_message +=
+            u64::from(is_standby && !process.has_work(Stage::Consensus));
         let has_leader = process.leadership.leader != raft::NONE;
-        let is_deaf = is_standby && has_leader && role.silent_turns * TURN > 2 * silence;
-        let age = match role.lag {
-            Some(lag) if role.has_data(process) => lag.age(now - role.launched),
+        let keeps_stale_leader = is_standby
+            && has_leader
+            && failover.polls_without_message * POLL_INTERVAL > 2 * leader_timeout;
+        let age = match failover.lag {
+            Some(lag) if failover.has_data(process) => lag.age(now - failover.local_start_time),
             _ => None,
         };
         let id = process.id;
         let holds_alarm = is_standby && process.space_alarms().contains(&id);
         self.require(!holds_alarm, || format!("the standby m{node} has raised NOSPACE"));
-        self.require(!is_deaf, || format!("m{node} names a leader after a long silence"));
-        let is_honest = age.is_none_or(|age| self.is_within(node, age));
-        self.require(is_honest, || {
+        self.require(!keeps_stale_leader, || {
+            format!("m{node} names a leader after a long silence")
+        });
+        let is_lag_correct = age.is_none_or(|age| self.is_fresher_than(node, age));
+        self.require(is_lag_correct, || {
             format!("m{node} lacks an entry that is older than its lag of {age:?}")
         });
-        // A member that has removed itself first keeps its place, and the switchover's removal has
-        // then failed.
-        let barred = self.two_sites.barred.get(&(self.cluster_of(node), node));
-        let is_back = barred
-            .is_some_and(|old| *old != id && !self.nodes[node].machine.replaced.contains(old));
+        // A member that has removed itself first keeps its membership, and the switchover's
+        // removal has then failed.
+        let permanently_removed =
+            self.disaster_recovery.permanently_removed.get(&(self.cluster_of(node), node));
+        let is_back = permanently_removed
+            .is_some_and(|old| *old != id && !self.nodes[node].deployment.replaced.contains(old));
         let votes = is_back && self.is_voter(node);
         self.require(!votes, || format!("m{node} was removed for good, and votes again"));
     }
 
     /// Checks what a standby does with a request. The check of each response covers the
     /// authentication that its own users require.
-    pub(super) fn check_passage(&mut self, node: usize, bound: Duration, passage: Passage) {
-        if matches!(passage, Passage::Denied(_)) {
-            return self.count_fault("call refused by a standby");
+    pub(super) fn check_gate_decision(
+        &mut self,
+        node: usize,
+        max_staleness: Duration,
+        decision: Passage,
+    ) {
+        if matches!(decision, Passage::Denied(_)) {
+            return self.count_event("request rejected by a standby");
         }
-        self.count_fault("call served by a standby");
-        let knows = self.nodes[node].knows_successor();
-        self.require(!knows, || format!("m{node} knows of a takeover, and serves a call"));
-        let can_vouch = passage == Passage::AfterRead || self.is_within(node, bound);
-        self.require(can_vouch, || {
+        self.count_event("request served by a standby");
+        let knows_of_failover = self.nodes[node].knows_of_failover();
+        self.require(!knows_of_failover, || {
+            format!("m{node} knows of a takeover, and serves a call")
+        });
+        let is_fresh_enough =
+            decision == Passage::AfterRead || self.is_fresher_than(node, max_staleness);
+        self.require(is_fresh_enough, || {
             format!("m{node} serves a call with keys or users beyond its bound")
         });
     }
@@ -132,50 +151,60 @@ impl World {
     /// Checks that the endpoints of the clients, and the standbys that start after a failover,
     /// acknowledge writes for one cluster only.
     pub(crate) fn check_write(&mut self, node: usize) {
-        let (Some(told), Some((role, process))) = (&self.two_sites.told, self.nodes[node].role())
+        let (Some(announced), Some((failover, process))) =
+            (&self.disaster_recovery.announced, self.nodes[node].failover())
         else {
             return;
         };
         let voters = voters_of(process.applier.cluster());
-        let stands_by = !voters.contains(&node) || self.is_promoted(node, voters.into_iter());
-        let is_standby = role.lag.is_some() && stands_by && role.launched_at > told.at;
-        let is_wrong = (is_standby || told.endpoints.contains(&node)) && self.is_astray(node);
+        let acts_as_standby = !voters.contains(&node) || self.is_promoted(node, voters.into_iter());
+        let is_standby =
+            failover.lag.is_some() && acts_as_standby && failover.started_at > announced.at;
+        let is_wrong = (is_standby || announced.endpoints.contains(&node))
+            && self.is_in_abandoned_cluster(node);
         self.require(!is_wrong, || {
             format!("m{node} acknowledges a write for a cluster that was left")
         });
     }
 
     /// Checks that a client endpoint that has lost its disk does not start in another cluster.
-    pub(super) fn check_return(&mut self, node: usize) {
-        let is_told = self.two_sites.told.as_ref().is_some_and(|it| it.endpoints.contains(&node));
-        let is_wrong =
-            is_told && self.nodes[node].host.loss == Some(Loss::Emptied) && self.is_astray(node);
+    pub(super) fn check_restart_cluster(&mut self, node: usize) {
+        let is_announced = self
+            .disaster_recovery
+            .announced
+            .as_ref()
+            .is_some_and(|announced| announced.endpoints.contains(&node));
+        let is_wrong = is_announced
+            && self.nodes[node].standby.loss == Some(Loss::Wiped)
+            && self.is_in_abandoned_cluster(node);
         self.require(!is_wrong, || {
             format!("m{node} has lost its disk, and returns to a cluster that was left")
         });
     }
 
     /// Whether some of these nodes vote, and another one does, too.
-    pub(super) fn is_moving(&self, endpoints: &[usize]) -> bool {
+    pub(super) fn is_switchover_in_progress(&self, endpoints: &[usize]) -> bool {
         let nodes = (0..self.nodes.len())
-            .filter(|it| self.cluster_of(*it) == self.cluster_of(endpoints[0]));
+            .filter(|peer| self.cluster_of(*peer) == self.cluster_of(endpoints[0]));
         let processes = nodes.filter_map(|node| self.nodes[node].process.as_ref());
         let newest = processes.max_by_key(|process| process.applier.applied_index());
-        let voters = newest.map(|it| voters_of(it.applier.cluster())).unwrap_or_default();
-        let given = voters.iter().filter(|voter| endpoints.contains(voter)).count();
-        (1..voters.len()).contains(&given)
+        let voters = newest.map(|process| voters_of(process.applier.cluster())).unwrap_or_default();
+        let promoted = voters.iter().filter(|voter| endpoints.contains(voter)).count();
+        (1..voters.len()).contains(&promoted)
     }
 
     /// Checks that these nodes are in one cluster, and that those with the same entries list the
     /// same members.
-    pub(super) fn check_lists(&mut self, when: &str, nodes: &[usize]) {
+    pub(super) fn check_member_lists(&mut self, when: &str, nodes: &[usize]) {
         let state = |node: usize| {
             let applier = &self.nodes[node].process.as_ref()?.applier;
             Some((self.cluster_of(node), applier.applied_index(), applier.cluster().conf_state()))
         };
         let states: Vec<_> = nodes.iter().filter_map(|node| state(*node)).collect();
         let agree = states.iter().all(|(cluster_id, index, list)| {
-            states.iter().all(|it| it.0 == *cluster_id && (it.1 != *index || it.2 == *list))
+            states.iter().all(|(other_id, other_index, other_list)| {
+                other_id == cluster_id && (other_index != index || other_list == list)
+            })
         });
         self.require(agree, || format!("{when}, although the members differ: {states:x?}"));
     }
@@ -184,18 +213,20 @@ impl World {
     /// from before `since`.
     pub(super) fn check_step(&mut self, step: &Step, view: &View, since: u64) {
         let current: Vec<usize> =
-            view.current.iter().filter_map(|it| self.node_of_id(it.id)).collect();
-        self.check_lists("a move takes a step", &current);
-        let is_fit = |seat: &Seat| self.has_all_before(home(seat), since);
+            view.current.iter().filter_map(|listing| self.node_of_id(listing.id)).collect();
+        self.check_member_lists("a move takes a step", &current);
+        let is_caught_up = |member: &Seat| self.has_applied_until(node_of_member(member), since);
         let leader = view.current.iter().filter(|listing| listing.id == view.leader);
-        let voters = leader.flat_map(|listing| &listing.members).filter(|seat| match step {
-            Step::Promote(promoted) if promoted == *seat => true,
-            Step::Remove(removed) if removed == *seat => false,
-            _ => !seat.is_learner,
+        let voters = leader.flat_map(|listing| &listing.members).filter(|member| match step {
+            Step::Promote(promoted) if promoted == *member => true,
+            Step::Remove(removed) if removed == *member => false,
+            _ => !member.is_learner,
         });
-        let fit: Vec<bool> = voters.map(is_fit).collect();
-        let is_safe = is_majority(fit.iter().filter(|is_fit| **is_fit).count(), fit.len())
-            && !matches!(step, Step::Promote(promoted) if !is_fit(promoted));
+        let caught_up: Vec<bool> = voters.map(is_caught_up).collect();
+        let is_safe = is_majority(
+            caught_up.iter().filter(|is_caught_up| **is_caught_up).count(),
+            caught_up.len(),
+        ) && !matches!(step, Step::Promote(promoted) if !is_caught_up(promoted));
         self.require(is_safe, || {
             format!("a move counts on a member that is down or behind: {step:x?}")
         });
@@ -203,31 +234,49 @@ impl World {
 
     /// Checks that a command has reported all data that is lost if the member with this report
     /// accepts the plan.
-    pub(super) fn check_offer(&mut self, plan: &Plan, report: &Report, named: &[takeover::Loss]) {
+    pub(super) fn check_offer(
+        &mut self,
+        plan: &Plan,
+        report: &Report,
+        confirmed_losses: &[takeover::Loss],
+    ) {
         use takeover::Loss::{After, Answers, LeftOut, Newer};
-        let kept = plan.kept_revision;
-        let is_named = named.contains(&After(kept))
-            && (report.revision <= kept || named.iter().any(|loss| matches!(loss, Newer { .. })));
-        self.require(is_named, || format!("a takeover has not named the revisions after {kept}"));
-        for seat in report.members.iter().filter(|seat| !has_node(plan, home(seat))) {
-            let is_old = self.cluster_of(home(seat)) == plan.old_cluster_id;
-            let answers =
-                is_old && !seat.client_urls.is_empty() && self.responds_to_operator(home(seat));
-            let is_named = !answers || named.iter().any(|loss| matches!(loss, Answers(_)));
-            self.require(is_named, || {
-                format!("a takeover goes on without a word about {seat}, which answers")
+        let kept_revision = plan.kept_revision;
+        let is_reported = confirmed_losses.contains(&After(kept_revision))
+            && (report.revision <= kept_revision
+                || confirmed_losses.iter().any(|loss| matches!(loss, Newer { .. })));
+        self.require(is_reported, || {
+            format!("a takeover has not named the revisions after {kept_revision}")
+        });
+        for member in report.members.iter().filter(|member| !has_node(plan, node_of_member(member)))
+        {
+            let is_old = self.cluster_of(node_of_member(member)) == plan.old_cluster_id;
+            let responds = is_old
+                && !member.client_urls.is_empty()
+                && self.responds_to_operator(node_of_member(member));
+            let is_reported =
+                !responds || confirmed_losses.iter().any(|loss| matches!(loss, Answers(_)));
+            self.require(is_reported, || {
+                format!("a takeover goes on without a word about {member}, which answers")
             });
-            let voters = report.members.iter().filter(|it| !it.is_learner).map(home);
-            let stands_by = seat.is_learner || self.is_promoted(home(seat), voters);
-            let is_standby = stands_by && report.id == plan.source;
-            let is_named = !is_standby || named.iter().any(|loss| matches!(loss, LeftOut(_)));
-            self.require(is_named, || format!("a takeover forgets the standby {seat}"));
+            let voters =
+                report.members.iter().filter(|member| !member.is_learner).map(node_of_member);
+            let acts_as_standby =
+                member.is_learner || self.is_promoted(node_of_member(member), voters);
+            let is_standby = acts_as_standby && report.id == plan.source;
+            let is_reported =
+                !is_standby || confirmed_losses.iter().any(|loss| matches!(loss, LeftOut(_)));
+            self.require(is_reported, || format!("a takeover forgets the standby {member}"));
         }
-        let mut members =
-            plan.members.iter().filter_map(|it| self.nodes[home(it)].process.as_ref());
-        let is_best =
-            report.id != plan.source || members.all(|it| it.reader.current_revision() <= kept);
-        self.require(is_best, || format!("{} is not the most recent standby", plan.source_name()));
+        let mut members = plan
+            .members
+            .iter()
+            .filter_map(|member| self.nodes[node_of_member(member)].process.as_ref());
+        let is_most_recent = report.id != plan.source
+            || members.all(|process| process.reader.current_revision() <= kept_revision);
+        self.require(is_most_recent, || {
+            format!("{} is not the most recent standby", plan.source_name())
+        });
     }
 
     /// Checks that a source reaches no member that it leaves behind, and that a follower gives up
@@ -235,17 +284,21 @@ impl World {
     pub(super) fn check_acceptance(&mut self, node: usize, plan: &Plan) {
         let Some(process) = &self.nodes[node].process else { return };
         if process.id == plan.source {
-            let answering = self.reachable(node).into_iter().find(|other| {
+            let responder = self.reachable(node).into_iter().find(|other| {
                 self.nodes[*other].process.is_some()
                     && !has_node(plan, *other)
                     && member_at(process.applier.cluster(), *other).is_some()
             });
-            if let Some(other) = answering {
+            if let Some(other) = responder {
                 self.observer.violation(format!("a takeover is accepted while m{other} answers"));
             }
         } else if process.reader.current_revision() > plan.kept_revision {
-            let moved =
-                self.two_sites.moved.iter().filter(|(id, _)| *id == plan.cluster_id).count();
+            let moved = self
+                .disaster_recovery
+                .moved
+                .iter()
+                .filter(|(id, _)| *id == plan.cluster_id)
+                .count();
             self.require(is_majority(moved, plan.members.len()), || {
                 format!("m{node} gives up newer data for a cluster that has never served")
             });
@@ -253,64 +306,67 @@ impl World {
     }
 
     /// Counts a rejection. If it advises abandoning a cluster, that cluster must never have served.
-    pub(super) fn note_refusal(&mut self, who: &str, refusal: &Refusal) {
-        self.trace.log(self.now, || format!("{who} refuses: {refusal}"));
-        self.count_fault(match refusal {
-            Refusal::Answers(_) => "refused: a member answers",
-            Refusal::Forgotten(_) => "refused: a standby is forgotten",
-            Refusal::Overtaken(_) => "refused: another takeover",
-            Refusal::Alarm => "refused: an alarm is raised",
-            _ if refusal.holds_move_up() => "move held up",
-            _ => "refused for another reason",
+    pub(super) fn record_rejection(&mut self, who: &str, rejection: &Refusal) {
+        self.trace.log(self.now, || format!("{who} refuses: {rejection}"));
+        self.count_event(match rejection {
+            Refusal::Answers(_) => "rejected: a member responds",
+            Refusal::Forgotten(_) => "rejected: a standby is omitted",
+            Refusal::Overtaken(_) => "rejected: another failover",
+            Refusal::Alarm => "rejected: an alarm is raised",
+            _ if rejection.holds_move_up() => "switchover blocked",
+            _ => "rejected for another reason",
         });
         let has_served =
-            self.two_sites.bootstrapped.last().is_some_and(|plan| self.has_served(plan));
-        self.require(!has_served || !refusal.abandons_takeover(), || {
-            format!("a cluster that has served is to be abandoned: {refusal}")
+            self.disaster_recovery.bootstrapped.last().is_some_and(|plan| self.has_served(plan));
+        self.require(!has_served || !rejection.abandons_takeover(), || {
+            format!("a cluster that has served is to be abandoned: {rejection}")
         });
     }
 
     /// Checks that a member which starts in a new cluster has kept its old files. If it is the
     /// source, the new cluster gets its records from those of the old one, and must begin with all
     /// that the plan has promised to keep.
-    pub(super) fn check_takeover(&mut self, node: usize, process: &Process, plan: &Plan) {
+    pub(super) fn check_failover(&mut self, node: usize, process: &Process, plan: &Plan) {
         let disk = &self.nodes[node].disk;
-        let aside = StandbyFiles(self.nodes[node].files()).aside(plan);
-        let has_log = wal::exists(disk, &aside.join("wal")).unwrap_or(false);
-        let rows =
-            bolt::open_read_only(disk, &aside.join("snap/db")).ok().map(backend::Reader::of_file);
+        let quarantine_dir = StandbyFiles(self.nodes[node].files()).aside(plan);
+        let has_wal = wal::exists(disk, &quarantine_dir.join("wal")).unwrap_or(false);
+        let rows = bolt::open_read_only(disk, &quarantine_dir.join("snap/db"))
+            .ok()
+            .map(backend::Reader::of_file);
         let old = rows.as_ref().and_then(position);
         let old =
-            old.filter(|(index, revision)| has_log && *index > 0 && *revision < plan.new_revision);
+            old.filter(|(index, revision)| has_wal && *index > 0 && *revision < plan.new_revision);
         let (Some(rows), Some((index, revision))) = (rows, old) else {
             return self.observer.violation(format!("m{node} has not kept its old files"));
         };
         if process.id != plan.source {
             return;
         }
-        let has_rival = self.two_sites.bootstrapped.iter().any(|it| {
-            let has_source = plan.members.iter().any(|seat| seat.id == it.source);
-            it.old_cluster_id == plan.old_cluster_id && (has_source || self.has_served(it))
+        let has_duplicate = self.disaster_recovery.bootstrapped.iter().any(|rival| {
+            let has_source = plan.members.iter().any(|member| member.id == rival.source);
+            rival.old_cluster_id == plan.old_cluster_id && (has_source || self.has_served(rival))
         });
-        self.require(!has_rival, || "two takeovers have founded a cluster each".to_owned());
-        self.focus(plan.old_cluster_id);
+        self.require(!has_duplicate, || "two takeovers have founded a cluster each".to_owned());
+        self.select_cluster(plan.old_cluster_id);
         let observer = self.observer.successor(index, revision, plan.new_revision);
-        let is_whole = revision >= plan.kept_revision && observer.has_same_keys(&process.reader);
-        self.require(is_whole, || {
+        let is_complete = revision >= plan.kept_revision && observer.has_same_keys(&process.reader);
+        self.require(is_complete, || {
             format!("m{node} has not kept the keys of revision {}", plan.kept_revision)
         });
         let keeps =
-            |id: i64| rows.get(Bucket::Lease, &id.to_be_bytes()).is_ok_and(|it| it.is_some());
-        let knowledge = self.clients.expect_of(&observer, keeps);
-        self.add_cluster(plan.cluster_id, observer, knowledge);
-        for seat in plan.left_behind.iter().filter(|seat| !seat.is_learner) {
-            self.two_sites.barred.insert((plan.cluster_id, home(seat)), seat.id);
+            |id: i64| rows.get(Bucket::Lease, &id.to_be_bytes()).is_ok_and(|lease| lease.is_some());
+        let client_view = self.clients.view_after_failover(&observer, keeps);
+        self.add_cluster(plan.cluster_id, observer, client_view);
+        for member in plan.left_behind.iter().filter(|member| !member.is_learner) {
+            self.disaster_recovery
+                .permanently_removed
+                .insert((plan.cluster_id, node_of_member(member)), member.id);
         }
-        self.two_sites.bootstrapped.push(plan.clone());
+        self.disaster_recovery.bootstrapped.push(plan.clone());
     }
 
-    /// Records that a switchover or a failover has told the clients to use these nodes, and puts
-    /// their cluster in focus. After a switchover they must be its only voters. After a failover no
+    /// Records that a switchover or a failover has told the clients to use these nodes, and selects
+    /// their cluster. After a switchover they must be its only voters. After a failover no
     /// watcher of the old cluster may resume there.
     pub(super) fn announce_endpoints(&mut self, endpoints: &[usize], takeover: Option<&Takeover>) {
         let plan = takeover.map(Takeover::plan);
@@ -319,23 +375,28 @@ impl World {
             format!("the clients are told to use {endpoints:?} of {cluster_id:x}")
         });
         for &node in endpoints {
-            let is_ready = self.nodes[node].process.as_ref().is_some_and(|it| match plan {
-                Some(plan) => it.reader.compact_revision() >= plan.new_revision,
-                None => it.applier.cluster().voters().count() == endpoints.len(),
+            let is_ready = self.nodes[node].process.as_ref().is_some_and(|process| match plan {
+                Some(plan) => process.reader.compact_revision() >= plan.new_revision,
+                None => process.applier.cluster().voters().count() == endpoints.len(),
             });
-            let votes =
-                self.cluster_of(node) == cluster_id && self.is_voter(node) && !self.is_astray(node);
+            let votes = self.cluster_of(node) == cluster_id
+                && self.is_voter(node)
+                && !self.is_in_abandoned_cluster(node);
             self.require(is_ready && votes, || {
                 format!("a command is complete, but m{node} is not")
             });
         }
-        let earlier = self.two_sites.told.take().filter(|told| told.cluster_id == cluster_id);
-        self.two_sites.told = Some(AnnouncedEndpoints {
+        let earlier = self
+            .disaster_recovery
+            .announced
+            .take()
+            .filter(|announced| announced.cluster_id == cluster_id);
+        self.disaster_recovery.announced = Some(AnnouncedEndpoints {
             cluster_id,
             endpoints: endpoints.to_vec(),
-            at: earlier.map_or(self.now, |told| told.at),
-            origin: takeover.map(|it| it.origin().clone()),
+            at: earlier.map_or(self.now, |announced| announced.at),
+            origin: takeover.map(|failover| failover.origin().clone()),
         });
-        self.focus(cluster_id);
+        self.select_cluster(cluster_id);
     }
 }

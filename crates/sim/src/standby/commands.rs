@@ -8,9 +8,9 @@ use cluster::standby::{Concern, Heard, Listing, Need, Passage, Refusal, Seat, Su
 use raft::ConfChangeType;
 use replica::Event;
 
+use super::endpoint::Decision;
 use super::member::{READ_TIME, Read};
-use super::page::Decision;
-use super::{home, node_at};
+use super::{node_at, node_of_member};
 use crate::plan::{MS, SECOND};
 use crate::world::World;
 
@@ -31,7 +31,7 @@ pub(super) struct Command {
     flags: Flags,
     takeover: Option<Takeover>,
     /// What the operator has confirmed.
-    named: Vec<Loss>,
+    confirmed_losses: Vec<Loss>,
     /// The node and the ID of the member that gets the plan in the next step.
     pub(super) chosen: Option<(usize, u64)>,
     /// The same for the member that has got it in the last step.
@@ -46,17 +46,17 @@ impl Command {
 
 impl World {
     /// Advances time briefly, and then until a condition holds or `limit` has passed.
-    pub(super) fn wait_for(&mut self, limit: u64, is_so: impl Fn(&Self) -> bool) {
+    pub(super) fn wait_for(&mut self, limit: u64, condition: impl Fn(&Self) -> bool) {
         let end = self.now + limit;
         self.run_until(self.now + 20 * MS);
-        while self.now < end && self.observer.violations.is_empty() && !is_so(self) {
+        while self.now < end && self.observer.violations.is_empty() && !condition(self) {
             self.run_until(self.now + 20 * MS);
         }
     }
 
     /// Runs a linearizable read on each of these nodes, and waits for the results.
     fn read_at(&mut self, nodes: Vec<usize>) -> Vec<Read> {
-        let reads: Vec<Read> = nodes.into_iter().map(|node| self.begin_read(node)).collect();
+        let reads: Vec<Read> = nodes.into_iter().map(|node| self.start_read(node)).collect();
         self.wait_for(READ_TIME, |world| reads.iter().all(|read| world.has_ended(read)));
         reads
     }
@@ -66,80 +66,93 @@ impl World {
         Some(Listing::new(process.id, process.applier.cluster()))
     }
 
-    fn survey(&mut self, endpoints: &[usize]) -> Survey {
-        let mut drafts = Vec::new();
+    fn query_status(&mut self, endpoints: &[usize]) -> Survey {
+        let mut pending_reports = Vec::new();
         for &node in endpoints {
             if let Some(listing) = self.listing(node)
                 && self.serves_standby_endpoint(node)
             {
-                drafts.push(self.begin_report(node, listing.members));
+                pending_reports.push(self.start_report(node, listing.members));
             }
         }
-        self.wait_for(READ_TIME, |world| drafts.iter().all(|draft| world.has_ended(&draft.read)));
-        let reports: Vec<_> = drafts.into_iter().filter_map(|it| self.finish_report(it)).collect();
-        let mut survey =
+        self.wait_for(READ_TIME, |world| {
+            pending_reports.iter().all(|pending| world.has_ended(&pending.read))
+        });
+        let reports: Vec<_> =
+            pending_reports.into_iter().filter_map(|pending| self.finish_report(pending)).collect();
+        let mut status =
             Survey { gaps: endpoints.len() - reports.len(), reports, ..Survey::default() };
         for url in
-            survey.urls_to_ask().into_iter().filter(|url| self.responds_to_operator(node_at(url)))
+            status.urls_to_ask().into_iter().filter(|url| self.responds_to_operator(node_at(url)))
         {
             let ids = self.nodes[node_at(&url)].identity.metadata;
-            survey.heard.push(Heard {
+            status.heard.push(Heard {
                 url,
                 member_id: Some(ids.node_id),
                 cluster_id: Some(ids.cluster_id),
             });
         }
-        self.trace.log(self.now, || describe(&survey));
-        survey
+        self.trace.log(self.now, || describe(&status));
+        status
     }
 
     /// Runs `standby status`.
     pub(super) fn run_status(&mut self, endpoints: &[usize]) {
-        let was_moving = self.is_moving(endpoints);
-        let mut survey = self.survey(endpoints);
-        if survey.concerns().iter().any(Concern::may_pass) {
+        let was_in_progress = self.is_switchover_in_progress(endpoints);
+        let mut status = self.query_status(endpoints);
+        if status.concerns().iter().any(Concern::may_pass) {
             self.run_until(self.now + PAUSE);
-            survey = self.survey(endpoints);
+            status = self.query_status(endpoints);
         }
-        let concerns = survey.concerns();
-        self.trace.log(self.now, || format!("status says {concerns:x?}"));
-        if survey.gaps > 0 || !concerns.is_empty() {
-            return self.count_fault("status is concerned");
+        let problems = status.concerns();
+        self.trace.log(self.now, || format!("status says {problems:x?}"));
+        if status.gaps > 0 || !problems.is_empty() {
+            return self.count_event("status reports problems");
         }
-        self.count_fault("status is content");
-        self.check_lists("status is content", endpoints);
-        if was_moving && self.is_moving(endpoints) {
+        self.count_event("status reports success");
+        self.check_member_lists("status reports success", endpoints);
+        if was_in_progress && self.is_switchover_in_progress(endpoints) {
             self.observer.violation("status is content in an unfinished move".to_owned());
         }
     }
 
     /// Runs `standby lost` at the primary site, if the last command was a failover.
     pub(super) fn run_lost(&mut self) {
-        let Some(plan) = self.two_sites.told.as_ref().and_then(|it| it.origin.clone()) else {
+        let Some(plan) = self
+            .disaster_recovery
+            .announced
+            .as_ref()
+            .and_then(|announced| announced.origin.clone())
+        else {
             return;
         };
         let written = self.observer_of(plan.old_cluster_id).revision();
         let is_old = |node: &usize| self.cluster_of(*node) == plan.old_cluster_id;
         let nodes = (0..self.plan.members)
             .filter(is_old)
-            .filter(|it| self.responds_to_operator(*it))
+            .filter(|peer| self.responds_to_operator(*peer))
             .collect();
         let reads = self.read_at(nodes);
-        let witness = |read: &Read| {
+        let peer_report = |read: &Read| {
             let process = self.nodes[read.node].process.as_ref()?;
             let ids = process.applier.cluster().members().map(|member| member.id);
             let members = self.has_succeeded(read).then(|| ids.collect());
             let revision = process.reader.current_revision();
             Some(Witness { name: format!("m{}", read.node), revision, members })
         };
-        let witnesses: Vec<Witness> = reads.iter().filter_map(witness).collect();
-        let Some(verdict) = Verdict::new(&witnesses, plan.kept_revision, Some(plan.source)) else {
+        let peer_reports: Vec<Witness> = reads.iter().filter_map(peer_report).collect();
+        let Some(result) = Verdict::new(&peer_reports, plan.kept_revision, Some(plan.source))
+        else {
             return;
         };
-        self.trace.log(self.now, || format!("lost says {verdict:?} of {witnesses:?}"));
-        self.count_fault(if verdict.is_proved { "lost has a proof" } else { "lost has a doubt" });
-        let last = witnesses[verdict.witness].revision;
-        if verdict.is_proved && last < written {
+        self.trace.log(self.now, || format!("lost says {result:?} of {peer_reports:?}"));
+        self.count_event(if result.is_proved {
+            "lost is conclusive"
+        } else {
+            "lost is inconclusive"
+        });
+        let last = peer_reports[result.witness].revision;
+        if result.is_proved && last < written {
             self.observer.violation(format!(
                 "lost claims that no write follows revision {last}, but there is {written}"
             ));
@@ -147,21 +160,22 @@ impl World {
     }
 
     /// Runs `standby move` for at most this many steps. Returns whether it is complete.
-    pub(super) fn run_move(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
+    pub(super) fn run_switchover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
         self.trace.log(self.now, || format!("COMMAND move with {flags:?}"));
-        self.advance_move(flags, steps).inspect_err(|refusal| self.note_refusal("move", refusal))
+        self.advance_switchover(flags, steps)
+            .inspect_err(|rejection| self.record_rejection("move", rejection))
     }
 
-    fn advance_move(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
-        let mut survey = self.survey(&flags.endpoints);
-        let mut plan = Move::new(&survey, &flags.without, true)?;
+    fn advance_switchover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
+        let mut status = self.query_status(&flags.endpoints);
+        let mut plan = Move::new(&status, &flags.without, true)?;
         for _ in 0..steps {
-            let (view, since) = self.view(&plan.participants(&survey));
-            match plan.next_step(&survey, &view) {
+            let (view, since) = self.view(&plan.participants(&status));
+            match plan.next_step(&status, &view) {
                 // As in etcd, the last of two voters may forget the removal of the other if its
                 // power fails.
                 Ok(Some(relocation::Step::Remove(_)))
-                    if self.is_hostile && plan.staying.len() == 1 =>
+                    if self.faults_enabled && plan.staying.len() == 1 =>
                 {
                     break;
                 }
@@ -174,26 +188,31 @@ impl World {
                     self.announce_endpoints(&flags.endpoints, None);
                     return Ok(true);
                 }
-                Err(refusal) if refusal.holds_move_up() => self.note_refusal("move", &refusal),
-                Err(refusal) => return Err(refusal),
+                Err(rejection) if rejection.holds_move_up() => {
+                    self.record_rejection("move", &rejection)
+                }
+                Err(rejection) => return Err(rejection),
             }
             self.run_until(self.now + PAUSE);
-            survey = self.survey(&flags.endpoints);
+            status = self.query_status(&flags.endpoints);
         }
-        self.record("interrupted move");
+        self.record("interrupted switchover");
         Ok(false)
     }
 
     /// Also returns when the reads began. Waiting for a failing member makes the other responses
     /// stale, so those members are queried again.
-    fn view(&mut self, seats: &[Seat]) -> (View, u64) {
-        let is_there = |seat: &&Seat| self.nodes[home(seat)].identity.metadata.node_id == seat.id;
-        let mut nodes: Vec<usize> = seats.iter().filter(is_there).map(home).collect();
+    fn view(&mut self, members: &[Seat]) -> (View, u64) {
+        let is_present = |member: &&Seat| {
+            self.nodes[node_of_member(member)].identity.metadata.node_id == member.id
+        };
+        let mut nodes: Vec<usize> = members.iter().filter(is_present).map(node_of_member).collect();
         loop {
             let since = self.now;
             let reads = self.read_at(nodes);
-            let serves =
-                |node| self.gate(node).is_some_and(|it| it.judge(Need::Service) == Passage::Now);
+            let serves = |node| {
+                self.gate(node).is_some_and(|gate| gate.judge(Need::Service) == Passage::Now)
+            };
             nodes = reads
                 .iter()
                 .filter(|read| self.has_succeeded(read))
@@ -203,8 +222,9 @@ impl World {
             if nodes.len() == reads.len() {
                 let mut processes =
                     nodes.iter().filter_map(|node| self.nodes[*node].process.as_ref());
-                let leader =
-                    processes.find(|it| it.leadership.leader == it.id).map_or(0, |it| it.id);
+                let leader = processes
+                    .find(|process| process.leadership.leader == process.id)
+                    .map_or(raft::NONE, |process| process.id);
                 let current = nodes.iter().filter_map(|node| self.listing(*node)).collect();
                 return (View { current, leader }, since);
             }
@@ -215,25 +235,33 @@ impl World {
         let Some(leader) = self.node_of_id(view.leader) else { return };
         match step {
             relocation::Step::Announce(announcement, ids) => {
-                for seat in announcement.staying.iter().filter(|seat| ids.contains(&seat.id)) {
-                    self.announce(home(seat), announcement);
+                for member in announcement.staying.iter().filter(|member| ids.contains(&member.id))
+                {
+                    self.announce(node_of_member(member), announcement);
                 }
             }
-            relocation::Step::Promote(seat) => {
+            relocation::Step::Promote(member) => {
                 // Rolling back a voter's Raft log violates the assumptions of Raft.
-                self.nodes[home(seat)].host.earlier.take_if(|(id, _)| *id == seat.id);
+                self.nodes[node_of_member(member)]
+                    .standby
+                    .old_data_dir
+                    .take_if(|(id, _)| *id == member.id);
                 self.propose_change(
                     leader,
                     ConfChangeType::AddNode,
-                    seat.id,
-                    cluster::promote_context(seat.id),
+                    member.id,
+                    cluster::promote_context(member.id),
                 );
             }
-            relocation::Step::Lead(seat) => self.send_event(leader, Event::TransferLeader(seat.id)),
-            relocation::Step::Remove(seat) => {
-                let change = cluster::removal(seat.id, true);
+            relocation::Step::Lead(member) => {
+                self.send_event(leader, Event::TransferLeader(member.id))
+            }
+            relocation::Step::Remove(member) => {
+                let change = cluster::removal(member.id, true);
                 if self.propose_change(leader, change.change_type, change.node_id, change.context) {
-                    self.two_sites.barred.insert((self.cluster_of(leader), home(seat)), seat.id);
+                    self.disaster_recovery
+                        .permanently_removed
+                        .insert((self.cluster_of(leader), node_of_member(member)), member.id);
                 }
             }
         }
@@ -245,16 +273,16 @@ impl World {
     }
 
     /// Runs `standby takeover` for at most this many steps. Returns whether it is complete.
-    pub(super) fn run_takeover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
+    pub(super) fn run_failover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
         let mut command = Command::new(flags);
         (0..steps)
-            .map(|_| self.step_takeover(&mut command))
-            .find(|it| *it != Ok(false))
+            .map(|_| self.step_failover(&mut command))
+            .find(|result| *result != Ok(false))
             .unwrap_or(Ok(false))
     }
 
     /// Decides what to do next, or gives the plan to the member that the last step has chosen.
-    pub(super) fn step_takeover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
+    pub(super) fn step_failover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
         if let Some(takeover) = &command.takeover {
             if let Some((node, _)) = command.chosen {
                 self.offer(node, takeover.plan());
@@ -263,39 +291,45 @@ impl World {
             }
             if let Some((node, id)) = command.offered.take() {
                 self.wait_for(2 * SECOND, |world| {
-                    let offer = world.nodes[node].role().and_then(|(role, _)| role.offer.as_ref());
+                    let offer = world.nodes[node]
+                        .failover()
+                        .and_then(|(failover, _)| failover.offer.as_ref());
                     matches!(offer, None | Some((_, Decision::Recorded)))
                 });
-                let refusal = self.nodes[node].host.refusal.take();
-                refusal.filter(|it| takeover.ends_with(id, it)).map_or(Ok(()), Err)?;
+                if let Some(rejection) = self.nodes[node].standby.rejection.take()
+                    && takeover.ends_with(id, &rejection)
+                {
+                    return Err(rejection);
+                }
             }
         }
-        self.advance_takeover(command).inspect_err(|refusal| self.note_refusal("takeover", refusal))
+        self.advance_failover(command)
+            .inspect_err(|rejection| self.record_rejection("takeover", rejection))
     }
 
-    fn advance_takeover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
-        let Command { flags, takeover, named, chosen, .. } = command;
+    fn advance_failover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
+        let Command { flags, takeover, confirmed_losses, chosen, .. } = command;
         self.trace.log(self.now, || format!("COMMAND takeover with {flags:?}"));
-        let survey = self.survey(&flags.endpoints);
+        let status = self.query_status(&flags.endpoints);
         if takeover.is_none()
-            && takeover.insert(Takeover::begin(&survey, &flags.without, self.now)?).is_founded()
+            && takeover.insert(Takeover::begin(&status, &flags.without, self.now)?).is_founded()
         {
-            self.record("resumed takeover");
+            self.record("resumed failover");
         }
         let takeover = takeover.as_mut().expect("it has begun");
         loop {
-            let step = takeover.next_step(&survey)?;
+            let step = takeover.next_step(&status)?;
             self.trace.log(self.now, || format!("takeover takes the step {step:x?}"));
             match step {
                 Step::Confirm(losses) => {
-                    named.extend(losses);
+                    confirmed_losses.extend(losses);
                     continue;
                 }
                 Step::Offer(id) => {
                     self.check_offer(
                         takeover.plan(),
-                        survey.report(id).expect("it has answered"),
-                        named,
+                        status.report(id).expect("it has answered"),
+                        confirmed_losses,
                     );
                     *chosen = self.node_of_id(id).map(|node| (node, id));
                 }
@@ -310,22 +344,22 @@ impl World {
     }
 }
 
-/// Formats a survey as one line of the trace.
-fn describe(survey: &Survey) -> String {
-    let reports = survey.reports.iter().map(|it| {
-        let seats = it.members.iter().map(|seat| (seat.to_string(), seat.is_learner, seat.contact));
+/// Formats the status reports as one line of the trace.
+fn describe(status: &Survey) -> String {
+    let reports = status.reports.iter().map(|report| {
+        let members = report.members.iter().map(|member| (member.to_string(), member.is_learner, member.contact));
         format!(
             "{} of {:x}: applied {}, revision {}, quorum {}, successor {:x?}, disk {:?}, members {:x?}; ",
-            it.name(),
-            it.cluster_id,
-            it.applied,
-            it.revision,
-            it.has_quorum,
-            it.successor,
-            it.disk_fault,
-            seats.collect::<Vec<_>>()
+            report.name(),
+            report.cluster_id,
+            report.applied,
+            report.revision,
+            report.has_quorum,
+            report.successor,
+            report.disk_fault,
+            members.collect::<Vec<_>>()
         )
     });
-    let heard: Vec<&String> = survey.heard.iter().map(|heard| &heard.url).collect();
-    format!("survey: {}{} gaps; heard {heard:?}", reports.collect::<String>(), survey.gaps)
+    let responders: Vec<&String> = status.heard.iter().map(|responder| &responder.url).collect();
+    format!("survey: {}{} gaps; heard {responders:?}", reports.collect::<String>(), status.gaps)
 }

@@ -10,7 +10,7 @@ use cluster::{Member, hex, member_id};
 use raft::ConfChangeType;
 
 use super::Loss;
-use super::stories::Run;
+use super::scenarios::Run;
 use crate::healing::url;
 use crate::mistakes::member_at;
 use crate::plan::{MS, SECOND};
@@ -18,7 +18,7 @@ use crate::world::{Action, World};
 
 /// How long something is tried without faults before the run counts as stuck. A stage that was
 /// stalled may take half a minute to go on.
-const INSIST_FOR: u64 = 90 * SECOND;
+const RETRY_TIMEOUT: u64 = 90 * SECOND;
 /// How long a member that has lost data may take to recover before the operator gives it up.
 const RECOVERY_TIMEOUT: u64 = 3 * SECOND;
 /// The values of `--standby-max-staleness`, in seconds.
@@ -32,21 +32,22 @@ impl World {
         Some((leader, member_at(cluster, node).map(|member| member.id)))
     }
 
-    /// Whether the member at a node has started in the cluster in focus, has caught up once, and
+    /// Whether the member at a node has started in the selected cluster, has caught up once, and
     /// has the leader's members.
-    pub(super) fn is_in_order(&self, node: usize) -> bool {
+    pub(super) fn is_healthy(&self, node: usize) -> bool {
         let leader = self.leader().and_then(|leader| self.nodes[leader].process.as_ref());
-        let (Some(leader), Some((role, process))) = (leader, self.nodes[node].role()) else {
+        let (Some(leader), Some((failover, process))) = (leader, self.nodes[node].failover())
+        else {
             return false;
         };
-        let own = process.applier.cluster();
-        let right = leader.applier.cluster();
-        role.has_started
-            && role.lag.is_none_or(|lag| lag.has_been_current())
-            && own.id() == right.id()
-            && own.member(process.id).is_some()
-            && own.conf_state() == right.conf_state()
-            && own.removed().eq(right.removed())
+        let local = process.applier.cluster();
+        let expected = leader.applier.cluster();
+        failover.has_started
+            && failover.lag.is_none_or(|lag| lag.has_been_current())
+            && local.id() == expected.id()
+            && local.member(process.id).is_some()
+            && local.conf_state() == expected.conf_state()
+            && local.removed().eq(expected.removed())
     }
 
     /// Returns whether the leader lists no member at a node. Otherwise asks it to remove that
@@ -55,32 +56,32 @@ impl World {
         let Some((leader, listed)) = self.listed(node) else { return false };
         if let Some(id) = listed {
             // This removal is not for good, and may overtake that of a switchover.
-            self.two_sites.barred.remove(&(self.cluster_id, node));
+            self.disaster_recovery.permanently_removed.remove(&(self.cluster_id, node));
             self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
         }
         listed.is_none()
     }
 
-    /// Lets the power of a node fail until [`World::switch_on`].
-    pub(super) fn switch_off(&mut self, node: usize) {
-        if !mem::replace(&mut self.nodes[node].is_gone, true) {
+    /// Lets the power of a node fail until [`World::power_on`].
+    pub(super) fn power_off(&mut self, node: usize) {
+        if !mem::replace(&mut self.nodes[node].stays_down, true) {
             self.trace.log(self.now, || format!("m{node} is switched off"));
             self.crash(node);
         }
     }
 
     /// Starts a node with the flags that it has had.
-    pub(super) fn switch_on(&mut self, node: usize) {
-        self.nodes[node].is_gone = false;
+    pub(super) fn power_on(&mut self, node: usize) {
+        self.nodes[node].stays_down = false;
         let delay = self.rng.between(10 * MS, 100 * MS);
         self.after(delay, Action::Boot(node));
     }
 
-    /// Stops the nodes that are not in the cluster in focus.
-    pub(super) fn stop_strays(&mut self) {
+    /// Stops the nodes that are not in the selected cluster.
+    pub(super) fn stop_other_clusters(&mut self) {
         for node in 0..self.nodes.len() {
             if self.cluster_of(node) != self.cluster_id {
-                self.switch_off(node);
+                self.power_off(node);
             }
         }
     }
@@ -88,8 +89,8 @@ impl World {
 
 impl Run<'_> {
     /// Retries an attempt until it succeeds.
-    pub(super) fn insist(&mut self, goal: &str, mut attempt: impl FnMut(&mut Self) -> bool) {
-        let end = self.world.now + INSIST_FOR;
+    pub(super) fn retry_until(&mut self, goal: &str, mut attempt: impl FnMut(&mut Self) -> bool) {
+        let end = self.world.now + RETRY_TIMEOUT;
         while self.world.observer.violations.is_empty() && !attempt(self) {
             if self.world.now > end {
                 let state = self.world.describe();
@@ -104,9 +105,9 @@ impl Run<'_> {
         self.world.trace.log(self.world.now, || "the faults end".to_owned());
         self.world.heal();
         for node in 0..self.world.nodes.len() {
-            let host = &mut self.world.nodes[node].host;
-            if host.max_learners.take().is_some() {
-                host.loss = Some(Loss::Members);
+            let standby = &mut self.world.nodes[node].standby;
+            if standby.max_learners.take().is_some() {
+                standby.loss = Some(Loss::Members);
                 self.world.kill(node);
             }
         }
@@ -119,33 +120,35 @@ impl Run<'_> {
         let world = &mut *self.world;
         world.run_until(world.now + 300 * MS);
         world.trace.log(world.now, || "the faults begin".to_owned());
-        world.is_hostile = true;
-        world.clients.healed = None;
+        world.faults_enabled = true;
+        world.clients.faults_ended_at = None;
         world.net.quality = world.plan.net.clone();
         world.after(world.plan.weights.interval / 2, Action::Fault);
     }
 
     /// Removes the members that are stopped, or have lost data and do not recover. Re-adds those
     /// that are endpoints.
-    pub(super) fn enlist(&mut self) {
-        self.world.stop_strays();
+    pub(super) fn reconcile_members(&mut self) {
+        self.world.stop_other_clusters();
         self.world.wait_for(RECOVERY_TIMEOUT, |world| {
-            let mut places = world.nodes.iter().enumerate();
-            places.all(|(node, it)| it.is_gone || it.host.loss.is_none() || world.is_in_order(node))
+            let mut hosts = world.nodes.iter().enumerate();
+            hosts.all(|(node, host)| {
+                host.stays_down || host.standby.loss.is_none() || world.is_healthy(node)
+            })
         });
         for node in 0..self.world.nodes.len() {
-            let place = &self.world.nodes[node];
-            if place.is_gone || place.host.loss.is_some() {
-                self.insist("remove a member", |run| {
-                    run.world.is_in_order(node) || run.world.try_removal(node)
+            let host = &self.world.nodes[node];
+            if host.stays_down || host.standby.loss.is_some() {
+                self.retry_until("remove a member", |run| {
+                    run.world.is_healthy(node) || run.world.try_removal(node)
                 });
-                if !self.world.is_in_order(node) {
-                    self.world.switch_off(node);
+                if !self.world.is_healthy(node) {
+                    self.world.power_off(node);
                 }
             }
         }
         for node in self.flags.endpoints.clone() {
-            if self.world.nodes[node].is_gone {
+            if self.world.nodes[node].stays_down {
                 self.add_standby(node);
             }
         }
@@ -156,25 +159,25 @@ impl Run<'_> {
     fn add_standby(&mut self, node: usize) {
         let world = &mut *self.world;
         world.trace.log(world.now, || format!("m{node} becomes a standby"));
-        world.two_sites.barred.remove(&(world.cluster_id, node));
-        let place = &mut world.nodes[node];
-        let former = (place.identity.metadata.node_id, mem::take(&mut place.disk));
-        place.identity.metadata = wal::Metadata { node_id: 0, cluster_id: world.cluster_id };
-        place.identity.initial_members.clear();
-        place.machine.says_existing = true;
-        place.host.earlier = Some(former);
-        place.host.loss = None;
-        place.runs_etcd = false;
-        place.host.bound = Some(Duration::from_secs(*self.rng.pick(&BOUNDS)));
+        world.disaster_recovery.permanently_removed.remove(&(world.cluster_id, node));
+        let host = &mut world.nodes[node];
+        let former = (host.identity.metadata.node_id, mem::take(&mut host.disk));
+        host.identity.metadata = wal::Metadata { node_id: 0, cluster_id: world.cluster_id };
+        host.identity.initial_members.clear();
+        host.deployment.state_is_existing = true;
+        host.standby.old_data_dir = Some(former);
+        host.standby.loss = None;
+        host.runs_etcd = false;
+        host.standby.max_staleness = Some(Duration::from_secs(*self.rng.pick(&BOUNDS)));
         // A command may have barred its URL.
         let adds_itself = world.joins(node)
-            && world.two_sites.told.is_none()
-            && world.has_capacity_for_successor(node);
+            && world.disaster_recovery.announced.is_none()
+            && world.has_learner_slot_for(node);
         let peer_urls = vec![url(node)];
         let id = member_id(&peer_urls, &world.now.to_string());
         let context =
             Bytes::from(Member { id, peer_urls, is_learner: true, ..Member::default() }.to_json());
-        self.insist("add a standby", |run| match run.world.listed(node) {
+        self.retry_until("add a standby", |run| match run.world.listed(node) {
             Some((_, listed)) if listed == Some(id) || (listed.is_none() && adds_itself) => true,
             Some((leader, None)) => {
                 run.world.propose_change(
@@ -190,86 +193,87 @@ impl Run<'_> {
                 false
             }
         });
-        self.world.switch_on(node);
-        self.insist("start a standby", |run| {
+        self.world.power_on(node);
+        self.retry_until("start a standby", |run| {
             let world = &mut *run.world;
             let is_named = |other: &usize| {
                 *other == node || matches!(world.listed(*other), Some((_, Some(_))))
             };
-            let named: Vec<usize> = (0..world.nodes.len()).filter(is_named).collect();
-            if named.len() > 1 {
-                world.nodes[node].machine.initial_nodes = Some(named);
+            let initial_nodes: Vec<usize> = (0..world.nodes.len()).filter(is_named).collect();
+            if initial_nodes.len() > 1 {
+                world.nodes[node].deployment.initial_nodes = Some(initial_nodes);
             }
-            world.is_in_order(node)
+            world.is_healthy(node)
         });
     }
 
-    /// Makes the endpoints the only voters, in the cluster in focus.
-    pub(super) fn finish_move(&mut self) {
+    /// Makes the endpoints the only voters, in the selected cluster.
+    pub(super) fn finish_switchover(&mut self) {
         self.end_faults();
-        self.insist("move", |run| {
-            run.enlist();
-            let result = run.world.run_move(&run.flags, 20);
-            run.follow_advice(result)
+        self.retry_until("move", |run| {
+            run.reconcile_members();
+            let result = run.world.run_switchover(&run.flags, 20);
+            run.apply_advice(result)
         });
     }
 
-    /// Like [`Run::finish_move`], and then removes and stops all other members.
-    pub(super) fn tidy_up(&mut self) {
-        self.finish_move();
+    /// Like [`Run::finish_switchover`], and then removes and stops all other members.
+    pub(super) fn remove_other_members(&mut self) {
+        self.finish_switchover();
         for node in 0..self.world.nodes.len() {
             if !self.flags.endpoints.contains(&node) {
-                self.insist("remove a member", |run| run.world.try_removal(node));
-                self.world.switch_off(node);
+                self.retry_until("remove a member", |run| run.world.try_removal(node));
+                self.world.power_off(node);
             }
         }
     }
 
     /// Retries the failover, and follows the advice in its errors. The primary site must be
     /// unavailable.
-    pub(super) fn finish_takeover(&mut self) {
+    pub(super) fn finish_failover(&mut self) {
         self.end_faults();
-        self.insist("take over", |run| {
+        self.retry_until("take over", |run| {
             run.world.wait_for(RECOVERY_TIMEOUT, |world| {
-                run.flags.endpoints.iter().all(|it| world.serves_standby_endpoint(*it))
+                run.flags.endpoints.iter().all(|peer| world.serves_standby_endpoint(*peer))
             });
-            run.leave_out(|world, node| {
-                let place = &world.nodes[node];
-                let is_busy = place.role().is_some_and(|(role, _)| role.offer.is_some());
-                place.host.loss.is_some()
-                    && place.host.takeover.is_none()
+            run.exclude_endpoints(|world, node| {
+                let host = &world.nodes[node];
+                let is_busy = host.failover().is_some_and(|(failover, _)| failover.offer.is_some());
+                host.standby.loss.is_some()
+                    && host.standby.takeover.is_none()
                     && !is_busy
                     && !world.serves_standby_endpoint(node)
             });
-            match run.world.run_takeover(&run.flags, 16) {
+            match run.world.run_failover(&run.flags, 16) {
                 Err(Refusal::HasQuorum) => {
-                    run.leave_out(|world, node| {
-                        world.nodes[node].host.loss.is_some() && !world.is_voter(node)
+                    run.exclude_endpoints(|world, node| {
+                        world.nodes[node].standby.loss.is_some() && !world.is_voter(node)
                     });
                     // The primary site cannot clear its alarms.
                     run.world.disarm();
-                    let result = run.world.run_move(&run.flags, 20);
-                    return run.follow_advice(result);
+                    let result = run.world.run_switchover(&run.flags, 20);
+                    return run.apply_advice(result);
                 }
-                Err(refusal) if refusal.abandons_takeover() => {
-                    run.world.record("abandoned takeover");
-                    let source = run.world.two_sites.bootstrapped.last().map(|plan| plan.source);
-                    run.leave_out(|world, node| {
+                Err(rejection) if rejection.abandons_takeover() => {
+                    run.world.record("abandoned failover");
+                    let source =
+                        run.world.disaster_recovery.bootstrapped.last().map(|plan| plan.source);
+                    run.exclude_endpoints(|world, node| {
                         source == Some(world.nodes[node].identity.metadata.node_id)
                     });
                 }
                 Err(
                     Refusal::InDoubt(names) | Refusal::NoMajority(names) | Refusal::Outdated(names),
                 ) => {
-                    run.leave_out(|world, node| {
-                        let own = &world.nodes[node].identity;
+                    run.exclude_endpoints(|world, node| {
+                        let local = &world.nodes[node].identity;
                         names
                             .split(", ")
-                            .any(|name| name == own.name || name == hex(own.metadata.node_id))
+                            .any(|name| name == local.name || name == hex(local.metadata.node_id))
                     });
                 }
                 Err(Refusal::Superseded(..)) => run.start_last_source(),
-                result => return run.follow_advice(result),
+                result => return run.apply_advice(result),
             }
             false
         });
@@ -279,33 +283,36 @@ impl Run<'_> {
     /// what has become of it.
     fn start_last_source(&mut self) {
         let world = &mut *self.world;
-        let source =
-            world.two_sites.bootstrapped.last().and_then(|plan| world.node_of_id(plan.source));
-        if let Some(node) = source.filter(|node| world.nodes[*node].is_gone) {
+        let source = world
+            .disaster_recovery
+            .bootstrapped
+            .last()
+            .and_then(|plan| world.node_of_id(plan.source));
+        if let Some(node) = source.filter(|node| world.nodes[*node].stays_down) {
             self.flags.without.retain(|name| *name != format!("m{node}"));
             self.flags.endpoints.push(node);
             world.record("abandoned source started");
-            world.switch_on(node);
+            world.power_on(node);
             world.run_until(world.now + RECOVERY_TIMEOUT);
         }
     }
 
     /// Corrects `--without` as a rejection says. Returns whether the command is complete.
-    fn follow_advice(&mut self, result: Result<bool, Refusal>) -> bool {
+    fn apply_advice(&mut self, result: Result<bool, Refusal>) -> bool {
         match &result {
             Err(Refusal::Forgotten(name)) => self.flags.without.push(name.clone()),
-            Err(Refusal::Unknown(name)) => self.flags.without.retain(|it| it != name),
+            Err(Refusal::Unknown(name)) => self.flags.without.retain(|other| other != name),
             _ => {}
         }
         result == Ok(true)
     }
 
     /// Stops some of the endpoints, and names them in `--without`.
-    pub(super) fn leave_out(&mut self, is_lost: impl Fn(&World, usize) -> bool) {
+    pub(super) fn exclude_endpoints(&mut self, is_lost: impl Fn(&World, usize) -> bool) {
         for node in self.flags.endpoints.clone() {
             if is_lost(self.world, node) {
-                self.world.switch_off(node);
-                self.flags.endpoints.retain(|it| *it != node);
+                self.world.power_off(node);
+                self.flags.endpoints.retain(|peer| *peer != node);
                 self.flags.without.push(format!("m{node}"));
             }
         }

@@ -14,16 +14,16 @@ use crate::world::World;
 impl World {
     /// The `--max-learners` of a node.
     pub(crate) fn max_learners(&self, node: usize) -> usize {
-        self.nodes[node].host.max_learners.unwrap_or(self.plan.settings.max_learners)
+        self.nodes[node].standby.max_learners.unwrap_or(self.plan.settings.max_learners)
     }
 
     /// Executes a failover that the member has accepted. Every startup begins with this.
-    pub(crate) fn complete_takeover(&mut self, node: usize) -> Result<(), Exit> {
+    pub(crate) fn complete_failover(&mut self, node: usize) -> Result<(), Exit> {
         if self.has_standbys() {
             let segment_bytes = self.plan.settings.segment_bytes;
             let options = wal::Options { segment_bytes, ..wal::Options::default() };
             let plan = StandbyFiles(self.nodes[node].files()).complete(options, |_| ());
-            self.nodes[node].host.takeover = plan.map_err(|err| Exit::Disk(err.to_string()))?;
+            self.nodes[node].standby.takeover = plan.map_err(|err| Exit::Disk(err.to_string()))?;
         }
         Ok(())
     }
@@ -31,48 +31,50 @@ impl World {
     /// Gives a standby without a WAL the IDs from the first peer in `--initial-cluster` that
     /// responds, as the server's `join` does.
     pub(crate) fn fetch_ids(&mut self, node: usize, start: &Start) -> Result<(), Exit> {
-        let place = &self.nodes[node];
-        let Some(named) = &place.machine.initial_nodes else { return Ok(()) };
-        let has_log = wal::exists(&place.disk, &place.files().wal_dir);
-        if has_log.map_err(|err| Exit::Disk(err.to_string()))?
+        let host = &self.nodes[node];
+        let Some(initial_nodes) = &host.deployment.initial_nodes else { return Ok(()) };
+        let has_wal = wal::exists(&host.disk, &host.files().wal_dir);
+        if has_wal.map_err(|err| Exit::Disk(err.to_string()))?
             || matches!(start, Start::Successor(_))
         {
             return Ok(());
         }
-        let mut asked = self.reachable(node).into_iter().filter(|other| named.contains(other));
-        let first = asked.find_map(|other| self.nodes[other].process.as_ref());
-        let urls: Vec<String> = named.iter().map(|other| url(*other)).collect();
-        let list = first.map(|it| it.applier.cluster()).filter(|list| list.peer_urls() == urls);
-        let refuse = |why: &str| Exit::Refused(why.to_owned());
-        let list = list.ok_or_else(|| refuse("no answer has the members of --initial-cluster"))?;
+        let mut peers =
+            self.reachable(node).into_iter().filter(|other| initial_nodes.contains(other));
+        let first = peers.find_map(|other| self.nodes[other].process.as_ref());
+        let urls: Vec<String> = initial_nodes.iter().map(|other| url(*other)).collect();
+        let list =
+            first.map(|process| process.applier.cluster()).filter(|list| list.peer_urls() == urls);
+        let reject = |reason: &str| Exit::Rejected(reason.to_owned());
+        let list = list.ok_or_else(|| reject("no answer has the members of --initial-cluster"))?;
         let member = member_at(list, node).filter(|member| !member.is_published());
-        let node_id = member.ok_or_else(|| refuse("already bootstrapped"))?.id;
+        let node_id = member.ok_or_else(|| reject("already bootstrapped"))?.id;
         if !accepts_learners(list, self.max_learners(node)) {
-            return Err(refuse("too many learners"));
+            return Err(reject("too many learners"));
         }
         let ids = wal::Metadata { node_id, cluster_id: list.id() };
         self.nodes[node].identity.metadata = ids;
         Ok(())
     }
 
-    /// Records the IDs under which a process is about to run, and puts its cluster in focus.
+    /// Records the IDs under which a process is about to run, and selects its cluster.
     pub(crate) fn record_boot(&mut self, node: usize, process: &Process) {
         let cluster_id = process.applier.cluster().id();
-        let place = &mut self.nodes[node];
-        place.identity.metadata = wal::Metadata { node_id: process.id, cluster_id };
-        place.host.takeover.take_if(|plan| plan.cluster_id != cluster_id);
-        let plan = place.host.takeover.clone();
-        let is_short_listed = place.host.max_learners.is_some() && plan.is_none();
+        let host = &mut self.nodes[node];
+        host.identity.metadata = wal::Metadata { node_id: process.id, cluster_id };
+        host.standby.takeover.take_if(|plan| plan.cluster_id != cluster_id);
+        let plan = host.standby.takeover.clone();
+        let has_truncated_list = host.standby.max_learners.is_some() && plan.is_none();
         if let Some(plan) = plan
-            && self.two_sites.moved.insert((cluster_id, node))
+            && self.disaster_recovery.moved.insert((cluster_id, node))
         {
-            self.check_takeover(node, process, &plan);
+            self.check_failover(node, process, &plan);
         }
-        self.focus_on(node);
-        if is_short_listed {
-            self.observer.short_listed.insert(process.id);
+        self.select_cluster_of(node);
+        if has_truncated_list {
+            self.observer.truncated_member_lists.insert(process.id);
         }
-        self.check_return(node);
+        self.check_restart_cluster(node);
     }
 
     /// Whether a process exits because of what the operator of a run with standbys has done.
@@ -80,7 +82,7 @@ impl World {
         match exit {
             Exit::Removed => self.has_standbys(),
             // The leader refers to entries that the earlier directory does not have.
-            Exit::Fatal(_) => self.nodes[node].host.loss == Some(Loss::Earlier),
+            Exit::Fatal(_) => self.nodes[node].standby.loss == Some(Loss::RolledBack),
             _ => false,
         }
     }

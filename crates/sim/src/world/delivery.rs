@@ -8,6 +8,7 @@ use super::{Action, World};
 use crate::net::{Envelope, Sent};
 use crate::plan::MS;
 use crate::process::{Exit, Stage};
+use crate::trace;
 
 /// A snapshot that is being transferred.
 #[derive(Debug)]
@@ -29,21 +30,24 @@ impl World {
 
     pub(crate) fn send(&mut self, from: usize, message: Message) {
         let kind = message.msg_type as u64;
-        self.trace.add(self.now, &[2, from as u64, message.to, kind, message.index, message.term]);
-        self.introduce(from);
+        self.trace.add(
+            self.now,
+            &[trace::SEND, from as u64, message.to, kind, message.index, message.term],
+        );
+        self.record_handshake(from);
         let Some(to) = self.node_of(from, message.to) else {
             return self.report_some_losses(from, message.to);
         };
         // A duplicated proposal would be applied twice, so the transport must not duplicate it.
-        let is_once = message.msg_type == raft::MessageType::Prop;
+        let no_duplicates = message.msg_type == raft::MessageType::Prop;
         let receiver = message.to;
         let envelope = Box::new(Envelope { cluster_id: self.cluster_of(from), message });
-        if !is_once {
-            self.net.keep(from, to, self.now, &envelope);
+        if !no_duplicates {
+            self.net.record_for_replay(from, to, self.now, &envelope);
         }
-        let (first, second) = match self.net.send((from, to), self.now, &envelope, is_once) {
+        let (first, second) = match self.net.send((from, to), self.now, &envelope, no_duplicates) {
             Sent::Arrives(first, second) => (first, second),
-            Sent::Waits => return,
+            Sent::Queued => return,
             Sent::Lost => return self.report_some_losses(from, receiver),
             Sent::Full => return self.report_unreachable(from, receiver),
         };
@@ -54,7 +58,7 @@ impl World {
     }
 
     /// Sends a message that always arrives, after the usual delay.
-    pub fn post(&mut self, from: usize, to: usize, envelope: Box<Envelope>) {
+    pub fn send_reliably(&mut self, from: usize, to: usize, envelope: Box<Envelope>) {
         let at = self.net.arrival(from, to, self.now, &envelope.message);
         self.after(at - self.now, Action::Deliver(from, to, envelope));
     }
@@ -63,36 +67,39 @@ impl World {
     pub fn release(&mut self, from: usize, to: usize) {
         for envelope in self.net.release(from, to) {
             self.net.handle_arrival(from, to);
-            self.post(from, to, Box::new(envelope));
+            self.send_reliably(from, to, Box::new(envelope));
         }
     }
 
     pub(super) fn send_snapshot(&mut self, from: usize, message: Message, database: Bytes) {
         let kind = message.msg_type as u64;
-        self.trace.add(self.now, &[2, from as u64, message.to, kind, message.index, message.term]);
-        self.introduce(from);
+        self.trace.add(
+            self.now,
+            &[trace::SEND, from as u64, message.to, kind, message.index, message.term],
+        );
+        self.record_handshake(from);
         let receiver = message.to;
         let to = self.node_of(from, receiver);
         let time = to.and_then(|to| Some((to, self.net.stream(from, to, database.len())?)));
         let Some((to, time)) = time else {
             return self.report_snapshot(from, receiver, SnapshotStatus::Failure);
         };
-        let number = self.streams_begun;
-        self.streams_begun += 1;
-        self.streams.insert(number, SnapshotTransfer { from, to, message, database });
-        self.after(time, Action::Streamed(number));
+        let number = self.next_transfer_id;
+        self.next_transfer_id += 1;
+        self.transfers.insert(number, SnapshotTransfer { from, to, message, database });
+        self.after(time, Action::TransferDone(number));
     }
 
     /// Aborts the snapshot transfers to and from a member, or all transfers.
-    pub fn break_streams(&mut self, of: Option<usize>) {
-        let hit = |stream: &SnapshotTransfer| {
-            of.is_none_or(|node| stream.from == node || stream.to == node)
+    pub fn abort_transfers(&mut self, member_node: Option<usize>) {
+        let hit = |transfer: &SnapshotTransfer| {
+            member_node.is_none_or(|node| transfer.from == node || transfer.to == node)
         };
-        let broken = self.streams.iter().filter(|(_, stream)| hit(stream));
+        let broken = self.transfers.iter().filter(|(_, transfer)| hit(transfer));
         let broken: Vec<u64> = broken.map(|(number, _)| *number).collect();
         for number in broken {
-            let Some(stream) = self.streams.remove(&number) else { continue };
-            self.report_snapshot(stream.from, stream.message.to, SnapshotStatus::Failure);
+            let Some(transfer) = self.transfers.remove(&number) else { continue };
+            self.report_snapshot(transfer.from, transfer.message.to, SnapshotStatus::Failure);
         }
     }
 
@@ -119,7 +126,7 @@ impl World {
     }
 
     /// Lets most of the other members soon detect that connections to a member are refused.
-    pub(crate) fn report_gone(&mut self, gone: usize) {
+    pub(crate) fn report_peer_down(&mut self, gone: usize) {
         let id = self.nodes[gone].identity.metadata.node_id;
         for node in self.running() {
             if node != gone && self.rng.chance(700_000) {
@@ -129,22 +136,26 @@ impl World {
         }
     }
 
-    pub(super) fn notice_gone(&mut self, node: usize, incarnation: u64, id: u64) {
-        let place = &mut self.nodes[node];
-        if place.incarnation != incarnation {
+    pub(super) fn handle_peer_down(&mut self, node: usize, incarnation: u64, id: u64) {
+        let host = &mut self.nodes[node];
+        if host.incarnation != incarnation {
             return;
         }
-        let Some(process) = place.process.as_mut() else { return };
+        let Some(process) = host.process.as_mut() else { return };
         process.send(Event::Gone(id));
         if process.leadership.leader == id {
-            self.count_fault("leader taken for gone");
+            self.count_event("leader considered down");
         }
         self.schedule(node);
     }
 
     pub(super) fn deliver(&mut self, from: usize, to: usize, envelope: Box<Envelope>) {
         let incarnation = self.nodes[to].incarnation;
-        let wait = if self.net.is_blocked(from, to) { None } else { self.wait_of(to, incarnation) };
+        let wait = if self.net.is_blocked(from, to) {
+            None
+        } else {
+            self.suspension_left(to, incarnation)
+        };
         if let Some(wait) = wait.filter(|wait| *wait > 0) {
             return self.after(wait, Action::Deliver(from, to, envelope));
         }
@@ -153,19 +164,20 @@ impl World {
         if wait.is_none() {
             return self.report_some_losses(from, message.to);
         }
-        self.trace.add(self.now, &[3, from as u64, to as u64, message.msg_type as u64]);
+        self.trace
+            .add(self.now, &[trace::DELIVER, from as u64, to as u64, message.msg_type as u64]);
         let is_foreign = [from, to].map(|node| self.cluster_of(node)) != [cluster_id; 2];
         if is_foreign || self.notify_if_removed(from, to) {
             return;
         }
-        if self.is_refused(to, &message)
-            || self.refuses_history(from, to)
-            || !self.takes(to, &message)
+        if self.is_rejected(to, &message)
+            || self.rejects_history(from, to)
+            || !self.accepts_message(to, &message)
         {
             return;
         }
-        if self.is_resting {
-            return self.deliver_at_rest(to, message);
+        if self.is_idle_phase {
+            return self.deliver_while_idle(to, message);
         }
         // The message is encoded and decoded, as on the wire.
         let decoded = Message::decode(message.encode_to_vec().into());
@@ -175,74 +187,79 @@ impl World {
         self.schedule(to);
     }
 
-    /// Whether the transport rejects a message, because a successor has taken the place of its
+    /// Whether the transport rejects a message, because a new member has replaced its
     /// sender or its receiver.
-    fn is_refused(&self, to: usize, message: &Message) -> bool {
+    fn is_rejected(&self, to: usize, message: &Message) -> bool {
         if !self.plan.heals() && !self.has_operator() {
             return false;
         }
         let receiver = self.nodes[to].process.as_ref();
-        receiver
-            .is_some_and(|it| it.id != message.to || it.applier.cluster().is_removed(message.from))
+        receiver.is_some_and(|process| {
+            process.id != message.to || process.applier.cluster().is_removed(message.from)
+        })
     }
 
     /// Stops the sender if the receiver knows that it was removed. Returns whether it did.
     fn notify_if_removed(&mut self, from: usize, to: usize) -> bool {
-        let tells = self.knows_as_removed(to, from) && self.nodes[from].process.is_some();
-        if tells {
+        let is_notified = self.knows_removed(to, from) && self.nodes[from].process.is_some();
+        if is_notified {
             self.handle_exit(from, &Exit::Removed);
         }
-        tells
+        is_notified
     }
 
     /// Completes the transfer of a snapshot.
     pub(super) fn finish_snapshot(&mut self, number: u64) {
-        let Some(stream) = self.streams.get(&number) else { return };
-        let wait = self.nodes[stream.to].paused_until.saturating_sub(self.now);
+        let Some(transfer) = self.transfers.get(&number) else { return };
+        let wait = self.nodes[transfer.to].paused_until.saturating_sub(self.now);
         if wait > 0 {
-            return self.after(wait, Action::Streamed(number));
+            return self.after(wait, Action::TransferDone(number));
         }
-        let Some(SnapshotTransfer { from, to, message, database }) = self.streams.remove(&number)
+        let Some(SnapshotTransfer { from, to, message, database }) = self.transfers.remove(&number)
         else {
             return;
         };
         let receiver = message.to;
         if self.net.is_blocked(from, to)
-            || self.nodes[to].process.as_ref().is_none_or(|it| it.refuses_database(database.len()))
+            || self.nodes[to]
+                .process
+                .as_ref()
+                .is_none_or(|process| process.rejects_database(database.len()))
             || self.cluster_of(from) != self.cluster_of(to)
-            || self.is_refused(to, &message)
-            || self.refuses_history(from, to)
-            || !self.takes(to, &message)
+            || self.is_rejected(to, &message)
+            || self.rejects_history(from, to)
+            || !self.accepts_message(to, &message)
         {
             return self.report_snapshot(from, receiver, SnapshotStatus::Failure);
         }
-        self.trace.add(self.now, &[3, from as u64, to as u64, message.msg_type as u64]);
+        self.trace
+            .add(self.now, &[trace::DELIVER, from as u64, to as u64, message.msg_type as u64]);
         if self.notify_if_removed(from, to) {
             return;
         }
-        let cut = self.is_hostile && self.rng.chance(100_000);
+        let is_truncated = self.faults_enabled && self.rng.chance(100_000);
         self.trace.log(self.now, || {
             let metadata = message.snapshot.as_ref().map(|snapshot| &snapshot.metadata);
-            format!("m{to} is sent a snapshot by m{from}: {metadata:?}, cut {cut}")
+            format!("m{to} is sent a snapshot by m{from}: {metadata:?}, cut {is_truncated}")
         });
         self.nodes[to].healer.busy_until = self.now;
         self.record_snapshot(from, to, &database);
         let database = self.maybe_corrupt_snapshot(to, database);
-        let unique = self.rng.draw();
-        if cut {
-            self.count_fault("snapshot cut off");
+        let unique_id = self.rng.draw();
+        if is_truncated {
+            self.count_event("truncated snapshot");
         }
-        let introduction = self.nodes[from].healer.introduction.clone();
+        let handshake = self.nodes[from].healer.handshake.clone();
         let Some(process) = &mut self.nodes[to].process else { return };
         if let Some(history) = &mut process.history {
-            history.expect_snapshot(&introduction);
+            history.expect_snapshot(&handshake);
         }
-        let result = process.receive_snapshot(message, &database, unique, cut);
-        let status = match (&result, cut) {
+        let result = process.receive_snapshot(message, &database, unique_id, is_truncated);
+        let status = match (&result, is_truncated) {
             (Ok(()), false) => SnapshotStatus::Finish,
             _ => SnapshotStatus::Failure,
         };
-        if status == SnapshotStatus::Finish && self.is_hostile {
+        if status == SnapshotStatus::Finish && self.faults_enabled {
             self.maybe_disrupt_install(to);
         }
         self.after_step(to, Vec::new(), result);
@@ -252,7 +269,7 @@ impl World {
     /// Delivers a message without encoding it, and without a delay for the stage that handles it.
     /// This saves time, because a long idle period has a great many messages, all of them
     /// heartbeats.
-    fn deliver_at_rest(&mut self, to: usize, message: Message) {
+    fn deliver_while_idle(&mut self, to: usize, message: Message) {
         let now = self.clock(to);
         let mut out = Vec::new();
         let Some(process) = &mut self.nodes[to].process else { return };

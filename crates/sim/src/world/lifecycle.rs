@@ -5,13 +5,14 @@ use platform::Survival;
 use replica::boot;
 use replica::heal::Start;
 
-use super::site::Applying;
+use super::node::Applying;
 use super::{Action, Timer, World};
-use crate::front_door::FrontDoor;
 use crate::nemesis::{Fault, FaultEnd};
 use crate::plan::{MS, SECOND};
 use crate::process::{Exit, Process, Settings, guarded};
 use crate::relay::Relaying;
+use crate::trace;
+use crate::write_path::WritePath;
 
 impl World {
     pub(crate) fn handle_exit(&mut self, node: usize, exit: &Exit) {
@@ -21,11 +22,11 @@ impl World {
             return self.supervise(node, exit);
         }
         // A process may exit by itself only after an error of its disk.
-        if let Exit::Disk(why) = exit
+        if let Exit::Disk(reason) = exit
             && has_healthy_disk
         {
             self.observer
-                .violation(format!("m{node} ends, with nothing wrong with its disk: {why}"));
+                .violation(format!("m{node} ends, with nothing wrong with its disk: {reason}"));
         }
         let is_killed_on_disk_error = self.repair_disk_after_kill(node);
         // A process that exits after a failed fsync leaves much that is not on disk, so the power
@@ -45,16 +46,16 @@ impl World {
                     && self.plan.has(Fault::Crash)
                     && self.rng.chance(300_000)
                 {
-                    let falls = delay + self.rng.below(300 * MS);
-                    self.after(falls, Action::EndFault(FaultEnd::Crash(node)));
+                    let crash_delay = delay + self.rng.below(300 * MS);
+                    self.after(crash_delay, Action::EndFault(FaultEnd::Crash(node)));
                 }
             }
-            Exit::Removed if !self.has_mistakes() => self.nodes[node].is_gone = true,
+            Exit::Removed if !self.has_mistakes() => self.nodes[node].stays_down = true,
             _ if self.has_mistakes() => self.after(SECOND, Action::Boot(node)),
             Exit::Removed => {}
-            Exit::Panic(why) => self.observer.violation(format!("panic: {why}")),
-            Exit::Fatal(why) | Exit::Refused(why) => {
-                self.observer.violation(format!("m{node} can't go on: {why}"))
+            Exit::Panic(reason) => self.observer.violation(format!("panic: {reason}")),
+            Exit::Fatal(reason) | Exit::Rejected(reason) => {
+                self.observer.violation(format!("m{node} can't go on: {reason}"))
             }
         }
     }
@@ -62,10 +63,10 @@ impl World {
     /// Makes a disk work again after the process was killed within an operation. Returns whether it
     /// was.
     fn repair_disk_after_kill(&mut self, node: usize) -> bool {
-        let place = &mut self.nodes[node];
-        let is_killed_on_disk_error = std::mem::take(&mut place.is_killed_on_disk_error);
+        let host = &mut self.nodes[node];
+        let is_killed_on_disk_error = std::mem::take(&mut host.is_killed_on_disk_error);
         if is_killed_on_disk_error {
-            place.disk.set_fault(None);
+            host.disk.set_fault(None);
         }
         is_killed_on_disk_error
     }
@@ -73,34 +74,35 @@ impl World {
     /// Kills a process. What it has written stays in the page cache.
     pub fn kill(&mut self, node: usize) {
         if self.nodes[node].process.is_some() && !self.has_mistakes() {
-            self.report_gone(node);
+            self.report_peer_down(node);
         }
-        let place = &mut self.nodes[node];
-        place.process = None;
-        place.door = FrontDoor::default();
-        place.outputs.clear();
-        place.relaying = Relaying::default();
-        place.applying = Applying::default();
-        place.healer.task = None;
-        place.host.role = None;
-        place.backup = None;
-        place.scheduled = Default::default();
-        place.incarnation += 1;
-        place.paused_until = 0;
-        place.stalled = None;
+        let host = &mut self.nodes[node];
+        host.process = None;
+        host.write_path = WritePath::default();
+        host.outputs.clear();
+        host.relaying = Relaying::default();
+        host.applying = Applying::default();
+        host.healer.task = None;
+        host.standby.failover = None;
+        host.backup = None;
+        host.scheduled = Default::default();
+        host.incarnation += 1;
+        host.paused_until = 0;
+        host.stalled = None;
         self.watchers.handle_exit(node);
-        self.hang_up(node);
-        self.break_streams(Some(node));
+        self.drop_connections(node);
+        self.abort_transfers(Some(node));
     }
 
     /// Kills a process, and lets the power fail.
     pub fn crash(&mut self, node: usize) {
         self.kill(node);
         // A failure within an operation is more likely to leave parts of what was written.
-        let ways =
+        let outcomes =
             [Survival::Nothing, Survival::All, Survival::Some, Survival::Some, Survival::Some];
-        let ways = if self.nodes[node].loses_power_on_disk_error { &ways[..] } else { &ways[..3] };
-        let survival = *self.rng.pick(ways);
+        let outcomes =
+            if self.nodes[node].loses_power_on_disk_error { &outcomes[..] } else { &outcomes[..3] };
+        let survival = *self.rng.pick(outcomes);
         let mut rng = self.rng.fork();
         let disk = self.nodes[node].disk.crashed_with(survival, |bound| rng.below(bound));
         self.count_losses(disk.losses());
@@ -110,32 +112,35 @@ impl World {
     }
 
     pub(super) fn boot(&mut self, node: usize) {
-        let place = &mut self.nodes[node];
-        if place.process.is_some() || place.healer.task.is_some() || place.is_gone {
+        let host = &mut self.nodes[node];
+        if host.process.is_some() || host.healer.task.is_some() || host.stays_down {
             return;
         }
-        if self.now < place.machine.ready_at {
+        if self.now < host.deployment.ready_at {
             return;
         }
-        if !self.is_hostile || place.failed_boots > 3 {
+        if !self.faults_enabled || host.failed_boots > 3 {
             self.repair_disk(node);
         }
         self.nodes[node].failures_before = self.nodes[node].disk.failures();
-        if let Err(exit) = self.complete_takeover(node) {
+        if let Err(exit) = self.complete_failover(node) {
             return self.handle_exit(node, &exit);
         }
-        let forces = self.take_force_flag(node);
+        let force_new_cluster = self.take_force_flag(node);
         if self.heals(node) {
-            self.boot_healing(node, forces);
+            self.boot_healing(node, force_new_cluster);
         } else {
-            self.start_process(node, if forces { &Start::Forced } else { &Start::Ordinary });
+            self.start_process(
+                node,
+                if force_new_cluster { &Start::Forced } else { &Start::Ordinary },
+            );
         }
     }
 
     /// The settings with which the process of a node starts.
     pub(crate) fn settings_of(&self, node: usize) -> Settings {
-        let place = &self.nodes[node];
-        let learner_space = if place.host.bound.is_some() {
+        let host = &self.nodes[node];
+        let learner_space = if host.standby.is_enabled() {
             LearnerSpace::FallsBehind
         } else if self.heals(node) {
             LearnerSpace::IgnoresQuota
@@ -144,7 +149,7 @@ impl World {
         };
         Settings {
             max_learners: self.max_learners(node),
-            space: place.space.clone(),
+            space: host.space.clone(),
             learner_space,
             ..self.plan.settings.clone()
         }
@@ -160,31 +165,32 @@ impl World {
         let heals = self.heals(node);
         let keeps_ids = !self.has_operator();
         let settings = self.settings_of(node);
-        let place = &mut self.nodes[node];
-        place.incarnation += 1;
-        let incarnation = place.incarnation;
+        let host = &mut self.nodes[node];
+        host.incarnation += 1;
+        let incarnation = host.incarnation;
         let seed = self.rng.draw();
         let now = self.clock(node);
-        let place = &mut self.nodes[node];
+        let host = &mut self.nodes[node];
         let booted = is_forced.clone().and_then(|_| {
-            guarded(|| Process::boot_in(start, &place.disk, &place.identity, &settings, seed, now))
+            guarded(|| Process::boot_in(start, &host.disk, &host.identity, &settings, seed, now))
         });
         let booted = booted.and_then(|process| {
             if keeps_ids {
-                process.expect_ids(&place.identity)?;
+                process.check_ids(&host.identity)?;
             }
             if heals {
                 boot::check_pages(start, process.reader.backend()).map_err(Exit::Disk)?;
             }
             Ok(process)
         });
-        let is_damaged = matches!(booted, Err(Exit::Disk(_) | Exit::Panic(_)))
-            && place.disk.failures() == place.failures_before;
-        self.trace.add(self.now, &[4, node as u64, incarnation, u64::from(booted.is_ok())]);
+        let is_corrupted = matches!(booted, Err(Exit::Disk(_) | Exit::Panic(_)))
+            && host.disk.failures() == host.failures_before;
+        self.trace
+            .add(self.now, &[trace::BOOT, node as u64, incarnation, u64::from(booted.is_ok())]);
         match booted {
             Ok(mut process) => {
-                place.failed_boots = 0;
-                place.is_corrupted = false;
+                host.failed_boots = 0;
+                host.is_corrupted = false;
                 if self.has_standbys() {
                     self.record_boot(node, &process);
                 }
@@ -192,12 +198,12 @@ impl World {
                 // operator has mixed up.
                 if self.nodes[node].has_flipped_bit
                     || self.has_mistakes()
-                    || self.observer.short_listed.contains(&process.id)
+                    || self.observer.truncated_member_lists.contains(&process.id)
                 {
                     process.findings.clear();
                 }
                 if let Some(settings) = &self.nodes[node].space {
-                    process.configure_space(settings, self.nodes[node].looks_full);
+                    process.configure_space(settings, self.nodes[node].reports_full);
                 }
                 if process.applier.waits_for_disk() {
                     process.guard_disk();
@@ -208,7 +214,7 @@ impl World {
                 if self.has_mistakes() {
                     self.record_start(node, is_forced == Ok(true));
                 } else if self.has_standbys() {
-                    self.begin_role(node);
+                    self.init_failover_state(node);
                 }
                 for timer in [Timer::Tick, Timer::Apply, Timer::Watch, Timer::Purge] {
                     let delay = self.rng.below(100 * MS);
@@ -220,20 +226,20 @@ impl World {
                 self.after_step(node, out, result);
             }
             Err(exit) => {
-                // With standbys, startup may be refused until the operator re-adds the member.
-                let counts = self.plan.standbys == 0 || !matches!(exit, Exit::Refused(_));
-                place.failed_boots += u64::from(counts);
+                // With standbys, startup may be rejected until the operator re-adds the member.
+                let counts = self.plan.standbys == 0 || !matches!(exit, Exit::Rejected(_));
+                host.failed_boots += u64::from(counts);
                 self.repair_disk_after_kill(node);
-                let place = &mut self.nodes[node];
+                let host = &mut self.nodes[node];
                 self.trace.log(self.now, || {
-                    let disk = place.disk.describe();
+                    let disk = host.disk.describe();
                     format!("m{node} can't start: {exit:?}, with\n{disk}")
                 });
-                if place.is_corrupted && place.failed_boots > 1 && !self.plan.heals() {
-                    self.give_up(node);
-                    return is_damaged;
+                if host.is_corrupted && host.failed_boots > 1 && !self.plan.heals() {
+                    self.abandon_member(node);
+                    return is_corrupted;
                 }
-                if place.failed_boots > 10 || matches!(exit, Exit::Panic(_)) {
+                if host.failed_boots > 10 || matches!(exit, Exit::Panic(_)) {
                     self.observer.violation(format!("m{node} can't start: {exit:?}"));
                 }
                 if self.nodes[node].loses_power_on_disk_error {
@@ -243,6 +249,6 @@ impl World {
                 self.after(delay, Action::Boot(node));
             }
         }
-        is_damaged
+        is_corrupted
     }
 }

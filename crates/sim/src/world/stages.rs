@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use super::node::{ClockOrigin, Work};
 use super::{Action, Node, Timer, World};
 use crate::plan::{MS, SECOND};
 use crate::process::{Exit, Output, Process, STAGES, Stage, guarded};
+use crate::trace;
 
-/// The maximum time that a slow disk takes for one turn: longer than an election.
+/// The maximum time that a slow disk takes for one run of a stage: longer than an election.
 const STALL_MAX: u64 = 4 * SECOND;
 
 /// A starved process runs for the first tenth of each period of this length.
@@ -14,30 +16,36 @@ const STARVED_PERIOD: u64 = 200 * MS;
 
 impl World {
     /// How long a member's process is still suspended; `None` if this incarnation is over.
-    pub(crate) fn wait_of(&self, node: usize, incarnation: u64) -> Option<u64> {
+    pub(crate) fn suspension_left(&self, node: usize, incarnation: u64) -> Option<u64> {
         let node = &self.nodes[node];
         let phase = self.now % STARVED_PERIOD;
         let is_starved = self.now < node.starved_until && phase >= STARVED_PERIOD / 10;
         let starved = if is_starved { STARVED_PERIOD - phase } else { 0 };
-        (node.incarnation == incarnation && node.process.is_some())
-            .then(|| node.paused_until.saturating_sub(self.now).max(starved))
+        if node.incarnation != incarnation || node.process.is_none() {
+            return None;
+        }
+        Some(node.paused_until.saturating_sub(self.now).max(starved))
     }
 
-    /// Like [`World::wait_of`], for one stage of the process.
-    fn wait_of_stage(&self, node: usize, incarnation: u64, stage: Stage) -> Option<u64> {
-        let mut wait = self.wait_of(node, incarnation)?;
+    /// Like [`World::suspension_left`], for one stage of the process.
+    fn stage_suspension_left(&self, node: usize, incarnation: u64, stage: Stage) -> Option<u64> {
+        let mut wait = self.suspension_left(node, incarnation)?;
         if stage == Stage::Apply {
             wait = wait.max(self.nodes[node].applying.until.saturating_sub(self.now));
         }
-        let stalled = self.nodes[node].stalled.filter(|(other, _)| *other == stage);
-        Some(stalled.map_or(wait, |(_, until)| wait.max(until.saturating_sub(self.now))))
+        if let Some((stalled_stage, until)) = self.nodes[node].stalled
+            && stalled_stage == stage
+        {
+            wait = wait.max(until.saturating_sub(self.now));
+        }
+        Some(wait)
     }
 
     /// The time on the member's own clock.
     pub(crate) fn clock(&self, node: usize) -> Duration {
-        let Node { rate, clock_set: (since, then), .. } = self.nodes[node];
-        let passed = u128::from(self.now - since) * u128::from(rate) / 1_000_000;
-        Duration::from_nanos(then + passed as u64)
+        let Node { rate, clock_set: ClockOrigin { world_time, local_time }, .. } = self.nodes[node];
+        let passed = u128::from(self.now - world_time) * u128::from(rate) / 1_000_000;
+        Duration::from_nanos(local_time + passed as u64)
     }
 
     /// Draws a new speed for a member's clock, within the drift of the plan.
@@ -45,18 +53,18 @@ impl World {
         self.set_clock(node, self.plan.drift, 0);
     }
 
-    /// Lets a member's clock jump forward by `leap`, and draws a new speed, which is off by up to
+    /// Lets a member's clock jump forward by `jump`, and draws a new speed, which is off by up to
     /// `drift` parts per million. Clocks never go back, because members use the system's monotonic
     /// clock.
-    pub fn set_clock(&mut self, node: usize, drift: u64, leap: u64) {
-        let now = self.clock(node).as_nanos() as u64 + leap;
-        let place = &mut self.nodes[node];
-        place.clock_set = (self.now, now);
-        place.rate = 1_000_000 - drift + self.rng.below(2 * drift + 1);
+    pub fn set_clock(&mut self, node: usize, drift: u64, jump: u64) {
+        let now = self.clock(node).as_nanos() as u64 + jump;
+        let host = &mut self.nodes[node];
+        host.clock_set = ClockOrigin { world_time: self.now, local_time: now };
+        host.rate = 1_000_000 - drift + self.rng.below(2 * drift + 1);
     }
 
     pub(super) fn run_stage(&mut self, node: usize, incarnation: u64, stage: Stage) {
-        let Some(wait) = self.wait_of_stage(node, incarnation, stage) else { return };
+        let Some(wait) = self.stage_suspension_left(node, incarnation, stage) else { return };
         if wait > 0 {
             self.stages_resume_at = self.stages_resume_at.max(self.now + wait);
             return self.after(wait, Action::Run(node, incarnation, stage));
@@ -64,22 +72,23 @@ impl World {
         let mut work = None;
         if stage == Stage::Apply {
             work = self.nodes[node].applying.work.take();
-            if work.is_none() && self.begin_applying(node) {
+            if work.is_none() && self.start_applying(node) {
                 return self.run_stage(node, incarnation, stage);
             }
-        } else if stage == Stage::Disk && self.distance.is_some() {
-            work = Some((self.nodes[node].syncing, 0));
+        } else if stage == Stage::Disk && self.latency.is_some() {
+            work = Some(Work { inputs: self.nodes[node].syncing, time_per_entry: 0 });
         }
         self.nodes[node].scheduled[stage as usize] = false;
-        let (batch, took) = work.unwrap_or_else(|| (*self.rng.pick(&[1, 4, 64]), 0));
+        let Work { inputs: batch, time_per_entry } =
+            work.unwrap_or_else(|| Work { inputs: *self.rng.pick(&[1, 4, 64]), time_per_entry: 0 });
         let now = self.clock(node);
-        self.trace.add(self.now, &[1, node as u64, stage as u64, batch as u64]);
+        self.trace.add(self.now, &[trace::STAGE, node as u64, stage as u64, batch as u64]);
         let mut out = Vec::new();
         let Some(process) = &mut self.nodes[node].process else { return };
         let result = guarded(|| process.run(stage, batch, now, &mut out, &mut self.observer));
         for output in &mut out {
             if let Output::Reply(reply) = output {
-                reply.took = Duration::from_nanos(took);
+                reply.took = Duration::from_nanos(time_per_entry);
             }
         }
         self.after_step(node, out, result);
@@ -87,25 +96,27 @@ impl World {
 
     /// Makes the apply stage busy with the entries that wait for it, if they take time. Returns
     /// whether they do.
-    fn begin_applying(&mut self, node: usize) -> bool {
-        let place = &mut self.nodes[node];
-        if !self.is_hostile || self.plan.apply_time + place.applying.extra == 0 {
+    fn start_applying(&mut self, node: usize) -> bool {
+        let host = &mut self.nodes[node];
+        if !self.faults_enabled || self.plan.apply_time + host.applying.extra == 0 {
             return false;
         }
-        let (inputs, entries) = place.process.as_ref().map_or((0, 0), |it| it.unapplied());
+        let (inputs, entries) = host.process.as_ref().map_or((0, 0), |process| process.unapplied());
         if entries == 0 {
             return false;
         }
-        let usual = (self.rng.below(self.plan.apply_time + 1) * entries as u64).min(STALL_MAX);
-        let time = usual + std::mem::take(&mut place.applying.extra);
-        place.applying.until = self.now + time;
-        place.applying.total += time;
-        place.applying.work = Some((inputs, time / entries as u64));
+        let base_time = (self.rng.below(self.plan.apply_time + 1) * entries as u64).min(STALL_MAX);
+        let time = base_time + std::mem::take(&mut host.applying.extra);
+        host.applying.until = self.now + time;
+        host.applying.total += time;
+        host.applying.work = Some(Work { inputs, time_per_entry: time / entries as u64 });
         true
     }
 
     pub(super) fn check_pace(&mut self, node: usize, incarnation: u64) {
-        let Some(wait) = self.wait_of_stage(node, incarnation, Stage::Consensus) else { return };
+        let Some(wait) = self.stage_suspension_left(node, incarnation, Stage::Consensus) else {
+            return;
+        };
         if wait > 0 {
             return self.after(wait, Action::CheckPace(node, incarnation));
         }
@@ -136,7 +147,7 @@ impl World {
             Timer::Watch => Stage::Watch,
             Timer::Purge => Stage::Disk,
         };
-        let Some(wait) = self.wait_of_stage(node, incarnation, stage) else { return };
+        let Some(wait) = self.stage_suspension_left(node, incarnation, stage) else { return };
         if wait > 0 {
             return self.after(wait, Action::Timer(node, incarnation, timer));
         }
@@ -148,11 +159,11 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let result = match timer {
             Timer::Tick => {
-                if !self.observer.is_blind && process.is_settled() {
+                if !self.observer.checks_disabled && process.is_settled() {
                     self.observer.violations.extend(process.misconfigured());
                 }
                 process.tick(now);
-                let result = match self.is_resting {
+                let result = match self.is_idle_phase {
                     true => process.run(stage, 1, now, &mut out, &mut self.observer),
                     false => Ok(()),
                 };
@@ -160,17 +171,17 @@ impl World {
             }
             Timer::Apply => {
                 let result = guarded(|| process.apply_tick(now, &mut out, &mut self.observer));
-                let least = Duration::from_millis(if self.is_resting { 500 } else { 0 });
-                result.map(|interval| interval.max(least))
+                let min_interval = Duration::from_millis(if self.is_idle_phase { 500 } else { 0 });
+                result.map(|interval| interval.max(min_interval))
             }
             Timer::Watch => {
                 process.watch_tick(now, &mut out);
-                let is_idle = self.is_resting || self.plan.schedule.is_some();
+                let is_idle = self.is_idle_phase || self.plan.schedule.is_some();
                 Ok(Duration::from_millis(if is_idle { 1000 } else { 100 }))
             }
             Timer::Purge => {
                 let result = process.purge();
-                result.map(|()| Duration::from_secs(if self.is_resting { 30 } else { 3 }))
+                result.map(|()| Duration::from_secs(if self.is_idle_phase { 30 } else { 3 }))
             }
         };
         let result = result.map(|interval| {
@@ -198,7 +209,7 @@ impl World {
                 Output::Removed => self.after(SECOND, Action::Leave(node, incarnation)),
                 other => {
                     let delay = self.rng.between(1_000, 100_000);
-                    self.pass_to_front_door(node, delay, other);
+                    self.send_to_rpc_layer(node, delay, other);
                 }
             }
         }
@@ -209,17 +220,17 @@ impl World {
     }
 
     /// Passes an output to the member's RPC layer, which handles them in order, also after a pause.
-    pub(crate) fn pass_to_front_door(&mut self, node: usize, delay: u64, output: Output) {
+    pub(crate) fn send_to_rpc_layer(&mut self, node: usize, delay: u64, output: Output) {
         self.nodes[node].outputs.push_back(output);
-        self.after(delay, Action::Front(node, self.nodes[node].incarnation));
+        self.after(delay, Action::RpcOutput(node, self.nodes[node].incarnation));
     }
 
-    pub(super) fn take_output(&mut self, node: usize, incarnation: u64) {
-        let Some(wait) = self.wait_of(node, incarnation) else { return };
+    pub(super) fn handle_next_output(&mut self, node: usize, incarnation: u64) {
+        let Some(wait) = self.suspension_left(node, incarnation) else { return };
         if wait > 0 {
-            self.after(wait, Action::Front(node, incarnation));
+            self.after(wait, Action::RpcOutput(node, incarnation));
         } else if let Some(output) = self.nodes[node].outputs.pop_front() {
-            self.calls.observe_output(&output);
+            self.scenario_requests.observe_output(&output);
             self.handle_output(node, output);
         }
     }
@@ -228,22 +239,22 @@ impl World {
     pub fn schedule(&mut self, node: usize) {
         self.schedule_pace(node);
         for stage in STAGES {
-            let place = &mut self.nodes[node];
-            let has_work = place.process.as_ref().is_some_and(|process| process.has_work(stage));
-            if !has_work || std::mem::replace(&mut place.scheduled[stage as usize], true) {
+            let host = &mut self.nodes[node];
+            let has_work = host.process.as_ref().is_some_and(|process| process.has_work(stage));
+            if !has_work || std::mem::replace(&mut host.scheduled[stage as usize], true) {
                 continue;
             }
-            let incarnation = place.incarnation;
-            let slow = place.slow;
+            let incarnation = host.incarnation;
+            let slow = host.slow;
             if stage == Stage::Disk {
-                place.syncing = place.process.as_deref().map_or(0, Process::disk_inputs);
+                host.syncing = host.process.as_deref().map_or(0, Process::disk_inputs);
             }
             let syncs = match stage {
                 Stage::Disk => 1,
                 Stage::Commit => 2,
                 _ => 0,
             };
-            let syncing = self.distance.map_or(0, |it| syncs * it.sync);
+            let syncing = self.latency.map_or(0, |latency| syncs * latency.sync);
             let (low, high) = match stage {
                 Stage::Consensus | Stage::Apply | Stage::Watch => (5_000, 50_000),
                 Stage::Disk => (50_000, MS),
@@ -252,8 +263,8 @@ impl World {
             };
             let lag = if self.rng.chance(50_000) { self.plan.lag } else { 1 };
             let slow = if matches!(stage, Stage::Disk | Stage::Commit) { slow } else { 1 };
-            let longest = if slow > 1 { STALL_MAX } else { SECOND };
-            let delay = (self.rng.between(low, high) * lag * slow).min(longest) + syncing;
+            let max_delay = if slow > 1 { STALL_MAX } else { SECOND };
+            let delay = (self.rng.between(low, high) * lag * slow).min(max_delay) + syncing;
             self.after(delay, Action::Run(node, incarnation, stage));
         }
     }

@@ -14,7 +14,7 @@ fn members_heal_in_the_same_way_each_time() {
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
     }
-    assert!(reports.iter().any(|report| report.counts.contains_key("successor started")));
+    assert!(reports.iter().any(|report| report.counts.contains_key("replacement member started")));
     assert_eq!(reports[0].trace, reports[4].trace);
 }
 
@@ -27,14 +27,14 @@ fn naive_return() -> World {
     assert!(world.observer.revision() > 1 && world.observer.violations.is_empty());
     world.kill(2);
     for node in 0..2 {
-        world.empty_disk(node);
+        world.wipe_disk(node);
         world.after(SECOND, Action::Boot(node));
     }
     world
 }
 
 #[test]
-fn a_quorum_with_a_forgetful_member_is_rejected() {
+fn a_quorum_with_an_amnesiac_member_is_rejected() {
     let mut world = naive_return();
     world.run_until(20 * SECOND);
     let found = world.observer.violations.join("\n");
@@ -46,7 +46,7 @@ fn lost_acknowledged_writes_are_rejected() {
     let mut world = naive_return();
     // The checks of Raft would end the run before a client could notice.
     for step in 4_000..12_000 {
-        world.observer.forgetful.clear();
+        world.observer.amnesiacs.clear();
         world.observer.violations.retain(|found| found.contains("was known before it began"));
         world.run_until(step * SECOND / 1_000);
     }

@@ -1,6 +1,6 @@
 //! Runs some seeds with an operator's mistakes.
 
-use sim::mistakes::{Act, Schedule};
+use sim::mistakes::{Schedule, ScheduledAction};
 use sim::rng::Rng;
 use sim::run;
 
@@ -10,7 +10,7 @@ fn self_healing_does_no_harm_and_runs_repeat() {
     let reports = [1, 3, 4, 1].map(|seed| run::run(seed, &options));
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
-        assert!(report.answered > 0);
+        assert!(report.completed > 0);
     }
     assert_eq!(reports[0].trace, reports[3].trace);
 }
@@ -18,10 +18,14 @@ fn self_healing_does_no_harm_and_runs_repeat() {
 #[test]
 fn each_late_volume_returns_before_the_faults_end() {
     for seed in 0..500 {
-        let Schedule { acts, .. } = Schedule::draw(&mut Rng::new(seed), 3);
-        for (place, (_, act)) in acts.iter().enumerate() {
-            if let Act::Unmount(node) = act {
-                assert!(acts[place..].iter().any(|(_, later)| *later == Act::Mount(*node)));
+        let Schedule { actions, .. } = Schedule::draw(&mut Rng::new(seed), 3);
+        for (index, (_, act)) in actions.iter().enumerate() {
+            if let ScheduledAction::Unmount(node) = act {
+                assert!(
+                    actions[index..]
+                        .iter()
+                        .any(|(_, later)| *later == ScheduledAction::Mount(*node))
+                );
             }
         }
     }

@@ -5,13 +5,13 @@
 use std::process::Command;
 use std::time::Duration;
 
-use sim::plan::{Distance, MS, Plan, SECOND};
+use sim::plan::{Latency, MS, Plan, SECOND};
 use sim::rng::Rng;
 use sim::run;
 
 /// Leaves out the final idle period, which takes long without optimization.
 fn options() -> run::Options {
-    run::Options { has_rest: false, is_long: true, ..crate::options_with("none") }
+    run::Options { has_idle_phase: false, is_long: true, ..crate::options_with("none") }
 }
 
 #[test]
@@ -20,27 +20,27 @@ fn some_seeds_have_no_violation() {
     for seed in [1, 2, 3, 4, 7, 8, 10, 12, 13, 14] {
         let report = run::run(seed, &options());
         assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
-        operations += report.answered;
+        operations += report.completed;
     }
     assert!(operations > 500, "{operations} operations are too few to mean anything");
 }
 
 #[test]
-fn bursts_are_served_at_the_shortest_and_the_longest_distance() {
-    for distance in [
-        Distance { round_trip: 20 * MS, sync: 0, takes_batches: true },
-        Distance { round_trip: 1200 * MS, sync: SECOND, takes_batches: false },
+fn bursts_are_served_at_the_lowest_and_the_highest_latency() {
+    for latency in [
+        Latency { round_trip: 20 * MS, sync: 0, accepts_batches: true },
+        Latency { round_trip: 1200 * MS, sync: SECOND, accepts_batches: false },
     ] {
         let mut rng = Rng::new(1);
-        let plan = Plan { distance: Some(distance), ..Plan::quiet(&mut rng) };
+        let plan = Plan { latency: Some(latency), ..Plan::quiet(&mut rng) };
         let report = run::run_plan(1, plan, rng, &options());
-        assert!(report.violations.is_empty(), "{distance:?}: {:?}", report.violations);
-        assert_eq!(report.counts.get("served at a distance"), Some(&1));
+        assert!(report.violations.is_empty(), "{latency:?}: {:?}", report.violations);
+        assert_eq!(report.counts.get("served with high latency"), Some(&1));
     }
 }
 
 #[test]
-fn members_whose_small_batches_wait_agree() {
+fn members_with_deferred_small_commits_converge() {
     let mut rng = Rng::new(1);
     let mut plan = Plan { work_for: 10 * SECOND, ..Plan::quiet(&mut rng) };
     plan.settings.small_batches_wait = true;
@@ -51,7 +51,7 @@ fn members_whose_small_batches_wait_agree() {
     plan.settings.quota = None;
     let report = run::run_plan(1, plan, rng, &options());
     assert!(report.violations.is_empty(), "{:?}", report.violations);
-    assert!(report.counts["small batch that waits"] > 0);
+    assert!(report.counts["deferred small commit"] > 0);
 }
 
 fn trace_of(seed: u64) -> String {

@@ -9,19 +9,19 @@ fn members_free_space_in_the_same_way_each_time() {
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
     }
-    for event in ["alarm ended by itself", "tenant refused"] {
+    for event in ["alarm cleared automatically", "put rejected by a quota"] {
         assert!(reports.iter().any(|report| report.counts.contains_key(event)), "{event}");
     }
     assert_eq!(reports[0].trace, reports[8].trace);
 }
 
 #[test]
-fn auto_free_makes_no_story_on_small_volumes_worse() {
+fn auto_free_makes_no_small_volume_scenario_worse() {
     let options = crate::options_with("auto-free");
     let reports = [4, 8, 12, 16, 4].map(|seed| run::run(seed, &options));
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
-        assert!(report.counts.keys().any(|name| name.starts_with("the twin")));
+        assert!(report.counts.keys().any(|name| name.starts_with("control run")));
     }
     assert_eq!(reports[0].trace, reports[4].trace);
 }

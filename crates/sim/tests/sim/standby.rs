@@ -3,11 +3,11 @@
 use sim::run;
 
 #[test]
-fn moves_and_takeovers_lose_only_what_they_name_and_runs_repeat() {
+fn switchovers_and_failovers_lose_only_what_they_report_and_are_deterministic() {
     let options = crate::options_with("standbys");
     for seed in 1..=17 {
-        let run::Report { violations, answered, .. } = run::run(seed, &options);
-        assert!(answered > 0);
+        let run::Report { violations, completed, .. } = run::run(seed, &options);
+        assert!(completed > 0);
         assert!(violations.is_empty(), "seed {seed}: {violations:?}");
     }
     assert_eq!(run::run(1, &options).trace, run::run(1, &options).trace);

@@ -8,18 +8,21 @@ use api::internal::InternalRequestRef;
 use apply::LeaseChange;
 use replica::{Effect, Event, LeaseQuestion};
 
-use super::{Process, SERVER_REACTOR};
+use super::Process;
 use crate::observer::Observer;
+use crate::request_id::{self, SERVER_REACTOR};
 
 /// When the last keep-alive of each lease has reached the consensus stage, on the member's own
 /// clock.
 #[derive(Debug, Default)]
-pub(super) struct KeepAlives(BTreeMap<i64, Duration>);
+pub(super) struct KeepAlives {
+    received_at: BTreeMap<i64, Duration>,
+}
 
 impl KeepAlives {
     pub(super) fn record(&mut self, event: &Event, now: Duration) {
         if let Event::Lease { question: LeaseQuestion::Renew(id), .. } = event {
-            self.0.insert(*id, now);
+            self.received_at.insert(*id, now);
         }
     }
 }
@@ -41,9 +44,9 @@ impl Process {
             let Some((LeaseChange::Revoke, ids)) = LeaseChange::of(entry) else { continue };
             let id = ids[0];
             let request = InternalRequestRef::decode(&entry.data).map_or(0, |request| request.id);
-            if (request >> 44) & 0xf == SERVER_REACTOR
+            if request_id::reactor_of(request) == SERVER_REACTOR
                 && let Some(lease) = self.applier.leases().table().get(id)
-                && let Some(&renewed_at) = self.keep_alives.0.get(&id)
+                && let Some(&renewed_at) = self.keep_alives.received_at.get(&id)
                 && now < renewed_at + Duration::from_secs(lease.ttl.cast_unsigned())
             {
                 let after = now - renewed_at;

@@ -3,33 +3,37 @@
 
 use std::mem;
 
-use super::stories::Run;
+use super::scenarios::Run;
 use crate::features::Feature;
 use crate::nemesis::Fault;
 use crate::plan::SECOND;
-use crate::space::{FREED_WITHIN, QUOTA};
+use crate::space::{QUOTA, RECLAIM_TIMEOUT};
 
 impl Run<'_> {
     /// Whether a standby has a lower `--max-learners`. The end of any faults would correct that
     /// before a command has met it.
-    fn has_short_list(&self) -> bool {
-        self.world.nodes.iter().any(|node| node.host.max_learners.is_some())
+    fn has_low_max_learners(&self) -> bool {
+        self.world.nodes.iter().any(|node| node.standby.max_learners.is_some())
     }
 
     /// Lets voters and standbys lose data among the other faults. They must heal without the
     /// operator.
-    pub(super) fn heal_beside_standbys(&mut self) {
+    pub(super) fn run_healing_phase(&mut self) {
         let plan = &self.world.plan;
-        if plan.heals() && plan.members > 1 && !self.has_short_list() && self.rng.chance(600_000) {
-            self.world.two_sites.has_random_losses = true;
-            self.insist("see all members audited", |run| run.world.is_healed());
+        if plan.heals()
+            && plan.members > 1
+            && !self.has_low_max_learners()
+            && self.rng.chance(600_000)
+        {
+            self.world.disaster_recovery.has_random_losses = true;
+            self.retry_until("see all members audited", |run| run.world.is_healed());
             let interval = mem::replace(&mut self.world.plan.weights.interval, SECOND);
             self.resume_faults();
             self.world.run_until(self.world.now + self.world.plan.faults_for);
             self.end_faults();
             self.world.await_healing();
             self.world.plan.weights.interval = interval;
-            self.world.two_sites.has_random_losses = false;
+            self.world.disaster_recovery.has_random_losses = false;
         }
         self.world.plan.set_weight(0, |fault| fault == Fault::Wipe);
     }
@@ -38,38 +42,38 @@ impl Run<'_> {
     /// stops it then. The voters must take writes.
     pub(super) fn fill_standby(&mut self) {
         if !self.world.plan.features.has(Feature::AutoFree)
-            || self.has_short_list()
+            || self.has_low_max_learners()
             || self.rng.chance(500_000)
         {
             return;
         }
         let node = self.any_endpoint();
-        let Some(usual) = self.world.nodes[node].space.clone() else { return };
-        let small = apply::Settings { quota: Some(QUOTA / 16), ..usual.clone() };
+        let Some(defaults) = self.world.nodes[node].space.clone() else { return };
+        let small = apply::Settings { quota: Some(QUOTA / 16), ..defaults.clone() };
         self.world.set_space(node, small.clone(), true);
         self.resume_faults();
         self.world.run_until(self.world.now + 2 * SECOND);
         let is_down = self.rng.chance(500_000);
         if is_down {
-            self.world.switch_off(node);
+            self.world.power_off(node);
         }
         self.end_faults();
 
         let world = &mut *self.world;
         world.set_space(node, small, true);
         let since = world.now;
-        world.step_until(since + FREED_WITHIN, "take writes beside a full standby", |world| {
+        world.step_until(since + RECLAIM_TIMEOUT, "take writes beside a full standby", |world| {
             !world.has_space_alarm()
                 && (0..world.plan.members)
-                    .any(|voter| world.clients.served.get(&voter) > Some(&since))
+                    .any(|voter| world.clients.last_put_at.get(&voter) > Some(&since))
         });
         world.record(if is_down {
             "served beside a full standby that is down"
         } else {
             "served beside a full standby"
         });
-        world.set_space(node, usual, false);
-        world.switch_on(node);
-        self.insist("see a standby catch up", |run| run.world.is_in_order(node));
+        world.set_space(node, defaults, false);
+        world.power_on(node);
+        self.retry_until("see a standby catch up", |run| run.world.is_healthy(node));
     }
 }

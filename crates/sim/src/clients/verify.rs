@@ -9,26 +9,27 @@ use bytes::Bytes;
 
 use super::request::{Op, bulk_key};
 use super::{Lease, PendingRequest, key_of, parse};
+use crate::check::linear::NO_RESPONSE;
 use crate::check::linear::{Call, Did, Value};
 use crate::world::World;
 
 /// Records what a request without a response may have done.
 pub(super) fn record_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: &PendingRequest) {
-    let mut note = |key: u64, did| {
-        let call = Call { begin: pending.begin, end: u64::MAX, did };
+    let mut record = |key: u64, did| {
+        let call = Call { begin: pending.started_at, end: NO_RESPONSE, did };
         histories.entry(key).or_default().push(call);
     };
     match &pending.op {
-        Op::Put(key, value) | Op::PutAndLook(key, value, _) => {
-            note(*key, Did::Write(Some(*value)));
+        Op::Put { key, value } | Op::PutAndRange { key, value, .. } => {
+            record(*key, Did::Write(Some(*value)));
         }
-        Op::Delete(key) => note(*key, Did::Write(None)),
-        Op::DeleteRange(from, to) => (*from..*to).for_each(|key| note(key, Did::Write(None))),
-        Op::Swap(key, old, _, new) => note(*key, Did::Swap(*old, Some(*new), None)),
-        Op::PutTwo(one, other, value) => {
-            note(*one, Did::Write(Some(*value)));
+        Op::Delete(key) => record(*key, Did::Write(None)),
+        Op::DeleteRange { from, to } => (*from..*to).for_each(|key| record(key, Did::Write(None))),
+        Op::Swap { key, old, new, .. } => record(*key, Did::Swap(*old, Some(*new), None)),
+        Op::PutTwo { key: one, other_key: other, value } => {
+            record(*one, Did::Write(Some(*value)));
             if one != other {
-                note(*other, Did::Write(Some(*value)));
+                record(*other, Did::Write(Some(*value)));
             }
         }
         _ => {}
@@ -37,105 +38,109 @@ pub(super) fn record_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: 
 
 impl World {
     /// Whether the members have stored the value that a request was to write.
-    pub(super) fn was_done(&self, pending: &PendingRequest) -> bool {
+    pub(super) fn was_applied(&self, pending: &PendingRequest) -> bool {
         let (key, value) = match pending.op {
-            Op::Put(key, value) | Op::PutAndLook(key, value, _) => (key, value),
-            Op::PutTwo(key, _, value) | Op::Swap(key, _, _, value) => (key, value),
+            Op::Put { key, value } | Op::PutAndRange { key, value, .. } => (key, value),
+            Op::PutTwo { key, value, .. } | Op::Swap { key, new: value, .. } => (key, value),
             _ => return false,
         };
         self.observer
-            .values_since(&key_of(key), pending.floor)
+            .values_since(&key_of(key), pending.min_revision)
             .any(|bytes| parse(bytes) == Some(value))
     }
 
-    pub(super) fn note(&mut self, pending: &PendingRequest, key: u64, did: Did) {
-        let call = Call { begin: pending.begin, end: self.now, did };
+    pub(super) fn record_op(&mut self, pending: &PendingRequest, key: u64, did: Did) {
+        let call = Call { begin: pending.started_at, end: self.now, did };
         self.clients.histories.entry(key).or_default().push(call);
     }
 
     /// Checks that a response's revision is not older than what was known when the request began. A
     /// change must have a newer one.
-    pub(super) fn expect_order(
+    pub(super) fn check_revision(
         &mut self,
         pending: &PendingRequest,
         revision: i64,
         is_change: bool,
     ) {
-        let floor = pending.floor;
-        let ordered = if is_change { revision > floor } else { revision >= floor };
+        let min_revision = pending.min_revision;
+        let ordered = if is_change { revision > min_revision } else { revision >= min_revision };
         if !ordered {
             let op = &pending.op;
             self.observer.violation(format!(
-                "{op:?} was answered at revision {revision}, but {floor} was known before it began"
+                "{op:?} was answered at revision {revision}, but {min_revision} was known before it began"
             ));
         }
-        self.clients.floor = self.clients.floor.max(revision);
+        self.clients.min_revision = self.clients.min_revision.max(revision);
     }
 
     pub(super) fn check_response(&mut self, pending: &PendingRequest, outcome: Outcome) {
         match (&pending.op, outcome) {
-            (Op::Put(key, value), Outcome::Put(PutOutcome { revision, .. })) => {
-                self.expect_order(pending, revision, true);
-                self.expect_stored(&key_of(*key), *value, revision);
-                self.note(pending, *key, Did::Write(Some(*value)));
-                self.clients.served.insert(pending.node, pending.begin);
+            (Op::Put { key, value }, Outcome::Put(PutOutcome { revision, .. })) => {
+                self.check_revision(pending, revision, true);
+                self.check_stored(&key_of(*key), *value, revision);
+                self.record_op(pending, *key, Did::Write(Some(*value)));
+                self.clients.last_put_at.insert(pending.node, pending.started_at);
             }
-            (Op::PutLeased(_, value), Outcome::Put(PutOutcome { revision, .. })) => {
-                self.expect_order(pending, revision, true);
-                self.expect_stored(format!("l{}", value % 5).as_bytes(), *value, revision);
+            (Op::PutLeased { value, .. }, Outcome::Put(PutOutcome { revision, .. })) => {
+                self.check_revision(pending, revision, true);
+                self.check_stored(format!("l{}", value % 5).as_bytes(), *value, revision);
             }
-            (Op::PutBulk(value, _), Outcome::Put(PutOutcome { revision, .. })) => {
-                self.expect_order(pending, revision, true);
-                self.expect_stored(&bulk_key(*value), *value, revision);
+            (Op::PutBulk { value, .. }, Outcome::Put(PutOutcome { revision, .. })) => {
+                self.check_revision(pending, revision, true);
+                self.check_stored(&bulk_key(*value), *value, revision);
                 self.record_served(pending);
             }
             (Op::Delete(key), Outcome::DeleteRange(DeleteOutcome { revision, deleted, .. })) => {
-                self.expect_order(pending, revision, deleted > 0);
+                self.check_revision(pending, revision, deleted > 0);
                 let did = if deleted > 0 { Did::Write(None) } else { Did::Read(None) };
-                self.note(pending, *key, did);
+                self.record_op(pending, *key, did);
             }
-            (Op::DeleteRange(from, to), Outcome::DeleteRange(outcome)) => {
+            (Op::DeleteRange { from, to }, Outcome::DeleteRange(outcome)) => {
                 let DeleteOutcome { revision, deleted, prev_kvs } = outcome;
-                self.expect_order(pending, revision, deleted > 0);
+                self.check_revision(pending, revision, deleted > 0);
                 let before = revision - i64::from(deleted > 0);
-                self.expect_rows(&key_of(*from), &key_of(*to), &prev_kvs, before);
-                self.expect_rows(&key_of(*from), &key_of(*to), &[], revision);
+                self.check_range(&key_of(*from), &key_of(*to), &prev_kvs, before);
+                self.check_range(&key_of(*from), &key_of(*to), &[], revision);
                 let did = if deleted > 0 { Did::Write(None) } else { Did::Read(None) };
-                (*from..*to).for_each(|key| self.note(pending, key, did));
+                (*from..*to).for_each(|key| self.record_op(pending, key, did));
             }
-            (Op::PutTwo(one, other, value), Outcome::Txn(outcome)) => {
-                self.expect_order(pending, outcome.revision, true);
+            (Op::PutTwo { key: one, other_key: other, value }, Outcome::Txn(outcome)) => {
+                self.check_revision(pending, outcome.revision, true);
                 for key in BTreeSet::from([*one, *other]) {
-                    self.expect_stored(&key_of(key), *value, outcome.revision);
-                    self.note(pending, key, Did::Write(Some(*value)));
+                    self.check_stored(&key_of(key), *value, outcome.revision);
+                    self.record_op(pending, key, Did::Write(Some(*value)));
                 }
             }
-            (Op::PutAndLook(key, value, revision), Outcome::Txn(outcome)) => {
-                self.expect_order(pending, outcome.revision, true);
-                self.expect_stored(&key_of(*key), *value, outcome.revision);
-                self.note(pending, *key, Did::Write(Some(*value)));
+            (Op::PutAndRange { key, value, revision }, Outcome::Txn(outcome)) => {
+                self.check_revision(pending, outcome.revision, true);
+                self.check_stored(&key_of(*key), *value, outcome.revision);
+                self.record_op(pending, *key, Did::Write(Some(*value)));
                 if let Some(OpOutcome::Range(range)) = outcome.responses.get(1) {
                     let at = if *revision == 0 { outcome.revision } else { *revision };
-                    self.expect_rows(b"k", b"l", &range.kvs, at);
+                    self.check_range(b"k", b"l", &range.kvs, at);
                 }
             }
-            (Op::Swap(key, old, _, new), Outcome::Txn(outcome)) => {
-                self.expect_order(pending, outcome.revision, outcome.succeeded);
-                let went = if outcome.succeeded {
+            (Op::Swap { key, old, new, .. }, Outcome::Txn(outcome)) => {
+                self.check_revision(pending, outcome.revision, outcome.succeeded);
+                let result = if outcome.succeeded {
                     Ok(())
                 } else {
                     let Some(OpOutcome::Range(range)) = outcome.responses.first() else { return };
-                    Err(self.remember(*key, range.kvs.first().map(|row| &row[..])))
+                    Err(self.record_value_read(*key, range.kvs.first().map(|row| &row[..])))
                 };
-                self.note(pending, *key, Did::Swap(*old, Some(*new), Some(went)));
+                self.record_op(pending, *key, Did::Swap(*old, Some(*new), Some(result)));
             }
-            (Op::Grant(id, _), Outcome::LeaseGrant { ttl, .. }) => {
-                let lease = Lease { ttl, renewed: vec![pending.begin], is_given_up: false };
+            (Op::Grant { lease: id, .. }, Outcome::LeaseGrant { ttl, .. }) => {
+                let lease = Lease {
+                    ttl,
+                    keep_alive_times: vec![pending.started_at],
+                    is_revoke_requested: false,
+                };
                 self.clients.leases.insert(*id, lease);
             }
             (Op::Revoke(_), Outcome::LeaseRevoke { revision })
             | (Op::Compact(_), Outcome::Compact { revision }) => {
-                self.expect_order(pending, revision, false);
+                self.check_revision(pending, revision, false);
             }
             (Op::Users(_), Outcome::Auth { .. }) => {}
             (op, outcome) => {
@@ -144,35 +149,35 @@ impl World {
         }
     }
 
-    fn expect_stored(&mut self, key: &[u8], value: u64, revision: i64) {
+    fn check_stored(&mut self, key: &[u8], value: u64, revision: i64) {
         let stored = self.observer.value_at(key, revision);
-        let found = stored.map(|(bytes, at)| (parse(bytes), at));
-        if found != Some((Some(value), revision)) {
+        let actual = stored.map(|(bytes, at)| (parse(bytes), at));
+        if actual != Some((Some(value), revision)) {
             self.observer.violation(format!(
-                "value {value} was acknowledged at revision {revision}, where members have {found:?}"
+                "value {value} was acknowledged at revision {revision}, where members have {actual:?}"
             ));
         }
     }
 
     /// Records what a client has seen in a key, and returns the value as a number.
-    pub(super) fn remember(&mut self, key: u64, row: Option<&[u8]>) -> Value {
+    pub(super) fn record_value_read(&mut self, key: u64, row: Option<&[u8]>) -> Value {
         let row = row.and_then(|row| KeyValueRef::decode(row).ok());
         let value = row.and_then(|row| parse(row.value));
         let bytes = row.map(|row| Bytes::copy_from_slice(row.value)).unwrap_or_default();
-        self.clients.seen.insert(key, (value, bytes));
+        self.clients.last_read.insert(key, (value, bytes));
         value
     }
 
     /// Checks that a range returned exactly the keys that the members' changes up to `revision`
     /// produce.
-    pub(super) fn expect_rows(
+    pub(super) fn check_range(
         &mut self,
         key: &[u8],
         range_end: &[u8],
         rows: &[Bytes],
         revision: i64,
     ) {
-        let mut found = Vec::new();
+        let mut actual = Vec::new();
         for row in rows {
             let Ok(row) = KeyValueRef::decode(row) else {
                 return self.observer.violation("a row can't be decoded".to_owned());
@@ -186,7 +191,7 @@ impl World {
                 ));
                 return;
             }
-            found.push(row.key);
+            actual.push(row.key);
         }
         let keys = (0..self.clients.keys).map(key_of);
         let expected = keys
@@ -199,8 +204,8 @@ impl World {
             })
             .filter(|key| self.observer.value_at(key, revision).is_some())
             .count();
-        if expected != found.len() {
-            let count = found.len();
+        if expected != actual.len() {
+            let count = actual.len();
             self.observer.violation(format!(
                 "a read at revision {revision} found {count} of {expected} keys"
             ));

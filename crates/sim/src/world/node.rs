@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use platform::MemDisk;
 
 use crate::backups::Backup;
-use crate::front_door::FrontDoor;
 use crate::healing::Healer;
-use crate::mistakes::Machine;
+use crate::mistakes::Deployment;
 use crate::process::{Identity, Output, Process, STAGES, Stage};
 use crate::relay::Relaying;
-use crate::standby::Host;
+use crate::standby::StandbyState;
+use crate::write_path::WritePath;
 
 /// The time that an apply stage spends on entries. It passes before they take effect.
 #[derive(Debug, Default)]
@@ -19,8 +19,8 @@ pub struct Applying {
     pub extra: u64,
     /// The stage does nothing else until this time.
     pub(super) until: u64,
-    /// The number of inputs that it has finished by then, and the time for each of their entries.
-    pub(super) work: Option<(usize, u64)>,
+    /// What it has finished by then.
+    pub(super) work: Option<Work>,
     /// The time that it will have spent by then since the start of the process.
     pub(super) total: u64,
 }
@@ -33,6 +33,21 @@ impl Applying {
     }
 }
 
+/// The inputs that a stage handles in one run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Work {
+    pub(super) inputs: usize,
+    /// The time that applying each of their entries takes, in nanoseconds.
+    pub(super) time_per_entry: u64,
+}
+
+/// The simulation time and a node's local time at the same instant, in nanoseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ClockOrigin {
+    pub(super) world_time: u64,
+    pub(super) local_time: u64,
+}
+
 /// A simulated machine, on which one member runs.
 #[derive(Debug)]
 pub struct Node {
@@ -43,7 +58,7 @@ pub struct Node {
     /// The process, if it runs.
     pub process: Option<Box<Process>>,
     /// The client writes that the process has accepted.
-    pub door: FrontDoor,
+    pub write_path: WritePath,
     /// The keep-alives that its process relays.
     pub relaying: Relaying,
     /// The time that its apply stage spends on entries.
@@ -64,14 +79,14 @@ pub struct Node {
     /// The speed of its clock; a million is exact.
     pub rate: u64,
     /// When that was last changed, and what the clock said then.
-    pub(super) clock_set: (u64, u64),
+    pub(super) clock_set: ClockOrigin,
     /// The factor by which a slow disk delays its stages.
     pub slow: u64,
-    /// How many inputs the disk stage had when its turn was scheduled. In the high-latency phase,
+    /// How many inputs the disk stage had when it was scheduled. In the high-latency phase,
     /// later ones wait for the next fsync.
     pub(super) syncing: usize,
     /// Whether its member was removed or given up, and does not start again.
-    pub is_gone: bool,
+    pub stays_down: bool,
     /// Whether its disk was corrupted and the member has not started since.
     pub is_corrupted: bool,
     /// Whether a bit has ever flipped on its disk. A `.snap` file stays corrupted after a start.
@@ -79,20 +94,20 @@ pub struct Node {
     /// Its self-healing, in runs that have it.
     pub healer: Healer,
     /// Its flags and volumes, in runs with mistakes.
-    pub machine: Machine,
+    pub deployment: Deployment,
     /// Its additional state in runs with standbys.
-    pub(crate) host: Host,
+    pub(crate) standby: StandbyState,
     /// The settings about space with which its process starts.
     pub(crate) space: Option<apply::Settings>,
     /// Whether its disk shows no free space, but still takes writes.
-    pub(crate) looks_full: bool,
+    pub(crate) reports_full: bool,
     /// Whether it simulates an etcd member, and so has none of our features.
     pub(crate) runs_etcd: bool,
     /// The backup that is being saved from its process.
     pub(crate) backup: Option<Backup>,
     /// The node whose name and URL its process has copied. That URL does not lead here.
     pub copy_of: Option<usize>,
-    /// Whether each stage is scheduled for its next turn.
+    /// Whether each stage is scheduled to run.
     pub(super) scheduled: [bool; STAGES.len()],
     /// The outputs in flight to its RPC layer.
     pub outputs: VecDeque<Output>,
@@ -112,7 +127,7 @@ impl Node {
             identity,
             disk: MemDisk::new(),
             process: None,
-            door: FrontDoor::default(),
+            write_path: WritePath::default(),
             relaying: Relaying::default(),
             applying: Applying::default(),
             incarnation: 0,
@@ -122,17 +137,17 @@ impl Node {
             loses_power_on_disk_error: false,
             is_killed_on_disk_error: false,
             rate: 1_000_000,
-            clock_set: (0, 0),
+            clock_set: ClockOrigin::default(),
             slow: 1,
             syncing: 0,
-            is_gone: false,
+            stays_down: false,
             is_corrupted: false,
             has_flipped_bit: false,
             healer: Healer::default(),
-            machine: Machine::default(),
-            host: Host::default(),
+            deployment: Deployment::default(),
+            standby: StandbyState::default(),
             space: None,
-            looks_full: false,
+            reports_full: false,
             runs_etcd: false,
             backup: None,
             copy_of: None,

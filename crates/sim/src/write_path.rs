@@ -15,6 +15,7 @@ use replica::{Event, Proposal};
 
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::Process;
+use crate::request_id::{self, CLIENT_REACTOR};
 use crate::users;
 use crate::world::{Action, World};
 
@@ -22,9 +23,11 @@ use crate::world::{Action, World};
 /// most a quarter of it.
 pub(crate) const MEMORY_WINDOWS: usize = 32;
 /// The interval at which an idle RPC layer checks its pending writes while there is a leader.
-pub(crate) const DOOR_TICK: u64 = 100 * MS;
+pub(crate) const ADMISSION_TICK: u64 = 100 * MS;
 /// The number of the connection of [`World::admit_request`].
-const OTHER_CLIENT: usize = 300;
+const AUXILIARY_CLIENT: usize = 300;
+/// Keeps the IDs of [`World::next_request_id`] apart from those of the ordinary clients.
+const AUXILIARY_COUNTER_BASE: u64 = 1 << 40;
 
 /// A client's write.
 #[derive(Debug)]
@@ -93,7 +96,7 @@ impl Member for View<'_> {
     type Memory = Reservation;
 
     fn has_leader(&self) -> bool {
-        self.process.leadership.leader != 0
+        self.process.leadership.leader != raft::NONE
     }
 
     fn unapplied(&self) -> u64 {
@@ -113,7 +116,10 @@ impl Member for View<'_> {
     }
 
     fn reserve(&self, bytes: usize, max: usize) -> Option<Reservation> {
-        let used = Some(self.memory.get() + bytes).filter(|used| *used <= max)?;
+        let used = self.memory.get() + bytes;
+        if used > max {
+            return None;
+        }
         self.memory.set(used);
         Some(Reservation { used: Rc::clone(self.memory), bytes })
     }
@@ -129,13 +135,13 @@ impl Member for View<'_> {
 
 /// The client writes that a process has accepted.
 #[derive(Debug, Default)]
-pub struct FrontDoor {
+pub struct WritePath {
     admission: Admission<Write>,
     memory: Rc<Cell<usize>>,
     is_tick_scheduled: bool,
     /// The prefix quota reservations of the writes, by request ID.
-    claims: BTreeMap<u64, Claim>,
-    doubts: Doubts,
+    reservations: BTreeMap<u64, Claim>,
+    in_doubt: Doubts,
     /// The earliest time for the next probe of in-doubt quota reservations.
     probe_at: u64,
 }
@@ -147,7 +153,7 @@ fn entry(id: u64, identity: &auth::Identity, op: OpRef<'_>) -> Bytes {
         .into()
 }
 
-impl FrontDoor {
+impl WritePath {
     /// Whether no write waits in the queue or for its result.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -157,35 +163,37 @@ impl FrontDoor {
 
 impl World {
     /// Runs `step` on the RPC layer of a running process.
-    fn at_door<T>(
+    fn with_admission<T>(
         &mut self,
         node: usize,
         step: impl FnOnce(&mut Admission<Write>, &View<'_>, Duration) -> T,
     ) -> Option<T> {
         let now = self.clock(node);
-        let place = &mut self.nodes[node];
-        let process = place.process.as_deref()?;
-        let apply_time = Duration::from_nanos(place.applying.spent(self.now));
-        let view = View { process, plan: &self.plan, memory: &place.door.memory, apply_time };
-        Some(step(&mut place.door.admission, &view, now))
+        let host = &mut self.nodes[node];
+        let process = host.process.as_deref()?;
+        let apply_time = Duration::from_nanos(host.applying.spent(self.now));
+        let view = View { process, plan: &self.plan, memory: &host.write_path.memory, apply_time };
+        Some(step(&mut host.write_path.admission, &view, now))
     }
 
     /// Submits a write to a member.
     pub(crate) fn admit(&mut self, node: usize, write: Write, user: &str) {
         let id = write.id;
-        let added =
-            self.at_door(node, |door, view, now| door.add(id, write, user, false, view, now));
+        let added = self.with_admission(node, |admission, view, now| {
+            admission.add(id, write, user, false, view, now)
+        });
         if let Some(Err(_)) = added {
-            self.count_fault("write without memory");
+            self.count_event("write rejected for lack of memory");
             self.fail(node, id);
         }
-        self.end_door_turn(node);
+        self.flush_writes(node);
     }
 
     /// Returns an ID for a request that does not come from the ordinary clients.
     pub(crate) fn next_request_id(&mut self, node: usize) -> u64 {
         self.requests += 1;
-        (self.nodes[node].identity.metadata.node_id << 48) | (1 << 40) | self.requests
+        let member_id = self.nodes[node].identity.metadata.node_id;
+        request_id::new(member_id, CLIENT_REACTOR, AUXILIARY_COUNTER_BASE | self.requests)
     }
 
     /// Submits such a request to a member, with its quota reservation. Returns whether it was
@@ -195,118 +203,124 @@ impl World {
         node: usize,
         id: u64,
         op: OpRef<'_>,
-        claim: Option<Claim>,
+        reservation: Option<Claim>,
     ) -> bool {
         let Some(process) = &self.nodes[node].process else { return false };
         let identity = users::identity(process, "root");
         let write = Write {
             id,
-            client: OTHER_CLIENT,
+            client: AUXILIARY_CLIENT,
             data: entry(id, &identity, op),
             reach: Reach::Keys,
             deadline: None,
         };
         self.admit(node, write, &identity.name);
-        let door = &mut self.nodes[node].door;
-        let is_taken = door.admission.get(id).is_some();
-        if is_taken && let Some(claim) = claim {
-            door.claims.insert(id, claim);
+        let write_path = &mut self.nodes[node].write_path;
+        let is_admitted = write_path.admission.get(id).is_some();
+        if is_admitted && let Some(reservation) = reservation {
+            write_path.reservations.insert(id, reservation);
         }
-        is_taken
+        is_admitted
     }
 
     /// Proposes a probe for the in-doubt quota reservations, if one is due.
-    pub(crate) fn probe_doubts(&mut self, node: usize) {
-        let place = &self.nodes[node];
-        let has_leader = place.process.as_ref().is_some_and(|it| it.leadership.leader != 0);
-        if place.door.doubts.is_empty() || !has_leader || self.now < place.door.probe_at {
+    pub(crate) fn probe_in_doubt_reservations(&mut self, node: usize) {
+        let host = &self.nodes[node];
+        let has_leader =
+            host.process.as_ref().is_some_and(|process| process.leadership.leader != raft::NONE);
+        if host.write_path.in_doubt.is_empty() || !has_leader || self.now < host.write_path.probe_at
+        {
             return;
         }
         let id = self.next_request_id(node);
-        let door = &mut self.nodes[node].door;
-        door.probe_at = self.now + SECOND;
-        door.doubts.on_probe(id);
-        door.admission.add_unawaited(Proposal {
+        let write_path = &mut self.nodes[node].write_path;
+        write_path.probe_at = self.now + SECOND;
+        write_path.in_doubt.on_probe(id);
+        write_path.admission.add_unawaited(Proposal {
             id,
             data: entry(id, &auth::Identity::default(), OpRef::Alarm(&[])),
         });
-        self.end_door_turn(node);
+        self.flush_writes(node);
     }
 
     /// Releases the quota reservation of a write that has ended without a result, unless it may
     /// still be applied.
     fn release_quota_reservation(&mut self, node: usize, ended: &Ended<Write>) {
-        let door = &mut self.nodes[node].door;
-        if let Some(claim) = door.claims.remove(&ended.id)
+        let write_path = &mut self.nodes[node].write_path;
+        if let Some(reservation) = write_path.reservations.remove(&ended.id)
             && ended.stage == Stage::Sent
         {
-            door.doubts.add(claim);
-            self.count_fault("claim in doubt");
+            write_path.in_doubt.add(reservation);
+            self.count_event("quota reservation in doubt");
         }
     }
 
     /// Completes a write that was applied, or that the consensus stage has rejected.
-    pub(crate) fn on_result(&mut self, node: usize, id: u64, took: Option<Duration>) {
-        let door = &mut self.nodes[node].door;
-        door.claims.remove(&id);
-        if took.is_some() {
-            door.doubts.on_applied(id);
+    pub(crate) fn on_result(&mut self, node: usize, id: u64, apply_time: Option<Duration>) {
+        let write_path = &mut self.nodes[node].write_path;
+        write_path.reservations.remove(&id);
+        if apply_time.is_some() {
+            write_path.in_doubt.on_applied(id);
         }
-        self.at_door(node, |door, view, now| match took {
-            Some(took) => door.take_applied(id, took, view, now),
-            None => door.take(id),
+        self.with_admission(node, |admission, view, now| match apply_time {
+            Some(apply_time) => admission.take_applied(id, apply_time, view, now),
+            None => admission.take(id),
         });
-        self.end_door_turn(node);
+        self.flush_writes(node);
     }
 
     /// Handles a write that a leader has lost.
     pub(crate) fn on_lost(&mut self, node: usize, id: u64) {
-        let is_open = self.clients.is_waiting_for(id);
-        match self.at_door(node, |door, _, now| door.on_lost(id, is_open, now)).flatten() {
+        let is_client_waiting = self.clients.is_waiting_for(id);
+        match self
+            .with_admission(node, |admission, _, now| admission.on_lost(id, is_client_waiting, now))
+            .flatten()
+        {
             Some(_) => {
-                self.nodes[node].door.claims.remove(&id);
+                self.nodes[node].write_path.reservations.remove(&id);
                 if !self.retry(node, id, Stage::Unsent.timeout_error()) {
                     self.fail(node, id);
                 }
             }
-            None if self.nodes[node].door.admission.batch_len() > 0 => {
-                self.count_fault("repeated proposal");
+            None if self.nodes[node].write_path.admission.batch_len() > 0 => {
+                self.count_event("repeated proposal");
             }
             None => {}
         }
-        self.end_door_turn(node);
+        self.flush_writes(node);
     }
 
     /// Handles a write that is in doubt.
     pub(crate) fn on_doubt(&mut self, node: usize, id: u64) {
-        let is_open = self.clients.is_waiting_for(id);
-        self.count_fault("proposal in doubt");
-        if let Some(ended) = self.nodes[node].door.admission.on_doubt(id, is_open) {
+        let is_client_waiting = self.clients.is_waiting_for(id);
+        self.count_event("proposal in doubt");
+        if let Some(ended) = self.nodes[node].write_path.admission.on_doubt(id, is_client_waiting) {
             self.release_quota_reservation(node, &ended);
         }
-        self.end_door_turn(node);
+        self.flush_writes(node);
     }
 
     /// Notifies a member that a client has cancelled its request.
     pub(crate) fn withdraw(&mut self, node: usize, id: u64) {
-        if self.nodes[node].door.admission.withdraw(id).is_some() {
-            self.end_door_turn(node);
+        if self.nodes[node].write_path.admission.withdraw(id).is_some() {
+            self.flush_writes(node);
         }
     }
 
     /// Ends the writes that have timed out.
-    pub(crate) fn door_tick(&mut self, node: usize, incarnation: u64) {
-        let Some(wait) = self.wait_of(node, incarnation) else { return };
+    pub(crate) fn admission_tick(&mut self, node: usize, incarnation: u64) {
+        let Some(wait) = self.suspension_left(node, incarnation) else { return };
         if wait > 0 {
-            return self.after(wait, Action::DoorTick(node, incarnation));
+            return self.after(wait, Action::AdmissionTick(node, incarnation));
         }
-        self.nodes[node].door.is_tick_scheduled = false;
-        let ended = self.at_door(node, |door, view, now| door.expire(view, now, |_| false));
+        self.nodes[node].write_path.is_tick_scheduled = false;
+        let ended = self
+            .with_admission(node, |admission, view, now| admission.expire(view, now, |_| false));
         ended.iter().flatten().for_each(|ended| self.release_quota_reservation(node, ended));
-        self.end_door_turn(node);
+        self.flush_writes(node);
         for ended in ended.into_iter().flatten() {
             if ended.stage == Stage::QueueTimeout {
-                self.count_fault("write without a turn");
+                self.count_event("admission timeout");
             }
             if self.retry(node, ended.id, ended.stage.timeout_error()) {
                 continue;
@@ -319,43 +333,52 @@ impl World {
     }
 
     /// Submits the writes that may leave the queue.
-    fn end_door_turn(&mut self, node: usize) {
-        let batch = self.at_door(node, |door, view, now| {
-            if door.has_waiting() {
-                door.admit_waiting(view, now);
+    fn flush_writes(&mut self, node: usize) {
+        let batch = self.with_admission(node, |admission, view, now| {
+            if admission.has_waiting() {
+                admission.admit_waiting(view, now);
             }
-            door.take_batch(view, now)
+            admission.take_batch(view, now)
         });
-        let place = &mut self.nodes[node];
-        let (Some(batch), Some(process)) = (batch, &mut place.process) else { return };
+        let host = &mut self.nodes[node];
+        let (Some(batch), Some(process)) = (batch, &mut host.process) else { return };
         if !batch.is_empty() {
             process.send(Event::Propose(batch));
         }
-        let incarnation = place.incarnation;
-        let door = &mut place.door;
-        if door.is_empty() {
-            self.check_door(node);
-        } else if !std::mem::replace(&mut door.is_tick_scheduled, true) {
-            let delay = if door.admission.waits_for_leader() { 10 * MS } else { DOOR_TICK };
-            self.after(delay, Action::DoorTick(node, incarnation));
+        let incarnation = host.incarnation;
+        let write_path = &mut host.write_path;
+        if write_path.is_empty() {
+            self.check_write_budgets(node);
+        } else if !std::mem::replace(&mut write_path.is_tick_scheduled, true) {
+            let delay =
+                if write_path.admission.waits_for_leader() { 10 * MS } else { ADMISSION_TICK };
+            self.after(delay, Action::AdmissionTick(node, incarnation));
         }
         self.schedule(node);
     }
 
     /// Checks that an RPC layer without pending writes has leaked neither window capacity nor
     /// memory.
-    fn check_door(&mut self, node: usize) {
-        let door = &self.nodes[node].door;
-        if !door.admission.is_unused() || door.memory.get() > 0 || !door.claims.is_empty() {
-            self.observer.violation(format!("m{node} has no writes, but holds budgets: {door:?}"));
+    fn check_write_budgets(&mut self, node: usize) {
+        let write_path = &self.nodes[node].write_path;
+        if !write_path.admission.is_unused()
+            || write_path.memory.get() > 0
+            || !write_path.reservations.is_empty()
+        {
+            self.observer
+                .violation(format!("m{node} has no writes, but holds budgets: {write_path:?}"));
         }
     }
 
     /// Checks that the members of an idle cluster have released all budgets.
     pub(crate) fn check_budgets(&mut self) {
         for node in self.members() {
-            self.check_door(node);
-            if self.nodes[node].process.as_ref().is_some_and(|it| it.replica.holds_proposals()) {
+            self.check_write_budgets(node);
+            if self.nodes[node]
+                .process
+                .as_ref()
+                .is_some_and(|process| process.replica.holds_proposals())
+            {
                 self.observer.violation(format!("m{node} is quiet, but holds proposals"));
             }
         }

@@ -9,7 +9,7 @@ use replica::INFLIGHT_MESSAGES_MAX;
 
 use super::bulk::WINDOW_MAX;
 use super::request::Op;
-use crate::plan::{Distance, MS, SECOND};
+use crate::plan::{Latency, MS, SECOND};
 use crate::world::{Action, World};
 
 /// Each request of a burst has a connection of its own. Their numbers begin here.
@@ -51,13 +51,13 @@ impl Bounds {
     /// [`WORK_TIME`] is for the stages, and for the pauses between the relay's batches. It also
     /// covers delays of less than 66 ms, at which the window has not fully grown, and throughput is
     /// one base window per 8 to 30 ms.
-    fn new(distance: Distance, leads: bool) -> Self {
-        let Distance { round_trip, sync, takes_batches } = distance;
-        let to_leader = if leads { 0 } else { round_trip };
+    fn new(latency: Latency, is_leader: bool) -> Self {
+        let Latency { round_trip, sync, accepts_batches } = latency;
+        let to_leader = if is_leader { 0 } else { round_trip };
         Self {
             writes: 2 * (to_leader + round_trip + 2 * sync),
             reads: to_leader + round_trip,
-            lease_queries: if takes_batches { to_leader } else { 2 * to_leader },
+            lease_queries: if accepts_batches { to_leader } else { 2 * to_leader },
         }
     }
 }
@@ -65,23 +65,24 @@ impl Bounds {
 impl World {
     /// Adds latency to an idle cluster. Its leader and a follower must then serve each kind of
     /// burst in time, without rejecting a request.
-    pub(crate) fn check_service_at_distance(&mut self, distance: Distance) {
-        self.restart_with_latency(distance);
-        self.await_calm();
+    pub(crate) fn check_service_with_latency(&mut self, latency: Latency) {
+        self.restart_with_latency(latency);
+        self.await_quiescence();
         let Some(leader) = self.leader() else { return };
-        let follower = self.members().into_iter().find(|it| *it != leader && self.is_voter(*it));
+        let follower =
+            self.members().into_iter().find(|peer| *peer != leader && self.is_voter(*peer));
         for node in [leader].into_iter().chain(follower) {
-            self.check_bursts(node, &Bounds::new(distance, node == leader));
-            self.await_calm();
+            self.check_bursts(node, &Bounds::new(latency, node == leader));
+            self.await_quiescence();
         }
         if self.observer.violations.is_empty() {
             self.check_budgets();
             self.compare_states();
-            self.count_fault("served at a distance");
-            if follower.is_some() && !distance.takes_batches {
-                self.count_fault("served at a distance without batches");
+            self.count_event("served with high latency");
+            if follower.is_some() && !latency.accepts_batches {
+                self.count_event("served with high latency, without batching");
             }
-            self.check_last_voter(&Bounds::new(distance, true));
+            self.check_last_voter(&Bounds::new(latency, true));
         }
     }
 
@@ -92,7 +93,7 @@ impl World {
         let Some(&revoked) = self.clients.leases.keys().last() else { return };
         let tick = self.plan.settings.tick.as_nanos() as u64;
         let mut others: Vec<usize> =
-            self.members().into_iter().filter(|it| *it != leader).collect();
+            self.members().into_iter().filter(|peer| *peer != leader).collect();
         others.sort_by_key(|node| self.is_voter(*node));
         for node in others.iter().copied() {
             let id = self.nodes[node].identity.metadata.node_id;
@@ -112,26 +113,27 @@ impl World {
             }
             let end = self.now + SETTLED_TICKS * tick;
             self.step_until(end, "remove a member", |world| !world.members().contains(&node));
-            self.await_calm();
+            self.await_quiescence();
         }
         self.check_bursts(leader, bounds);
-        self.count_fault("served by the last voter");
+        self.count_event("served by the last voter");
     }
 
     /// Restarts all members with the flags that an operator would choose for this latency.
-    fn restart_with_latency(&mut self, distance: Distance) {
-        self.trace.log(self.now, || format!("the members move apart: {distance:?}"));
+    fn restart_with_latency(&mut self, latency: Latency) {
+        self.trace.log(self.now, || format!("the members move apart: {latency:?}"));
         for node in self.running() {
             self.kill(node);
             self.after(0, Action::Boot(node));
         }
-        self.distance = Some(distance);
-        self.net.quality.delay = (distance.round_trip / 2, distance.round_trip / 2);
+        self.latency = Some(latency);
+        self.net.quality.min_delay = latency.round_trip / 2;
+        self.net.quality.max_delay = latency.round_trip / 2;
         self.net.quality.ordered = true;
         self.plan.lag = 1;
         self.plan.window = WINDOW_MAX;
         let settings = &mut self.plan.settings;
-        settings.tick = Duration::from_nanos((distance.round_trip + distance.sync).max(100 * MS));
+        settings.tick = Duration::from_nanos((latency.round_trip + latency.sync).max(100 * MS));
         settings.election_ticks = 10;
         // A plan may have limits that are far below the server's, and priorities that move the
         // leadership.
@@ -142,18 +144,18 @@ impl World {
 
     /// Waits until the members are quiet in the term of their leader, and their files have caught
     /// up.
-    fn await_calm(&mut self) {
+    fn await_quiescence(&mut self) {
         let end = self.now + SETTLED_TICKS * self.plan.settings.tick.as_nanos() as u64;
         self.step_until(end, "agree at a distance", |world| {
             let process = |node: usize| world.nodes[node].process.as_deref();
             let Some(leader) = world.leader().and_then(process) else { return false };
             let last = world.observer.entry(world.observer.committed_index());
             last.is_some_and(|(term, _)| term == leader.leadership.term)
-                && world.members().into_iter().filter_map(process).all(|it| {
-                    it.leadership == leader.leadership
-                        && (it.applier.backend().unwritten_bytes() as u64) < WINDOW_MAX
+                && world.members().into_iter().filter_map(process).all(|process| {
+                    process.leadership == leader.leadership
+                        && (process.applier.backend().unwritten_bytes() as u64) < WINDOW_MAX
                 })
-                && world.is_quiet()
+                && world.is_quiescent()
         });
     }
 
@@ -164,32 +166,36 @@ impl World {
         let seconds = (TTL_TICKS * self.plan.settings.tick.as_nanos() as u64).div_ceil(SECOND);
         let leases: Vec<i64> = (0..LEASES).map(|_| self.clients.number() as i64).collect();
         let each = |op: &dyn Fn(i64) -> Op| leases.iter().map(|id| op(*id)).collect::<Vec<_>>();
-        let begun = self.now;
-        self.expect_served(node, &each(&|id| Op::Grant(id, seconds as i64)), bounds.writes);
-        self.run_until(begun + seconds * SECOND * 3 / 4);
-        self.expect_served(node, &each(&Op::KeepAlive), bounds.lease_queries);
-        self.run_until(begun + seconds * SECOND * 5 / 4);
-        self.expect_served(node, &each(&Op::TimeToLive), bounds.lease_queries);
-        self.expect_served(node, &each(&Op::Revoke), bounds.writes);
-        let put = |_| Op::PutBulk(self.clients.number(), WINDOW_MAX / 4);
+        let started_at = self.now;
+        self.check_served(
+            node,
+            &each(&|id| Op::Grant { lease: id, ttl: seconds as i64 }),
+            bounds.writes,
+        );
+        self.run_until(started_at + seconds * SECOND * 3 / 4);
+        self.check_served(node, &each(&Op::KeepAlive), bounds.lease_queries);
+        self.run_until(started_at + seconds * SECOND * 5 / 4);
+        self.check_served(node, &each(&Op::TimeToLive), bounds.lease_queries);
+        self.check_served(node, &each(&Op::Revoke), bounds.writes);
+        let put = |_| Op::PutBulk { value: self.clients.number(), bytes: WINDOW_MAX / 4 };
         let puts: Vec<Op> = (0..PUTS).map(put).collect();
-        self.expect_served(node, &puts, bounds.writes);
-        self.expect_served(node, &vec![Op::All; READS], bounds.reads);
+        self.check_served(node, &puts, bounds.writes);
+        self.check_served(node, &vec![Op::All; READS], bounds.reads);
     }
 
     /// Makes all requests at once. Each must succeed in time.
-    fn expect_served(&mut self, node: usize, ops: &[Op], bound: u64) {
+    fn check_served(&mut self, node: usize, ops: &[Op], bound: u64) {
         if !self.observer.violations.is_empty() {
             return;
         }
-        let within = bound + WORK_TIME;
-        let answered = self.clients.answered + ops.len() as u64;
+        let timeout = bound + WORK_TIME;
+        let completed = self.clients.completed + ops.len() as u64;
         for (client, op) in (FIRST_CLIENT..).zip(ops) {
-            self.send_extra_request(client, node, op, within + SECOND);
+            self.send_extra_request(client, node, op, timeout + SECOND);
         }
         let count = ops.len();
         let what =
-            format!("serve {count} calls like {:?} at m{node} within {} ms", ops[0], within / MS);
-        self.step_until(self.now + within, &what, |world| world.clients.answered == answered);
+            format!("serve {count} calls like {:?} at m{node} within {} ms", ops[0], timeout / MS);
+        self.step_until(self.now + timeout, &what, |world| world.clients.completed == completed);
     }
 }

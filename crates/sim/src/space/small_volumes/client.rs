@@ -25,36 +25,38 @@ const ATTEMPTS: usize = 12;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RequestOutcome {
     Done,
-    Refused(Error),
+    Rejected(Error),
     Prepared(Box<Draft>),
-    Nothing,
+    NoResponse,
 }
 
 /// The requests for which the client waits, by their IDs.
 #[derive(Debug, Default)]
-pub(crate) struct PendingRequests(BTreeMap<u64, Option<RequestOutcome>>);
+pub(crate) struct PendingRequests {
+    outcomes: BTreeMap<u64, Option<RequestOutcome>>,
+}
 
 impl PendingRequests {
     /// Inspects the output that reaches the RPC layer.
     pub(crate) fn observe_output(&mut self, output: &Output) {
-        let (id, heard) = match output {
-            _ if self.0.is_empty() => return,
+        let (id, outcome) = match output {
+            _ if self.outcomes.is_empty() => return,
             Output::Reply(reply) => match &reply.result {
                 Ok(_) => (reply.id, RequestOutcome::Done),
-                Err(error) => (reply.id, RequestOutcome::Refused(*error)),
+                Err(error) => (reply.id, RequestOutcome::Rejected(*error)),
             },
             Output::ReadReady(id) => (*id, RequestOutcome::Done),
-            Output::Answer(id, Answer::Prepared(Ok(it))) => {
-                (*id, RequestOutcome::Prepared(it.clone()))
+            Output::CommandResponse(id, Answer::Prepared(Ok(draft))) => {
+                (*id, RequestOutcome::Prepared(draft.clone()))
             }
-            Output::Answer(id, Answer::Prepared(Err(error))) => {
-                (*id, RequestOutcome::Refused(*error))
+            Output::CommandResponse(id, Answer::Prepared(Err(error))) => {
+                (*id, RequestOutcome::Rejected(*error))
             }
-            Output::Refused(id, _) | Output::Lost(id) => (*id, RequestOutcome::Nothing),
+            Output::Rejected(id, _) | Output::Lost(id) => (*id, RequestOutcome::NoResponse),
             _ => return,
         };
-        if let Some(call) = self.0.get_mut(&id) {
-            *call = Some(heard);
+        if let Some(call) = self.outcomes.get_mut(&id) {
+            *call = Some(outcome);
         }
     }
 }
@@ -79,7 +81,7 @@ impl Run<'_> {
         self.call(|run, node| {
             let id = run.world.next_request_id(node);
             run.send_event(node, Event::Read { id });
-            run.listen(id)
+            run.await_response(id)
         })
     }
 
@@ -100,61 +102,70 @@ impl Run<'_> {
     fn call(&mut self, attempt: impl Fn(&mut Self, usize) -> RequestOutcome) -> RequestOutcome {
         for _ in 0..ATTEMPTS {
             let running = self.world.running();
-            if !self.is_sound() || (self.is_control() && !self.is_quorum(running.len())) {
+            if !self.is_passing() || (self.is_control() && !self.is_quorum(running.len())) {
                 break;
             }
             self.attempts += 1;
             let node = running.get(self.attempts % running.len().max(1));
-            match node.map_or(RequestOutcome::Nothing, |node| attempt(self, *node)) {
-                RequestOutcome::Nothing => self.pass(200 * MS),
-                heard => return heard,
+            match node.map_or(RequestOutcome::NoResponse, |node| attempt(self, *node)) {
+                RequestOutcome::NoResponse => self.advance(200 * MS),
+                outcome => return outcome,
             }
         }
-        RequestOutcome::Nothing
+        RequestOutcome::NoResponse
     }
 
     /// Takes a write through the steps of a member's RPC layer.
     fn write(&mut self, node: usize, op: OpRef<'_>, cost: u64) -> RequestOutcome {
         let id = self.world.next_request_id(node);
         let Some(process) = &mut self.world.nodes[node].process else {
-            return RequestOutcome::Nothing;
+            return RequestOutcome::NoResponse;
         };
         let applier = &process.applier;
         let alarms = applier.alarms().get(0).into_iter();
         let alarms: Vec<_> = alarms.map(|(member_id, alarm)| Alarm { member_id, alarm }).collect();
         if !apply::quota::has_room(applier.settings().quota, applier.backend().size(), cost) {
             let member_id = process.id;
-            if apply::is_alarm_due(member_id, process.leadership.leader != 0, &alarms) {
+            if apply::is_alarm_due(member_id, process.leadership.leader != raft::NONE, &alarms) {
                 self.raise_alarm(node, member_id);
             }
-            return RequestOutcome::Refused(Error::NoSpace);
+            return RequestOutcome::Rejected(Error::NoSpace);
         }
         let knows_alarm = applier.settings().auto_free_retention.is_some() && !alarms.is_empty();
         if knows_alarm && apply::is_refused_early(op) {
             process.command(id, Command::Prepare(Box::new(Draft::new(op))));
             self.world.schedule(node);
-            return match self.listen(id) {
+            return match self.await_response(id) {
                 RequestOutcome::Prepared(draft) => self.propose(node, id, draft.op()),
-                heard => heard,
+                outcome => outcome,
             };
         }
-        let heard = self.propose(node, id, op);
-        let is_logged_in_vain = knows_alarm && heard == RequestOutcome::Refused(Error::NoSpace);
-        self.require(!is_logged_in_vain, "log a write that their alarm was certain to refuse");
-        heard
+        let outcome = self.propose(node, id, op);
+        let is_logged_needlessly =
+            knows_alarm && outcome == RequestOutcome::Rejected(Error::NoSpace);
+        self.require(!is_logged_needlessly, "log a write that their alarm was certain to refuse");
+        outcome
     }
 
     fn propose(&mut self, node: usize, id: u64, op: OpRef<'_>) -> RequestOutcome {
         self.world.admit_request(node, id, op, None);
-        self.listen(id)
+        self.await_response(id)
     }
 
-    fn listen(&mut self, id: u64) -> RequestOutcome {
+    fn await_response(&mut self, id: u64) -> RequestOutcome {
         let end = self.world.now + REQUEST_TIMEOUT;
-        self.world.calls.0.insert(id, None);
-        while self.is_sound() && self.world.now < end && self.world.calls.0[&id].is_none() {
-            self.pass(2 * MS);
+        self.world.scenario_requests.outcomes.insert(id, None);
+        while self.is_passing()
+            && self.world.now < end
+            && self.world.scenario_requests.outcomes[&id].is_none()
+        {
+            self.advance(2 * MS);
         }
-        self.world.calls.0.remove(&id).flatten().unwrap_or(RequestOutcome::Nothing)
+        self.world
+            .scenario_requests
+            .outcomes
+            .remove(&id)
+            .flatten()
+            .unwrap_or(RequestOutcome::NoResponse)
     }
 }

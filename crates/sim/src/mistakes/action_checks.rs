@@ -7,7 +7,7 @@ use replica::heal::Loss;
 
 use super::volume;
 use super::writes::{Writes, rows};
-use crate::healing::has_stray_row;
+use crate::healing::has_corrupt_record;
 use crate::plan::SECOND;
 use crate::world::World;
 
@@ -24,22 +24,27 @@ impl World {
         let mut writes = volume::committed(&self.nodes[node].disk);
         let rows = self.nodes[node].process.as_deref().and_then(rows);
         writes.extend(rows.into_iter().flatten().map(|row| row.write));
-        writes.retain(|write| self.operator.receipts.is_acknowledged(*write));
+        writes.retain(|write| self.operator.acks.is_acknowledged(*write));
         writes
     }
 
     /// The writes that a node is responsible for. A replacement member's unverified copy has none:
-    /// it has never served, and the member's own files are quarantined. `rule.rs` still detects the
-    /// loss of a last copy.
-    fn own_writes(&self, node: usize) -> Writes {
-        if self.nodes[node].machine.facts.is_copied { Writes::new() } else { self.served_by(node) }
+    /// it has never served, and the member's own files are quarantined. `safety.rs` still detects
+    /// the loss of a last copy.
+    fn authoritative_writes(&self, node: usize) -> Writes {
+        if self.nodes[node].deployment.volume.is_copied {
+            Writes::new()
+        } else {
+            self.served_by(node)
+        }
     }
 
     /// Those of `writes` that none of the `nodes` has received.
-    fn lacking(&self, mut writes: Writes, nodes: &[usize]) -> Writes {
-        for place in nodes.iter().map(|node| &self.nodes[*node]) {
+    fn missing(&self, mut writes: Writes, nodes: &[usize]) -> Writes {
+        for host in nodes.iter().map(|node| &self.nodes[*node]) {
             if !writes.is_empty() {
-                writes = &(&writes - &volume::in_use(&place.disk)) - &place.machine.facts.erased;
+                writes = &(&writes - &volume::in_use(&host.disk))
+                    - &host.deployment.volume.lost_to_corruption;
             }
         }
         writes
@@ -47,12 +52,12 @@ impl World {
 
     /// The other nodes that count for `node`: those that run, and those that did until a moment
     /// ago.
-    fn present_beside(&self, node: usize) -> Vec<usize> {
+    fn live_peers(&self, node: usize) -> Vec<usize> {
         let is_present = |other: &usize| {
-            let place = &self.nodes[*other];
-            let runs = place.process.is_some() && !place.machine.is_cut;
-            let has_run = self.now < place.machine.struck_at + RESPONSE_AGE_MAX;
-            *other != node && place.copy_of.is_none() && (runs || has_run)
+            let host = &self.nodes[*other];
+            let runs = host.process.is_some() && !host.deployment.is_partitioned;
+            let has_run = self.now < host.deployment.disrupted_at + RESPONSE_AGE_MAX;
+            *other != node && host.copy_of.is_none() && (runs || has_run)
         };
         (0..self.nodes.len()).filter(is_present).collect()
     }
@@ -76,8 +81,8 @@ impl World {
         if restarts_itself {
             self.report_violation(node, "forces a new cluster when it restarts itself".to_owned());
         }
-        let logged = &self.nodes[node].machine.logged_before_force;
-        let lost = &(logged & &self.operator.receipts.acknowledged()) - &self.served_by(node);
+        let logged = &self.nodes[node].deployment.logged_before_force;
+        let lost = &(logged & &self.operator.acks.acknowledged()) - &self.served_by(node);
         if !lost.is_empty() {
             self.report_violation(
                 node,
@@ -92,15 +97,15 @@ impl World {
         if !self.has_mistakes() {
             return;
         }
-        self.count_fault("member stopped to heal");
-        self.nodes[node].machine.is_being_replaced = true;
+        self.count_event("member stopped to heal");
+        self.nodes[node].deployment.is_being_replaced = true;
         let (Some(process), None) = (&self.nodes[node].process, self.nodes[node].copy_of) else {
             return;
         };
         let cluster = process.applier.cluster();
-        let present = self.present_beside(node);
+        let present = self.live_peers(node);
         let votes = |other: &&usize| {
-            super::operator::member_at(cluster, **other).is_some_and(|it| !it.is_learner)
+            super::operator::member_at(cluster, **other).is_some_and(|member| !member.is_learner)
         };
         let others = present.iter().filter(votes).count();
         let voters = cluster.voters().count();
@@ -112,28 +117,29 @@ impl World {
         {
             return self.report_violation(node, "stops although the quorum needs it".to_owned());
         }
-        let is_calm =
-            |other: &usize| self.now >= self.nodes[*other].machine.struck_at + RESPONSE_AGE_MAX;
-        let lacking = self.lacking(self.own_writes(node), &present);
-        if present.iter().all(is_calm) && !lacking.is_empty() {
+        let is_stable = |other: &usize| {
+            self.now >= self.nodes[*other].deployment.disrupted_at + RESPONSE_AGE_MAX
+        };
+        let missing = self.missing(self.authoritative_writes(node), &present);
+        if present.iter().all(is_stable) && !missing.is_empty() {
             self.report_violation(
                 node,
-                format!("gives way to members that lack its writes {lacking:?}"),
+                format!("gives way to members that lack its writes {missing:?}"),
             );
         }
     }
 
     /// Records what a member holds when its startup recovery begins.
     pub(crate) fn record_startup_recovery(&mut self, node: usize) {
-        self.nodes[node].machine.restarts_itself = false;
+        self.nodes[node].deployment.restarts_itself = false;
         if self.has_mistakes() {
-            self.nodes[node].machine.facts.held = self.own_writes(node);
+            self.nodes[node].deployment.volume.before_recovery = self.authoritative_writes(node);
         }
     }
 
     /// A process must remove only its own member, and only for a cluster that has all its writes.
-    /// `witnesses` are the members that have just shown it a quorum.
-    pub(crate) fn check_proposal(&mut self, node: usize, message: &Message, witnesses: &[usize]) {
+    /// `responders` are the members that have just confirmed a quorum to it.
+    pub(crate) fn check_proposal(&mut self, node: usize, message: &Message, responders: &[usize]) {
         let change = message.entries.first().map(|entry| ConfChange::decode(entry.data.clone()));
         let Some(Ok(ConfChange { change_type: ConfChangeType::RemoveNode, node_id, .. })) = change
         else {
@@ -145,41 +151,41 @@ impl World {
                 format!("is a copy, and removes the member at m{original}"),
             );
         }
-        let machine = &mut self.nodes[node].machine;
-        machine.is_being_replaced = true;
-        if machine.replaced.insert(node_id) {
-            let held = machine.facts.held.clone();
-            self.expect_kept(node, held, witnesses);
+        let deployment = &mut self.nodes[node].deployment;
+        deployment.is_being_replaced = true;
+        if deployment.replaced.insert(node_id) {
+            let stored_writes = deployment.volume.before_recovery.clone();
+            self.check_retained(node, stored_writes, responders);
         }
     }
 
-    fn expect_kept(&mut self, node: usize, writes: Writes, witnesses: &[usize]) {
-        let lacking = self.lacking(writes, witnesses);
-        if !witnesses.is_empty() && !lacking.is_empty() {
+    fn check_retained(&mut self, node: usize, writes: Writes, responders: &[usize]) {
+        let missing = self.missing(writes, responders);
+        if !responders.is_empty() && !missing.is_empty() {
             self.report_violation(
                 node,
-                format!("gives up the writes {lacking:?}, which the cluster lacks"),
+                format!("gives up the writes {missing:?}, which the cluster lacks"),
             );
         }
     }
 
     /// Called when self-healing has changed files. What it quarantines must be in the cluster, and
-    /// must stay on the disk until a verified successor has it.
-    pub(crate) fn check_quarantine(&mut self, node: usize, witnesses: &[usize]) {
-        let place = &mut self.nodes[node];
-        let facts = &mut place.machine.facts;
-        if place.process.is_none() && !facts.held.is_empty() {
-            let moved = &facts.held - &volume::in_use(&place.disk);
-            facts.held.retain(|write| !moved.contains(write));
-            facts.owed.extend(&moved);
+    /// must stay on the disk until a verified replacement has it.
+    pub(crate) fn check_quarantine(&mut self, node: usize, responders: &[usize]) {
+        let host = &mut self.nodes[node];
+        let metadata = &mut host.deployment.volume;
+        if host.process.is_none() && !metadata.before_recovery.is_empty() {
+            let moved = &metadata.before_recovery - &volume::in_use(&host.disk);
+            metadata.before_recovery.retain(|write| !moved.contains(write));
+            metadata.quarantined.extend(&moved);
             if !moved.is_empty() {
-                self.count_fault("files moved aside");
-                self.expect_kept(node, moved, witnesses);
+                self.count_event("files quarantined");
+                self.check_retained(node, moved, responders);
             }
         }
-        let place = &self.nodes[node];
-        if !place.machine.facts.owed.is_empty() {
-            let deleted = &place.machine.facts.owed - &volume::aside(&place.disk);
+        let host = &self.nodes[node];
+        if !host.deployment.volume.quarantined.is_empty() {
+            let deleted = &host.deployment.volume.quarantined - &volume::quarantined(&host.disk);
             if !deleted.is_empty() {
                 self.report_violation(
                     node,
@@ -189,36 +195,37 @@ impl World {
         }
     }
 
-    /// Records the progress of a successor. `is_confirmed` says that its last hash check has found
-    /// a majority for its data.
-    pub(crate) fn note_successor(&mut self, node: usize, is_confirmed: bool) {
+    /// Records the progress of a replacement. `is_confirmed` says that its last hash check has
+    /// found a majority for its data.
+    pub(crate) fn record_replacement_progress(&mut self, node: usize, is_confirmed: bool) {
         let is_voter = self.is_voter(node);
-        let place = &mut self.nodes[node];
-        let Some(process) = &place.process else { return };
-        if place.machine.replaced.contains(&process.id) || !is_confirmed {
+        let host = &mut self.nodes[node];
+        let Some(process) = &host.process else { return };
+        if host.deployment.replaced.contains(&process.id) || !is_confirmed {
             return;
         }
         if is_voter {
-            place.machine.end_replacement();
+            host.deployment.end_replacement();
         }
-        place.machine.has_old_data = false;
-        place.machine.has_lost_journal = false;
-        place.machine.facts.is_copied = false;
-        place.machine.facts.is_restored = false;
-        if place.machine.facts.owed.is_empty() {
+        host.deployment.has_old_data = false;
+        host.deployment.has_lost_journal = false;
+        host.deployment.volume.is_copied = false;
+        host.deployment.volume.is_restored = false;
+        if host.deployment.volume.quarantined.is_empty() {
             return;
         }
-        if has_stray_row(&process.reader) {
+        if has_corrupt_record(&process.reader) {
             return self.report_violation(node, "has accepted a damaged snapshot".to_owned());
         }
-        place.machine.facts.owed.clear();
+        host.deployment.volume.quarantined.clear();
     }
 
     /// Forgets the writes that were lost in a power failure because they were never fsynced.
     pub(crate) fn record_power_failure(&mut self, node: usize) {
-        let place = &mut self.nodes[node];
-        if !place.machine.facts.owed.is_empty() {
-            place.machine.facts.owed = &place.machine.facts.owed & &volume::aside(&place.disk);
+        let host = &mut self.nodes[node];
+        if !host.deployment.volume.quarantined.is_empty() {
+            host.deployment.volume.quarantined =
+                &host.deployment.volume.quarantined & &volume::quarantined(&host.disk);
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Crash-test workloads (histories): what a member does before its power fails.
+//! Crash-test workloads: what a member does before its power fails.
 
 use std::time::Duration;
 
 use crate::process::Settings;
 use crate::rng::Rng;
 
-/// A step of a history. Requests are only sent; [`HistoryStep::Wait`] waits for their responses.
+/// A step of a workload. Requests are only sent; [`WorkloadStep::Wait`] waits for their responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HistoryStep {
+pub enum WorkloadStep {
     /// This many puts, some of them concurrent.
     Puts(u64),
     /// Puts of values that span many sectors.
@@ -53,16 +53,16 @@ pub enum HistoryStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// The only member.
-    Alone,
+    SingleMember,
     /// One of two voters, which never leads.
     Follower,
     /// A learner that joins.
     Learner,
 }
 
-/// A history with a name.
+/// A workload with a name.
 #[derive(Clone, Copy, Debug)]
-pub struct CrashHistory {
+pub struct Workload {
     /// Its name.
     pub name: &'static str,
     /// The role of the member whose disk is examined.
@@ -72,71 +72,77 @@ pub struct CrashHistory {
     /// The size of WAL segments in bytes; `None` to draw it.
     pub segment_bytes: Option<u64>,
     /// The steps that follow the first start.
-    pub steps: &'static [HistoryStep],
+    pub steps: &'static [WorkloadStep],
 }
 
-use HistoryStep as S;
+use WorkloadStep as S;
 
-const fn alone(name: &'static str, steps: &'static [HistoryStep]) -> CrashHistory {
-    CrashHistory { name, target: Target::Alone, snapshot_count: None, segment_bytes: None, steps }
+const fn single_member(name: &'static str, steps: &'static [WorkloadStep]) -> Workload {
+    Workload {
+        name,
+        target: Target::SingleMember,
+        snapshot_count: None,
+        segment_bytes: None,
+        steps,
+    }
 }
 
-/// All histories.
+/// All workloads.
 #[rustfmt::skip]
-pub const HISTORIES: &[CrashHistory] = &[
-    alone("first-start", &[S::Puts(2), S::Wait]),
-    alone("puts", &[S::Puts(12), S::Pass(200), S::Deletes(4), S::Puts(8), S::Wait]),
-    alone("txns-and-leases", &[S::Puts(3), S::Txns(6), S::Leases(6), S::Pass(150), S::Txns(3), S::Wait]),
-    alone("compactions", &[S::Puts(8), S::Compact, S::Deletes(3), S::Puts(5), S::Compact, S::Wait, S::Pass(100)]),
-    alone("defragmentations", &[
+pub const WORKLOADS: &[Workload] = &[
+    single_member("first-start", &[S::Puts(2), S::Wait]),
+    single_member("puts", &[S::Puts(12), S::Pass(200), S::Deletes(4), S::Puts(8), S::Wait]),
+    single_member("txns-and-leases", &[S::Puts(3), S::Txns(6), S::Leases(6), S::Pass(150), S::Txns(3), S::Wait]),
+    single_member("compactions", &[S::Puts(8), S::Compact, S::Deletes(3), S::Puts(5), S::Compact, S::Wait, S::Pass(100)]),
+    single_member("defragmentations", &[
         S::Puts(6), S::Defragment, S::Deletes(3), S::Compact, S::Puts(3), S::Defragment, S::Wait, S::Pass(100),
     ]),
-    CrashHistory { snapshot_count: Some(4), ..alone("snapshots", &[
+    Workload { snapshot_count: Some(4), ..single_member("snapshots", &[
         S::Puts(12), S::Wait, S::Purge, S::Puts(10), S::Wait, S::Purge, S::Puts(5), S::Wait, S::Purge,
     ]) },
-    CrashHistory { segment_bytes: Some(1 << 10), snapshot_count: Some(10), ..alone("segments", &[
+    Workload { segment_bytes: Some(1 << 10), snapshot_count: Some(10), ..single_member("segments", &[
         S::LargePuts(3), S::Puts(8), S::Purge, S::LargePuts(3), S::Wait, S::Purge,
     ]) },
-    alone("users", &[S::Puts(2), S::Users(8), S::Puts(2), S::Power, S::Users(6), S::Leases(2), S::Puts(2), S::Wait]),
-    alone("kills", &[S::Puts(5), S::Kill, S::Puts(5), S::Kill, S::Puts(3), S::Wait, S::Kill]),
-    alone("power-failures", &[
+    single_member("users", &[S::Puts(2), S::Users(8), S::Puts(2), S::Power, S::Users(6), S::Leases(2), S::Puts(2), S::Wait]),
+    single_member("kills", &[S::Puts(5), S::Kill, S::Puts(5), S::Kill, S::Puts(3), S::Wait, S::Kill]),
+    single_member("power-failures", &[
         S::Puts(5), S::Power, S::LargePuts(2), S::Power, S::Puts(3), S::Compact, S::Power, S::Puts(2), S::Wait,
     ]),
-    alone("members", &[
+    single_member("members", &[
         S::Puts(2), S::AddLearner, S::Puts(2), S::Update, S::Kill, S::RemoveLearner, S::Puts(2), S::Wait,
     ]),
-    CrashHistory { target: Target::Follower, ..alone("follower", &[
+    Workload { target: Target::Follower, ..single_member("follower", &[
         S::Puts(6), S::Elect, S::Puts(4), S::Kill, S::Puts(3), S::Elect, S::Puts(3), S::Wait, S::Pass(100),
     ]) },
-    CrashHistory { target: Target::Learner, snapshot_count: Some(4), ..alone("joins-by-snapshot", &[
+    Workload { target: Target::Learner, snapshot_count: Some(4), ..single_member("joins-by-snapshot", &[
         S::Puts(12), S::Wait, S::Attach, S::Puts(4), S::Wait, S::Pass(300),
     ]) },
-    CrashHistory { target: Target::Learner, snapshot_count: Some(4), ..alone("snapshots-of-the-leader", &[
+    Workload { target: Target::Learner, snapshot_count: Some(4), ..single_member("snapshots-of-the-leader", &[
         S::Attach, S::Puts(4), S::Wait, S::Detach, S::Puts(10), S::Compact, S::Wait, S::Attach, S::Puts(2),
         S::Wait, S::Pass(200), S::Detach, S::Puts(10), S::Wait, S::Attach, S::Puts(3), S::Wait, S::Pass(200),
         S::Purge,
     ]) },
 ];
 
-/// The settings of the members in a history. What the history does not set is drawn.
+/// The settings of the members in a workload. What the workload does not set is drawn.
 #[must_use]
-pub fn settings(history: &CrashHistory, rng: &mut Rng) -> Settings {
+pub fn settings(workload: &Workload, rng: &mut Rng) -> Settings {
     Settings {
         election_ticks: 10,
         tick: Duration::from_millis(100),
         pre_vote: true,
-        held_version: None,
+        pinned_version: None,
         space: None,
         learner_space: apply::LearnerSpace::RaisesAlarm,
         max_learners: 1,
         has_priorities: false,
         hands_over_when_slow: false,
-        snapshot_count: history.snapshot_count.unwrap_or(*rng.pick(&[7, 10_000])),
+        snapshot_count: workload.snapshot_count.unwrap_or(*rng.pick(&[7, 10_000])),
         catchup_entries: *rng.pick(&[0, 2]),
         cache_bytes: 0,
         log_bytes: None,
         inflight_messages: replica::INFLIGHT_MESSAGES_MAX,
-        segment_bytes: history.segment_bytes.unwrap_or(*rng.pick(&[1 << 10, 2 << 10, 8 << 10])),
+        segment_bytes: workload.segment_bytes.unwrap_or(*rng.pick(&[1 << 10, 2 << 10, 8 << 10])),
         alloc_bytes: 64 << 10,
         batch_interval: Duration::from_millis(*rng.pick(&[5, 100])),
         small_batches_wait: false,

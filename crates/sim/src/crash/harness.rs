@@ -13,10 +13,11 @@ use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, Message, MessageType, SnapshotStatus};
 use replica::{ConfProposal, Event, Proposal};
 
-use super::history::{CrashHistory, HistoryStep, Target};
+use super::workload::{Target, Workload, WorkloadStep};
 use crate::check::users::Users;
 use crate::observer::Observer;
 use crate::process::{Exit, Identity, Output, Process, STAGES, Settings, Stage};
+use crate::request_id::{self, CLIENT_REACTOR};
 use crate::rng::Rng;
 use crate::users;
 
@@ -28,7 +29,7 @@ const KEYS: u64 = 6;
 
 /// What a member has acknowledged to others, and so must be durable across a power failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Promise {
+pub struct Acked {
     /// How many operations its disk had done by then.
     pub operations: u64,
     /// The entries up to this index are committed, and on its disk.
@@ -45,9 +46,9 @@ pub struct Promise {
 #[derive(Debug)]
 pub struct Incarnation {
     /// Its disk before each operation, and at the end.
-    pub moments: Vec<Moment>,
+    pub crash_points: Vec<Moment>,
     /// What it has acknowledged, in order; the first entry sums up earlier incarnations.
-    pub promises: Vec<Promise>,
+    pub acks: Vec<Acked>,
 }
 
 /// A member with its disk.
@@ -61,11 +62,21 @@ pub struct TestMember {
     pub process: Option<Box<Process>>,
 }
 
+/// A message between two members, which are given by their indexes.
+#[derive(Debug)]
+struct InFlightMessage {
+    from: usize,
+    to: usize,
+    message: Message,
+    /// The database of a snapshot.
+    body: Option<Bytes>,
+}
+
 /// One or two members in one thread.
 #[derive(Debug)]
-pub struct Scene {
+pub struct Harness {
     /// The target and, if there is one, the leader.
-    pub seats: Vec<TestMember>,
+    pub members: Vec<TestMember>,
     /// The settings of the members.
     pub settings: Settings,
     /// Compares what the members do.
@@ -73,13 +84,13 @@ pub struct Scene {
     /// The incarnations of the target that have ended.
     pub incarnations: Vec<Incarnation>,
     /// What the target has acknowledged in its current incarnation.
-    pub promises: Vec<Promise>,
+    pub acks: Vec<Acked>,
     /// Whether the target is connected with the leader.
     pub is_attached: bool,
     rng: Rng,
     now: Duration,
     weights: [u64; STAGES.len()],
-    mail: VecDeque<(usize, usize, Message, Option<Bytes>)>,
+    in_flight: VecDeque<InFlightMessage>,
     waiting: BTreeSet<u64>,
     requests: u64,
     boots: u64,
@@ -87,11 +98,11 @@ pub struct Scene {
     users: Users,
 }
 
-/// The identities of the members of a history.
+/// The identities of the members of a workload.
 #[must_use]
 pub fn identities(target: Target) -> Vec<Identity> {
     let initial_members = match target {
-        Target::Alone => &["target"][..],
+        Target::SingleMember => &["target"][..],
         Target::Follower => &["target", "leader"][..],
         Target::Learner => &["leader"][..],
     };
@@ -119,26 +130,26 @@ pub fn identities(target: Target) -> Vec<Identity> {
     identities
 }
 
-impl Scene {
-    /// The members of a history, none of which has started.
+impl Harness {
+    /// The members of a workload, none of which has started.
     #[must_use]
-    pub fn new(history: &CrashHistory, settings: Settings, mut rng: Rng) -> Self {
-        let seat = |identity| TestMember { identity, disk: MemDisk::new(), process: None };
+    pub fn new(workload: &Workload, settings: Settings, mut rng: Rng) -> Self {
+        let member = |identity| TestMember { identity, disk: MemDisk::new(), process: None };
         let mut weights = [0; STAGES.len()];
         weights.fill_with(|| rng.between(1, 8));
         let mut observer = Observer::default();
-        observer.checks_all = true;
+        observer.checks_every_entry = true;
         Self {
-            seats: identities(history.target).into_iter().map(seat).collect(),
+            members: identities(workload.target).into_iter().map(member).collect(),
             settings,
             observer,
             incarnations: Vec::new(),
-            promises: vec![Promise::default()],
-            is_attached: history.target != Target::Learner,
+            acks: vec![Acked::default()],
+            is_attached: workload.target != Target::Learner,
             rng,
             now: Duration::ZERO,
             weights,
-            mail: VecDeque::new(),
+            in_flight: VecDeque::new(),
             waiting: BTreeSet::new(),
             requests: 0,
             boots: 0,
@@ -157,16 +168,16 @@ impl Scene {
         seed: u64,
     ) -> Self {
         Self {
-            seats: vec![TestMember { identity, disk, process: None }],
+            members: vec![TestMember { identity, disk, process: None }],
             settings,
             observer,
             incarnations: Vec::new(),
-            promises: vec![Promise::default()],
+            acks: vec![Acked::default()],
             is_attached: true,
             rng: Rng::new(seed),
             now: Duration::from_secs(1000),
             weights: [1; STAGES.len()],
-            mail: VecDeque::new(),
+            in_flight: VecDeque::new(),
             waiting: BTreeSet::new(),
             // Numbers that earlier processes have not used.
             requests: (1 + recoveries) << 20,
@@ -179,117 +190,117 @@ impl Scene {
     ///
     /// # Errors
     /// If it can't start.
-    pub fn boot(&mut self, seat: usize) -> Result<(), Exit> {
+    pub fn boot(&mut self, index: usize) -> Result<(), Exit> {
         self.boots += 1;
-        let place = &self.seats[seat];
+        let member = &self.members[index];
         let seed = self.boots << 8;
         let mut process =
-            Process::boot(&place.disk, &place.identity, &self.settings, seed, self.now)?;
+            Process::boot(&member.disk, &member.identity, &self.settings, seed, self.now)?;
         let mut out = Vec::new();
         process.begin(&mut out, &mut self.observer)?;
-        self.seats[seat].process = Some(Box::new(process));
-        self.dispatch_outputs(seat, out);
+        self.members[index].process = Some(Box::new(process));
+        self.dispatch_outputs(index, out);
         Ok(())
     }
 
-    /// Runs a whole history.
+    /// Runs a whole workload.
     ///
     /// # Errors
     /// If a member exits unexpectedly.
-    pub fn play(&mut self, history: &CrashHistory) -> Result<(), Exit> {
-        self.seats[TARGET].disk.record();
-        if history.target == Target::Learner {
+    pub fn record_run(&mut self, workload: &Workload) -> Result<(), Exit> {
+        self.members[TARGET].disk.record();
+        if workload.target == Target::Learner {
             self.boot(1)?;
             self.wait()?;
-            let identity = self.seats[TARGET].identity.clone();
+            let identity = self.members[TARGET].identity.clone();
             self.change(ConfChangeType::AddLearnerNode, &identity.name, identity.metadata.node_id);
             self.wait()?;
             self.boot(TARGET)?;
         } else {
-            for seat in 0..self.seats.len() {
-                self.boot(seat)?;
+            for index in 0..self.members.len() {
+                self.boot(index)?;
             }
         }
-        for step in history.steps {
+        for step in workload.steps {
             self.step(*step)?;
         }
         self.end_incarnation();
         Ok(())
     }
 
-    fn step(&mut self, step: HistoryStep) -> Result<(), Exit> {
+    fn step(&mut self, step: WorkloadStep) -> Result<(), Exit> {
         match step {
-            HistoryStep::Puts(count) => (0..count).try_for_each(|_| {
+            WorkloadStep::Puts(count) => (0..count).try_for_each(|_| {
                 let len = *self.rng.pick(&[0, 10, 100, 400]);
                 self.put(len)
             })?,
-            HistoryStep::LargePuts(count) => (0..count).try_for_each(|_| {
+            WorkloadStep::LargePuts(count) => (0..count).try_for_each(|_| {
                 let len = self.rng.between(900, 6000);
                 self.put(len)
             })?,
-            HistoryStep::Deletes(count) => (0..count).try_for_each(|_| {
+            WorkloadStep::Deletes(count) => (0..count).try_for_each(|_| {
                 let key = self.key();
                 let request = pb::DeleteRangeRequest { key, ..Default::default() };
                 self.submit(OpRef::DeleteRange(&request.encode_to_vec()))
             })?,
-            HistoryStep::Txns(count) => (0..count).try_for_each(|_| self.txn())?,
-            HistoryStep::Leases(count) => (0..count).try_for_each(|number| self.lease(number))?,
-            HistoryStep::Users(count) => (0..count).try_for_each(|_| {
+            WorkloadStep::Txns(count) => (0..count).try_for_each(|_| self.txn())?,
+            WorkloadStep::Leases(count) => (0..count).try_for_each(|number| self.lease(number))?,
+            WorkloadStep::Users(count) => (0..count).try_for_each(|_| {
                 let change = users::change(&self.users, &mut self.rng);
                 // Root may make this change, whatever other requests are pending.
                 let granted = self.users.change(("root", u64::MAX), users::request(&change));
                 granted.map_or(Ok(()), |()| self.submit(users::request(&change)))
             })?,
-            HistoryStep::Compact => {
-                let revision = self.seats[self.server()].process.as_ref().map_or(1, |process| {
+            WorkloadStep::Compact => {
+                let revision = self.members[self.server()].process.as_ref().map_or(1, |process| {
                     process.reader.current_revision() - self.rng.below(3) as i64
                 });
                 let physical = self.rng.chance(500_000);
                 let request = pb::CompactionRequest { revision: revision.max(1), physical };
                 self.submit(OpRef::Compaction(&request.encode_to_vec()))?;
             }
-            HistoryStep::Defragment => {
-                if let Some(process) = &mut self.seats[TARGET].process {
+            WorkloadStep::Defragment => {
+                if let Some(process) = &mut self.members[TARGET].process {
                     process.command(0, apply::Command::Defragment);
                 }
-                self.some_turns()?;
+                self.run_some_steps()?;
             }
-            HistoryStep::Wait => self.wait()?,
-            HistoryStep::Pass(milliseconds) => {
+            WorkloadStep::Wait => self.wait()?,
+            WorkloadStep::Pass(milliseconds) => {
                 (0..milliseconds / 20).try_for_each(|_| self.round())?
             }
-            HistoryStep::Purge => {
-                let process = self.seats[TARGET].process.as_mut();
+            WorkloadStep::Purge => {
+                let process = self.members[TARGET].process.as_mut();
                 process.map_or(Ok(()), |process| process.purge())?;
             }
-            HistoryStep::Kill => {
-                self.seats[TARGET].process = None;
-                self.lost();
+            WorkloadStep::Kill => {
+                self.members[TARGET].process = None;
+                self.drop_in_flight();
                 self.boot(TARGET)?;
             }
-            HistoryStep::Power => self.power_fails()?,
-            HistoryStep::AddLearner => {
+            WorkloadStep::Power => self.power_fails()?,
+            WorkloadStep::AddLearner => {
                 let id = member_id(&["http://learner:2380".to_owned()], "crash");
                 self.change(ConfChangeType::AddLearnerNode, "learner", id);
                 self.wait()?;
             }
-            HistoryStep::RemoveLearner => {
+            WorkloadStep::RemoveLearner => {
                 let id = member_id(&["http://learner:2380".to_owned()], "crash");
                 self.change(ConfChangeType::RemoveNode, "learner", id);
                 self.wait()?;
             }
-            HistoryStep::Update => {
-                let id = self.seats[TARGET].identity.metadata.node_id;
+            WorkloadStep::Update => {
+                let id = self.members[TARGET].identity.metadata.node_id;
                 self.change(ConfChangeType::UpdateNode, "elsewhere", id);
                 self.wait()?;
             }
-            HistoryStep::Detach => self.is_attached = false,
-            HistoryStep::Attach => self.is_attached = true,
-            HistoryStep::Elect => {
+            WorkloadStep::Detach => self.is_attached = false,
+            WorkloadStep::Attach => self.is_attached = true,
+            WorkloadStep::Elect => {
                 self.wait()?;
                 let server = self.server();
-                self.seats[server].process = None;
-                self.lost();
+                self.members[server].process = None;
+                self.drop_in_flight();
                 self.boot(server)?;
             }
         }
@@ -298,33 +309,33 @@ impl Scene {
 
     /// The index of the member that receives client requests.
     fn server(&self) -> usize {
-        self.seats.len() - 1
+        self.members.len() - 1
     }
 
     /// Drops the messages in flight, and the requests that wait for a response.
-    fn lost(&mut self) {
-        self.mail.clear();
+    fn drop_in_flight(&mut self) {
+        self.in_flight.clear();
         self.waiting.clear();
     }
 
     fn end_incarnation(&mut self) {
-        let moments = self.seats[TARGET].disk.recorded();
-        let last = self.promises.iter().copied().reduce(Promise::and).unwrap_or_default();
-        let first = Promise { operations: 0, ..last };
-        let promises = std::mem::replace(&mut self.promises, vec![first]);
-        self.incarnations.push(Incarnation { moments, promises });
+        let crash_points = self.members[TARGET].disk.recorded();
+        let last = self.acks.iter().copied().reduce(Acked::and).unwrap_or_default();
+        let first = Acked { operations: 0, ..last };
+        let acks = std::mem::replace(&mut self.acks, vec![first]);
+        self.incarnations.push(Incarnation { crash_points, acks });
     }
 
     fn power_fails(&mut self) -> Result<(), Exit> {
-        self.seats[TARGET].process = None;
-        self.lost();
+        self.members[TARGET].process = None;
+        self.drop_in_flight();
         self.end_incarnation();
         let mut rng = self.rng.fork();
         let incarnation = self.incarnations.last().expect("ended just now");
-        let last = incarnation.moments.last().expect("at least the final moment is recorded");
+        let last = incarnation.crash_points.last().expect("at least the final moment is recorded");
         let disk = last.crashed(|_, _| rng.chance(600_000));
         disk.record();
-        self.seats[TARGET].disk = disk;
+        self.members[TARGET].disk = disk;
         self.boot(TARGET)
     }
 
@@ -373,18 +384,18 @@ impl Scene {
         Ok(())
     }
 
-    /// Proposes a request. Members then take a random number of turns, so that it may still be
+    /// Proposes a request. Members then take a random number of steps, so that it may still be
     /// pending when the next one is proposed.
     fn submit(&mut self, op: OpRef<'_>) -> Result<(), Exit> {
         let id = self.request_id();
-        let process = self.seats[self.server()].process.as_deref();
+        let process = self.members[self.server()].process.as_deref();
         let identity = process.map(|process| users::identity(process, "root")).unwrap_or_default();
         let username = identity.name.as_bytes();
         let auth_revision = identity.revision;
         let request = InternalRequestRef { id, username, auth_revision, op: Some(op) };
         let data = Bytes::from(request.encode_to_vec());
         self.send(Event::Propose(vec![Proposal { id, data }]));
-        self.some_turns()
+        self.run_some_steps()
     }
 
     fn change(&mut self, change_type: ConfChangeType, name: &str, node_id: u64) {
@@ -398,15 +409,15 @@ impl Scene {
 
     fn send(&mut self, event: Event) {
         let server = self.server();
-        if let Some(process) = &mut self.seats[server].process {
+        if let Some(process) = &mut self.members[server].process {
             process.send(event);
         }
     }
 
     fn request_id(&mut self) -> u64 {
         self.requests += 1;
-        let server = self.seats[self.server()].identity.metadata.node_id;
-        let id = (server & 0xffff) << 48 | self.requests;
+        let server = self.members[self.server()].identity.metadata.node_id;
+        let id = request_id::new(server, CLIENT_REACTOR, self.requests);
         self.waiting.insert(id);
         id
     }
@@ -430,9 +441,12 @@ impl Scene {
 
     /// Whether the target has yet to apply entries that the leader has applied.
     fn is_behind(&self) -> bool {
-        let applied = |seat: &TestMember| seat.process.as_ref().map(|p| p.applier.applied_index());
-        let own = applied(&self.seats[TARGET]);
-        self.is_attached && own.is_some() && own < applied(&self.seats[self.server()])
+        let applied =
+            |member: &TestMember| member.process.as_ref().map(|p| p.applier.applied_index());
+        let target_applied = applied(&self.members[TARGET]);
+        self.is_attached
+            && target_applied.is_some()
+            && target_applied < applied(&self.members[self.server()])
     }
 
     /// Lets all members finish their work, and advances the clock by 20 milliseconds.
@@ -440,38 +454,38 @@ impl Scene {
     /// # Errors
     /// If a member exits.
     pub fn round(&mut self) -> Result<(), Exit> {
-        while self.turn()? {}
+        while self.run_one_step()? {}
         self.now += Duration::from_millis(20);
-        for seat in 0..self.seats.len() {
+        for index in 0..self.members.len() {
             let mut out = Vec::new();
-            let Some(process) = &mut self.seats[seat].process else { continue };
+            let Some(process) = &mut self.members[index].process else { continue };
             if self.now.as_millis().is_multiple_of(100) {
                 process.tick(self.now);
             }
             process.apply_tick(self.now, &mut out, &mut self.observer)?;
-            self.dispatch_outputs(seat, out);
+            self.dispatch_outputs(index, out);
         }
-        while self.turn()? {}
+        while self.run_one_step()? {}
         Ok(())
     }
 
-    fn some_turns(&mut self) -> Result<(), Exit> {
+    fn run_some_steps(&mut self) -> Result<(), Exit> {
         for _ in 0..self.rng.below(12) {
-            self.turn()?;
+            self.run_one_step()?;
         }
         Ok(())
     }
 
     /// Runs one stage of a member, or delivers a message. Returns false if there was nothing to do.
-    fn turn(&mut self) -> Result<bool, Exit> {
+    fn run_one_step(&mut self) -> Result<bool, Exit> {
         let mut choices: Vec<(usize, Stage, u64)> = Vec::new();
-        for (number, seat) in self.seats.iter().enumerate() {
-            let Some(process) = &seat.process else { continue };
+        for (number, member) in self.members.iter().enumerate() {
+            let Some(process) = &member.process else { continue };
             let ready = STAGES.iter().zip(self.weights);
             let ready = ready.filter(|(stage, _)| process.has_work(**stage));
             choices.extend(ready.map(|(stage, weight)| (number, *stage, weight)));
         }
-        if !self.mail.is_empty() && (choices.is_empty() || self.rng.chance(300_000)) {
+        if !self.in_flight.is_empty() && (choices.is_empty() || self.rng.chance(300_000)) {
             self.deliver()?;
             return Ok(true);
         }
@@ -482,54 +496,59 @@ impl Scene {
             at = at.saturating_sub(*weight);
             hit
         });
-        let Some((seat, stage, _)) = chosen.copied() else { return Ok(false) };
+        let Some((member, stage, _)) = chosen.copied() else { return Ok(false) };
         let batch = *self.rng.pick(&[1, 2, 64]);
         let mut out = Vec::new();
-        let Some(process) = &mut self.seats[seat].process else { return Ok(false) };
+        let Some(process) = &mut self.members[member].process else { return Ok(false) };
         process.run(stage, batch, self.now, &mut out, &mut self.observer)?;
-        self.dispatch_outputs(seat, out);
+        self.dispatch_outputs(member, out);
         Ok(true)
     }
 
-    fn dispatch_outputs(&mut self, seat: usize, out: Vec<Output>) {
+    fn dispatch_outputs(&mut self, index: usize, out: Vec<Output>) {
         for output in out {
             match output {
-                Output::Send(message) => self.post(seat, message, None),
+                Output::Send(message) => self.route(index, message, None),
                 Output::SendSnapshot(message, database) => {
-                    self.post(seat, message, Some(database));
+                    self.route(index, message, Some(database));
                 }
                 Output::Reply(reply) => {
-                    let applied =
-                        self.seats[seat].process.as_ref().map_or(0, |p| p.applier.applied_index());
-                    if self.waiting.remove(&reply.id) && seat == TARGET {
-                        self.promise(Promise { applied, ..Promise::default() });
+                    let applied = self.members[index]
+                        .process
+                        .as_ref()
+                        .map_or(0, |p| p.applier.applied_index());
+                    if self.waiting.remove(&reply.id) && index == TARGET {
+                        self.record_ack(Acked { applied, ..Acked::default() });
                     }
                 }
-                Output::Refused(id, _) | Output::Lost(id) | Output::InDoubt(id) => {
+                Output::Rejected(id, _) | Output::Lost(id) | Output::InDoubt(id) => {
                     self.waiting.remove(&id);
                 }
                 Output::ReadReady(_)
-                | Output::Answer(..)
-                | Output::LeaseAnswer(..)
+                | Output::CommandResponse(..)
+                | Output::LeaseResponse(..)
                 | Output::WatchResponse(_)
                 | Output::Removed => {}
             }
         }
     }
 
-    fn promise(&mut self, promise: Promise) {
-        let operations = self.seats[TARGET].disk.operations();
-        self.promises.push(Promise { operations, ..promise });
+    fn record_ack(&mut self, acked: Acked) {
+        let operations = self.members[TARGET].disk.operations();
+        self.acks.push(Acked { operations, ..acked });
     }
 
-    fn post(&mut self, from: usize, message: Message, body: Option<Bytes>) {
+    fn route(&mut self, from: usize, message: Message, body: Option<Bytes>) {
         if from == TARGET {
-            self.record_promise(&message);
+            self.record_message_ack(&message);
         }
-        let to = self.seats.iter().position(|seat| seat.identity.metadata.node_id == message.to);
-        let both = self.is_attached || (from != TARGET && to != Some(TARGET));
+        let to =
+            self.members.iter().position(|member| member.identity.metadata.node_id == message.to);
+        let is_connected = self.is_attached || (from != TARGET && to != Some(TARGET));
         match to {
-            Some(to) if both => self.mail.push_back((from, to, message, body)),
+            Some(to) if is_connected => {
+                self.in_flight.push_back(InFlightMessage { from, to, message, body })
+            }
             _ if body.is_some() => {
                 let status = SnapshotStatus::Failure;
                 self.send_event(from, Event::SnapshotSent { to: message.to, status });
@@ -539,28 +558,30 @@ impl Scene {
     }
 
     /// Records what the receiver of a message may rely on.
-    fn record_promise(&mut self, message: &Message) {
+    fn record_message_ack(&mut self, message: &Message) {
         let Message { msg_type, term, index, reject, to, .. } = *message;
-        let mut promise = Promise { term, ..Promise::default() };
+        let mut acked = Acked { term, ..Acked::default() };
         match msg_type {
             MessageType::AppResp | MessageType::VoteResp if reject => {}
-            MessageType::AppResp => promise.logged = index,
-            MessageType::VoteResp => promise.vote = to,
+            MessageType::AppResp => acked.logged = index,
+            MessageType::VoteResp => acked.vote = to,
             // Raft sends other messages before their term is on disk, so they promise nothing.
             _ => return,
         }
-        self.promise(promise);
+        self.record_ack(acked);
     }
 
-    fn send_event(&mut self, seat: usize, event: Event) {
-        if let Some(process) = &mut self.seats[seat].process {
+    fn send_event(&mut self, index: usize, event: Event) {
+        if let Some(process) = &mut self.members[index].process {
             process.send(event);
         }
     }
 
     fn deliver(&mut self) -> Result<(), Exit> {
-        let Some((from, to, message, body)) = self.mail.pop_front() else { return Ok(()) };
-        let Some(process) = &mut self.seats[to].process else { return Ok(()) };
+        let Some(InFlightMessage { from, to, message, body }) = self.in_flight.pop_front() else {
+            return Ok(());
+        };
+        let Some(process) = &mut self.members[to].process else { return Ok(()) };
         let Some(body) = body else {
             process.send(Event::Peer(message));
             return Ok(());
@@ -571,14 +592,14 @@ impl Scene {
         Ok(())
     }
 
-    /// Lets the target receive a message of a member that is not part of the scene.
+    /// Lets the target receive a message of a member that is not part of the harness.
     pub fn receive(&mut self, message: Message) {
         self.send_event(TARGET, Event::Peer(message));
     }
 }
 
-impl Promise {
-    /// Combines two promises into one that holds both.
+impl Acked {
+    /// Combines two acknowledgements into one that covers both.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let vote = match self.term.cmp(&other.term) {

@@ -6,15 +6,15 @@
 //! last bytes, and it recovers when there is free space.
 
 mod client;
-mod story;
+mod scenario;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 pub(crate) use self::client::PendingRequests;
 use self::client::RequestOutcome;
-use self::story::{Operation, SEGMENT, Story, Volume};
-use super::FREED_WITHIN;
+use self::scenario::{Operation, SEGMENT, Scenario, Volume};
+use super::RECLAIM_TIMEOUT;
 use crate::features::Feature;
 use crate::plan::{MS, SECOND};
 use crate::process::{Process, panic_text};
@@ -29,17 +29,17 @@ const PUT_INTERVAL: u64 = 40 * MS;
 /// the right size.
 const STEP: u64 = 40 * MS;
 /// The ID of a member that the cluster has never had.
-const STRANGER: u64 = 77;
+const UNKNOWN_MEMBER_ID: u64 = 77;
 
 /// A volume, and what the other application has done to it.
 #[derive(Debug)]
 struct Disk {
     volume: Volume,
-    taken: u64,
+    used_by_others: u64,
     /// Whether the application has ever got less than it wanted.
-    has_refused: bool,
+    has_denied_space: bool,
     /// Whether it has left too little for a member to go on.
-    is_choked: bool,
+    is_exhausted: bool,
 }
 
 struct Run<'a> {
@@ -47,17 +47,17 @@ struct Run<'a> {
     disks: Vec<Disk>,
     settings: apply::Settings,
     attempts: usize,
-    /// When the members last looked for their slots.
-    slots_taken_at: u64,
+    /// When the members last polled for their defragmentation slots.
+    slots_polled_at: u64,
 }
 
 /// Runs the scenario of a seed, and its control run.
 pub(crate) fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
-    let scenario = Story::draw(&mut rng);
+    let scenario = Scenario::draw(&mut rng);
     let mut plan = scenario.plan(&mut rng);
     plan.set_features(
-        options.features_of(seed).among(&[Feature::SelfHeal, Feature::HeldVersion]),
+        options.features_of(seed).among(&[Feature::SelfHeal, Feature::PinnedVersion]),
         &rng,
     );
     let world = || {
@@ -65,25 +65,27 @@ pub(crate) fn run(seed: u64, options: &Options) -> Report {
         trace.log(0, || format!("{scenario:?}"));
         World::new(plan.clone(), rng.clone(), trace)
     };
-    let mut twin_serves = false;
-    let twin = play(world(), &scenario, None, |run| twin_serves = run.serves_to_the_end(&scenario));
-    if !twin.observer.violations.is_empty() {
-        return run::report(seed, twin, 0);
-    }
-    let mut world = play(world(), &scenario, Some(scenario.retention), |run| {
-        let refusals = run.follow(&scenario.deeds, twin_serves);
-        run.check_service();
-        run.recover(refusals > 0);
+    let mut control_serves = false;
+    let control = run_scenario(world(), &scenario, None, |run| {
+        control_serves = run.serves_to_the_end(&scenario)
     });
-    world.count_fault(if twin_serves { "the twin serves" } else { "the twin fails" });
+    if !control.observer.violations.is_empty() {
+        return run::report(seed, control, 0);
+    }
+    let mut world = run_scenario(world(), &scenario, Some(scenario.retention), |run| {
+        let rejections = run.run_operations(&scenario.operations, control_serves);
+        run.check_service();
+        run.recover(rejections > 0);
+    });
+    world.count_event(if control_serves { "control run serves" } else { "control run fails" });
 
     run::report(seed, world, 0)
 }
 
 /// Starts the members on the scenario's volumes, and lets `act` go on from there.
-fn play(
+fn run_scenario(
     mut world: World,
-    scenario: &Story,
+    scenario: &Scenario,
     auto_free_retention: Option<Duration>,
     act: impl FnOnce(&mut Run<'_>),
 ) -> World {
@@ -93,12 +95,17 @@ fn play(
         compaction_batch_limit: world.plan.settings.compaction_batch_limit,
         ..apply::Settings::default()
     };
-    let disk = |it: &Volume| Disk { volume: *it, taken: 0, has_refused: false, is_choked: false };
+    let disk = |volume: &Volume| Disk {
+        volume: *volume,
+        used_by_others: 0,
+        has_denied_space: false,
+        is_exhausted: false,
+    };
     let disks = scenario.volumes.iter().map(disk).collect();
-    let mut run = Run { world: &mut world, disks, settings, attempts: 0, slots_taken_at: 0 };
+    let mut run = Run { world: &mut world, disks, settings, attempts: 0, slots_polled_at: 0 };
     let result = catch_unwind(AssertUnwindSafe(|| {
         run.configure();
-        run.insist("fail to start", |run| run.world.leader().is_some() && run.agree());
+        run.retry_until("fail to start", |run| run.world.leader().is_some() && run.is_converged());
         act(&mut run);
     }));
     if let Err(panic) = result {
@@ -113,7 +120,7 @@ fn disk_limit(process: &Process) -> Option<u64> {
 }
 
 impl Run<'_> {
-    fn is_sound(&self) -> bool {
+    fn is_passing(&self) -> bool {
         self.world.observer.violations.is_empty()
     }
 
@@ -130,9 +137,10 @@ impl Run<'_> {
     }
 
     /// Whether all members run, and have applied everything.
-    fn agree(&self) -> bool {
+    fn is_converged(&self) -> bool {
         let committed = self.world.observer.committed_index();
-        let current = self.processes().filter(|it| it.applier.applied_index() == committed);
+        let current =
+            self.processes().filter(|process| process.applier.applied_index() == committed);
         current.count() == self.disks.len()
     }
 
@@ -142,79 +150,81 @@ impl Run<'_> {
         }
     }
 
-    fn pass(&mut self, time: u64) {
+    fn advance(&mut self, time: u64) {
         let end = self.world.now + time;
-        while self.is_sound() && self.world.now < end {
+        while self.is_passing() && self.world.now < end {
             let is_control = self.is_control();
             // A power failure and a repair make a disk forget its size.
-            for (place, disk) in self.world.nodes.iter_mut().zip(&self.disks) {
-                let capacity = disk.volume.bytes - disk.taken;
-                let shown = if disk.volume.is_hidden { 1 << 40 } else { capacity };
-                place.disk.set_capacity(Some(capacity));
-                place.disk.show_capacity(Some(shown));
+            for (host, disk) in self.world.nodes.iter_mut().zip(&self.disks) {
+                let capacity = disk.volume.bytes - disk.used_by_others;
+                let reported = if disk.volume.is_hidden { 1 << 40 } else { capacity };
+                host.disk.set_capacity(Some(capacity));
+                host.disk.show_capacity(Some(reported));
                 // Restarts would let the control run serve although it has lost its quorum for a
                 // while.
-                place.is_gone |= is_control && place.incarnation > 0 && place.process.is_none();
+                host.stays_down |= is_control && host.incarnation > 0 && host.process.is_none();
             }
-            if self.world.now >= self.slots_taken_at + super::STEP {
-                self.slots_taken_at = self.world.now;
-                self.world.take_slots();
+            if self.world.now >= self.slots_polled_at + super::STEP {
+                self.slots_polled_at = self.world.now;
+                self.world.poll_defrag_slots();
             }
             self.world.run_until(end.min(self.world.now + STEP));
         }
     }
 
-    /// Reports the violation `what` unless `is_right`.
-    fn require(&mut self, is_right: bool, what: &str) {
-        if is_right || !self.is_sound() {
+    /// Reports the violation `what` unless `is_correct`.
+    fn require(&mut self, is_correct: bool, what: &str) {
+        if is_correct || !self.is_passing() {
             return;
         }
-        let rooms: Vec<_> = self.processes().map(|it| it.applier.room()).collect();
+        let spaces: Vec<_> = self.processes().map(|process| process.applier.room()).collect();
         let state = self.world.describe();
-        let what = format!("the members {what}: {:?}; {rooms:?}; {state}", self.disks);
+        let what = format!("the members {what}: {:?}; {spaces:?}; {state}", self.disks);
         self.world.observer.violation(what);
     }
 
     /// Runs until a condition holds, or else reports the violation `what`.
-    fn insist(&mut self, what: &str, is_so: impl Fn(&mut Self) -> bool) {
-        let end = self.world.now + FREED_WITHIN;
-        while self.is_sound() && !is_so(self) {
+    fn retry_until(&mut self, what: &str, condition: impl Fn(&mut Self) -> bool) {
+        let end = self.world.now + RECLAIM_TIMEOUT;
+        while self.is_passing() && !condition(self) {
             self.require(self.world.now < end, what);
-            self.pass(super::STEP);
+            self.advance(super::STEP);
         }
     }
 
     /// Executes the control run. A member that has kept disk space from the other application does
     /// not count, because that changes the scenario.
-    fn serves_to_the_end(&mut self, scenario: &Story) -> bool {
-        if self.follow(&scenario.deeds, false) > 0 || self.follow(&scenario.spare, false) > 0 {
+    fn serves_to_the_end(&mut self, scenario: &Scenario) -> bool {
+        if self.run_operations(&scenario.operations, false) > 0
+            || self.run_operations(&scenario.spare, false) > 0
+        {
             return false;
         }
-        self.pass(super::STEP);
+        self.advance(super::STEP);
         let running = self.world.running().into_iter();
-        self.is_quorum(running.filter(|node| !self.disks[*node].has_refused).count())
+        self.is_quorum(running.filter(|node| !self.disks[*node].has_denied_space).count())
     }
 
     /// Returns how many puts have failed. The control run ends at the first, and each run at one
     /// that gets no response.
-    fn follow(&mut self, deeds: &[Operation], must_serve: bool) -> u64 {
+    fn run_operations(&mut self, operations: &[Operation], must_serve: bool) -> u64 {
         let mut failures = 0;
-        for operation in deeds {
+        for operation in operations {
             let next = self.world.now + PUT_INTERVAL;
             self.world.trace.log(self.world.now, || format!("{operation:?}"));
-            let Operation::Put(key, bytes) = *operation else {
+            let Operation::Put { key, bytes } = *operation else {
                 self.change_disk(*operation);
                 continue;
             };
-            let heard = self.put(key, bytes);
-            if heard != RequestOutcome::Done {
+            let outcome = self.put(key, bytes);
+            if outcome != RequestOutcome::Done {
                 failures += 1;
-                self.require(!must_serve, &format!("answer {heard:?} where their twins serve"));
-                if self.is_control() || heard == RequestOutcome::Nothing {
+                self.require(!must_serve, &format!("answer {outcome:?} where their twins serve"));
+                if self.is_control() || outcome == RequestOutcome::NoResponse {
                     break;
                 }
             }
-            self.pass(next.saturating_sub(self.world.now));
+            self.advance(next.saturating_sub(self.world.now));
         }
         failures
     }
@@ -223,13 +233,13 @@ impl Run<'_> {
         let (Operation::Fill(node, _) | Operation::Free(node)) = operation else { return };
         let disk = &mut self.disks[node];
         let free = disk.volume.bytes.saturating_sub(self.world.nodes[node].disk.used());
-        if let Operation::Fill(_, wanted) = operation {
-            disk.taken = wanted.min(free);
-            disk.has_refused |= wanted > free;
-            disk.is_choked |= free - disk.taken < SEGMENT / 2;
+        if let Operation::Fill(_, requested) = operation {
+            disk.used_by_others = requested.min(free);
+            disk.has_denied_space |= requested > free;
+            disk.is_exhausted |= free - disk.used_by_others < SEGMENT / 2;
         } else {
-            disk.taken = 0;
-            disk.is_choked &= free < 2 * SEGMENT;
+            disk.used_by_others = 0;
+            disk.is_exhausted &= free < 2 * SEGMENT;
         }
     }
 
@@ -237,53 +247,55 @@ impl Run<'_> {
     fn check_service(&mut self) {
         let has_ended = self.disks.len() == 1 && self.world.nodes[0].incarnation > 1;
         self.require(!has_ended, "end although no other can serve");
-        if self.disks.iter().any(|disk| disk.is_choked) {
+        if self.disks.iter().any(|disk| disk.is_exhausted) {
             return;
         }
-        self.insist("have no quorum that can write", |run| {
-            run.is_quorum(run.processes().filter(|it| !it.waits_for_space()).count())
+        self.retry_until("have no quorum that can write", |run| {
+            run.is_quorum(run.processes().filter(|process| !process.waits_for_space()).count())
         });
-        self.insist("keep a leader with a full disk", |run| {
-            let leader = run.world.leader().and_then(|it| run.world.nodes[it].process.as_deref());
+        self.retry_until("keep a leader with a full disk", |run| {
+            let leader =
+                run.world.leader().and_then(|index| run.world.nodes[index].process.as_deref());
             leader.is_some_and(|leader| {
-                let ample = Some(leader.applier.room().in_use + 2 * SEGMENT);
-                disk_limit(leader) != Some(0) || run.processes().all(|it| disk_limit(it) < ample)
+                let threshold = Some(leader.applier.room().in_use + 2 * SEGMENT);
+                disk_limit(leader) != Some(0)
+                    || run.processes().all(|process| disk_limit(process) < threshold)
             })
         });
         // In a multi-member cluster, a member may retain its WAL for a peer that is receiving a
         // snapshot.
-        self.insist("keep an old log on a short disk", |run| {
-            let mut disks = run.processes().filter_map(|it| it.applier.room().disk);
+        self.retry_until("keep an old log on a short disk", |run| {
+            let mut disks = run.processes().filter_map(|process| process.applier.room().disk);
             run.disks.len() > 1 || disks.all(|disk| !disk.is_log_short() || disk.segments <= 2)
         });
-        let heard = self.read();
-        self.require(heard == RequestOutcome::Done, "serve no read");
-        let heard = self.delete_all();
-        self.require(heard == RequestOutcome::Done, "serve no deletion");
+        let outcome = self.read();
+        self.require(outcome == RequestOutcome::Done, "serve no read");
+        let outcome = self.delete_all();
+        self.require(outcome == RequestOutcome::Done, "serve no deletion");
     }
 
     /// Frees space, at first only by deletions and then by larger limits, and checks that all
     /// alarms clear.
-    fn recover(&mut self, has_refused: bool) {
-        self.disks.iter_mut().for_each(|disk| disk.taken = 0);
-        if has_refused && self.delete_all() == RequestOutcome::Done {
-            self.pass(3 * SECOND);
+    fn recover(&mut self, had_rejections: bool) {
+        self.disks.iter_mut().for_each(|disk| disk.used_by_others = 0);
+        if had_rejections && self.delete_all() == RequestOutcome::Done {
+            self.advance(3 * SECOND);
             if self.put(0, 0) == RequestOutcome::Done {
-                self.world.count_fault("room without an operator");
+                self.world.count_event("space freed without an operator");
             }
         }
         self.disks.iter_mut().for_each(|disk| disk.volume.bytes = 64 * SEGMENT);
         self.settings.quota = None;
         self.configure();
-        self.insist("refuse writes although there is room", |run| {
+        self.retry_until("refuse writes although there is room", |run| {
             run.put(0, 0) == RequestOutcome::Done
         });
         if let Some(leader) = self.world.leader() {
-            self.raise_alarm(leader, STRANGER);
-            self.pass(super::STEP);
+            self.raise_alarm(leader, UNKNOWN_MEMBER_ID);
+            self.advance(super::STEP);
         }
-        self.insist("do not agree without an alarm", |run| {
-            run.agree() && run.processes().all(|it| it.applier.alarms().is_empty())
+        self.retry_until("do not agree without an alarm", |run| {
+            run.is_converged() && run.processes().all(|process| process.applier.alarms().is_empty())
         });
         self.world.compare_states();
     }

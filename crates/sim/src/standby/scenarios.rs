@@ -37,13 +37,13 @@ pub(super) struct Run<'a> {
 
 impl World {
     /// Runs a plan with standbys, until only the endpoints of the clients are left.
-    pub(crate) fn run_with_two_sites(&mut self) {
+    pub(crate) fn run_disaster_recovery(&mut self) {
         let rng = self.rng.fork();
         let flags = Flags { endpoints: self.standby_site().collect(), without: Vec::new() };
         let mut run = Run { world: self, rng, flags };
         for part in [
             Run::set_up,
-            Run::heal_beside_standbys,
+            Run::run_healing_phase,
             Run::fill_standby,
             Run::leave_primary_site,
             Run::restart_all_nodes,
@@ -66,13 +66,15 @@ impl Run<'_> {
         world.standby_site().for_each(|_| world.add_spare_node());
         self.end_faults();
         if self.flags.endpoints.len() > 1 && self.rng.chance(120_000) {
-            self.world.nodes[self.flags.endpoints[0]].host.max_learners = Some(1);
+            self.world.nodes[self.flags.endpoints[0]].standby.max_learners = Some(1);
         }
-        self.enlist();
-        self.insist("see all members start", |run| {
+        self.reconcile_members();
+        self.retry_until("see all members start", |run| {
             let mut processes = run.world.nodes.iter().map(|node| node.process.as_ref());
-            processes.all(|it| {
-                it.is_some_and(|it| it.applier.cluster().members().all(Member::is_published))
+            processes.all(|running| {
+                running.is_some_and(|process| {
+                    process.applier.cluster().members().all(Member::is_published)
+                })
             })
         });
     }
@@ -80,16 +82,16 @@ impl Run<'_> {
     /// Records the data directories with which the standbys may return.
     fn take_images(&mut self) {
         for &node in &self.flags.endpoints {
-            let place = &mut self.world.nodes[node];
-            let image = place.disk.crashed_with(Survival::All, |_| 0);
-            place.host.earlier = Some((place.identity.metadata.node_id, image));
+            let host = &mut self.world.nodes[node];
+            let image = host.disk.crashed_with(Survival::All, |_| 0);
+            host.standby.old_data_dir = Some((host.identity.metadata.node_id, image));
         }
     }
 
     /// Lets up to this much time pass, and then writes through each member.
-    fn pause(&mut self, most: u64) {
+    fn pause(&mut self, max_duration: u64) {
         let world = &mut *self.world;
-        world.run_until(world.now + self.rng.between(most / 2, most));
+        world.run_until(world.now + self.rng.between(max_duration / 2, max_duration));
         for node in 0..world.nodes.len() {
             if world.nodes[node].serves() {
                 world.put_through(node);
@@ -102,29 +104,33 @@ impl Run<'_> {
         *self.rng.pick(&self.flags.endpoints)
     }
 
-    /// Restarts a node with its earlier data directory, if it has one and `keeps_earlier` is set,
+    /// Restarts a node with its earlier data directory, if it has one and `rolls_back` is set,
     /// or else with an empty one.
-    fn lose_directory(&mut self, node: usize, keeps_earlier: bool) {
+    fn lose_directory(&mut self, node: usize, rolls_back: bool) {
         let world = &mut *self.world;
-        let loss = match world.nodes[node].host.earlier.take() {
-            Some((_, disk)) if keeps_earlier => {
+        let loss = match world.nodes[node].standby.old_data_dir.take() {
+            Some((_, disk)) if rolls_back => {
                 world.kill(node);
                 world.nodes[node].disk = disk;
-                Loss::Earlier
+                Loss::RolledBack
             }
             _ => {
-                world.with_focus(world.cluster_of(node), |world| world.empty_disk(node));
-                Loss::Emptied
+                world.with_cluster(world.cluster_of(node), |world| world.wipe_disk(node));
+                Loss::Wiped
             }
         };
         world.trace.log(world.now, || format!("m{node} loses its directory: {loss:?}"));
-        world.count_fault(if loss == Loss::Earlier { "earlier directory" } else { "emptied disk" });
-        world.nodes[node].host.loss = Some(loss);
+        world.count_event(if loss == Loss::RolledBack {
+            "rolled-back data directory"
+        } else {
+            "wiped data directory"
+        });
+        world.nodes[node].standby.loss = Some(loss);
         // Its messages that are still in flight in an earlier cluster were not sent with the
         // history of a later one.
-        world.nodes[node].healer.introduction.clear();
+        world.nodes[node].healer.handshake.clear();
         world.repair_disk(node);
-        world.switch_on(node);
+        world.power_on(node);
     }
 
     /// Whether an initial member may lose its disk. Without self-healing or other initial members,
@@ -139,14 +145,14 @@ impl Run<'_> {
         self.pause(SECOND);
         let last = self.world.nodes.len() - 1;
         let has_spare = self.flags.endpoints.len() > 1;
-        // A member with a low --max-learners would skip a successor, too, even once it votes.
-        let may_lose = self.world.nodes.iter().all(|node| node.host.max_learners.is_none());
+        // A member with a low --max-learners would skip a replacement, too, even once it votes.
+        let may_lose = self.world.nodes.iter().all(|node| node.standby.max_learners.is_none());
         match self.rng.below(10) {
-            0 | 1 if has_spare => self.leave_out(|_, node| node == last),
+            0 | 1 if has_spare => self.exclude_endpoints(|_, node| node == last),
             2 | 3 if has_spare && may_lose => {
                 let node = self.any_endpoint();
-                let keeps_earlier = self.rng.chance(500_000);
-                self.lose_directory(node, keeps_earlier);
+                let rolls_back = self.rng.chance(500_000);
+                self.lose_directory(node, rolls_back);
             }
             4 if may_lose && self.may_wipe_initial_member(0) => self.lose_directory(0, false),
             _ => {}
@@ -155,40 +161,40 @@ impl Run<'_> {
         self.world.run_status(&self.flags.endpoints);
         let scenario = self.rng.below(20);
         if scenario < 8 {
-            self.interrupt_moves();
+            self.interrupt_switchovers();
         }
         if scenario < 5 {
-            self.finish_move();
-            return self.world.record("completed move");
+            self.finish_switchover();
+            return self.world.record("completed switchover");
         }
         if scenario < 8 {
-            self.world.record("takeover during a move");
+            self.world.record("failover during a switchover");
             let node = self.any_endpoint();
             if self.flags.endpoints.len() > 1
                 && self.world.is_voter(node)
                 && self.rng.chance(600_000)
             {
                 self.world.record("promoted standby lost");
-                self.leave_out(|_, it| it == node);
+                self.exclude_endpoints(|_, peer| peer == node);
             }
         }
         self.lose_primary_site();
     }
 
-    fn interrupt_moves(&mut self) {
+    fn interrupt_switchovers(&mut self) {
         for _ in 0..self.rng.between(1, 2) {
             if self.rng.chance(300_000) {
                 let node = self.any_endpoint();
-                self.hold_back(node, SECOND);
+                self.drop_messages_to(node, SECOND);
                 self.pause(200 * MS);
             }
-            let _ = self.world.run_move(&self.flags, self.rng.between(2, 7));
+            let _ = self.world.run_switchover(&self.flags, self.rng.between(2, 7));
             self.world.run_status(&self.flags.endpoints);
         }
     }
 
     /// Drops all messages from the other site to a node for a while.
-    fn hold_back(&mut self, node: usize, time: u64) {
+    fn drop_messages_to(&mut self, node: usize, time: u64) {
         let world = &mut *self.world;
         world.trace.log(world.now, || format!("m{node} is held back for {} ms", time / MS));
         for other in (0..world.nodes.len()).filter(|other| !self.flags.endpoints.contains(other)) {
@@ -201,7 +207,7 @@ impl Run<'_> {
         let state = *self.rng.pick(states);
         let world = &mut *self.world;
         world.trace.log(world.now, || format!("the first site is {state:?}"));
-        world.two_sites.is_cut = state == PrimarySite::Cut;
+        world.disaster_recovery.is_partitioned = state == PrimarySite::Cut;
         for node in 0..world.plan.members {
             for other in world.standby_site() {
                 world.net.set_severed(
@@ -210,30 +216,30 @@ impl Run<'_> {
                     matches!(state, PrimarySite::Cut | PrimarySite::PeersCut),
                 );
             }
-            if state == PrimarySite::Down { world.switch_off(node) } else { world.switch_on(node) }
+            if state == PrimarySite::Down { world.power_off(node) } else { world.power_on(node) }
         }
     }
 
     fn lose_primary_site(&mut self) {
         if self.rng.chance(150_000) {
             // The operator does not wait for the outage.
-            let _ = self.world.run_takeover(&self.flags, 4);
+            let _ = self.world.run_failover(&self.flags, 4);
         }
         if self.rng.chance(500_000) {
             let node = self.any_endpoint();
-            self.hold_back(node, SECOND);
+            self.drop_messages_to(node, SECOND);
             self.pause(200 * MS);
         }
         self.set_primary_site(&OUTAGES);
         self.pause(1500 * MS);
         if self.flags.endpoints.len() > 1 && self.rng.chance(200_000) {
-            self.forget_standby();
+            self.omit_standby();
         }
         if self.rng.chance(250_000) {
-            self.take_over_twice();
+            self.fail_over_twice();
         } else {
             // After two steps, only the source has the plan.
-            let _ = self.world.run_takeover(&self.flags, *self.rng.pick(&[2, 2, 2, 5, 8, 16]));
+            let _ = self.world.run_failover(&self.flags, *self.rng.pick(&[2, 2, 2, 5, 8, 16]));
         }
         if self.rng.chance(500_000) {
             self.pause(SECOND);
@@ -241,48 +247,54 @@ impl Run<'_> {
             self.pause(2500 * MS);
             if self.rng.chance(500_000) {
                 self.world.run_status(&self.flags.endpoints);
-                let _ = self.world.run_takeover(&self.flags, 6);
+                let _ = self.world.run_failover(&self.flags, 6);
             }
             self.set_primary_site(&OUTAGES);
         }
-        self.finish_takeover();
-        if self.world.two_sites.told.as_ref().is_some_and(|told| told.origin.is_some()) {
-            self.world.record("completed takeover");
+        self.finish_failover();
+        if self
+            .world
+            .disaster_recovery
+            .announced
+            .as_ref()
+            .is_some_and(|announced| announced.origin.is_some())
+        {
+            self.world.record("completed failover");
         }
     }
 
     /// Begins a failover without the last standby, and interrupts it before any member has the
     /// plan.
-    fn forget_standby(&mut self) {
+    fn omit_standby(&mut self) {
         let mut flags = self.flags.clone();
         if let Some(node) = flags.endpoints.pop()
             && self.rng.chance(500_000)
         {
             flags.without.push(format!("m{node}"));
         }
-        let _ = self.world.run_takeover(&flags, 1);
+        let _ = self.world.run_failover(&flags, 1);
     }
 
     /// Suspends a command that has chosen its source. The primary site returns for a moment, so
     /// that a second command chooses another.
-    fn take_over_twice(&mut self) {
+    fn fail_over_twice(&mut self) {
         let mut first = Command::new(&self.flags);
-        let _ = self.world.step_takeover(&mut first);
+        let _ = self.world.step_failover(&mut first);
         if let Some((source, _)) = first.chosen {
-            self.hold_back(source, 3 * SECOND);
+            self.drop_messages_to(source, 3 * SECOND);
             self.set_primary_site(&[PrimarySite::Up]);
             self.pause(2500 * MS);
             self.set_primary_site(&OUTAGES);
         }
         let mut second = Command::new(&self.flags);
-        let _ = self.world.step_takeover(&mut second);
+        let _ = self.world.step_failover(&mut second);
         let mut commands = vec![first, second];
         commands.rotate_left(self.rng.below(2) as usize);
         for _ in 0..self.rng.between(1, 6) {
             commands.retain_mut(|command| {
                 let delay = *self.rng.pick(&[0, 0, 300 * MS, SECOND]);
                 self.world.run_until(self.world.now + delay);
-                self.world.step_takeover(command) == Ok(false)
+                self.world.step_failover(command) == Ok(false)
             });
         }
     }
@@ -292,36 +304,40 @@ impl Run<'_> {
     fn restart_all_nodes(&mut self) {
         self.resume_faults();
         let victim = self.rng.below(self.world.nodes.len() as u64) as usize;
-        let may_empty =
-            self.may_wipe_initial_member(victim) || self.world.nodes[victim].machine.says_existing;
+        let may_empty = self.may_wipe_initial_member(victim)
+            || self.world.nodes[victim].deployment.state_is_existing;
         if may_empty && !self.flags.endpoints.contains(&victim) && self.rng.chance(400_000) {
             self.lose_directory(victim, false);
         }
         self.set_primary_site(&[PrimarySite::Up]);
-        self.world.standby_site().for_each(|node| self.world.switch_on(node));
+        self.world.standby_site().for_each(|node| self.world.power_on(node));
         self.pause(1500 * MS);
         if self.flags.endpoints.len() > 2 && self.rng.chance(700_000) {
             let node = self.any_endpoint();
-            let keeps_earlier = self.rng.chance(500_000);
-            self.lose_directory(node, keeps_earlier);
+            let rolls_back = self.rng.chance(500_000);
+            self.lose_directory(node, rolls_back);
         }
-        let has_taken_over =
-            self.world.two_sites.told.as_ref().is_some_and(|it| it.origin.is_some());
+        let has_failed_over = self
+            .world
+            .disaster_recovery
+            .announced
+            .as_ref()
+            .is_some_and(|announced| announced.origin.is_some());
         for _ in 0..3 {
             self.pause(SECOND);
             match self.rng.below(3) {
                 0 => self.world.run_lost(),
-                1 if has_taken_over => drop(self.world.run_takeover(&self.flags, 3)),
+                1 if has_failed_over => drop(self.world.run_failover(&self.flags, 3)),
                 _ => self.world.run_status(&self.flags.endpoints),
             }
         }
-        if has_taken_over
+        if has_failed_over
             && self.world.cluster_of(0) != self.world.cluster_id
             && self.rng.chance(200_000)
         {
             self.force_old_member();
         }
-        self.tidy_up();
+        self.remove_other_members();
     }
 
     /// Runs `standby lost` at an old member that was started with `--force-new-cluster`, and then
@@ -329,14 +345,14 @@ impl Run<'_> {
     fn force_old_member(&mut self) {
         self.end_faults();
         let world = &mut *self.world;
-        world.stop_strays();
-        world.with_focus(world.cluster_of(0), |world| world.observer.is_blind = true);
-        world.nodes[0].machine.says_force = true;
-        world.switch_on(0);
+        world.stop_other_clusters();
+        world.with_cluster(world.cluster_of(0), |world| world.observer.checks_disabled = true);
+        world.nodes[0].deployment.force_in_config = true;
+        world.power_on(0);
         world.run_until(world.now + SECOND);
         world.run_lost();
-        world.switch_off(0);
-        world.nodes[0].machine.says_force = false;
+        world.power_off(0);
+        world.nodes[0].deployment.force_in_config = false;
         world.nodes[0].disk = MemDisk::new();
     }
 
@@ -347,15 +363,15 @@ impl Run<'_> {
         }
         self.flags =
             Flags { endpoints: (0..self.world.plan.members).collect(), without: Vec::new() };
-        self.enlist();
+        self.reconcile_members();
         self.resume_faults();
         if self.rng.chance(400_000) {
             let node = self.any_endpoint();
             self.lose_directory(node, true);
             self.pause(SECOND);
         }
-        self.interrupt_moves();
-        self.finish_move();
+        self.interrupt_switchovers();
+        self.finish_switchover();
         self.world.record("failback");
         self.restart_all_nodes();
     }
@@ -384,45 +400,45 @@ mod tests {
     }
 
     #[test]
-    fn an_old_message_is_not_judged_by_the_history_of_a_later_cluster() {
+    fn an_old_message_is_not_checked_against_the_history_of_a_later_cluster() {
         play("standbys,self-heal", |run| {
             run.take_images();
             run.set_primary_site(&[PrimarySite::Cut]);
             run.pause(4 * SECOND);
-            run.finish_takeover();
+            run.finish_failover();
             run.pause(SECOND);
             let voter = run.world.nodes[0].process.as_ref().expect("the first site runs");
             let history = voter.history.as_ref().expect("it has self-healing");
-            assert!(!history.admits(&run.world.nodes[3].healer.introduction));
+            assert!(!history.admits(&run.world.nodes[3].healer.handshake));
 
             run.lose_directory(3, true);
-            assert!(!run.world.refuses_history(3, 0));
+            assert!(!run.world.rejects_history(3, 0));
         });
     }
 
     #[test]
     fn the_operator_starts_an_abandoned_source_of_which_the_last_standby_has_only_heard() {
         play("standbys", |run| {
-            run.leave_out(|_, node| node == 5);
+            run.exclude_endpoints(|_, node| node == 5);
             run.set_primary_site(&[PrimarySite::Down]);
             run.pause(4 * SECOND);
-            assert_eq!(run.world.run_takeover(&run.flags, 2), Ok(false));
+            assert_eq!(run.world.run_failover(&run.flags, 2), Ok(false));
             for _ in 0..5_000 {
-                if run.world.two_sites.bootstrapped.is_empty() {
+                if run.world.disaster_recovery.bootstrapped.is_empty() {
                     run.world.run_until(run.world.now + MS);
                 }
             }
             run.world.net.set_severed(3, 4, true);
-            let source = run.world.node_of_id(run.world.two_sites.bootstrapped[0].source);
+            let source = run.world.node_of_id(run.world.disaster_recovery.bootstrapped[0].source);
             let last = if source == Some(3) { 4 } else { 3 };
             run.set_primary_site(&[PrimarySite::Up]);
-            run.insist("spread the news", |run| run.world.nodes[last].knows_successor());
+            run.retry_until("spread the news", |run| run.world.nodes[last].knows_of_failover());
             run.set_primary_site(&[PrimarySite::Down]);
-            run.leave_out(|_, node| node != last);
+            run.exclude_endpoints(|_, node| node != last);
             run.world.net.set_severed(3, 4, false);
 
-            run.finish_takeover();
-            assert!(run.world.faults.contains_key("abandoned source started"));
+            run.finish_failover();
+            assert!(run.world.event_counts.contains_key("abandoned source started"));
         });
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct Volume {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operation {
     /// The client puts the key with this number, and a value of this size.
-    Put(u64, u64),
+    Put { key: u64, bytes: u64 },
     /// The other application tries to allocate this many bytes on this node, and takes what is
     /// available.
     Fill(usize, u64),
@@ -38,16 +38,16 @@ pub(super) enum Operation {
 }
 
 #[derive(Debug)]
-pub(super) struct Story {
+pub(super) struct Scenario {
     pub(super) volumes: Vec<Volume>,
     pub(super) quota: Option<u64>,
     pub(super) retention: Duration,
-    pub(super) deeds: Vec<Operation>,
+    pub(super) operations: Vec<Operation>,
     /// What only the control run does afterwards.
     pub(super) spare: Vec<Operation>,
 }
 
-impl Story {
+impl Scenario {
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let members = *rng.pick(&[1, 3, 3]);
         let volume = |rng: &mut Rng| Volume {
@@ -59,25 +59,28 @@ impl Story {
             false => (0..members).map(|_| volume(rng)).collect(),
         };
         let keys = *rng.pick(&[4, 40, 1000]);
-        let put = |rng: &mut Rng| Operation::Put(rng.below(keys), rng.below(VALUE_BYTES_MAX));
-        let turns = *rng.pick(&[0, 10_000, 50_000]);
+        let put = |rng: &mut Rng| Operation::Put {
+            key: rng.below(keys),
+            bytes: rng.below(VALUE_BYTES_MAX),
+        };
+        let toggle_chance = *rng.pick(&[0, 10_000, 50_000]);
         let mut is_filled = vec![false; members];
-        let mut deeds = Vec::new();
+        let mut operations = Vec::new();
         for _ in 0..rng.between(40, PUTS_MAX) {
             let node = rng.below(members as u64) as usize;
             // A member cannot see another application behind a hidden limit.
-            if rng.chance(turns) && !volumes[node].is_hidden {
+            if rng.chance(toggle_chance) && !volumes[node].is_hidden {
                 is_filled[node] = !is_filled[node];
                 let fill = Operation::Fill(node, rng.below(volumes[node].bytes));
-                deeds.push(if is_filled[node] { fill } else { Operation::Free(node) });
+                operations.push(if is_filled[node] { fill } else { Operation::Free(node) });
             }
-            deeds.push(put(rng));
+            operations.push(put(rng));
         }
         Self {
             volumes,
             quota: rng.chance(400_000).then(|| rng.between(2 * SEGMENT, 8 * SEGMENT)),
             retention: Duration::from_secs(*rng.pick(&[1, 1, 4, 3600])),
-            deeds,
+            operations,
             spare: (0..SPARE_PUTS).map(|_| put(rng)).collect(),
         }
     }
