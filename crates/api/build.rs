@@ -62,7 +62,7 @@ fn main() -> Result<(), Box<dyn error::Error>> {
 }
 
 /// Messages with a secret. `src/secret.rs` implements their `Debug` output, which does not show it.
-const SECRETIVE: [&str; 6] = [
+const MESSAGES_WITH_SECRETS: [&str; 6] = [
     ".etcdserverpb.AuthenticateRequest",
     ".etcdserverpb.AuthenticateResponse",
     ".etcdserverpb.AuthUserAddRequest",
@@ -77,7 +77,7 @@ fn generate_messages(mut descriptors: FileDescriptorSet) -> io::Result<()> {
         rename_url_fields(message);
         read_roles_as_bytes(message);
     }
-    Config::new().bytes(["."]).skip_debug(SECRETIVE).compile_fds(descriptors)
+    Config::new().bytes(["."]).skip_debug(MESSAGES_WITH_SECRETS).compile_fds(descriptors)
 }
 
 /// Makes `authpb.User.roles` a list of bytes, because etcd 3.5 and 3.6 store names that are not

@@ -11,7 +11,7 @@ pub(crate) fn generate(pool: &DescriptorPool) -> Result<String, fmt::Error> {
     for service in pool.services() {
         collect(service.parent_file(), &mut files);
     }
-    let index = |file: &FileDescriptor| files.iter().position(|known| known == file);
+    let index = |file: &FileDescriptor| files.iter().position(|candidate| candidate == file);
     let mut symbols = BTreeMap::new();
     let mut add = |name: &str, file: &FileDescriptor| {
         if let Some(index) = index(file) {
@@ -30,10 +30,10 @@ pub(crate) fn generate(pool: &DescriptorPool) -> Result<String, fmt::Error> {
         message.fields().for_each(|field| add(field.full_name(), &file));
         message.oneofs().for_each(|oneof| add(oneof.full_name(), &file));
     }
-    for names in pool.all_enums() {
-        let file = names.parent_file();
-        add(names.full_name(), &file);
-        names.values().for_each(|value| add(value.full_name(), &file));
+    for enumeration in pool.all_enums() {
+        let file = enumeration.parent_file();
+        add(enumeration.full_name(), &file);
+        enumeration.values().for_each(|value| add(value.full_name(), &file));
     }
     let mut extensions = BTreeMap::new();
     for extension in pool.all_extensions() {
@@ -70,8 +70,9 @@ fn write(
     writeln!(out, "pub static FILES: [File; {}] = [", files.len())?;
     for file in files {
         let imports = file.dependencies();
-        let imports: Vec<usize> =
-            imports.filter_map(|import| files.iter().position(|known| *known == import)).collect();
+        let imports: Vec<usize> = imports
+            .filter_map(|import| files.iter().position(|candidate| *candidate == import))
+            .collect();
         let descriptor = file.encode_to_vec();
         writeln!(
             out,

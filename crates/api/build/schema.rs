@@ -16,7 +16,7 @@ const ENTRY: &str = "etcdserverpb.InternalRaftRequest";
 
 /// The routes, and all messages and enums that they need.
 #[derive(Default)]
-struct Found {
+struct Schema {
     routes: Vec<String>,
     messages: BTreeMap<String, MessageDescriptor>,
     enums: BTreeMap<String, EnumDescriptor>,
@@ -28,7 +28,7 @@ pub(crate) fn generate(
     variant: impl Fn(&str, &str) -> String,
 ) -> Result<String, fmt::Error> {
     let option = pool.get_extension_by_name(HTTP_OPTION).expect("the option is compiled");
-    let mut found = Found::default();
+    let mut schema = Schema::default();
     for service in pool.services() {
         for method in service.methods() {
             let options = method.options();
@@ -40,18 +40,18 @@ pub(crate) fn generate(
             let output = method.output();
             let rule = options.get_extension(&option);
             for path in paths(rule.as_message().expect("a rule")) {
-                found.routes.push(format!(
+                schema.routes.push(format!(
                     "    Route {{ path: {path:?}, rpc: Rpc::{rpc}, input: &{}, output: &{} }},",
                     constant(input.full_name()),
                     constant(output.full_name())
                 ));
             }
-            found.collect(input);
-            found.collect(output);
+            schema.collect(input);
+            schema.collect(output);
         }
     }
-    found.collect(pool.get_message_by_name(ENTRY).expect("the message is compiled"));
-    found.write()
+    schema.collect(pool.get_message_by_name(ENTRY).expect("the message is compiled"));
+    schema.write()
 }
 
 /// All paths of a rule.
@@ -62,14 +62,14 @@ fn paths(rule: &DynamicMessage) -> Vec<String> {
     };
     assert_eq!(text("body"), "*", "the body is the whole request");
     let mut paths = vec![text("post")];
-    let further = rule.get_field_by_name("additional_bindings").expect("a field of the rule");
-    for rule in further.as_list().expect("a list") {
+    let bindings = rule.get_field_by_name("additional_bindings").expect("a field of the rule");
+    for rule in bindings.as_list().expect("a list") {
         paths.extend(self::paths(rule.as_message().expect("a rule")));
     }
     paths
 }
 
-impl Found {
+impl Schema {
     /// Adds a message, and all messages and enums inside it.
     fn collect(&mut self, message: MessageDescriptor) {
         if self.messages.insert(message.full_name().to_owned(), message.clone()).is_some() {

@@ -14,10 +14,22 @@ use crate::wire::{self, Reader, Value};
 /// How many levels of nested transactions are written. Deeper ones are written as `...`.
 const DEPTH_MAX: usize = 100;
 
+// Field numbers of `InternalRaftRequest`.
+const PUT: u32 = 4;
+const TXN: u32 = 6;
+const LEASE_GRANT: u32 = 8;
+const LEASE_REVOKE: u32 = 9;
+const AUTHENTICATE: u32 = 1012;
+const AUTH_USER_ADD: u32 = 1100;
+const AUTH_USER_CHANGE_PASSWORD: u32 = 1103;
+
+// Field numbers of `Compare`.
+const COMPARE_VALUE: u32 = 7;
+const COMPARE_RANGE_END: u32 = 64;
+
 /// Formats the request of a Raft log entry.
 #[must_use]
 pub fn entry(data: &[u8]) -> String {
-    let all = || text(schema::INTERNAL_RAFT_REQUEST, data);
     let field = |number| find(data, number);
     let number = |message, number| match find(message, number) {
         Some(Value::Varint(value)) => value.cast_signed(),
@@ -27,25 +39,25 @@ pub fn entry(data: &[u8]) -> String {
         Some(Value::Bytes(name)) => String::from_utf8_lossy(name).into_owned(),
         _ => String::new(),
     };
-    let request = if let Some(Value::Bytes(message)) = field(4) {
+    let request = if let Some(Value::Bytes(message)) = field(PUT) {
         format!("put:<{}>", put(message))
-    } else if let Some(Value::Bytes(message)) = field(6) {
+    } else if let Some(Value::Bytes(message)) = field(TXN) {
         format!("txn:<{}>", txn(message))
-    } else if let Some(Value::Bytes(grant)) = field(8) {
+    } else if let Some(Value::Bytes(grant)) = field(LEASE_GRANT) {
         format!("lease_grant:<ttl:{}-second id:{:016x}>", number(grant, 1), number(grant, 2))
-    } else if let Some(Value::Bytes(revoke)) = field(9) {
+    } else if let Some(Value::Bytes(revoke)) = field(LEASE_REVOKE) {
         format!("lease_revoke:<id:{:016x}>", number(revoke, 1))
-    } else if let Some(Value::Bytes(login)) = field(1012) {
-        format!("authenticate:<name:{}>", name(login))
-    } else if let Some(Value::Bytes(user)) = field(1100) {
+    } else if let Some(Value::Bytes(auth)) = field(AUTHENTICATE) {
+        format!("authenticate:<name:{}>", name(auth))
+    } else if let Some(Value::Bytes(user)) = field(AUTH_USER_ADD) {
         format!("auth_user_add:<name:{}>", name(user))
-    } else if let Some(Value::Bytes(user)) = field(1103) {
+    } else if let Some(Value::Bytes(user)) = field(AUTH_USER_CHANGE_PASSWORD) {
         format!("auth_user_change_password:<name:{}>", name(user))
     } else {
-        return all();
+        return text(schema::INTERNAL_RAFT_REQUEST, data);
     };
     let header = schema::INTERNAL_RAFT_REQUEST.fields.iter().find(|field| field.name == "header");
-    let header = match (header.map(|field| field.kind), field(100)) {
+    let header = match (header.map(|field| field.kind), field(crate::internal::HEADER)) {
         (Some(Kind::Message(message)), Some(Value::Bytes(header))) => text(message, header),
         _ => String::new(),
     };
@@ -68,8 +80,8 @@ pub fn put(message: &[u8]) -> String {
         quote(put.key, true, &mut out);
         out.push(' ');
     }
-    written(&mut out, "value_size", put.value.len() as i64);
-    written(&mut out, "lease", put.lease);
+    write_nonzero(&mut out, "value_size", put.value.len() as i64);
+    write_nonzero(&mut out, "lease", put.lease);
     let flags = [
         ("prev_kv", put.prev_kv),
         ("ignore_value", put.ignore_value),
@@ -118,14 +130,14 @@ fn op(message: &[u8], depth: usize) -> String {
 
 /// Formats a condition. If it compares with a value, only the size of the value is written.
 fn compare(message: &[u8]) -> String {
-    let Some(Value::Bytes(value)) = find(message, 7) else {
+    let Some(Value::Bytes(value)) = find(message, COMPARE_VALUE) else {
         return text(schema::COMPARE, message);
     };
     let mut out = String::new();
-    let shown = schema::COMPARE.fields.iter().filter(|field| field.number != 7);
-    for field in shown {
-        if field.number == 64 {
-            written(&mut out, "value_size", value.len() as i64);
+    let other_fields = schema::COMPARE.fields.iter().filter(|field| field.number != COMPARE_VALUE);
+    for field in other_fields {
+        if field.number == COMPARE_RANGE_END {
+            write_nonzero(&mut out, "value_size", value.len() as i64);
         }
         if let Some(value) = find(message, field.number)
             && !matches!(value, Value::Varint(0) | Value::Bytes([]))
@@ -138,7 +150,7 @@ fn compare(message: &[u8]) -> String {
     out
 }
 
-fn written(out: &mut String, name: &str, value: i64) {
+fn write_nonzero(out: &mut String, name: &str, value: i64) {
     if value != 0 {
         let _ = write!(out, "{name}:{value} ");
     }
@@ -149,16 +161,16 @@ fn text(message: &Message, bytes: &[u8]) -> String {
     let mut out = String::new();
     for field in message.fields {
         let mut reader = Reader::new(bytes);
-        let mut found = Vec::new();
+        let mut values = Vec::new();
         while let Ok(Some(wire::Field { number, value })) = reader.next_field() {
             if number == field.number {
                 if !field.is_list {
-                    found.clear();
+                    values.clear();
                 }
-                found.push(value);
+                values.push(value);
             }
         }
-        for value in found {
+        for value in values {
             let is_default = matches!(value, Value::Varint(0) | Value::Bytes([]));
             let is_message = matches!(field.kind, Kind::Message(_));
             if is_default && !is_message && !field.is_list && field.oneof.is_none() {

@@ -4,36 +4,36 @@
 //! `cargo xtask conformance routes` requires a row in `conformance/routes.txt` for each path.
 
 /// Defines an enum of endpoints together with the list of all its variants.
-macro_rules! pages {
-    ($(#[$doc:meta])* $name:ident { $($page:ident = $path:literal,)* }) => {
+macro_rules! endpoints {
+    ($(#[$doc:meta])* $name:ident { $($endpoint:ident = $path:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum $name {
-            $(#[doc = concat!("`", $path, "`")] $page,)*
+            $(#[doc = concat!("`", $path, "`")] $endpoint,)*
         }
 
         impl $name {
             /// All endpoints.
-            pub const ALL: &[Self] = &[$(Self::$page),*];
+            pub const ALL: &[Self] = &[$(Self::$endpoint),*];
 
             /// The endpoint's path. With a trailing slash, it also matches all paths below it.
             #[must_use]
             pub const fn path(self) -> &'static str {
                 match self {
-                    $(Self::$page => $path,)*
+                    $(Self::$endpoint => $path,)*
                 }
             }
 
             /// The endpoint that has this path.
             #[must_use]
             pub fn find(path: &str) -> Option<Self> {
-                Self::ALL.iter().copied().find(|page| covers(page.path(), path))
+                Self::ALL.iter().copied().find(|endpoint| covers(endpoint.path(), path))
             }
         }
     };
 }
 
-pages! {
+endpoints! {
     /// An HTTP endpoint on a member's client and metrics ports.
     ClientPage {
         Metrics = "/metrics",
@@ -54,7 +54,7 @@ pages! {
     }
 }
 
-pages! {
+endpoints! {
     /// An endpoint of a member's peer port.
     PeerPage {
         Message = "/raft",
@@ -76,7 +76,7 @@ pages! {
     }
 }
 
-pages! {
+endpoints! {
     /// An endpoint of the gRPC proxy's ports.
     ProxyPage {
         Metrics = "/metrics",
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_page_hides_another() {
+    fn no_endpoint_shadows_another() {
         assert!(ClientPage::ALL.iter().all(|page| ClientPage::find(page.path()) == Some(*page)));
         assert!(PeerPage::ALL.iter().all(|page| PeerPage::find(page.path()) == Some(*page)));
         assert!(ProxyPage::ALL.iter().all(|page| ProxyPage::find(page.path()) == Some(*page)));

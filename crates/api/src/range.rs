@@ -7,8 +7,9 @@ use bytes::Bytes;
 /// Returns the end of the range of all keys that begin with `prefix`.
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
-    let kept = prefix.len() - prefix.iter().rev().take_while(|byte| **byte == u8::MAX).count();
-    match prefix.get(..kept).and_then(<[u8]>::split_last) {
+    let trimmed_len =
+        prefix.len() - prefix.iter().rev().take_while(|byte| **byte == u8::MAX).count();
+    match prefix.get(..trimmed_len).and_then(<[u8]>::split_last) {
         Some((last, rest)) => [rest, &[last + 1]].concat().into(),
         // No key comes after all of them, so the range has no end.
         None => Bytes::from_static(b"\0"),

@@ -24,21 +24,25 @@ pub fn file(name: &str) -> Option<usize> {
 /// enum, value or extension with this full name.
 #[must_use]
 pub fn file_of_symbol(name: &str) -> Option<usize> {
-    let found = SYMBOLS.binary_search_by_key(&name, |(symbol, _)| symbol).ok()?;
-    SYMBOLS.get(found).map(|(_, file)| *file)
+    let index = SYMBOLS.binary_search_by_key(&name, |(symbol, _)| symbol).ok()?;
+    SYMBOLS.get(index).map(|(_, file)| *file)
 }
 
 /// Returns the position in [`FILES`] of the file that defines the extension of a message
 /// with this number.
 #[must_use]
 pub fn file_of_extension(message: &str, number: u32) -> Option<usize> {
-    let found = EXTENSIONS.iter().find(|(of, its, _)| *of == message && *its == number);
-    found.map(|(_, _, file)| *file)
+    let extension =
+        EXTENSIONS.iter().find(|(extendee, field, _)| *extendee == message && *field == number);
+    extension.map(|(_, _, file)| *file)
 }
 
 /// The numbers of all extensions of a message, in order.
 pub fn extensions(message: &str) -> impl Iterator<Item = u32> {
-    EXTENSIONS.iter().filter(move |(of, _, _)| *of == message).map(|(_, number, _)| *number)
+    EXTENSIONS
+        .iter()
+        .filter(move |(extendee, _, _)| *extendee == message)
+        .map(|(_, number, _)| *number)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ pub struct RemovalRequest {
     /// The ID of the member.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Whether the member must not add itself again with `--join`.
+    /// Whether the removal is permanent: the member must not add itself again with `--join`.
     #[prost(bool, tag = "5000")]
     pub is_for_good: bool,
 }

@@ -128,12 +128,12 @@ fn compare() -> impl Strategy<Value = Compare> {
 }
 
 pub(crate) fn txn_request() -> impl Strategy<Value = TxnRequest> {
-    let flat = vec(compare(), 0..3).prop_map(|compare| TxnRequest {
+    let leaf = vec(compare(), 0..3).prop_map(|compare| TxnRequest {
         compare,
         success: Vec::new(),
         failure: Vec::new(),
     });
-    flat.boxed().prop_recursive(3, 24, 3, |inner| {
+    leaf.boxed().prop_recursive(3, 24, 3, |inner| {
         let request = prop_oneof![
             range_request().prop_map(Request::RequestRange).boxed(),
             put_request().prop_map(Request::RequestPut).boxed(),
@@ -182,19 +182,19 @@ pub(crate) fn hostile<M: Message>(
     message: impl Strategy<Value = M>,
 ) -> impl Strategy<Value = Vec<u8>> {
     let encoded = message.prop_map(|message| message.encode_to_vec());
-    prop_oneof![hostile_bytes(), damaged(encoded)]
+    prop_oneof![hostile_bytes(), corrupted(encoded)]
 }
 
 /// A valid encoding that was corrupted: one byte was changed, removed or inserted, or the whole was
 /// cut short or repeated.
-pub(crate) fn damaged(message: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
+pub(crate) fn corrupted(message: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     (message, any::<proptest::sample::Index>(), any::<u8>(), 0..5u8).prop_map(
-        |(mut bytes, index, byte, how)| {
+        |(mut bytes, index, byte, mutation)| {
             if bytes.is_empty() {
                 return bytes;
             }
             let at = index.index(bytes.len());
-            match how {
+            match mutation {
                 0 => bytes[at] = byte,
                 1 => drop(bytes.remove(at)),
                 2 => bytes.insert(at, byte),

@@ -10,7 +10,7 @@ use crate::etcdserverpb::{
 };
 
 /// Implements `Debug` so that it shows these fields of a message, and that there are others.
-macro_rules! shown {
+macro_rules! redacted_debug {
     ($($message:ident { $($field:ident),+ })+) => {
         $(impl Debug for $message {
             fn fmt(&self, f: &mut Formatter<'_>) -> Result {
@@ -22,7 +22,7 @@ macro_rules! shown {
     };
 }
 
-shown! {
+redacted_debug! {
     AuthenticateRequest { name }
     AuthenticateResponse { header }
     AuthUserAddRequest { name, options }

@@ -91,9 +91,9 @@ fn unknown(path: &[u8]) -> Unknown<'_> {
         return Unknown::Malformed { path };
     };
     let (service, method) = name.split_at(slash);
-    match SERVICES.iter().find(|known| known.name.as_bytes() == service) {
-        Some(known) => Unknown::Method {
-            service: known.name,
+    match SERVICES.iter().find(|candidate| candidate.name.as_bytes() == service) {
+        Some(candidate) => Unknown::Method {
+            service: candidate.name,
             method: method.strip_prefix(b"/").unwrap_or(method),
         },
         None => Unknown::Service { service },

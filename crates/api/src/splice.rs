@@ -52,11 +52,11 @@ impl Splices {
     /// Turns the bytes of `buffer` from `start` on into runs, so that its owner can continue with a
     /// new buffer of `start` bytes.
     pub fn absorb(&mut self, buffer: &Bytes, start: usize) {
-        let later = self.runs.split_off(self.runs.partition_point(|(place, _)| *place <= start));
+        let later = self.runs.split_off(self.runs.partition_point(|(offset, _)| *offset <= start));
         let mut from = start;
-        for (place, run) in later {
-            self.runs.extend([(start, buffer.slice(from..place)), (start, run)]);
-            from = place;
+        for (offset, run) in later {
+            self.runs.extend([(start, buffer.slice(from..offset)), (start, run)]);
+            from = offset;
         }
         self.runs.push((start, buffer.slice(from..)));
         self.bytes += buffer.len() - start;
@@ -65,9 +65,9 @@ impl Splices {
     /// Returns the buffer from `start` on as chunks, with the runs spliced in. There must be no run
     /// before `start`.
     pub fn pieces<'a>(&'a self, buffer: &'a [u8], start: usize) -> impl Iterator<Item = &'a [u8]> {
-        let places = std::iter::once(start).chain(self.runs.iter().map(|(place, _)| *place));
-        let ends = self.runs.iter().map(|(place, _)| *place).chain([buffer.len()]);
-        let between = places.zip(ends).map(|(from, to)| buffer.get(from..to).unwrap_or_default());
+        let starts = std::iter::once(start).chain(self.runs.iter().map(|(offset, _)| *offset));
+        let ends = self.runs.iter().map(|(offset, _)| *offset).chain([buffer.len()]);
+        let between = starts.zip(ends).map(|(from, to)| buffer.get(from..to).unwrap_or_default());
         let runs = self.runs.iter().map(|(_, run)| run.as_ref()).chain([&[][..]]);
         between.zip(runs).flat_map(|(between, run)| [between, run])
     }
@@ -75,14 +75,14 @@ impl Splices {
     /// As [`Splices::pieces`], but returns `Bytes`, without a copy, and removes all runs.
     pub fn take(&mut self, buffer: Bytes, start: usize) -> impl Iterator<Item = Bytes> + use<> {
         let mut rest = buffer;
-        let mut place = start.min(rest.len());
-        let _ = rest.split_to(place);
+        let mut offset = start.min(rest.len());
+        let _ = rest.split_to(offset);
         let runs = std::mem::take(&mut self.runs);
         self.bytes = 0;
-        let last = (place + rest.len(), Bytes::new());
+        let last = (offset + rest.len(), Bytes::new());
         runs.into_iter().chain([last]).flat_map(move |(end, run)| {
-            let between = rest.split_to(end.saturating_sub(place).min(rest.len()));
-            place = end;
+            let between = rest.split_to(end.saturating_sub(offset).min(rest.len()));
+            offset = end;
             [between, run]
         })
     }

@@ -122,7 +122,7 @@ pub fn decode_committed<'a>(
     Ok(txns)
 }
 
-/// Reads an operation. A nested transaction gets its place in `txns`, and is read later. As in
+/// Reads an operation. A nested transaction gets its index in `txns`, and is read later. As in
 /// every `oneof`, a request of the same kind is merged with the one before, any other replaces it.
 fn committed_op<'a>(
     part: &'a [u8],

@@ -24,14 +24,16 @@ pub fn blank(entry: &[u8]) -> Option<Vec<u8>> {
     while let Some((message, Range { start, end })) = messages.pop() {
         let mut rest = &entry[start..end];
         while !rest.is_empty() {
-            let begin = end - rest.len();
+            let field_start = end - rest.len();
             let (tag, content_len) = skip_field(&mut rest)?;
-            let at = end - rest.len();
+            let field_end = end - rest.len();
             let field = message.fields.iter().find(|field| u64::from(field.number) == tag >> 3);
             match (field.map(|field| field.kind), tag & 7) {
-                (Some(Kind::Message(inner)), BYTES) => messages.push((inner, at - content_len..at)),
-                (Some(kind), found) if found == wire_type(kind) => {}
-                _ => fill(&mut blanked[begin..at]),
+                (Some(Kind::Message(inner)), BYTES) => {
+                    messages.push((inner, field_end - content_len..field_end))
+                }
+                (Some(kind), actual) if actual == wire_type(kind) => {}
+                _ => fill(&mut blanked[field_start..field_end]),
             }
         }
     }
@@ -124,7 +126,9 @@ mod tests {
             (&[6], b"\x12\x00"),
             (&[2, 2, 4, 3, 6], b"\x0a\x01k"),
         ];
-        for (field, (place, known)) in unknown.iter().flat_map(|it| places.map(|at| (it, at))) {
+        for (field, (place, known)) in
+            unknown.iter().flat_map(|fields| places.map(|at| (fields, at)))
+        {
             let entry = nest(place, &[field, known, field].concat());
             assert!(InternalRaftRequest::decode(&entry[..]).is_err(), "{entry:x?}");
             let read = InternalRaftRequest::decode(&blank(&entry).expect("readable")[..]);

@@ -10,11 +10,11 @@ const LABEL_BYTES_MAX: usize = 63;
 
 /// Splits `host:port`, and removes the brackets around the host.
 pub(crate) fn split(address: &str) -> Result<(&str, u16), Error> {
-    let invalid = |why| Error::Address(address.to_owned(), why);
+    let invalid = |reason| Error::Address(address.to_owned(), reason);
     let parts = if address.ends_with(']') { None } else { address.rsplit_once(':') };
     let (host, port) = parts.ok_or_else(|| invalid("missing port in address"))?;
     let port = port.parse().map_err(|_| invalid("invalid port"))?;
-    Ok((host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host), port))
+    Ok((host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host), port))
 }
 
 /// Reads an IP address, which may have a zone: `fe80::1%eth0`. The port is 0.
@@ -63,11 +63,11 @@ mod tests {
         for (text, host) in [("a:1", "a"), ("[::1]:1", "::1"), (":1", ""), ("[::1%2]:1", "::1%2")] {
             assert_eq!(split(text), Ok((host, 1)));
         }
-        for (text, why) in
+        for (text, reason) in
             [("a", "missing port"), ("[::1]", "missing port"), ("a:65536", "invalid")]
         {
             let error = split(text).expect_err(text).to_string();
-            assert!(error.starts_with(&format!("address {text}: {why}")), "{error}");
+            assert!(error.starts_with(&format!("address {text}: {reason}")), "{error}");
         }
     }
 

@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_after_a_long_pause_is_in_time() {
+    async fn a_response_after_a_long_pause_is_in_time() {
         let (sender, answer) = tokio::sync::oneshot::channel();
         let other_side = async {
             advance(100 * LIMIT).await;

@@ -22,10 +22,10 @@ use crate::Reason;
 /// How long a lookup is kept for a caller's next attempt, after the last caller has left.
 const GRACE: Duration = Duration::from_secs(1);
 
-type Outlet<A> = watch::Sender<Option<A>>;
+type ResultSender<A> = watch::Sender<Option<A>>;
 
 /// The lookups in flight, by query.
-pub(crate) struct Lookups<Q, A>(Mutex<Vec<(Q, Weak<Outlet<A>>)>>);
+pub(crate) struct Lookups<Q, A>(Mutex<Vec<(Q, Weak<ResultSender<A>>)>>);
 
 impl<Q, A> Lookups<Q, A>
 where
@@ -38,51 +38,52 @@ where
 
     /// Waits at most `limit` for the response. Starts `look_up`, unless it already runs for this
     /// query.
-    pub(crate) async fn ask<F: Future<Output = A> + Send + 'static>(
+    pub(crate) async fn lookup_shared<F: Future<Output = A> + Send + 'static>(
         &'static self,
-        question: Q,
+        query: Q,
         limit: Duration,
         look_up: fn(Q) -> F,
     ) -> Result<A, Reason> {
         let runtime = runtime().map_err(|error| Reason::from(&error))?;
-        let mut answers = {
+        let mut receiver = {
             let mut running = self.0.lock();
-            let mut same = running.iter().filter(|(other, _)| *other == question);
-            same.find_map(|(_, outlet)| Some(outlet.upgrade()?.subscribe())).unwrap_or_else(|| {
-                let outlet = Arc::new(Outlet::new(None));
-                let answers = outlet.subscribe();
-                running.push((question.clone(), Arc::downgrade(&outlet)));
-                runtime.spawn(self.run(look_up(question), outlet));
-                answers
+            let mut same = running.iter().filter(|(other, _)| *other == query);
+            same.find_map(|(_, sender)| Some(sender.upgrade()?.subscribe())).unwrap_or_else(|| {
+                let sender = Arc::new(ResultSender::new(None));
+                let receiver = sender.subscribe();
+                running.push((query.clone(), Arc::downgrade(&sender)));
+                runtime.spawn(self.run(look_up(query), sender));
+                receiver
             })
         };
-        let answer = {
+        let result = {
             // The caller may have no runtime, and so no timers.
             let _timers = runtime.enter();
-            timeout(limit, answers.wait_for(Option::is_some))
+            timeout(limit, receiver.wait_for(Option::is_some))
         };
-        let answer = answer.await.map_err(|_| Reason::Timeout)?.ok().and_then(|it| it.clone());
-        answer.ok_or_else(|| Reason::System("the lookup has crashed".to_owned()))
+        let result =
+            result.await.map_err(|_| Reason::Timeout)?.ok().and_then(|result| result.clone());
+        result.ok_or_else(|| Reason::System("the lookup has crashed".to_owned()))
     }
 
-    async fn run(&self, lookup: impl Future<Output = A>, outlet: Arc<Outlet<A>>) {
-        let is_other = |(_, other): &(Q, Weak<_>)| other.as_ptr() != Arc::as_ptr(&outlet);
+    async fn run(&self, lookup: impl Future<Output = A>, sender: Arc<ResultSender<A>>) {
+        let is_other = |(_, other): &(Q, Weak<_>)| other.as_ptr() != Arc::as_ptr(&sender);
         let abandoned = async {
             loop {
-                outlet.closed().await;
+                sender.closed().await;
                 sleep(GRACE).await;
                 // Callers join under this lock, so none can join a lookup that is about to be
                 // dropped.
                 let mut running = self.0.lock();
-                if outlet.is_closed() {
+                if sender.is_closed() {
                     return running.retain(is_other);
                 }
             }
         };
         tokio::select! {
-            answer = lookup => {
+            result = lookup => {
                 self.0.lock().retain(is_other);
-                outlet.send_replace(Some(answer));
+                sender.send_replace(Some(result));
             }
             () = abandoned => {}
         }
@@ -131,7 +132,7 @@ pub fn wait<T>(lookup: impl Future<Output = T>) -> T {
     let mut lookup = pin!(tokio::task::unconstrained(lookup));
     loop {
         match lookup.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(answer) => return answer,
+            Poll::Ready(result) => return result,
             Poll::Pending => thread::park(),
         }
     }
@@ -151,30 +152,30 @@ mod tests {
         static LOOKUPS: Lookups<char, usize> = Lookups::new();
         static STARTED: AtomicUsize = AtomicUsize::new(0);
         static ANSWERS: Semaphore = Semaphore::const_new(0);
-        let ask = |question, limit| {
-            Box::pin(LOOKUPS.ask(question, limit, |_| {
+        let lookup_shared = |query, limit| {
+            Box::pin(LOOKUPS.lookup_shared(query, limit, |_| {
                 let number = STARTED.fetch_add(1, Ordering::Relaxed);
                 ANSWERS.acquire().map(move |_| number)
             }))
         };
-        let mut callers = ['a', 'b', 'a'].map(|question| ask(question, Duration::MAX));
+        let mut callers = ['a', 'b', 'a'].map(|query| lookup_shared(query, Duration::MAX));
         for caller in &mut callers {
             assert_eq!(caller.now_or_never(), None);
         }
-        assert_eq!(wait(ask('a', Duration::ZERO)), Err(Reason::Timeout));
+        assert_eq!(wait(lookup_shared('a', Duration::ZERO)), Err(Reason::Timeout));
         ANSWERS.add_permits(1);
         assert_eq!(callers.map(wait), [Ok(0), Ok(1), Ok(0)]);
-        assert_eq!(wait(ask('a', Duration::MAX)), Ok(2), "answers are not kept");
+        assert_eq!(wait(lookup_shared('a', Duration::MAX)), Ok(2), "answers are not kept");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_lookup_is_kept_for_the_next_attempt_and_then_dropped() {
         let lookups = Lookups::<(), ()>::new();
-        let outlet = Arc::new(Outlet::new(None));
-        lookups.0.lock().push(((), Arc::downgrade(&outlet)));
-        let mut running = pin!(lookups.run(std::future::pending(), Arc::clone(&outlet)));
+        let sender = Arc::new(ResultSender::new(None));
+        lookups.0.lock().push(((), Arc::downgrade(&sender)));
+        let mut running = pin!(lookups.run(std::future::pending(), Arc::clone(&sender)));
         assert!(timeout(GRACE / 2, &mut running).await.is_err());
-        let next_attempt = outlet.subscribe();
+        let next_attempt = sender.subscribe();
         assert!(timeout(GRACE * 60, &mut running).await.is_err());
         drop(next_attempt);
         assert!(timeout(GRACE * 2, &mut running).await.is_ok());

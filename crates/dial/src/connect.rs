@@ -17,8 +17,8 @@ const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
 /// Connects to `host:port` within `limit`, which includes the lookup. Sets `TCP_NODELAY`.
 ///
-/// The addresses of each family are tried in turn, and share the time. The second family starts
-/// when the first has failed, or after 300 ms.
+/// The addresses of each family are tried sequentially, and share the time. The second family
+/// starts when the first has failed, or after 300 ms.
 ///
 /// # Errors
 /// The error of the first address, or a lookup error, which [`Error::within`] extracts.
@@ -62,11 +62,11 @@ async fn race<T, F: Future<Output = io::Result<T>>>(
 ) -> io::Result<T> {
     let (preferred, others): (Vec<_>, Vec<_>) =
         targets.iter().partition(|target| target.is_ipv4() == targets[0].is_ipv4());
-    let mut first = pin!(in_turn(&preferred, &time_left, &attempt));
+    let mut first = pin!(dial_serial(&preferred, &time_left, &attempt));
     if others.is_empty() {
         return first.await;
     }
-    let mut second = pin!(in_turn(&others, &time_left, &attempt));
+    let mut second = pin!(dial_serial(&others, &time_left, &attempt));
     let result = match timeout(FALLBACK_DELAY, &mut first).await {
         Ok(result) => result,
         Err(_) => tokio::select! {
@@ -84,7 +84,7 @@ async fn race<T, F: Future<Output = io::Result<T>>>(
 }
 
 /// Tries one target after the other. Each gets an equal part of the time that is left.
-async fn in_turn<T, F: Future<Output = io::Result<T>>>(
+async fn dial_serial<T, F: Future<Output = io::Result<T>>>(
     targets: &[SocketAddr],
     time_left: &impl Fn() -> Duration,
     attempt: &impl Fn(SocketAddr) -> F,
@@ -92,12 +92,12 @@ async fn in_turn<T, F: Future<Output = io::Result<T>>>(
     let timed_out = || io::Error::new(ErrorKind::TimedOut, "i/o timeout");
     let mut first_error = None;
     for (tried, &target) in targets.iter().enumerate() {
-        let left = time_left();
-        if left.is_zero() {
+        let remaining = time_left();
+        if remaining.is_zero() {
             break;
         }
         let untried = u32::try_from(targets.len() - tried).unwrap_or(u32::MAX);
-        let share = (left / untried).max(ATTEMPT_MIN).min(left);
+        let share = (remaining / untried).max(ATTEMPT_MIN).min(remaining);
         match timeout(share, attempt(target)).await.unwrap_or_else(|_| Err(timed_out())) {
             Ok(stream) => return Ok(stream),
             Err(error) => first_error = first_error.or(Some(error)),

@@ -45,10 +45,10 @@ pub(crate) async fn addresses(host: &str, settings: &Settings) -> Result<Vec<IpA
 pub(crate) async fn services(text: &str, settings: &Settings) -> Result<Vec<RData>, Error> {
     look_up(text, settings, async |name, servers| {
         if is_reserved(text) {
-            return ask_pool(name, RecordType::SRV, settings, servers).await;
+            return query_pool(name, RecordType::SRV, settings, servers).await;
         }
-        let found = resolver(settings, servers)?.srv_lookup(name).await?;
-        Ok(found.answers().iter().map(|record| record.data.clone()).collect())
+        let lookup = resolver(settings, servers)?.srv_lookup(name).await?;
+        Ok(lookup.answers().iter().map(|record| record.data.clone()).collect())
     })
     .await
 }
@@ -56,14 +56,14 @@ pub(crate) async fn services(text: &str, settings: &Settings) -> Result<Vec<RDat
 /// The PTR records of an address.
 pub(crate) async fn pointers(ip: IpAddr, settings: &Settings) -> Result<Vec<RData>, Error> {
     look_up(&Name::from(ip).to_ascii(), settings, async |name, servers| {
-        ask_pool(name, RecordType::PTR, settings, servers).await
+        query_pool(name, RecordType::PTR, settings, servers).await
     })
     .await
 }
 
 /// Queries the servers for just this name. hickory's resolver would not query them for a reserved
 /// name or for the name of a loopback address.
-async fn ask_pool(
+async fn query_pool(
     mut name: Name,
     kind: RecordType,
     settings: &Settings,
@@ -72,17 +72,17 @@ async fn ask_pool(
     name.set_fqdn(true);
     let context = Arc::new(PoolContext::new(options(settings), TlsConfig::new()?));
     let pool = NameServerPool::from_config(name_servers(settings), context, servers);
-    let answer = RetryDnsHandle::new(pool, settings.attempts - 1)
+    let response = RetryDnsHandle::new(pool, settings.attempts - 1)
         .lookup(Query::query(name, kind), DnsRequestOptions::default())
         .first_answer();
-    Ok(answer.await?.into_message().answers.into_iter().map(|record| record.data).collect())
+    Ok(response.await?.into_message().answers.into_iter().map(|record| record.data).collect())
 }
 
-/// Runs `ask` when it has a permit, and formats its error as Go does.
+/// Runs `query` when it has a permit, and formats its error as Go does.
 async fn look_up<T>(
     text: &str,
     settings: &Settings,
-    ask: impl AsyncFnOnce(Name, Servers) -> Result<T, NetError>,
+    query: impl AsyncFnOnce(Name, Servers) -> Result<T, NetError>,
 ) -> Result<T, Error> {
     let name = match Name::from_ascii(text) {
         Ok(name) if is_domain_name(text) => name,
@@ -90,7 +90,7 @@ async fn look_up<T>(
     };
     let servers = Servers::new(name.clone(), settings.clone());
     let _permit = PERMITS.acquire().await;
-    ask(name, servers.clone()).await.map_err(|_| match servers.last_failure() {
+    query(name, servers.clone()).await.map_err(|_| match servers.last_failure() {
         Some((server, reason)) => {
             Error::Lookup { name: text.to_owned(), server: Some(server), reason }
         }

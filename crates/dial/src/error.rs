@@ -18,7 +18,7 @@ pub enum Error {
     #[error("{SERVERS_VARIABLE}: {0:?} is not an address like 10.0.0.2 or 127.0.0.1:8600")]
     Server(String),
     /// The name has no records, or no server responded.
-    #[error("lookup {name}{}: {reason}", .server.map(|it| format!(" on {it}")).unwrap_or_default())]
+    #[error("lookup {name}{}: {reason}", .server.map(|server| format!(" on {server}")).unwrap_or_default())]
     Lookup {
         /// The name that was looked up.
         name: String,

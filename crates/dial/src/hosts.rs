@@ -8,8 +8,8 @@ use crate::address::{literal, without_root};
 /// The address and the names of each line.
 fn entries(text: &str) -> impl Iterator<Item = (&str, SplitAsciiWhitespace<'_>)> {
     text.lines().filter_map(|line| {
-        let mut words = line.split('#').next()?.split_ascii_whitespace();
-        Some((words.next()?, words))
+        let mut fields = line.split('#').next()?.split_ascii_whitespace();
+        Some((fields.next()?, fields))
     })
 }
 
@@ -23,7 +23,7 @@ pub(crate) fn addresses(text: &str, host: &str) -> Vec<SocketAddr> {
 /// The names of an address.
 pub(crate) fn names(text: &str, ip: IpAddr) -> Vec<String> {
     let lines =
-        entries(text).filter(|(address, _)| literal(address).is_some_and(|it| it.ip() == ip));
+        entries(text).filter(|(address, _)| literal(address).is_some_and(|addr| addr.ip() == ip));
     lines.flat_map(|(_, names)| names).map(|name| without_root(name).to_owned()).collect()
 }
 

@@ -79,15 +79,15 @@ pub async fn resolve_host(
     port: u16,
     limit: Duration,
 ) -> Result<Vec<SocketAddr>, Error> {
-    let mut found = match address::literal(if host.is_empty() { "0.0.0.0" } else { host }) {
+    let mut addresses = match address::literal(if host.is_empty() { "0.0.0.0" } else { host }) {
         Some(address) => vec![address],
         #[cfg(feature = "resolver")]
         None => Box::pin(Resolver::system().addresses(host, limit)).await?,
         #[cfg(not(feature = "resolver"))]
         None => system::addresses(host, limit).await?,
     };
-    found.iter_mut().for_each(|address| address.set_port(port));
-    Ok(found)
+    addresses.iter_mut().for_each(|address| address.set_port(port));
+    Ok(addresses)
 }
 
 /// Returns the names of an address, without a final dot.

@@ -34,7 +34,7 @@ pub fn serve<'a>(records: impl IntoIterator<Item = (&'a str, Record)>) -> io::Re
         }
     };
     let address = ports.address;
-    ports.serve(move |query, is_udp| vec![encode(query, &answer(query, &zone), is_udp)]);
+    ports.serve(move |query, is_udp| vec![encode(query, &response(query, &zone), is_udp)]);
     Ok(address.to_string())
 }
 
@@ -49,7 +49,7 @@ pub fn serve_hosts(address: SocketAddr, hosts: &[(String, IpAddr)]) -> io::Resul
         zone.extend([(name(host)?, RData::from(ip)), (ip.into(), RData::PTR(PTR(name(host)?)))]);
     }
     let ports = Ports::bind(address)?;
-    ports.serve(move |query, is_udp| vec![encode(query, &answer(query, &zone), is_udp)]);
+    ports.serve(move |query, is_udp| vec![encode(query, &response(query, &zone), is_udp)]);
     Ok(())
 }
 
@@ -60,29 +60,29 @@ pub(crate) fn name(text: &str) -> io::Result<Name> {
 }
 
 /// What a recursive server answers if it knows these records.
-pub(crate) fn answer(query: &Message, zone: &[(Name, RData)]) -> Message {
-    let mut answer = Message::response(query.id, query.op_code);
-    answer.queries.clone_from(&query.queries);
-    answer.metadata.recursion_available = true;
-    answer.metadata.response_code = ResponseCode::NXDomain;
+pub(crate) fn response(query: &Message, zone: &[(Name, RData)]) -> Message {
+    let mut response = Message::response(query.id, query.op_code);
+    response.queries.clone_from(&query.queries);
+    response.metadata.recursion_available = true;
+    response.metadata.response_code = ResponseCode::NXDomain;
     for question in &query.queries {
         for (name, data) in zone.iter().filter(|(name, _)| *name == question.name) {
-            answer.metadata.response_code = ResponseCode::NoError;
+            response.metadata.response_code = ResponseCode::NoError;
             if data.record_type() == question.query_type {
-                answer.add_answer(rr::Record::from_rdata(name.clone(), 60, data.clone()));
+                response.add_answer(rr::Record::from_rdata(name.clone(), 60, data.clone()));
             }
         }
     }
-    answer
+    response
 }
 
 /// Encodes a response. One that is too long for the client's datagrams is truncated, even within a
 /// record.
-pub(crate) fn encode(query: &Message, answer: &Message, is_udp: bool) -> Vec<u8> {
+pub(crate) fn encode(query: &Message, response: &Message, is_udp: bool) -> Vec<u8> {
     let size_max = usize::from(if is_udp { query.max_payload() } else { u16::MAX });
-    let mut answer = answer.clone();
-    answer.metadata.truncation |= answer.to_vec().is_ok_and(|bytes| bytes.len() > size_max);
-    let mut bytes = answer.to_vec().unwrap_or_default();
+    let mut response = response.clone();
+    response.metadata.truncation |= response.to_vec().is_ok_and(|bytes| bytes.len() > size_max);
+    let mut bytes = response.to_vec().unwrap_or_default();
     bytes.truncate(size_max);
     bytes
 }

@@ -15,8 +15,7 @@ pub(crate) fn sort(addresses: &mut [SocketAddr]) {
 
 fn sort_with(addresses: &mut [SocketAddr], source_for: impl Fn(SocketAddr) -> Option<IpAddr>) {
     if addresses.len() > 1 {
-        addresses
-            .sort_by_cached_key(|&to| Reverse(source_for(to).map(|from| merit(from, to.ip()))));
+        addresses.sort_by_cached_key(|&to| Reverse(source_for(to).map(|from| rank(from, to.ip()))));
     }
 }
 
@@ -32,7 +31,7 @@ fn source_for(mut to: SocketAddr) -> Option<IpAddr> {
 }
 
 /// Rules 2, 5, 6, 8 and 9, in this order. Greater is better.
-fn merit(from: IpAddr, to: IpAddr) -> impl Ord {
+fn rank(from: IpAddr, to: IpAddr) -> impl Ord {
     let (_, source_label) = policy(from);
     let (precedence, label) = policy(to);
     // Among IPv4 addresses, rule 9 would defeat round-robin DNS.
@@ -98,7 +97,7 @@ mod tests {
 
     #[test]
     fn ipv4_addresses_keep_the_order_of_the_server() {
-        let given = ["198.51.100.1", "192.0.2.1"].map(|it| literal(it).expect("an address"));
+        let given = ["198.51.100.1", "192.0.2.1"].map(|text| literal(text).expect("an address"));
         let mut addresses = given;
         sort_with(&mut addresses, |_| Some([192, 0, 2, 9].into()));
         assert_eq!(addresses, given);

@@ -15,7 +15,7 @@ use crate::settings::{DNS_PORT, Settings};
 use crate::sources::{self, Library, Source};
 use crate::{Error, Reason, dns, hosts, order};
 
-static ADDRESSES: Lookups<Question, Result<Vec<SocketAddr>, Error>> = Lookups::new();
+static ADDRESSES: Lookups<HostQuery, Result<Vec<SocketAddr>, Error>> = Lookups::new();
 static POINTERS: Lookups<(IpAddr, Settings), Result<Vec<RData>, Error>> = Lookups::new();
 /// Limits the threads that wait for the C library, whose calls can't be cancelled.
 static LIBRARY_PERMITS: Semaphore = Semaphore::const_new(16);
@@ -33,14 +33,14 @@ pub(crate) struct Resolver {
 
 /// An address query, with all the inputs that its result depends on.
 #[derive(Clone, Debug)]
-struct Question {
+struct HostQuery {
     host: String,
     sources: Vec<Source>,
     settings: Settings,
     resolver: Resolver,
 }
 
-impl PartialEq for Question {
+impl PartialEq for HostQuery {
     fn eq(&self, other: &Self) -> bool {
         self.host == other.host && self.sources == other.sources && self.settings == other.settings
     }
@@ -66,12 +66,12 @@ impl Resolver {
             // DIFF(etcd): the default URLs work without a hosts file, and no name server is queried
             // (RFC 6761).
             let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
-            return Ok(self.in_hosts(host).unwrap_or_else(|| sorted(loopback)));
+            return Ok(self.lookup_hosts_file(host).unwrap_or_else(|| sorted(loopback)));
         }
         let mut sources = self.sources();
         if let Some(Source::Hosts) = sources.first() {
-            if let Some(found) = self.in_hosts(host) {
-                return Ok(found);
+            if let Some(addresses) = self.lookup_hosts_file(host) {
+                return Ok(addresses);
             }
             sources.remove(0);
         }
@@ -82,20 +82,22 @@ impl Resolver {
             sources.insert(0, Source::Library);
         }
         let settings = self.settings();
-        let question = Question { host: host.to_owned(), sources, settings, resolver: self };
-        let answer = ADDRESSES.ask(question, limit, Question::answer).await;
-        answer.map_err(|reason| Error::lookup(host, reason))?
+        let query = HostQuery { host: host.to_owned(), sources, settings, resolver: self };
+        let result = ADDRESSES.lookup_shared(query, limit, HostQuery::resolve).await;
+        result.map_err(|reason| Error::lookup(host, reason))?
     }
 
     /// The names of an address. As in Go, names from DNS that are not host names are left out.
     pub(crate) async fn names(self, ip: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
-        let mut failure = (None, Reason::NotFound);
+        let mut last_server = None;
+        let mut last_reason = Reason::NotFound;
         for source in self.sources() {
             let names = match source {
                 Source::Hosts => hosts::names(&self.read("hosts"), ip),
-                Source::Dns => self.names_in_dns(ip, limit).await.unwrap_or_else(|error| {
+                Source::Dns => self.lookup_ptr(ip, limit).await.unwrap_or_else(|error| {
                     if let Error::Lookup { server, reason, .. } = error {
-                        failure = (server, reason);
+                        last_server = server;
+                        last_reason = reason;
                     }
                     Vec::new()
                 }),
@@ -105,12 +107,12 @@ impl Resolver {
                 return Ok(names);
             }
         }
-        Err(Error::Lookup { name: ip.to_string(), server: failure.0, reason: failure.1 })
+        Err(Error::Lookup { name: ip.to_string(), server: last_server, reason: last_reason })
     }
 
-    async fn names_in_dns(&self, ip: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
+    async fn lookup_ptr(&self, ip: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
         let look_up = |(ip, settings)| async move { dns::pointers(ip, &settings).await };
-        let records = POINTERS.ask((ip, self.settings()), limit, look_up).await;
+        let records = POINTERS.lookup_shared((ip, self.settings()), limit, look_up).await;
         let records = records.map_err(|reason| Error::lookup(&ip.to_string(), reason))??;
         let names = records.iter().filter_map(|record| match record {
             RData::PTR(name) => Some(without_root(&name.0.to_ascii()).to_owned()),
@@ -131,22 +133,22 @@ impl Resolver {
         sources::in_order(&self.read("nsswitch.conf"), self.library)
     }
 
-    fn in_hosts(&self, host: &str) -> Option<Vec<SocketAddr>> {
-        let mut found = hosts::addresses(&self.read("hosts"), host);
-        order::sort(&mut found);
-        Some(found).filter(|found| !found.is_empty())
+    fn lookup_hosts_file(&self, host: &str) -> Option<Vec<SocketAddr>> {
+        let mut addresses = hosts::addresses(&self.read("hosts"), host);
+        order::sort(&mut addresses);
+        if addresses.is_empty() { None } else { Some(addresses) }
     }
 
     /// The addresses that the C library finds, in its order.
-    async fn in_library(&self, host: &str) -> Option<Vec<SocketAddr>> {
+    async fn lookup_libc(&self, host: &str) -> Option<Vec<SocketAddr>> {
         let getaddrinfo = self.getaddrinfo;
         let host = host.to_owned();
         let permit = LIBRARY_PERMITS.acquire().await;
-        let found = tokio::task::spawn_blocking(move || {
+        let addresses = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             getaddrinfo(&host)
         });
-        found.await.ok()?.ok().filter(|found| !found.is_empty())
+        addresses.await.ok()?.ok().filter(|addresses| !addresses.is_empty())
     }
 
     /// The text of a file. As in Go, one that can't be read counts as empty.
@@ -156,26 +158,28 @@ impl Resolver {
     }
 }
 
-impl Question {
+impl HostQuery {
     /// Returns the result of the first source that resolves the host. If all fail, the DNS error is
     /// the most informative.
-    async fn answer(self) -> Result<Vec<SocketAddr>, Error> {
+    async fn resolve(self) -> Result<Vec<SocketAddr>, Error> {
         let Self { host, sources, settings, resolver } = self;
         let mut error = Error::lookup(&host, Reason::NotFound);
         for source in sources {
-            let found = match source {
-                Source::Hosts => resolver.in_hosts(&host),
-                Source::Library => resolver.in_library(&host).await,
+            let addresses = match source {
+                Source::Hosts => resolver.lookup_hosts_file(&host),
+                Source::Library => resolver.lookup_libc(&host).await,
                 Source::Dns => match dns::addresses(&host, &settings).await {
-                    Ok(found) => Some(sorted(found)).filter(|found| !found.is_empty()),
+                    Ok(addresses) => {
+                        Some(sorted(addresses)).filter(|addresses| !addresses.is_empty())
+                    }
                     Err(failure) => {
                         error = failure;
                         None
                     }
                 },
             };
-            if let Some(found) = found {
-                return Ok(found);
+            if let Some(addresses) = addresses {
+                return Ok(addresses);
             }
         }
         Err(error)

@@ -71,7 +71,7 @@ impl Settings {
     #[cfg(windows)]
     pub(crate) fn of_windows() -> Option<Self> {
         let (config, _) = hickory_resolver::system_conf::read_system_conf().ok()?;
-        let servers = config.name_servers.iter().map(|it| SocketAddr::new(it.ip, DNS_PORT));
+        let servers = config.name_servers.iter().map(|server| SocketAddr::new(server.ip, DNS_PORT));
         let search = config.search.iter().chain(&config.domain).map(|name| name.to_ascii());
         let search = search.filter(|domain| is_domain_name(domain)).collect();
         Some(Self { servers: servers.collect(), search, ..Self::parse("", DNS_PORT) })
@@ -89,7 +89,7 @@ mod tests {
                     options what ndots:99 timeout:0 attempts:4000000000 rotate use-vc single-request\n";
         let expected = Settings {
             servers: ["192.0.2.1:53", "[fe80::1%2]:53", "[::1]:53"]
-                .map(|it| it.parse().expect("an address"))
+                .map(|text| text.parse().expect("an address"))
                 .into(),
             search: vec!["a.test".to_owned(), "b.test.".to_owned()],
             ndots: 15,

@@ -15,7 +15,7 @@ pub(crate) enum Source {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Library {
     /// Nothing, as with musl.
-    Plain,
+    Basic,
     /// The names of the modules in `nsswitch.conf`, as with glibc.
     Modular,
     /// Names from settings that only the library knows, such as the servers of a VPN on macOS and
@@ -31,7 +31,7 @@ impl Library {
             .iter()
             .any(|name| std::env::var_os(name).is_some());
         if cfg!(target_env = "musl") {
-            Self::Plain
+            Self::Basic
         } else if cfg!(any(target_vendor = "apple", windows)) || is_overridden {
             Self::Opaque
         } else {
@@ -69,7 +69,7 @@ pub(crate) fn in_order(nsswitch: &str, library: Library) -> Vec<Source> {
     listed.push(Source::Library);
     let mut sources = Vec::new();
     for source in listed {
-        let is_useless = source == Source::Library && library == Library::Plain;
+        let is_useless = source == Source::Library && library == Library::Basic;
         if !is_useless && !sources.contains(&source) {
             sources.push(source);
         }
@@ -104,7 +104,7 @@ mod tests {
         ] {
             let text = format!("passwd: sss\n# hosts: nis\n{line}\n");
             assert_eq!(format!("{:?}", in_order(&text, Library::Modular)), modular, "{line}");
-            assert_eq!(format!("{:?}", in_order(&text, Library::Plain)), plain, "{line}");
+            assert_eq!(format!("{:?}", in_order(&text, Library::Basic)), plain, "{line}");
             assert_eq!(in_order(&text, Library::Opaque)[0], Source::Library);
         }
     }

@@ -105,8 +105,8 @@ async fn endpoints(
         Ok(records.into_iter().map(move |record| Endpoint { is_secure, record }))
     };
     match tokio::join!(look_up(true), look_up(false)) {
-        (Err(secure), Err(plain)) => Err(Error::Both(Box::new(secure), Box::new(plain))),
-        (secure, plain) => Ok([secure, plain].into_iter().flatten().flatten().collect()),
+        (Err(secure), Err(insecure)) => Err(Error::Both(Box::new(secure), Box::new(insecure))),
+        (secure, insecure) => Ok([secure, insecure].into_iter().flatten().flatten().collect()),
     }
 }
 
@@ -118,9 +118,9 @@ pub(crate) async fn records(
     let failed = |reason| Error::lookup(name, reason);
     let look_up =
         |(name, settings): (String, _)| async move { dns::services(&name, &settings).await };
-    let found = SERVICES.ask((name.to_owned(), settings.clone()), limit, look_up).await;
-    let found = found.map_err(failed)??;
-    let records = found.iter().filter_map(|data| match data {
+    let answers = SERVICES.lookup_shared((name.to_owned(), settings.clone()), limit, look_up).await;
+    let answers = answers.map_err(failed)??;
+    let records = answers.iter().filter_map(|data| match data {
         // The target "." says that the domain does not have the service.
         RData::SRV(data) if !data.target.is_root() => Some(record(data)),
         _ => None,
@@ -172,8 +172,8 @@ mod tests {
             ("_etcd-server-ssl-blue._tcp.a.test", record("e.test", 5)),
         ]);
         let urls = |service, domain, suffix| -> Vec<String> {
-            let found = wait(endpoints(&server, service, domain, suffix, Duration::MAX));
-            found.expect("endpoints").iter().map(Endpoint::url).collect()
+            let answers = wait(endpoints(&server, service, domain, suffix, Duration::MAX));
+            answers.expect("endpoints").iter().map(Endpoint::url).collect()
         };
         assert_eq!(
             urls("etcd-client", "a.test", ""),
@@ -183,14 +183,14 @@ mod tests {
     }
 
     #[test]
-    fn a_long_answer_arrives_over_tcp() {
+    fn a_long_response_arrives_over_tcp() {
         let expected: Vec<Record> = (0..200).map(|port| record("member.test", port)).collect();
         let server = server(expected.iter().map(|record| ("a.test", record.clone())));
         assert_eq!(wait(records(&server, "a.test", Duration::MAX)), Ok(expected));
     }
 
     #[test]
-    fn servers_are_asked_for_reserved_names() {
+    fn servers_are_queried_for_reserved_names() {
         for name in ["a.localhost", "a.invalid.", "a.local"] {
             let server = server([(name, record("b.test", 1))]);
             assert_eq!(wait(records(&server, name, Duration::MAX)), Ok(vec![record("b.test", 1)]));

@@ -12,10 +12,10 @@ use crate::{Error, Reason};
 /// `limit`, it goes on in one of the runtime's threads for blocking work.
 pub(crate) async fn addresses(host: &str, limit: Duration) -> Result<Vec<SocketAddr>, Error> {
     let reason = match timeout(limit, lookup_host((host, 0))).await {
-        Ok(Ok(found)) => {
-            let found: Vec<SocketAddr> = found.collect();
-            if !found.is_empty() {
-                return Ok(found);
+        Ok(Ok(addresses)) => {
+            let addresses: Vec<SocketAddr> = addresses.collect();
+            if !addresses.is_empty() {
+                return Ok(addresses);
             }
             Reason::NotFound
         }

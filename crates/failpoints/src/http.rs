@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::names::names;
-use crate::point::{ANSWERING, SetError, parse_list, set, status, unset};
+use crate::point::{RESPONSE_LOCK, SetError, parse_list, set, status, unset};
 
 /// Limits on the headers and the body of a request, in bytes.
 const HEAD_MAX: usize = 16 << 10;
@@ -15,29 +15,29 @@ const BODY_MAX: usize = 1 << 20;
 /// How long a read from a client may wait for data.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Listens on `address` and answers requests on threads of its own until the process exits.
+/// Listens on `address` and serves requests on threads of its own until the process exits.
 pub(crate) fn serve(address: &str) -> io::Result<()> {
     let listener = TcpListener::bind(address)?;
     thread::Builder::new().name("failpoints".to_owned()).spawn(move || {
         for stream in listener.incoming().flatten() {
             // Each connection has a thread, so that a slow client does not delay others.
-            drop(thread::Builder::new().spawn(move || drop(answer_one(stream))));
+            drop(thread::Builder::new().spawn(move || drop(serve_connection(stream))));
         }
     })?;
     Ok(())
 }
 
-/// Reads one request and answers it. Each connection serves one request.
-fn answer_one(mut stream: TcpStream) -> io::Result<()> {
+/// Reads one request and responds to it. Each connection serves one request.
+fn serve_connection(mut stream: TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
     let Some(request) = Request::read(&mut stream)? else {
-        return stream.write_all(Answer::text(400, "malformed request").to_bytes().as_slice());
+        return stream.write_all(Response::text(400, "malformed request").to_bytes().as_slice());
     };
     // A `panic` failpoint waits for this lock before it terminates the process, so that the
     // response is sent first.
-    let _answering = ANSWERING.lock();
-    let answer = answer(&request);
-    stream.write_all(&answer.to_bytes())?;
+    let _guard = RESPONSE_LOCK.lock();
+    let response = handle(&request);
+    stream.write_all(&response.to_bytes())?;
     stream.flush()?;
     stream.shutdown(Shutdown::Write)
 }
@@ -108,17 +108,17 @@ fn read_some(stream: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<usize> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Answer {
+struct Response {
     status: u16,
     body: String,
 }
 
-impl Answer {
+impl Response {
     fn text(status: u16, text: impl std::fmt::Display) -> Self {
         Self { status, body: format!("{text}\n") }
     }
 
-    fn done() -> Self {
+    fn no_content() -> Self {
         Self { status: 204, body: String::new() }
     }
 
@@ -146,9 +146,9 @@ impl Answer {
     }
 }
 
-fn answer(request: &Request) -> Answer {
+fn handle(request: &Request) -> Response {
     let Some(key) = request.target.strip_prefix('/') else {
-        return Answer::text(400, "malformed request URI");
+        return Response::text(400, "malformed request URI");
     };
     match request.method.as_str() {
         "PUT" => put(key, &request.body),
@@ -157,45 +157,47 @@ fn answer(request: &Request) -> Answer {
                 let terms = status(name).map(|(terms, _)| terms).unwrap_or_default();
                 format!("{name}={terms}\n")
             };
-            Answer { status: 200, body: names().map(line).collect() }
+            Response { status: 200, body: names().map(line).collect() }
         }
         "GET" => match key.strip_suffix("/count") {
             Some(name) => count(name),
             None => match status(key) {
-                Ok((terms, _)) => Answer::text(200, terms),
-                Err(err) => Answer::text(404, format_args!("failed to GET: {err}")),
+                Ok((terms, _)) => Response::text(200, terms),
+                Err(err) => Response::text(404, format_args!("failed to GET: {err}")),
             },
         },
         "DELETE" => match unset(key) {
-            Ok(()) => Answer::done(),
-            Err(err) => Answer::text(400, format_args!("failed to delete failpoint {err}")),
+            Ok(()) => Response::no_content(),
+            Err(err) => Response::text(400, format_args!("failed to delete failpoint {err}")),
         },
-        _ => Answer::text(405, "Method not allowed"),
+        _ => Response::text(405, "Method not allowed"),
     }
 }
 
-fn count(name: &str) -> Answer {
+fn count(name: &str) -> Response {
     match status(name) {
-        Ok((_, count)) => Answer { status: 200, body: count.to_string() },
-        Err(err @ SetError::NoSuchPoint) => Answer::text(404, format_args!("failed to GET: {err}")),
-        Err(err) => Answer::text(500, format_args!("failed to GET: {err}")),
+        Ok((_, count)) => Response { status: 200, body: count.to_string() },
+        Err(err @ SetError::NoSuchPoint) => {
+            Response::text(404, format_args!("failed to GET: {err}"))
+        }
+        Err(err) => Response::text(500, format_args!("failed to GET: {err}")),
     }
 }
 
 /// Sets one failpoint, or several if the name is `failpoints`.
-fn put(key: &str, body: &str) -> Answer {
+fn put(key: &str, body: &str) -> Response {
     let points = if key.eq_ignore_ascii_case("failpoints") {
         match parse_list(body) {
             Ok(points) => points,
-            Err(err) => return Answer::text(400, format_args!("fail to parse failpoint: {err}")),
+            Err(err) => return Response::text(400, format_args!("fail to parse failpoint: {err}")),
         }
     } else {
         vec![(key.to_owned(), body.to_owned())]
     };
     for (name, terms) in points {
         if let Err(err) = set(&name, &terms) {
-            return Answer::text(400, format_args!("fail to set failpoint: {err}"));
+            return Response::text(400, format_args!("fail to set failpoint: {err}"));
         }
     }
-    Answer::done()
+    Response::no_content()
 }

@@ -57,17 +57,17 @@ impl std::error::Error for StartError {}
 /// If `GOFAIL_FAILPOINTS` can't be parsed, or the server can't listen on the address. gofail
 /// terminates the process in these cases.
 pub fn start(variable: impl Fn(&str) -> Option<String>) -> Result<Vec<String>, StartError> {
-    let given = |name| variable(name).filter(|value| !value.is_empty());
-    let mut complaints = Vec::new();
-    if let Some(list) = given(GOFAIL_FAILPOINTS) {
+    let non_empty = |name| variable(name).filter(|value| !value.is_empty());
+    let mut warnings = Vec::new();
+    if let Some(list) = non_empty(GOFAIL_FAILPOINTS) {
         for (name, terms) in point::parse_list(&list).map_err(StartError::Parse)? {
             if let Err(err) = point::set(&name, &terms) {
-                complaints.push(format!("failed to enable \"{name}={terms}\" ({err})"));
+                warnings.push(format!("failed to enable \"{name}={terms}\" ({err})"));
             }
         }
     }
-    if let Some(address) = given(GOFAIL_HTTP) {
+    if let Some(address) = non_empty(GOFAIL_HTTP) {
         http::serve(&address).map_err(|err| StartError::Listen(address, err))?;
     }
-    Ok(complaints)
+    Ok(warnings)
 }

@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 
 use crate::EXIT_PANIC;
 use crate::names::find;
-use crate::terms::{Act, Terms, Value};
+use crate::terms::{Action, Terms, Value};
 
-/// Held while an HTTP request is answered. A `panic` takes it before it terminates the process, so
+/// Held while an HTTP request is served. A `panic` takes it before it terminates the process, so
 /// that the client that set the failpoint still gets its response.
-pub(crate) static ANSWERING: Mutex<()> = Mutex::new(());
+pub(crate) static RESPONSE_LOCK: Mutex<()> = Mutex::new(());
 
 /// A failpoint: a named place in the code where a test can make a thread sleep, fail or end the
 /// process.
@@ -73,7 +73,7 @@ impl Point {
             return None;
         }
         let terms = self.terms.lock().clone()?;
-        terms.evaluate(|act, value| self.perform(act, value))
+        terms.evaluate(|action, value| self.perform(action, value))
     }
 
     /// Like [`Point::reach`], for failpoints whose value is the text of an I/O error.
@@ -89,31 +89,31 @@ impl Point {
         clippy::print_stderr,
         reason = "prints to the test's output, as gofail does"
     )]
-    fn perform(&self, act: Act, value: &Value) -> Option<Value> {
-        match act {
-            Act::Off => None,
-            Act::Return => Some(value.clone()),
-            Act::Print => {
+    fn perform(&self, action: Action, value: &Value) -> Option<Value> {
+        match action {
+            Action::Off => None,
+            Action::Return => Some(value.clone()),
+            Action::Print => {
                 println!("failpoint print: {}", self.name);
                 None
             }
-            Act::Sleep => {
+            Action::Sleep => {
                 match value.duration() {
                     Some(duration) => std::thread::sleep(duration),
                     None => println!("failpoint: ignoring sleep({value}) on {}", self.name),
                 }
                 None
             }
-            Act::Panic => {
-                // Held until the process exits, so that no request is answered after this.
-                let _answering = ANSWERING.lock();
+            Action::Panic => {
+                // Held until the process exits, so that no request is served after this.
+                let _guard = RESPONSE_LOCK.lock();
                 match value {
                     Value::Unit => eprintln!("panic: failpoint panic: {}", self.name),
                     value => eprintln!("panic: failpoint panic: {value}"),
                 }
                 std::process::exit(EXIT_PANIC);
             }
-            Act::Break => {
+            Action::Break => {
                 break_into_debugger();
                 None
             }
@@ -123,9 +123,9 @@ impl Point {
 
 /// Starts gdb on this process and gives it three seconds to attach, as gofail does.
 fn break_into_debugger() {
-    let program = std::env::current_exe().unwrap_or_default();
+    let binary = std::env::current_exe().unwrap_or_default();
     let gdb =
-        std::process::Command::new("gdb").arg(program).arg(std::process::id().to_string()).spawn();
+        std::process::Command::new("gdb").arg(binary).arg(std::process::id().to_string()).spawn();
     if gdb.is_ok() {
         std::thread::sleep(std::time::Duration::from_secs(3));
     }

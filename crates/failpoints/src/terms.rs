@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 /// What a term does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     Off,
     Return,
     Sleep,
@@ -21,13 +21,13 @@ pub(crate) enum Act {
     Print,
 }
 
-const ACTS: [(&str, Act); 6] = [
-    ("off", Act::Off),
-    ("return", Act::Return),
-    ("sleep", Act::Sleep),
-    ("panic", Act::Panic),
-    ("break", Act::Break),
-    ("print", Act::Print),
+const ACTIONS: [(&str, Action); 6] = [
+    ("off", Action::Off),
+    ("return", Action::Return),
+    ("sleep", Action::Sleep),
+    ("panic", Action::Panic),
+    ("break", Action::Break),
+    ("print", Action::Print),
 ];
 
 /// The value in parentheses after an action.
@@ -49,7 +49,7 @@ impl fmt::Display for Value {
             Self::Unit => f.write_str("{}"),
             Self::Int(number) => write!(f, "{number}"),
             Self::Text(text) => f.write_str(text),
-            Self::Bool(truth) => write!(f, "{truth}"),
+            Self::Bool(value) => write!(f, "{value}"),
         }
     }
 }
@@ -77,7 +77,7 @@ enum Modifier {
 #[derive(Debug)]
 struct Term {
     modifiers: Vec<Modifier>,
-    act: Act,
+    action: Action,
     value: Value,
 }
 
@@ -94,14 +94,14 @@ impl Terms {
         let mut rest = text;
         let mut chain = Vec::new();
         while !rest.is_empty() {
-            let (term, behind) = parse_term(rest)?;
+            let (term, tail) = parse_term(rest)?;
             chain.push(term);
-            rest = if behind.is_empty() { behind } else { behind.strip_prefix("->")? };
+            rest = if tail.is_empty() { tail } else { tail.strip_prefix("->")? };
         }
-        let is_empty = chain.is_empty();
-        let terms =
-            Self { text: text.to_owned(), chain: Mutex::new(chain), count: AtomicU64::new(0) };
-        (!is_empty).then_some(terms)
+        if chain.is_empty() {
+            return None;
+        }
+        Some(Self { text: text.to_owned(), chain: Mutex::new(chain), count: AtomicU64::new(0) })
     }
 
     /// The terms as they were given.
@@ -117,7 +117,7 @@ impl Terms {
     /// Executes the first term whose modifiers allow it. Other threads wait until it is done.
     pub(crate) fn evaluate(
         &self,
-        perform: impl FnOnce(Act, &Value) -> Option<Value>,
+        perform: impl FnOnce(Action, &Value) -> Option<Value>,
     ) -> Option<Value> {
         let mut chain = self.chain.lock();
         let term = chain.iter_mut().find_map(|term| {
@@ -125,7 +125,7 @@ impl Terms {
             is_allowed.then_some(&*term)
         })?;
         self.count.fetch_add(1, Ordering::Relaxed);
-        perform(term.act, &term.value)
+        perform(term.action, &term.value)
     }
 }
 
@@ -133,8 +133,8 @@ impl Modifier {
     fn allows(&mut self) -> bool {
         match self {
             Self::Count(0) => false,
-            Self::Count(left) => {
-                *left -= 1;
+            Self::Count(remaining) => {
+                *remaining -= 1;
                 true
             }
             // Each new `RandomState` has different keys, so its hash serves as a random number.
@@ -148,26 +148,27 @@ impl Modifier {
 /// Parses one term; also returns the text after it.
 fn parse_term(text: &str) -> Option<(Term, &str)> {
     let (modifiers, rest) = parse_modifiers(text)?;
-    let (act, rest) = ACTS.iter().find_map(|(name, act)| Some((*act, rest.strip_prefix(name)?)))?;
+    let (action, rest) =
+        ACTIONS.iter().find_map(|(name, action)| Some((*action, rest.strip_prefix(name)?)))?;
     let (value, rest) = parse_value(rest)?;
-    Some((Term { modifiers, act, value }, rest))
+    Some((Term { modifiers, action, value }, rest))
 }
 
 fn parse_modifiers(mut text: &str) -> Option<(Vec<Modifier>, &str)> {
     let mut modifiers = Vec::new();
     loop {
         let len = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
-        let (number, behind) = text.split_at(len);
+        let (number, tail) = text.split_at(len);
         if number.is_empty() {
             return Some((modifiers, text));
         }
-        if let Some(behind) = behind.strip_prefix('*') {
+        if let Some(tail) = tail.strip_prefix('*') {
             modifiers.push(Modifier::Count(number.parse().ok()?));
-            text = behind;
+            text = tail;
         } else {
             // A decimal point is optional here: gofail requires one, but its documentation shows
             // percentages without it.
-            text = behind.strip_prefix('%')?;
+            text = tail.strip_prefix('%')?;
             modifiers.push(Modifier::Chance(number.parse::<f64>().ok()? / 100.0));
         }
     }
@@ -209,9 +210,9 @@ fn parse_duration(mut text: &str) -> Option<Duration> {
     let mut seconds = 0.0;
     while !text.is_empty() {
         let len = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
-        let (number, behind) = text.split_at(len);
+        let (number, tail) = text.split_at(len);
         let (unit, rest) =
-            UNITS.iter().find_map(|(name, unit)| Some((*unit, behind.strip_prefix(name)?)))?;
+            UNITS.iter().find_map(|(name, unit)| Some((*unit, tail.strip_prefix(name)?)))?;
         seconds += number.parse::<f64>().ok()? * unit;
         text = rest;
     }

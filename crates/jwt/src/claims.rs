@@ -42,52 +42,52 @@ fn object<'t, T: Deserialize<'t>>(text: &'t [u8]) -> Option<T> {
 
 /// The claims that matter. All others are ignored.
 #[derive(Deserialize)]
-struct Text {
+struct RawClaims {
     #[serde(default)]
-    username: Known<String>,
+    username: Claim<String>,
     #[serde(default)]
-    revision: Known<f64>,
+    revision: Claim<f64>,
     #[serde(default)]
-    exp: Known<f64>,
+    exp: Claim<f64>,
     #[serde(default)]
-    nbf: Known<f64>,
+    nbf: Claim<f64>,
 }
 
 /// A claim that may be missing or have the wrong type.
 #[derive(Default)]
-enum Known<T> {
+enum Claim<T> {
     #[default]
     Missing,
-    Wrong,
-    Is(T),
+    WrongType,
+    Value(T),
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Known<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Claim<T> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged)]
         enum Either<T> {
-            Is(T),
+            Value(T),
             Other(serde::de::IgnoredAny),
         }
         Ok(match Either::deserialize(deserializer)? {
-            Either::Is(value) => Self::Is(value),
-            Either::Other(_) => Self::Wrong,
+            Either::Value(value) => Self::Value(value),
+            Either::Other(_) => Self::WrongType,
         })
     }
 }
 
 /// Returns the user's name, without checking the other claims.
 pub(crate) fn username(claims: &[u8]) -> Option<String> {
-    match object::<Text>(claims)?.username {
-        Known::Is(username) => Some(username),
-        Known::Missing | Known::Wrong => None,
+    match object::<RawClaims>(claims)?.username {
+        Claim::Value(username) => Some(username),
+        Claim::Missing | Claim::WrongType => None,
     }
 }
 
 /// Checks and returns the claims. `now` is the time since the Unix epoch.
 pub(crate) fn decode(claims: &[u8], now: Duration) -> Result<Claims, TokenError> {
-    let claims: Text = object(claims).ok_or(TokenError::Claims)?;
+    let claims: RawClaims = object(claims).ok_or(TokenError::Claims)?;
     let remaining = match date("exp", &claims.exp)? {
         None => None,
         Some(expires) => match expires.checked_sub(now) {
@@ -95,24 +95,24 @@ pub(crate) fn decode(claims: &[u8], now: Duration) -> Result<Claims, TokenError>
             _ => return Err(TokenError::Expired),
         },
     };
-    if date("nbf", &claims.nbf)?.is_some_and(|begin| now < begin) {
+    if date("nbf", &claims.nbf)?.is_some_and(|not_before| now < not_before) {
         return Err(TokenError::NotYetValid);
     }
-    let Known::Is(username) = claims.username else { return Err(TokenError::Username) };
-    let Known::Is(revision) = claims.revision else { return Err(TokenError::Revision) };
+    let Claim::Value(username) = claims.username else { return Err(TokenError::Username) };
+    let Claim::Value(revision) = claims.revision else { return Err(TokenError::Revision) };
     // A fraction is cut off. A negative number becomes a revision that is never reached.
     let revision = if revision < 0.0 { u64::MAX } else { revision as u64 };
     Ok(Claims { username, revision, remaining })
 }
 
 /// Parses a date in seconds since the Unix epoch, without its fraction; 0 counts as a missing date.
-fn date(name: &'static str, claim: &Known<f64>) -> Result<Option<Duration>, TokenError> {
+fn date(name: &'static str, claim: &Claim<f64>) -> Result<Option<Duration>, TokenError> {
     match claim {
-        Known::Missing => Ok(None),
-        Known::Wrong => Err(TokenError::Date(name)),
-        Known::Is(0.0) => Ok(None),
+        Claim::Missing => Ok(None),
+        Claim::WrongType => Err(TokenError::Date(name)),
+        Claim::Value(0.0) => Ok(None),
         // Go's integer overflow turns a date beyond 63 bits into one in the distant past.
-        Known::Is(seconds) if *seconds >= i64::MAX as f64 => Ok(Some(Duration::ZERO)),
-        Known::Is(seconds) => Ok(Some(Duration::from_secs(*seconds as u64))),
+        Claim::Value(seconds) if *seconds >= i64::MAX as f64 => Ok(Some(Duration::ZERO)),
+        Claim::Value(seconds) => Ok(Some(Duration::from_secs(*seconds as u64))),
     }
 }

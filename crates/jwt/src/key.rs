@@ -23,13 +23,13 @@ pub enum KeyError {
     PublicPem,
     /// The private key is malformed or encrypted, or belongs to another method.
     #[error(
-        "key is not a valid {family} private key: {0} needs {need}, not encrypted",
+        "key is not a valid {family} private key: {0} needs {required_key}, not encrypted",
         family = family(*.0),
-        need = need(*.0)
+        required_key = required_key(*.0)
     )]
     Private(Method),
     /// The public key is malformed or belongs to another method.
-    #[error("key is not a valid {family} public key: {0} needs {need}", family = family(*.0), need = need(*.0))]
+    #[error("key is not a valid {family} public key: {0} needs {required_key}", family = family(*.0), required_key = required_key(*.0))]
     Public(Method),
     /// The keys belong to different pairs.
     #[error("auth: public and private keys don't match")]
@@ -53,7 +53,7 @@ fn family(method: Method) -> &'static str {
 }
 
 /// The kind of key that a method needs.
-fn need(method: Method) -> &'static str {
+fn required_key(method: Method) -> &'static str {
     match method.family() {
         Family::Hmac(_) => "a secret",
         Family::Rsa { .. } => "an RSA key of 2048 to 8192 bits",
@@ -172,12 +172,14 @@ impl Key {
             }
             None => None,
         };
-        let own = match &signer {
+        let derived = match &signer {
             Some(signer) => Some(signer.public_key(verifier).ok_or(KeyError::Private(method))?),
             None => None,
         };
-        let verifier = match (own, public) {
-            (Some(own), Some(public)) if !is_same(&own, &public) => return Err(KeyError::Mismatch),
+        let verifier = match (derived, public) {
+            (Some(derived), Some(public)) if !is_same(&derived, &public) => {
+                return Err(KeyError::Mismatch);
+            }
             (Some(key), _) | (None, Some(key)) => key,
             (None, None) => return Err(KeyError::Missing),
         };

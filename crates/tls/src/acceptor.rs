@@ -57,7 +57,7 @@ pub struct Acceptor {
     /// An in-progress handshake keeps the value that it started with.
     shared: Arc<Mutex<Arc<Shared>>>,
     timeout: Duration,
-    checks_origin: bool,
+    checks_client_san: bool,
 }
 
 struct Shared {
@@ -88,7 +88,7 @@ impl Current {
     ) -> Result<Self, Error> {
         let sessions = Arc::<Sessions>::default();
         let verifier = client_verifier(options, authorities.clone(), Arc::clone(&sessions));
-        let ticketer = Ticketer::new().map_err(unusable)?;
+        let ticketer = Ticketer::new().map_err(config_error)?;
         let config_with = |provider: CryptoProvider| -> Result<ServerConfig, Error> {
             let mut config =
                 base_config(options, protocols, identity, provider, Arc::clone(&verifier))?;
@@ -186,7 +186,7 @@ impl Acceptor {
         let shared =
             Shared { options: options.clone(), protocols, identity, authorities, revoked, current };
         let shared = Arc::new(Mutex::new(Arc::new(shared)));
-        Ok(Self { shared, timeout: HANDSHAKE_TIMEOUT, checks_origin: false })
+        Ok(Self { shared, timeout: HANDSHAKE_TIMEOUT, checks_client_san: false })
     }
 
     /// Switches this acceptor and its clones to the files and options of `other`, starting with the
@@ -218,7 +218,7 @@ impl Acceptor {
     /// for peers, unless the options disable the check.
     #[must_use]
     pub fn checking_origin(self) -> Self {
-        Self { checks_origin: !self.shared().options.skip_client_san_verification, ..self }
+        Self { checks_client_san: !self.shared().options.skip_client_san_verification, ..self }
     }
 
     /// Changes the timeout for the handshake.
@@ -233,18 +233,18 @@ impl Acceptor {
     /// # Errors
     /// If the client is rejected.
     pub async fn accept<S: Socket>(&self, mut socket: S) -> Result<Stream<S>, Refused> {
-        let refused = |error| Refused { server_name: String::new(), names: None, error };
+        let rejected = |error| Refused { server_name: String::new(), names: None, error };
         let deadline = Instant::now() + self.timeout;
         match tokio::time::timeout_at(deadline, socket.first_byte()).await {
             Ok(Ok(Some(HANDSHAKE))) => {}
             Ok(Ok(Some(_))) => {
                 // Unread input would make the kernel reset the connection, where etcd closes it.
                 let _ = socket.read(&mut [0; UNREAD_MAX]).await;
-                return Err(refused(io::Error::other(NO_HANDSHAKE)));
+                return Err(rejected(io::Error::other(NO_HANDSHAKE)));
             }
-            Ok(Ok(None)) => return Err(refused(translate(io::ErrorKind::UnexpectedEof.into()))),
-            Ok(Err(error)) => return Err(refused(error)),
-            Err(_) => return Err(refused(timed_out())),
+            Ok(Ok(None)) => return Err(rejected(translate(io::ErrorKind::UnexpectedEof.into()))),
+            Ok(Err(error)) => return Err(rejected(error)),
+            Err(_) => return Err(rejected(timed_out())),
         }
         // The state of a handshake takes memory, so it is allocated only now that the client has
         // sent something.
@@ -268,7 +268,8 @@ impl Acceptor {
             Ok(stream) => stream,
             Err(error) => return Err(Refused { server_name, names: None, error }),
         };
-        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let (socket, connection) = stream.get_ref();
+        let chain = connection.peer_certificates().unwrap_or_default();
         let Some(leaf) = chain.first() else { return Ok(Stream::new(stream.into(), None)) };
         let certificate = match Certificate::parse(leaf) {
             Ok(certificate) => certificate,
@@ -276,12 +277,12 @@ impl Acceptor {
                 return Err(Refused { server_name, names: None, error: io::Error::other(error) });
             }
         };
-        let from = stream.get_ref().0.address();
+        let from = socket.address();
         match self.check(&shared, chain, &certificate, from, deadline).await {
             Ok(()) => Ok(Stream::new(stream.into(), Some(certificate.common_name()))),
             Err(text) => {
-                if stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed) {
-                    shared.forget_sessions();
+                if connection.handshake_kind() == Some(HandshakeKind::Resumed) {
+                    shared.invalidate_sessions();
                 }
                 let names =
                     Some((certificate.addresses().to_vec(), certificate.dns_names().to_vec()));
@@ -296,10 +297,10 @@ impl Acceptor {
         server_name: &mut String,
     ) -> io::Result<tokio_rustls::server::TlsStream<S>> {
         let hello = match hello::read(&mut socket).await? {
-            Hello::Usual(accepted) => StartHandshake::from_parts(*accepted, socket),
-            Hello::OddName(received) => {
-                let config = shared.config_for_odd_name().map_err(io::Error::other)?;
-                let accepting = hello::accept_odd_name(socket, &received, config, server_name);
+            Hello::Valid(accepted) => StartHandshake::from_parts(*accepted, socket),
+            Hello::InvalidSni(received) => {
+                let config = shared.config_for_invalid_sni().map_err(io::Error::other)?;
+                let accepting = hello::accept_invalid_sni(socket, &received, config, server_name);
                 return Box::pin(accepting).await;
             }
         };
@@ -321,7 +322,7 @@ impl Acceptor {
         from: Option<IpAddr>,
         deadline: Instant,
     ) -> Result<(), String> {
-        if self.checks_origin
+        if self.checks_client_san
             && let Some(from) = from
         {
             origin::check(certificate, from.to_canonical(), &origin::System { deadline }).await?;
@@ -339,7 +340,7 @@ impl Shared {
     /// Prevents all existing sessions from being resumed. A resumed session keeps the certificate
     /// of its first handshake; if that is rejected now, the client may have a new one, and must be
     /// asked for it.
-    fn forget_sessions(&self) {
+    fn invalidate_sessions(&self) {
         self.current.lock().authorities = None;
     }
 
@@ -351,7 +352,7 @@ impl Shared {
         };
         let trusted = authorities.get();
         let mut current = self.current.lock();
-        if !current.authorities.as_ref().is_some_and(|then| Arc::ptr_eq(then, &trusted))
+        if !current.authorities.as_ref().is_some_and(|previous| Arc::ptr_eq(previous, &trusted))
             || !current.sessions.may_resume(now)
         {
             *current = Current::new(&self.options, &self.protocols, &self.identity, Some(trusted))?;
@@ -359,9 +360,9 @@ impl Shared {
         Ok(current.config(offered))
     }
 
-    /// A configuration for one handshake of [`hello::accept_odd_name`]. Its session cannot be
+    /// A configuration for one handshake of [`hello::accept_invalid_sni`]. Its session cannot be
     /// resumed.
-    fn config_for_odd_name(&self) -> Result<Arc<ServerConfig>, Error> {
+    fn config_for_invalid_sni(&self) -> Result<Arc<ServerConfig>, Error> {
         let Self { options, protocols, identity, .. } = self;
         let verifier =
             client_verifier(options, self.authorities.as_ref().map(Bundle::get), Arc::default());
@@ -397,14 +398,14 @@ fn base_config(
 ) -> Result<ServerConfig, Error> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&options.versions()?)
-        .map_err(unusable)?
+        .map_err(config_error)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::clone(identity) as Arc<dyn ResolvesServerCert>);
     config.alpn_protocols = protocols.to_vec();
     Ok(config)
 }
 
-fn unusable(error: rustls::Error) -> Error {
+fn config_error(error: rustls::Error) -> Error {
     Error::Options(format!("tls: {error}"))
 }
 

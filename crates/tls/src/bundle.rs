@@ -25,12 +25,12 @@ impl Bundle {
     pub(crate) fn read(options: &Options) -> Result<Option<Self>, Error> {
         let Some(path) = options.trusted_ca.clone() else { return Ok(None) };
         let sources = Sources::new(options, &[&path], PEM_BYTES_MAX)?;
-        let reported = path.clone();
+        let report_path = path.clone();
         let parse =
             move |contents: &[&[u8]]| parse(&path, contents.first().copied().unwrap_or_default());
         let report = move |error: &Error| {
             warn!(
-                "trusted-ca-file" = %reported.display(),
+                "trusted-ca-file" = %report_path.display(),
                 %error,
                 "failed to load the CA bundle; the one that was read before stays in use"
             );

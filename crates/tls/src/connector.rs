@@ -41,7 +41,7 @@ struct Inner {
 /// a server's certificate expires.
 struct Current {
     authorities: Option<Arc<Authorities>>,
-    own: Option<Arc<CertifiedKey>>,
+    local_cert: Option<Arc<CertifiedKey>>,
     sessions: Arc<Sessions>,
     config: Arc<ClientConfig>,
 }
@@ -110,8 +110,8 @@ impl Connector {
     /// client sends no token.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {
-        let own = self.inner().identity.as_ref()?.get();
-        let name = Certificate::parse(own.cert.first()?).ok()?.common_name().to_owned();
+        let local_cert = self.inner().identity.as_ref()?.get();
+        let name = Certificate::parse(local_cert.cert.first()?).ok()?.common_name().to_owned();
         (!name.is_empty()).then_some(name)
     }
 
@@ -171,11 +171,11 @@ impl Inner {
     /// The configuration for the current contents of the files.
     fn config(&self, now: UnixTime) -> Result<Arc<ClientConfig>, Error> {
         let authorities = self.trust.authorities();
-        let own = self.identity.as_ref().map(|identity| identity.get());
+        let local_cert = self.identity.as_ref().map(|identity| identity.get());
         let mut current = self.config.lock();
         if let Some(current) = &*current
             && is_same(&current.authorities, &authorities)
-            && is_same(&current.own, &own)
+            && is_same(&current.local_cert, &local_cert)
             && current.sessions.may_resume(now)
         {
             return Ok(Arc::clone(&current.config));
@@ -190,7 +190,7 @@ impl Inner {
             None,
             Arc::clone(&sessions),
         )?;
-        *current = Some(Current { authorities, own, sessions, config: Arc::clone(&config) });
+        *current = Some(Current { authorities, local_cert, sessions, config: Arc::clone(&config) });
         Ok(config)
     }
 
@@ -239,28 +239,31 @@ fn client_config(
 /// The certificate that a client presents: its own, or that of the server to which it belongs.
 fn client_identity(options: &Options) -> Result<Option<Identity>, Error> {
     check_pairs(options)?;
-    let own = options.client_cert.as_ref().zip(options.client_key.as_ref());
-    let servers = options.cert.as_ref().zip(options.key.as_ref());
-    own.or(servers).map(|(cert, key)| Identity::read(options, (cert, key), "client")).transpose()
+    let client_pair = options.client_cert.as_ref().zip(options.client_key.as_ref());
+    let server_pair = options.cert.as_ref().zip(options.key.as_ref());
+    client_pair
+        .or(server_pair)
+        .map(|(cert, key)| Identity::read(options, (cert, key), "client"))
+        .transpose()
 }
 
 /// Checks that each certificate comes with its key. The errors are etcd's.
 pub(crate) fn check_pairs(options: &Options) -> Result<(), Error> {
-    let shown = |path: &Option<std::path::PathBuf>| {
+    let display = |path: &Option<std::path::PathBuf>| {
         path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
     };
     if options.cert.is_some() != options.key.is_some() {
         return Err(Error::Options(format!(
             "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-            shown(&options.key),
-            shown(&options.cert)
+            display(&options.key),
+            display(&options.cert)
         )));
     }
     if options.client_cert.is_some() != options.client_key.is_some() {
         return Err(Error::Options(format!(
             "ClientKeyFile and ClientCertFile must both be present or both absent: key: {}, cert: {}]",
-            shown(&options.client_key),
-            shown(&options.client_cert)
+            display(&options.client_key),
+            display(&options.client_cert)
         )));
     }
     Ok(())

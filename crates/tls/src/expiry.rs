@@ -24,8 +24,8 @@ const REPORTED_MAX: usize = 200;
 pub struct Expiry {
     /// The file with the certificate.
     pub file: PathBuf,
-    /// Its place among the certificates of the file, from 1. In a CA bundle, repeated ones do not
-    /// count.
+    /// Its position among the certificates of the file, from 1. In a CA bundle, repeated ones do
+    /// not count.
     pub position: usize,
     /// `own` for this side's certificate, `intermediate` for those that follow it, `authority` for
     /// those of the CA bundle.
@@ -48,8 +48,8 @@ impl Expiry {
         if !self.is_soon() {
             return;
         }
-        let left = self.not_after.saturating_sub(Timestamp::now().as_second());
-        let message = match left {
+        let remaining = self.not_after.saturating_sub(Timestamp::now().as_second());
+        let message = match remaining {
             ..0 => "certificate has expired; replace the file",
             _ => "certificate expires within 30 days; replace the file",
         };
@@ -59,7 +59,7 @@ impl Expiry {
             kind = self.kind,
             "common-name" = self.common_name,
             "not-after" = Timestamp::from_second(self.not_after).ok().map(|end| end.to_string()),
-            "days-left" = left / DAY_SECONDS,
+            "days-left" = remaining / DAY_SECONDS,
             "{message}"
         );
     }
@@ -76,7 +76,8 @@ impl Options {
         let text = self.read_file(cert)?;
         let first =
             gotext::pem::blocks(&text).find_map(|block| Certificate::parse(&block.bytes).ok());
-        let checked = first.map_or(Ok(()), |it| it.validity().check(Timestamp::now().as_second()));
+        let checked =
+            first.map_or(Ok(()), |leaf| leaf.validity().check(Timestamp::now().as_second()));
         checked.map_err(|error| Error::content(cert, error.to_string()))
     }
 }
@@ -98,8 +99,10 @@ pub(crate) fn of_file(
         common_name: certificate.common_name().to_owned(),
         not_after: certificate.validity().not_after,
     };
-    let mut expiries: Vec<Expiry> =
-        (1..).zip(certificates).map(|(position, it)| expiry(position, it.borrow())).collect();
+    let mut expiries: Vec<Expiry> = (1..)
+        .zip(certificates)
+        .map(|(position, certificate)| expiry(position, certificate.borrow()))
+        .collect();
     expiries.sort_by_key(|expiry| expiry.not_after);
     expiries.truncate(REPORTED_MAX);
     expiries

@@ -32,20 +32,20 @@ impl Failure {
     /// timeout or a reset connection.
     #[must_use]
     pub fn of(error: &io::Error) -> Option<Self> {
-        error.get_ref()?.downcast_ref::<Explained>()?.failure
+        error.get_ref()?.downcast_ref::<TranslatedError>()?.failure
     }
 }
 
 /// The contents of a connection's `io::Error`.
 #[derive(thiserror::Error)]
 #[error("{text}")]
-pub(crate) struct Explained {
+pub(crate) struct TranslatedError {
     pub(crate) text: String,
     pub(crate) failure: Option<Failure>,
 }
 
 /// Prints only the message, as an `io::Error` that was made from one does.
-impl fmt::Debug for Explained {
+impl fmt::Debug for TranslatedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.text.fmt(f)
     }

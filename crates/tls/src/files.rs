@@ -59,9 +59,9 @@ impl Pipes {
             Err(_) => None,
         };
         let mut pipes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = pipes.iter().find(|pipe| pipe.path == path);
+        let by_path = pipes.iter().find(|pipe| pipe.path == path);
         let is_same = |pipe: &&Pipe| pipe.id.is_some() && Some(pipe.id) == id;
-        let contents = match known.or_else(|| pipes.iter().find(is_same)) {
+        let contents = match by_path.or_else(|| pipes.iter().find(is_same)) {
             Some(pipe) => pipe.contents.clone(),
             None => {
                 let id = id?;

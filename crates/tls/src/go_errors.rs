@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
-use x509::Error as Distrust;
+use x509::Error as VerifyError;
 use x509::Validity;
 
 use crate::authorities::Authorities;
-use crate::failure::{Explained, Failure};
+use crate::failure::{Failure, TranslatedError};
 use crate::sessions::seconds;
 
 /// Go's prefix for errors about certificates.
@@ -19,93 +19,95 @@ const VERIFY: &str = "tls: failed to verify certificate: ";
 pub(crate) const NO_HANDSHAKE: &str = "tls: first record does not look like a TLS handshake";
 
 /// The error of a server that rejects a client's certificate, for which it sends Go's alert.
-pub(crate) fn refuse_client(error: &Distrust, authorities: &Authorities) -> Error {
+pub(crate) fn reject_client(error: &VerifyError, authorities: &Authorities) -> Error {
     let at = |seconds: i64| {
         UnixTime::since_unix_epoch(Duration::from_secs(seconds.max(0).unsigned_abs()))
     };
     match *error {
-        Distrust::Malformed(_) => {
-            refuse(format!("tls: failed to parse client certificate: {error}"))
+        VerifyError::Malformed(_) => {
+            reject(format!("tls: failed to parse client certificate: {error}"))
         }
-        Distrust::UnknownAuthority => CertificateError::UnknownIssuer.into(),
+        VerifyError::UnknownAuthority => CertificateError::UnknownIssuer.into(),
         // DIFF(etcd): Go sends this alert for the other causes, too. rustls has no error for it
         // that keeps a message.
-        Distrust::RefusedAuthority { ref cause, .. }
-            if matches!(**cause, Distrust::WrongSignature(_)) =>
+        VerifyError::RefusedAuthority { ref cause, .. }
+            if matches!(**cause, VerifyError::WrongSignature(_)) =>
         {
             CertificateError::UnknownIssuer.into()
         }
-        Distrust::Expired { now, validity: Validity { not_before, .. } } if now < not_before => {
+        VerifyError::Expired { now, validity: Validity { not_before, .. } } if now < not_before => {
             CertificateError::NotValidYetContext { time: at(now), not_before: at(not_before) }
                 .into()
         }
-        Distrust::Expired { now, validity: Validity { not_after, .. } } => {
+        VerifyError::Expired { now, validity: Validity { not_after, .. } } => {
             CertificateError::ExpiredContext { time: at(now), not_after: at(not_after) }.into()
         }
-        _ => refuse_with_advice(error, authorities),
+        _ => reject_with_advice(error, authorities),
     }
 }
 
 /// The error of a client that rejects a server's certificate. It sends "bad certificate" for any
 /// reason.
-pub(crate) fn refuse_server(error: &Distrust, authorities: &Authorities) -> Error {
+pub(crate) fn reject_server(error: &VerifyError, authorities: &Authorities) -> Error {
     match error {
-        Distrust::Malformed(_) => {
-            refuse(format!("tls: failed to parse certificate from server: {error}"))
+        VerifyError::Malformed(_) => {
+            reject(format!("tls: failed to parse certificate from server: {error}"))
         }
-        _ => refuse_with_advice(error, authorities),
+        _ => reject_with_advice(error, authorities),
     }
 }
 
 /// Says what to do about short keys and insecure signatures, and names the bundle if the key is
 /// there.
-fn refuse_with_advice(error: &Distrust, authorities: &Authorities) -> Error {
+fn reject_with_advice(error: &VerifyError, authorities: &Authorities) -> Error {
     let is_trusted = || {
         let mut roots = authorities.roots.certificates().iter();
         roots.any(|root| root.check_key_size().as_ref() == Err(error))
     };
     let advice = match (error, &authorities.file) {
-        (Distrust::ShortKey { .. }, Some(file)) if is_trusted() => {
+        (VerifyError::ShortKey { .. }, Some(file)) if is_trusted() => {
             format!("; replace that authority in {}", file.display())
         }
-        (Distrust::ShortKey { .. }, _) => "; the other side needs a new key and certificate".to_owned(),
-        (Distrust::RefusedAuthority { cause, .. }, _) if matches!(**cause, Distrust::InsecureAlgorithm(_)) => {
+        (VerifyError::ShortKey { .. }, _) => "; the other side needs a new key and certificate".to_owned(),
+        (VerifyError::RefusedAuthority { cause, .. }, _) if matches!(**cause, VerifyError::InsecureAlgorithm(_)) => {
             "; signatures with SHA-1 or MD5 are refused, so have the certificate signed again with SHA-256".to_owned()
         }
         _ => String::new(),
     };
     let failure = match error {
-        Distrust::UnknownAuthority | Distrust::RefusedAuthority { .. } => Failure::UnknownAuthority,
-        Distrust::Expired { .. } => Failure::Expired,
-        Distrust::WrongHost(_) => Failure::WrongHost,
+        VerifyError::UnknownAuthority | VerifyError::RefusedAuthority { .. } => {
+            Failure::UnknownAuthority
+        }
+        VerifyError::Expired { .. } => Failure::Expired,
+        VerifyError::WrongHost(_) => Failure::WrongHost,
         _ => Failure::InvalidCertificate,
     };
-    refuse_as(mark(failure), format!("{VERIFY}{error}{advice}"))
+    reject_as(marker_name(failure), format!("{VERIFY}{error}{advice}"))
 }
 
 /// An error with this message, for which the remote peer gets the alert "bad certificate".
-pub(crate) fn refuse(text: String) -> Error {
-    refuse_as(Ipv4Addr::BROADCAST.into(), text)
+pub(crate) fn reject(text: String) -> Error {
+    reject_as(Ipv4Addr::BROADCAST.into(), text)
 }
 
 /// rustls has no error with the alert "bad certificate" that keeps a message and a cause. So both
 /// are stored in the fields of its error for wrong names, which does not occur otherwise, because
 /// this crate compares the names itself.
-fn refuse_as(mark: ServerName<'static>, text: String) -> Error {
-    CertificateError::NotValidForNameContext { expected: mark, presented: vec![text] }.into()
+fn reject_as(marker_name: ServerName<'static>, text: String) -> Error {
+    CertificateError::NotValidForNameContext { expected: marker_name, presented: vec![text] }.into()
 }
 
-/// The name that stands for a cause in an error of [`refuse_as`].
-fn mark(failure: Failure) -> ServerName<'static> {
+/// The name that stands for a cause in an error of [`reject_as`].
+fn marker_name(failure: Failure) -> ServerName<'static> {
     Ipv4Addr::from_bits(failure as u32).into()
 }
 
 /// Replaces a connection error's message with Go's, and adds its cause; the kind stays.
 pub(crate) fn translate(error: io::Error) -> io::Error {
     let explained = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        Some(error) => Explained { text: message(error), failure: failure(error) },
+        Some(error) => TranslatedError { text: message(error), failure: failure(error) },
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
-            Explained { text: "EOF".to_owned(), failure: Some(Failure::Closed) }
+            TranslatedError { text: "EOF".to_owned(), failure: Some(Failure::Closed) }
         }
         None => return error,
     };
@@ -119,7 +121,7 @@ fn failure(error: &Error) -> Option<Failure> {
             expected, ..
         }) => {
             let marked = [F::UnknownAuthority, F::Expired, F::WrongHost, F::InvalidCertificate];
-            marked.into_iter().find(|failure| mark(*failure) == *expected)
+            marked.into_iter().find(|failure| marker_name(*failure) == *expected)
         }
         Error::AlertReceived(AlertDescription::CertificateRequired) => Some(F::CertificateRequired),
         Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
@@ -137,7 +139,7 @@ fn message(error: &Error) -> String {
             presented, ..
         }) => presented.concat(),
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            format!("{VERIFY}{}", Distrust::UnknownAuthority)
+            format!("{VERIFY}{}", VerifyError::UnknownAuthority)
         }
         Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
             expired(*time, Validity { not_after: seconds(*not_after), ..Validity::ALWAYS })
@@ -174,7 +176,7 @@ fn message(error: &Error) -> String {
 }
 
 fn expired(now: UnixTime, validity: Validity) -> String {
-    format!("{VERIFY}{}", Distrust::Expired { now: seconds(now), validity })
+    format!("{VERIFY}{}", VerifyError::Expired { now: seconds(now), validity })
 }
 
 /// Go's messages for alerts.

@@ -34,7 +34,7 @@ impl Identity {
     ) -> Result<Self, Error> {
         let sources = Sources::new(options, &[cert, key], PEM_BYTES_MAX)?;
         let paths = (cert.to_owned(), key.to_owned());
-        let reported = paths.clone();
+        let (cert_path, key_path) = paths.clone();
         let parse = move |contents: &[&[u8]]| {
             let ((cert, key), [cert_pem, key_pem]) = (&paths, contents) else {
                 return Err(Error::Options("tls: a certificate needs two files".to_owned()));
@@ -45,7 +45,7 @@ impl Identity {
             }
             Ok(pair)
         };
-        let report = move |error: &Error| report(error, role, &reported.0, &reported.1);
+        let report = move |error: &Error| report(error, role, &cert_path, &key_path);
         Ok(Self { cert: cert.to_owned(), pair: Reloaded::read(sources, parse, report)? })
     }
 

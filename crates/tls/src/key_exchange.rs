@@ -85,9 +85,9 @@ mod tests {
             ("tlsmlkem=0,tlsmlkem=1", [true, true]),
             ("tlsmlkem,tlsmlkem=00,xtlsmlkem=0,,", [true, true]),
         ] {
-            let usual = CryptoProvider { kx_groups: groups_under(godebug), ..default_provider() };
-            assert!(has_any(&usual, &[NamedGroup::X25519]), "{godebug}");
-            let strict = requiring_hybrids(usual);
+            let inner = CryptoProvider { kx_groups: groups_under(godebug), ..default_provider() };
+            assert!(has_any(&inner, &[NamedGroup::X25519]), "{godebug}");
+            let strict = requiring_hybrids(inner);
             let found = hybrids.map(|hybrid| has_any(&strict, &[NamedGroup::X25519, hybrid]));
             assert_eq!(found, expected, "{godebug}");
         }

@@ -76,7 +76,10 @@ fn check_size(leaf: &Certificate, cert: &Path) -> Result<(), String> {
 pub(crate) fn weak_signature(cert: &Path, chain: &[CertificateDer<'_>]) -> Option<String> {
     let algorithm = |der: &CertificateDer<'_>| {
         // The signature of a self-signed certificate is never checked.
-        Certificate::parse(der).ok().filter(|it| !it.is_self_issued())?.insecure_algorithm()
+        Certificate::parse(der)
+            .ok()
+            .filter(|certificate| !certificate.is_self_issued())?
+            .insecure_algorithm()
     };
     let (position, algorithm) =
         (1..).zip(chain).find_map(|(at, der)| Some((at, algorithm(der)?)))?;

@@ -230,8 +230,8 @@ impl Options {
             return Err(Error::Options("min version is greater than max version".to_owned()));
         }
         let all = [(Version::V12, &version::TLS12), (Version::V13, &version::TLS13)];
-        let wanted = all.into_iter().filter(|(version, _)| (min..=max).contains(version));
-        Ok(wanted.map(|(_, version)| version).collect())
+        let enabled = all.into_iter().filter(|(version, _)| (min..=max).contains(version));
+        Ok(enabled.map(|(_, version)| version).collect())
     }
 }
 

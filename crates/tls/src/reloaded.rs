@@ -15,7 +15,7 @@ use crate::{Error, Options};
 
 /// A file that changed within this time before it was read may change again without getting a new
 /// time stamp.
-const SETTLED_SECONDS: i64 = 2;
+const STABLE_SECONDS: i64 = 2;
 /// Files up to this size are read for every handshake until they have settled. Larger ones are read
 /// once more afterwards.
 const REREAD_BYTES_MAX: u64 = 1 << 20;
@@ -45,11 +45,11 @@ pub(crate) struct Reloaded<T> {
 struct State<T> {
     value: Arc<T>,
     stamps: Vec<Option<Stamp>>,
-    /// Whether equal stamps mean equal contents.
-    is_settled: bool,
-    contents: u64,
+    /// Whether the files are old enough that equal stamps mean equal contents.
+    is_stable: bool,
+    digest: u64,
     /// How many malformed PEM blocks each file had when the value was parsed.
-    damaged: Vec<usize>,
+    malformed_blocks: Vec<usize>,
 }
 
 /// Metadata that distinguishes two versions of a file.
@@ -89,15 +89,21 @@ impl<T> Reloaded<T> {
         fallback: impl Fn(Error) -> Result<T, Error>,
     ) -> Result<Self, Error> {
         let stamps = sources.stamps();
-        let is_settled = is_settled(&stamps);
+        let is_stable = is_stable(&stamps);
         let read = sources.read();
-        let contents = digest(&read);
-        let damaged = read.as_deref().map(count_corrupted).unwrap_or_default();
+        let initial_digest = digest(&read);
+        let malformed_blocks = read.as_deref().map(count_malformed_blocks).unwrap_or_default();
         let value = Arc::new(read.and_then(|read| parse(&slices(&read))).or_else(fallback)?);
-        if let Err(error) = sources.check_corruption(&damaged, &[]) {
+        if let Err(error) = sources.check_malformed_blocks(&malformed_blocks, &[]) {
             warn!(%error, "skipping a part of a TLS file");
         }
-        let state = Mutex::new(State { value, stamps, is_settled, contents, damaged });
+        let state = Mutex::new(State {
+            value,
+            stamps,
+            is_stable,
+            digest: initial_digest,
+            malformed_blocks,
+        });
         Ok(Self { sources, parse: Box::new(parse), report: Box::new(report), state })
     }
 
@@ -106,9 +112,9 @@ impl<T> Reloaded<T> {
         let state = State {
             value: Arc::new(value),
             stamps: Vec::new(),
-            is_settled: true,
-            contents: 0,
-            damaged: Vec::new(),
+            is_stable: true,
+            digest: 0,
+            malformed_blocks: Vec::new(),
         };
         Self {
             sources: Sources::default(),
@@ -123,22 +129,22 @@ impl<T> Reloaded<T> {
         let mut state = self.state.lock();
         let stamps = self.sources.stamps();
         let is_large = || stamps.iter().flatten().any(|stamp| stamp.size > REREAD_BYTES_MAX);
-        if state.stamps == stamps && (state.is_settled || (is_large() && !is_settled(&stamps))) {
+        if state.stamps == stamps && (state.is_stable || (is_large() && !is_stable(&stamps))) {
             return Arc::clone(&state.value);
         }
-        state.is_settled = is_settled(&stamps);
+        state.is_stable = is_stable(&stamps);
         state.stamps = stamps;
         let read = self.sources.read();
-        let contents = digest(&read);
-        if std::mem::replace(&mut state.contents, contents) != contents {
+        let new_digest = digest(&read);
+        if std::mem::replace(&mut state.digest, new_digest) != new_digest {
             let parsed = read.and_then(|read| {
                 let value = (self.parse)(&slices(&read))?;
-                let damaged = count_corrupted(&read);
-                self.sources.check_corruption(&damaged, &state.damaged)?;
-                Ok((Arc::new(value), damaged))
+                let malformed_blocks = count_malformed_blocks(&read);
+                self.sources.check_malformed_blocks(&malformed_blocks, &state.malformed_blocks)?;
+                Ok((Arc::new(value), malformed_blocks))
             });
             match parsed {
-                Ok(new) => (state.value, state.damaged) = new,
+                Ok(new) => (state.value, state.malformed_blocks) = new,
                 Err(error) => (self.report)(&error),
             }
         }
@@ -158,10 +164,11 @@ impl Sources {
 
     /// Checks that no file has more malformed PEM blocks than `before`. Go skips such blocks, so a
     /// file that has always had one must work. A new one means that the file is half written.
-    fn check_corruption(&self, now: &[usize], before: &[usize]) -> Result<(), Error> {
+    fn check_malformed_blocks(&self, now: &[usize], before: &[usize]) -> Result<(), Error> {
         match (0..now.len()).find(|at| now[*at] > before.get(*at).copied().unwrap_or(0)) {
             Some(at) => {
-                Err(Error::content(&self.files[at].0, "tls: a PEM block is cut off or damaged"))
+                let (path, _) = &self.files[at];
+                Err(Error::content(path, "tls: a PEM block is cut off or damaged"))
             }
             None => Ok(()),
         }
@@ -191,14 +198,14 @@ impl Sources {
     }
 }
 
-fn is_settled(stamps: &[Option<Stamp>]) -> bool {
+fn is_stable(stamps: &[Option<Stamp>]) -> bool {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let now = i64::try_from(now).unwrap_or(i64::MAX);
-    let is_old = |inode: Inode| (now - inode.changed.0).abs() > SETTLED_SECONDS;
+    let is_old = |inode: Inode| (now - inode.changed.0).abs() > STABLE_SECONDS;
     stamps.iter().flatten().all(|stamp| stamp.inode.is_some_and(is_old))
 }
 
-fn count_corrupted(contents: &[Contents]) -> Vec<usize> {
+fn count_malformed_blocks(contents: &[Contents]) -> Vec<usize> {
     contents.iter().map(|contents| gotext::pem::count_damaged(contents)).collect()
 }
 

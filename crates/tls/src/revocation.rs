@@ -20,24 +20,24 @@ impl Revocations {
     pub(crate) fn read(options: &Options) -> Result<Option<Self>, Error> {
         let Some(path) = options.crl.clone() else { return Ok(None) };
         let sources = Sources::new(options, &[&path], CRL_BYTES_MAX)?;
-        let reported = path.clone();
+        let report_path = path.clone();
         let parse = move |contents: &[&[u8]]| {
             parse(&path, contents.first().copied().unwrap_or_default()).map(Ok)
         };
         let report = move |error: &Error| {
             warn!(
-                "crl-file" = %reported.display(),
+                "crl-file" = %report_path.display(),
                 %error,
                 "failed to load the certificate revocation list; the previous list stays in use, and without one, every \
                  certificate is refused until the file is valid"
             );
         };
         let report_first = report.clone();
-        let refuse_all = |error: Error| {
+        let reject_all = |error: Error| {
             report_first(&error);
             Ok(Err(error.to_string()))
         };
-        Reloaded::read_or(sources, parse, report, refuse_all).map(Self).map(Some)
+        Reloaded::read_or(sources, parse, report, reject_all).map(Self).map(Some)
     }
 
     /// Checks that none of the certificates is revoked.

@@ -56,7 +56,7 @@ impl Options {
         if cert.exists() && key.exists() {
             options.renew(names);
         } else {
-            make(&dir, &cert, &key, names, years)?;
+            generate(&dir, &cert, &key, names, years)?;
         }
         Ok(options)
     }
@@ -75,17 +75,23 @@ impl Options {
 /// Creates a key and a certificate. The certificate is removed first and written last, so after a
 /// crash either both files belong together, or one is missing and the next startup creates both
 /// again.
-fn make(dir: &Path, cert: &Path, key: &Path, names: Vec<SanType>, years: u32) -> Result<(), Error> {
+fn generate(
+    dir: &Path,
+    cert: &Path,
+    key: &Path,
+    names: Vec<SanType>,
+    years: u32,
+) -> Result<(), Error> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     created.map_err(|error| Error::Open(dir.to_owned(), error))?;
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).map_err(failed)?;
-    let made = sign(&pair, names, years)?;
+    let cert_pem = sign(&pair, names, years)?;
     if cert.exists() {
         fs::remove_file(cert).map_err(|error| Error::Open(cert.to_owned(), error))?;
     }
     write(key, &pair.serialize_pem(), 0o600)?;
     info!(path = %key.display(), "created key file");
-    write(cert, &made, 0o666)?;
+    write(cert, &cert_pem, 0o666)?;
     info!(path = %cert.display(), "created cert file");
     Ok(())
 }
@@ -125,9 +131,10 @@ fn renew_if_due(cert: &Path, key: &Path, mut names: Vec<SanType>, years: u32) ->
 fn sign(pair: &KeyPair, names: Vec<SanType>, years: u32) -> Result<String, Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let end = now + YEAR * years;
-    let shown = i64::try_from(end.as_secs()).ok().and_then(|end| Timestamp::from_second(end).ok());
+    let not_after =
+        i64::try_from(end.as_secs()).ok().and_then(|end| Timestamp::from_second(end).ok());
     warn!(
-        "certificate-validity-bound-not-after" = shown.map(|end| end.to_string()),
+        "certificate-validity-bound-not-after" = not_after.map(|end| end.to_string()),
         "automatically generate certificates"
     );
     let epoch = date_time_ymd(1970, 1, 1);

@@ -60,11 +60,11 @@ mod tests {
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             params.not_after = date_time_ymd(if depth == first { 3000 } else { 4000 }, 1, 1);
             let key = KeyPair::generate().expect("a key");
-            let made = match &issuer {
+            let cert_pem = match &issuer {
                 Some(issuer) => params.signed_by(&key, issuer),
                 None => params.self_signed(&key),
             };
-            pems.push(made.expect("a certificate").pem());
+            pems.push(cert_pem.expect("a certificate").pem());
             own_key = key.serialize_pem();
             issuer = Some(Issuer::new(params, key));
         }

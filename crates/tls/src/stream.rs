@@ -32,13 +32,15 @@ impl<IO> Stream<IO> {
     /// The negotiated application protocol, such as `h2`.
     #[must_use]
     pub fn protocol(&self) -> Option<&[u8]> {
-        self.inner.get_ref().1.alpn_protocol()
+        let (_, connection) = self.inner.get_ref();
+        connection.alpn_protocol()
     }
 
     /// The connection below TLS.
     #[must_use]
     pub fn get_ref(&self) -> &IO {
-        self.inner.get_ref().0
+        let (io, _) = self.inner.get_ref();
+        io
     }
 }
 

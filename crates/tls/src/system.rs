@@ -1,4 +1,4 @@
-//! The system's CAs, from the same places as in Go.
+//! The system's CAs, from the same paths as in Go.
 
 use std::env;
 use std::fs;
@@ -46,8 +46,8 @@ pub(crate) fn authorities() -> Authorities {
 
 fn add(roots: &mut Roots, path: &Path) -> bool {
     let Ok(pem) = read_regular(path, PEM_BYTES_MAX) else { return false };
-    let blocks =
-        gotext::pem::blocks(&pem).filter(|it| it.label == "CERTIFICATE" && !it.has_headers);
+    let blocks = gotext::pem::blocks(&pem)
+        .filter(|block| block.label == "CERTIFICATE" && !block.has_headers);
     blocks.flat_map(|block| Certificate::parse(&block.bytes)).for_each(|root| roots.add(root));
     true
 }

@@ -10,7 +10,7 @@ use x509::{Algorithm, Certificate, Curve, Hash, Role};
 
 use crate::Options;
 use crate::authorities::Authorities;
-use crate::go_errors::{refuse, refuse_client, refuse_server};
+use crate::go_errors::{reject, reject_client, reject_server};
 use crate::sessions::{Sessions, seconds};
 
 /// The accepted handshake signature schemes, the preferred one first, with the curve that each
@@ -43,8 +43,10 @@ impl AllowedNames {
     pub(crate) fn of(options: &Options) -> Option<Self> {
         let common_names = options.allowed_common_names.clone();
         let host_names = options.allowed_host_names.clone();
-        (!common_names.is_empty() || !host_names.is_empty())
-            .then_some(Self { common_names, host_names })
+        if common_names.is_empty() && host_names.is_empty() {
+            return None;
+        }
+        Some(Self { common_names, host_names })
     }
 
     fn contain(&self, certificate: &Certificate) -> bool {
@@ -80,13 +82,13 @@ impl ServerCertVerifier for ServerVerifier {
             let role = Role::Server { host: self.name.as_deref().unwrap_or(&dialed) };
             let verified = authorities.roots.verify(leaf, intermediates, role, seconds(now));
             let (certificate, validity) =
-                verified.map_err(|error| refuse_server(&error, authorities))?;
+                verified.map_err(|error| reject_server(&error, authorities))?;
             if self.allowed.as_ref().is_some_and(|allowed| !allowed.contain(&certificate)) {
-                return Err(refuse(NOT_ALLOWED.to_owned()));
+                return Err(reject(NOT_ALLOWED.to_owned()));
             }
             self.sessions.add(validity);
         } else if self.allowed.is_some() {
-            return Err(refuse(NOT_ALLOWED.to_owned()));
+            return Err(reject(NOT_ALLOWED.to_owned()));
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -136,9 +138,9 @@ impl ClientCertVerifier for ClientVerifier {
         let verified =
             self.authorities.roots.verify(leaf, intermediates, Role::Client, seconds(now));
         let (certificate, validity) =
-            verified.map_err(|error| refuse_client(&error, &self.authorities))?;
+            verified.map_err(|error| reject_client(&error, &self.authorities))?;
         if self.allowed.as_ref().is_some_and(|allowed| !allowed.contain(&certificate)) {
-            return Err(refuse(NOT_ALLOWED.to_owned()));
+            return Err(reject(NOT_ALLOWED.to_owned()));
         }
         self.sessions.add(validity);
         Ok(ClientCertVerified::assertion())
@@ -176,7 +178,7 @@ fn verify_signature(
 ) -> Result<HandshakeSignatureValid, Error> {
     let certificate = Certificate::parse(leaf)
         .and_then(|certificate| certificate.check_key_size().map(|()| certificate))
-        .map_err(|error| refuse(format!("tls: {error}")))?;
+        .map_err(|error| reject(format!("tls: {error}")))?;
     let key = certificate.key();
     let is_valid = SCHEMES.iter().any(|&(scheme, algorithm, curve)| {
         let fits_tls13 = !matches!(algorithm, Algorithm::RsaPkcs1(_)) && key.curve() == curve;

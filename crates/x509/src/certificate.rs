@@ -36,19 +36,19 @@ impl Certificate {
     /// # Errors
     /// If Go would not parse it.
     pub fn parse(der: &[u8]) -> Result<Self, Error> {
-        let Encoded { bytes, value: whole }: Encoded<'_, schema::Certificate<'_>> =
+        let Encoded { bytes, value: outer }: Encoded<'_, schema::Certificate<'_>> =
             schema::parse(der, "malformed certificate")?;
         if bytes.len() != der.len() {
             return Err(Error::malformed("trailing data"));
         }
-        let signed = &whole.signed.value;
+        let signed = &outer.signed.value;
         let version = signed.version.0.as_ref().map_or(1, |field| field.0.saturating_add(1));
         if !(1..=3).contains(&version) {
             return Err(Error::malformed("invalid version"));
         }
         let serial =
             unsigned(signed.serial).ok_or_else(|| Error::malformed("negative serial number"))?;
-        if signed.algorithm.bytes != whole.algorithm.bytes {
+        if signed.algorithm.bytes != outer.algorithm.bytes {
             let text = "inner and outer signature algorithm identifiers don't match";
             return Err(Error::malformed(text));
         }
@@ -63,12 +63,12 @@ impl Certificate {
                 extensions = Extensions::parse(&field.0.list)?;
             }
         }
-        let start = whole.signed.bytes.as_ptr().addr() - der.as_ptr().addr();
+        let start = outer.signed.bytes.as_ptr().addr() - der.as_ptr().addr();
         Ok(Self {
             der: der.to_vec(),
-            signed: start..start + whole.signed.bytes.len(),
+            signed: start..start + outer.signed.bytes.len(),
             signed_with: SignedWith::parse(&signed.algorithm.value),
-            signature: whole.signature.right_aligned(),
+            signature: outer.signature.right_aligned(),
             is_version_3: version == 3,
             serial: serial.to_vec(),
             issuer: signed.issuer.bytes.to_vec(),
@@ -166,8 +166,8 @@ impl Certificate {
 
     /// Checks that it may sign other certificates.
     pub(crate) fn check_may_sign(&self) -> Result<(), Error> {
-        let is_authority = self.extensions.is_authority || !self.is_version_3;
-        if is_authority && !self.extensions.forbids_signing {
+        let is_ca = self.extensions.is_ca || !self.is_version_3;
+        if is_ca && !self.extensions.forbids_signing {
             return Ok(());
         }
         Err(Error::invalid(

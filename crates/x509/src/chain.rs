@@ -13,7 +13,7 @@ const CANDIDATES_MAX: usize = 100;
 /// The maximum number of those issuers that come from the remote peer. It chooses their keys, and
 /// so the cost of each signature check.
 // DIFF(etcd): Go has only the limit of all candidates.
-const SENT_CANDIDATES_MAX: usize = 16;
+const PRESENTED_CANDIDATES_MAX: usize = 16;
 
 /// The purpose for which the remote peer's certificate must be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,10 +47,10 @@ impl Roots {
                 others.len() + 1
             )));
         }
-        let leaf = parse_sent(leaf)?;
-        let mut sent = Self::default();
+        let leaf = parse_presented(leaf)?;
+        let mut presented = Self::default();
         for der in others {
-            sent.add(parse_sent(der.as_ref())?);
+            presented.add(parse_presented(der.as_ref())?);
         }
         check_usable(&leaf, now)?;
         if let Role::Server { host } = role {
@@ -58,16 +58,16 @@ impl Roots {
         }
         let mut search = Search {
             roots: self,
-            sent: &sent,
+            presented: &presented,
             role,
             now,
             path: vec![&leaf],
             candidates: 0,
-            sent_candidates: 0,
-            refusals: Refusals::default(),
+            presented_candidates: 0,
+            rejections: Rejections::default(),
         };
-        let found = if self.contains(&leaf) { search.check_path() } else { search.extend_path() };
-        let validity = found.map_err(|miss| search.refusals.explain(miss))?;
+        let result = if self.contains(&leaf) { search.check_path() } else { search.extend_path() };
+        let validity = result.map_err(|failure| search.rejections.explain(failure))?;
         if !leaf.key().is_for_tls() {
             return Err(Error::invalid("the certificate has a key of an unsupported type"));
         }
@@ -76,7 +76,7 @@ impl Roots {
     }
 }
 
-fn parse_sent(der: &[u8]) -> Result<Certificate, Error> {
+fn parse_presented(der: &[u8]) -> Result<Certificate, Error> {
     let certificate = Certificate::parse(der)?;
     if certificate.key().rsa_bits() > Some(RSA_BITS_MAX) {
         return Err(Error::Invalid(format!("RSA keys may have at most {RSA_BITS_MAX} bits")));
@@ -93,7 +93,7 @@ fn check_usable(certificate: &Certificate, now: i64) -> Result<(), Error> {
 }
 
 /// Why a part of the search has found no path.
-enum Miss {
+enum SearchError {
     /// Other issuers may still lead to one.
     DeadEnd(Error),
     /// The search has reached a limit, and ends.
@@ -103,109 +103,114 @@ enum Miss {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Trusted,
-    Sent,
+    Presented,
 }
 
 struct Search<'a> {
     roots: &'a Roots,
     /// The other certificates that came with the leaf.
-    sent: &'a Roots,
+    presented: &'a Roots,
     role: Role<'a>,
     now: i64,
     /// The leaf, and its issuers so far.
     path: Vec<&'a Certificate>,
     candidates: usize,
-    sent_candidates: usize,
-    refusals: Refusals,
+    presented_candidates: usize,
+    rejections: Rejections,
 }
 
 impl<'a> Search<'a> {
     /// Tries the possible issuers of the last certificate of the path, until one leads to a valid
     /// path.
-    fn extend_path(&mut self) -> Result<Validity, Miss> {
+    fn extend_path(&mut self) -> Result<Validity, SearchError> {
         let child = *self.path.last().expect("a path begins with the leaf");
         // Go reports the last issuer that has signed the child, or else the first that has not.
         let mut last_signer = None;
         let mut first_other = None;
-        for (source, pool) in [(Source::Trusted, self.roots), (Source::Sent, self.sent)] {
+        for (source, pool) in [(Source::Trusted, self.roots), (Source::Presented, self.presented)] {
             for issuer in candidates(pool, child) {
                 self.count_candidate()?;
-                if !issuer.key().is_known() || self.path.iter().any(|it| is_same_holder(it, issuer))
+                if !issuer.key().is_known()
+                    || self.path.iter().any(|certificate| is_same_entity(certificate, issuer))
                 {
                     continue;
                 }
-                if source == Source::Sent {
-                    self.count_sent_candidate()?;
+                if source == Source::Presented {
+                    self.count_presented_candidate()?;
                 }
                 if let Err(cause) =
                     issuer.check_may_sign().and_then(|()| child.check_signed_by(issuer))
                 {
-                    first_other.get_or_insert_with(|| refused_authority(issuer, cause));
+                    first_other.get_or_insert_with(|| rejected_authority(issuer, cause));
                     continue;
                 }
                 match self.continue_with(issuer, source) {
-                    Err(Miss::DeadEnd(error)) => last_signer = Some(error),
+                    Err(SearchError::DeadEnd(error)) => last_signer = Some(error),
                     end => return end,
                 }
             }
         }
-        Err(Miss::DeadEnd(last_signer.or(first_other).unwrap_or(Error::UnknownAuthority)))
+        Err(SearchError::DeadEnd(last_signer.or(first_other).unwrap_or(Error::UnknownAuthority)))
     }
 
     /// Adds a certificate that has signed the last one to the path, and goes on from there.
-    fn continue_with(&mut self, issuer: &'a Certificate, source: Source) -> Result<Validity, Miss> {
-        check_usable(issuer, self.now).map_err(Miss::DeadEnd)?;
-        if source == Source::Sent && !issuer.extensions.is_authority {
+    fn continue_with(
+        &mut self,
+        issuer: &'a Certificate,
+        source: Source,
+    ) -> Result<Validity, SearchError> {
+        check_usable(issuer, self.now).map_err(SearchError::DeadEnd)?;
+        if source == Source::Presented && !issuer.extensions.is_ca {
             let text = "certificate is not authorized to sign other certificates";
-            return Err(Miss::DeadEnd(Error::invalid(text)));
+            return Err(SearchError::DeadEnd(Error::invalid(text)));
         }
         let intermediates = self.path.len() as u64 - 1;
         if issuer.extensions.path_length.is_some_and(|max| intermediates > max) {
             let text = "too many intermediates for path length constraint";
-            return Err(Miss::DeadEnd(Error::invalid(text)));
+            return Err(SearchError::DeadEnd(Error::invalid(text)));
         }
         self.path.push(issuer);
-        let found = match source {
+        let result = match source {
             Source::Trusted => self.check_path(),
-            Source::Sent => self.extend_path(),
+            Source::Presented => self.extend_path(),
         };
         self.path.pop();
-        found
+        result
     }
 
     /// Checks a path that has reached a trusted certificate.
-    fn check_path(&mut self) -> Result<Validity, Miss> {
+    fn check_path(&mut self) -> Result<Validity, SearchError> {
         let path = &self.path[..];
         if !policies::are_met(path) {
-            self.refusals.policies += 1;
-        } else if !path.iter().all(|it| it.extensions.allows(self.role)) {
-            self.refusals.usages += 1;
+            self.rejections.policies += 1;
+        } else if !path.iter().all(|certificate| certificate.extensions.allows(self.role)) {
+            self.rejections.usages += 1;
         } else if let Err(error) = constraints::check(path) {
-            self.refusals.names.get_or_insert(error);
+            self.rejections.names.get_or_insert(error);
         } else {
             return Ok(path
                 .iter()
-                .map(|it| it.validity())
+                .map(|certificate| certificate.validity())
                 .fold(Validity::ALWAYS, Validity::intersect));
         }
-        // The error is replaced by what `refusals` has recorded.
-        Err(Miss::DeadEnd(Error::UnknownAuthority))
+        // The error is replaced by what `rejections` has recorded.
+        Err(SearchError::DeadEnd(Error::UnknownAuthority))
     }
 
-    fn count_candidate(&mut self) -> Result<(), Miss> {
+    fn count_candidate(&mut self) -> Result<(), SearchError> {
         self.candidates += 1;
         if self.candidates > CANDIDATES_MAX {
             let text = "signature check attempts limit reached while verifying certificate chain";
-            return Err(Miss::Limit(Error::invalid(text)));
+            return Err(SearchError::Limit(Error::invalid(text)));
         }
         Ok(())
     }
 
-    fn count_sent_candidate(&mut self) -> Result<(), Miss> {
-        self.sent_candidates += 1;
-        if self.sent_candidates > SENT_CANDIDATES_MAX {
-            return Err(Miss::Limit(Error::Invalid(format!(
-                "the chain is too long: more than {SENT_CANDIDATES_MAX} intermediates would have to be tried"
+    fn count_presented_candidate(&mut self) -> Result<(), SearchError> {
+        self.presented_candidates += 1;
+        if self.presented_candidates > PRESENTED_CANDIDATES_MAX {
+            return Err(SearchError::Limit(Error::Invalid(format!(
+                "the chain is too long: more than {PRESENTED_CANDIDATES_MAX} intermediates would have to be tried"
             ))));
         }
         Ok(())
@@ -215,25 +220,27 @@ impl<'a> Search<'a> {
 /// The certificates with the name of the child's issuer. Key identifiers only decide the order:
 /// equal ones come first, and different ones last.
 fn candidates<'a>(pool: &'a Roots, child: &Certificate) -> Vec<&'a Certificate> {
-    let wanted = &child.extensions.issuer_key_id;
+    let required = &child.extensions.issuer_key_id;
     let mut named: Vec<_> = pool.named(&child.issuer).collect();
     named.sort_by_key(|issuer| {
         let id = &issuer.extensions.key_id;
-        (id != wanted, id != wanted && !id.is_empty() && !wanted.is_empty())
+        (id != required, id != required && !id.is_empty() && !required.is_empty())
     });
     named
 }
 
 /// Whether two certificates have the same subject, key and names. A path with both would contain a
 /// cycle.
-fn is_same_holder<'a>(one: &'a Certificate, other: &'a Certificate) -> bool {
-    let names = |it: &'a Certificate| it.extensions.names.as_ref().map(|names| &names.encoded);
+fn is_same_entity<'a>(one: &'a Certificate, other: &'a Certificate) -> bool {
+    let names = |certificate: &'a Certificate| {
+        certificate.extensions.names.as_ref().map(|names| &names.encoded)
+    };
     one.subject() == other.subject()
         && one.key_info() == other.key_info()
         && names(one) == names(other)
 }
 
-fn refused_authority(issuer: &Certificate, cause: Error) -> Error {
+fn rejected_authority(issuer: &Certificate, cause: Error) -> Error {
     match cause {
         Error::ShortKey { .. } => cause,
         cause => Error::RefusedAuthority { issuer: issuer.name(), cause: Box::new(cause) },
@@ -242,21 +249,21 @@ fn refused_authority(issuer: &Certificate, cause: Error) -> Error {
 
 /// Why the paths that reached a trusted certificate were rejected.
 #[derive(Default)]
-struct Refusals {
+struct Rejections {
     /// The error of the first path that broke a name constraint.
     names: Option<Error>,
     usages: usize,
     policies: usize,
 }
 
-impl Refusals {
+impl Rejections {
     /// The error of a search that has failed. A rejected path is more informative than a dead end
     /// or a limit.
-    fn explain(&self, miss: Miss) -> Error {
+    fn explain(&self, failure: SearchError) -> Error {
         let Self { names, usages, policies } = self;
         let usage_text = format!("{usages} candidate chains with incompatible key usage, ");
-        match (miss, names, usages, policies) {
-            (Miss::Limit(error) | Miss::DeadEnd(error), None, 0, 0) => error,
+        match (failure, names, usages, policies) {
+            (SearchError::Limit(error) | SearchError::DeadEnd(error), None, 0, 0) => error,
             (_, Some(error), ..) => error.clone(),
             (_, _, _, 0) => Error::invalid("certificate specifies an incompatible key usage"),
             _ => Error::Invalid(format!(

@@ -94,10 +94,12 @@ impl Constraints {
 pub(crate) fn check(path: &[&Certificate]) -> Result<(), Error> {
     for (at, certificate) in path.iter().enumerate() {
         let Some(names) = &certificate.extensions.names else { continue };
-        let mut above = path[at + 1..].iter().filter_map(|it| it.extensions.constraints.as_ref());
-        above.try_for_each(|constraints| constraints.check(names)).map_err(|why| {
+        let mut above = path[at + 1..]
+            .iter()
+            .filter_map(|certificate| certificate.extensions.constraints.as_ref());
+        above.try_for_each(|constraints| constraints.check(names)).map_err(|reason| {
             Error::Invalid(format!(
-                "a root or intermediate certificate is not authorized to sign for this name: {why}"
+                "a root or intermediate certificate is not authorized to sign for this name: {reason}"
             ))
         })?;
     }
@@ -110,12 +112,12 @@ fn check_subtrees(
     is_permitted: bool,
     exclusion: Option<impl ToString>,
 ) -> Result<(), String> {
-    let why = match exclusion {
+    let reason = match exclusion {
         _ if !is_permitted => "not permitted by any constraint".to_owned(),
         Some(constraint) => format!("excluded by constraint {}", quoted(&constraint.to_string())),
         None => return Ok(()),
     };
-    Err(format!("{kind} {} is {why}", quoted(&name.to_string())))
+    Err(format!("{kind} {} is {reason}", quoted(&name.to_string())))
 }
 
 impl Subtrees {

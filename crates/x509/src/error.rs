@@ -31,7 +31,7 @@ pub enum Error {
     #[error("x509: cannot verify signature: insecure algorithm {0}")]
     InsecureAlgorithm(&'static str),
     /// It, or a certificate of its chain, is not valid at this time.
-    #[error("x509: certificate has expired or is not yet valid: {}", .validity.describe_miss(*.now))]
+    #[error("x509: certificate has expired or is not yet valid: {}", .validity.describe_violation(*.now))]
     Expired {
         /// The time of the check, in seconds since the Unix epoch.
         now: i64,

@@ -21,7 +21,7 @@ const KEY_CERT_SIGN: usize = 5;
 /// The parsed extensions of a certificate. The default has none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Extensions {
-    pub(crate) is_authority: bool,
+    pub(crate) is_ca: bool,
     /// The maximum number of intermediates below it.
     pub(crate) path_length: Option<u64>,
     /// Whether it lists key usages, and signing certificates is not among them.
@@ -75,7 +75,7 @@ impl Extensions {
             "2.5.29.17" => return Ok(!self.names.insert(Names::parse(value)?).is_empty()),
             "2.5.29.19" => {
                 let basic: BasicConstraints<'_> = parse(value, "invalid basic constraints")?;
-                self.is_authority = basic.is_authority.0 == Some(true);
+                self.is_ca = basic.is_ca.0 == Some(true);
                 let length = basic.path_length.0.map(u64::try_from).transpose();
                 self.path_length =
                     length.map_err(|_| Error::malformed("invalid basic constraints"))?;
@@ -112,11 +112,11 @@ impl Extensions {
     /// Whether the extended key usages allow this role, to the certificate and to those below it.
     pub(crate) fn allows(&self, role: Role<'_>) -> bool {
         const ANY: &str = "2.5.29.37.0";
-        let wanted = match role {
+        let required = match role {
             Role::Server { .. } => "1.3.6.1.5.5.7.3.1",
             Role::Client => "1.3.6.1.5.5.7.3.2",
         };
-        let fits = |usage: &String| usage == wanted || usage == ANY;
+        let fits = |usage: &String| usage == required || usage == ANY;
         self.usages.is_empty() || self.usages.iter().any(fits)
     }
 }

@@ -17,18 +17,18 @@ impl Certificate {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         if let Ok(address) = bare.parse::<IpAddr>() {
             let address = address.to_canonical();
-            if self.addresses().iter().any(|own| own.to_canonical() == address) {
+            if self.addresses().iter().any(|san| san.to_canonical() == address) {
                 return Ok(());
             }
             return Err(self.not_for_address(bare));
         }
         let name = host.to_ascii_lowercase();
         let is_valid = is_valid_host(&name, false);
-        let matches = |own: &String| {
-            if is_valid && is_valid_host(own, true) {
-                matches_pattern(own, &name)
+        let matches = |san: &String| {
+            if is_valid && is_valid_host(san, true) {
+                matches_pattern(san, &name)
             } else {
-                !matches!(name.as_str(), "" | ".") && own.eq_ignore_ascii_case(&name)
+                !matches!(name.as_str(), "" | ".") && san.eq_ignore_ascii_case(&name)
             }
         };
         if self.dns_names().iter().any(matches) { Ok(()) } else { Err(self.not_for_name(host)) }
@@ -53,9 +53,9 @@ impl Certificate {
                 format!("certificate is valid for {count} IP SANs, but none matched {address}")
             }
             _ => {
-                let own: Vec<String> =
-                    self.addresses().iter().map(|own| own.to_canonical().to_string()).collect();
-                format!("certificate is valid for {}, not {address}", own.join(", "))
+                let sans: Vec<String> =
+                    self.addresses().iter().map(|san| san.to_canonical().to_string()).collect();
+                format!("certificate is valid for {}, not {address}", sans.join(", "))
             }
         })
     }
@@ -86,8 +86,9 @@ fn is_valid_host(host: &str, is_pattern: bool) -> bool {
     let host = if is_pattern { host } else { host.strip_suffix('.').unwrap_or(host) };
     let is_valid = |(index, label): (usize, &str)| {
         let is_asterisk = is_pattern && index == 0 && label == "*";
-        let is_good = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        is_asterisk || (!label.is_empty() && !label.starts_with('-') && label.bytes().all(is_good))
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        is_asterisk
+            || (!label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed))
     };
     host != "*" && host.split('.').enumerate().all(is_valid)
 }

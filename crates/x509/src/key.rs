@@ -174,9 +174,11 @@ fn parse_ecdsa(parameters: Option<Value<'_>>, point: Vec<u8>) -> Result<Kind, Er
 
 fn parse_dsa(parameters: Option<Value<'_>>, bytes: &[u8]) -> Result<Kind, Error> {
     let y = schema::parse(bytes, "invalid DSA public key")?;
-    let parameters = parameters.and_then(|it| it.0.decode_as::<DsaParameters<'_>>().ok());
+    let parameters = parameters.and_then(|value| value.0.decode_as::<DsaParameters<'_>>().ok());
     match parameters {
-        Some(it) if [y, it.p, it.q, it.g].into_iter().all(|it| positive(it).is_some()) => {
+        Some(dsa)
+            if [y, dsa.p, dsa.q, dsa.g].into_iter().all(|number| positive(number).is_some()) =>
+        {
             Ok(Kind::Dsa)
         }
         _ => Err(Error::malformed("invalid DSA parameters")),

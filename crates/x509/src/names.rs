@@ -77,15 +77,16 @@ impl Names {
 }
 
 pub(crate) fn address(bytes: &[u8]) -> Result<IpAddr, Error> {
-    let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    let sixteen = <[u8; 16]>::try_from(bytes).map(IpAddr::from);
-    four.or(sixteen)
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    let v6 = <[u8; 16]>::try_from(bytes).map(IpAddr::from);
+    v4.or(v6)
         .map_err(|_| Error::Malformed(format!("cannot parse IP address of length {}", bytes.len())))
 }
 
 /// Whether a name is empty, or consists of labels of visible characters separated by single dots.
 pub(crate) fn is_domain(name: &str) -> bool {
-    let is_label = |label: &str| !label.is_empty() && label.bytes().all(|it| it.is_ascii_graphic());
+    let is_label =
+        |label: &str| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic());
     name.is_empty() || name.split('.').all(is_label)
 }
 

@@ -15,7 +15,7 @@ const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 /// The policy extensions of a certificate.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Policies {
-    own: BTreeSet<Vec<u8>>,
+    ids: BTreeSet<Vec<u8>>,
     /// The policy mappings, from issuer domain policies to subject domain policies.
     mappings: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     /// After how many further certificates a policy is required.
@@ -30,8 +30,8 @@ impl Policies {
     pub(crate) fn read_policies(&mut self, extension: &[u8]) -> Result<(), Error> {
         const INVALID: &str = "invalid certificate policies";
         let list: Vec<PolicyInformation<'_>> = parse(extension, INVALID)?;
-        self.own = list.iter().map(|policy| policy.id.0.to_vec()).collect();
-        if self.own.len() == list.len() { Ok(()) } else { Err(Error::malformed(INVALID)) }
+        self.ids = list.iter().map(|policy| policy.id.0.to_vec()).collect();
+        if self.ids.len() == list.len() { Ok(()) } else { Err(Error::malformed(INVALID)) }
     }
 
     pub(crate) fn read_mappings(&mut self, extension: &[u8]) -> Result<(), Error> {
@@ -44,8 +44,8 @@ impl Policies {
 
     pub(crate) fn read_constraints(&mut self, extension: &[u8]) -> Result<(), Error> {
         let read: PolicyConstraints<'_> = parse(extension, "invalid policy constraints extension")?;
-        self.require_explicit = read.require_explicit.0.and_then(|it| count(it.0));
-        self.inhibit_mapping = read.inhibit_mapping.0.and_then(|it| count(it.0));
+        self.require_explicit = read.require_explicit.0.and_then(|field| count(field.0));
+        self.inhibit_mapping = read.inhibit_mapping.0.and_then(|field| count(field.0));
         Ok(())
     }
 
@@ -88,8 +88,9 @@ pub(crate) fn are_met(path: &[&Certificate]) -> bool {
             }
         }
         let step = u64::from(!certificate.is_self_issued());
-        let lower =
-            |left: u64, own: Option<u64>| left.saturating_sub(step).min(own.unwrap_or(u64::MAX));
+        let lower = |remaining: u64, limit: Option<u64>| {
+            remaining.saturating_sub(step).min(limit.unwrap_or(u64::MAX))
+        };
         until_explicit = lower(until_explicit, policies.require_explicit);
         until_no_mapping = lower(until_no_mapping, policies.inhibit_mapping);
         until_no_any = lower(until_no_any, policies.inhibit_any);
@@ -106,13 +107,13 @@ fn narrow<'a>(
     policies: &'a Policies,
     takes_any: bool,
 ) -> Option<BTreeSet<&'a [u8]>> {
-    let named = policies.own.iter().map(Vec::as_slice).filter(|policy| *policy != ANY);
+    let named = policies.ids.iter().map(Vec::as_slice).filter(|policy| *policy != ANY);
     let mut valid: BTreeSet<_> =
         named.filter(|policy| expected.contains(policy) || expected.contains(ANY)).collect();
-    if takes_any && policies.own.contains(ANY) {
+    if takes_any && policies.ids.contains(ANY) {
         valid.extend(expected);
     }
-    (!policies.own.is_empty()).then_some(valid)
+    if policies.ids.is_empty() { None } else { Some(valid) }
 }
 
 /// Applies a certificate's policy mappings to the valid policies.

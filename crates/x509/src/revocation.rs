@@ -31,7 +31,7 @@ impl Revoked {
             match revoked.add(rest) {
                 Ok(length) => rest = &rest[length..],
                 // Text may begin with the same byte.
-                Err(_) if count_marks(rest) > 0 => break,
+                Err(_) if count_pem_boundaries(rest) > 0 => break,
                 Err(error) => return Err(error),
             }
         }
@@ -42,7 +42,7 @@ impl Revoked {
             }
             lists += 1;
         }
-        if count_marks(rest) != 2 * lists {
+        if count_pem_boundaries(rest) != 2 * lists {
             return Err(Error::Malformed(format!(
                 "{MALFORMED}: a list in PEM is cut off or damaged"
             )));
@@ -72,10 +72,12 @@ impl Revoked {
 }
 
 /// Counts the lines that begin or end a list in PEM.
-fn count_marks(text: &[u8]) -> usize {
+fn count_pem_boundaries(text: &[u8]) -> usize {
     let begin = format!("-----BEGIN {LABEL}");
     let end = format!("-----END {LABEL}");
-    let count = |mark: &str| text.windows(mark.len()).filter(|it| *it == mark.as_bytes()).count();
+    let count = |boundary: &str| {
+        text.windows(boundary.len()).filter(|window| *window == boundary.as_bytes()).count()
+    };
     count(&begin) + count(&end)
 }
 

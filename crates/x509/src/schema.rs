@@ -132,7 +132,7 @@ sequences! {
     }
 
     struct BasicConstraints {
-        is_authority: Optional<bool>,
+        is_ca: Optional<bool>,
         path_length: Optional<i64>,
         _rest: Rest<'a>,
     }
@@ -418,7 +418,7 @@ impl<'a, T: Decode<'a, Error = der::Error> + FixedTag> Decode<'a> for Optional<T
 
     fn decode<R: Reader<'a>>(reader: &mut R) -> der::Result<Self> {
         let is_next = Tag::peek(reader).is_ok_and(|tag| tag == T::TAG);
-        is_next.then(|| T::decode(reader)).transpose().map(Self)
+        Ok(Self(if is_next { Some(T::decode(reader)?) } else { None }))
     }
 }
 

@@ -79,16 +79,17 @@ fn pss_hash(parameters: Value<'_>) -> Option<Hash> {
     let PssParameters { hash, mask, salt_length, trailer } = parameters.0.decode_as().ok()?;
     let hash = hash.0;
     let mask = mask.0;
-    let is_plain = |hash: &AlgorithmIdentifier<'_>| hash.parameters.is_none_or(|it| it.0.is_null());
-    let is_usual = mask.id.dotted() == "1.2.840.113549.1.1.8"
+    let has_no_parameters =
+        |hash: &AlgorithmIdentifier<'_>| hash.parameters.is_none_or(|value| value.0.is_null());
+    let is_standard = mask.id.dotted() == "1.2.840.113549.1.1.8"
         && mask.hash.id.0 == hash.id.0
-        && is_plain(&hash)
-        && is_plain(&mask.hash)
+        && has_no_parameters(&hash)
+        && has_no_parameters(&mask.hash)
         && trailer.0.is_none_or(|trailer| trailer.0 == 1);
     match (hash.id.dotted().as_str(), salt_length.0) {
-        ("2.16.840.1.101.3.4.2.1", 32) if is_usual => Some(Hash::Sha256),
-        ("2.16.840.1.101.3.4.2.2", 48) if is_usual => Some(Hash::Sha384),
-        ("2.16.840.1.101.3.4.2.3", 64) if is_usual => Some(Hash::Sha512),
+        ("2.16.840.1.101.3.4.2.1", 32) if is_standard => Some(Hash::Sha256),
+        ("2.16.840.1.101.3.4.2.2", 48) if is_standard => Some(Hash::Sha384),
+        ("2.16.840.1.101.3.4.2.3", 64) if is_standard => Some(Hash::Sha512),
         _ => None,
     }
 }

@@ -49,7 +49,7 @@ impl Validity {
     }
 
     /// Describes why `now` is outside the period, as Go reports it.
-    pub(crate) fn describe_miss(self, now: i64) -> String {
+    pub(crate) fn describe_violation(self, now: i64) -> String {
         let (relation, limit) = if now < self.not_before {
             ("before", self.not_before)
         } else {
@@ -85,7 +85,10 @@ fn seconds(text: &[u8], has_century: bool) -> Option<i64> {
                 return None;
             };
             let offset = (i64::from(hours) * 60 + i64::from(minutes)) * 60;
-            (local, Some(if *sign == b'+' { offset } else { -offset }).filter(|it| *it != 0)?)
+            if offset == 0 {
+                return None;
+            }
+            (local, if *sign == b'+' { offset } else { -offset })
         }
         _ => return None,
     };

@@ -92,10 +92,13 @@ pub fn unexpected_payload_format(format: u8) -> Status {
     Status::new(Code::Internal, format!("grpc: received unexpected payload format {format}"))
 }
 
-/// The message cannot be decompressed; `why` is the decompressor's message.
+/// The message cannot be decompressed; `reason` is the decompressor's message.
 #[must_use]
-pub fn failed_to_decompress(why: &str) -> Status {
-    Status::new(Code::Internal, format!("grpc: failed to decompress the received message: {why}"))
+pub fn failed_to_decompress(reason: &str) -> Status {
+    Status::new(
+        Code::Internal,
+        format!("grpc: failed to decompress the received message: {reason}"),
+    )
 }
 
 /// The `content-type` is not `application/grpc`; HTTP status 415.
@@ -128,17 +131,17 @@ pub fn method_not_post(method: &[u8]) -> Status {
     Status::new(Code::Internal, message)
 }
 
-/// The `grpc-timeout` cannot be read; HTTP status 400; `why` is the parser's message.
+/// The `grpc-timeout` cannot be read; HTTP status 400; `reason` is the parser's message.
 #[must_use]
-pub fn malformed_timeout(why: &str) -> Status {
-    Status::new(Code::Internal, format!("malformed grpc-timeout: {why}"))
+pub fn malformed_timeout(reason: &str) -> Status {
+    Status::new(Code::Internal, format!("malformed grpc-timeout: {reason}"))
 }
 
-/// A `-bin` header is not base64; HTTP status 400; `why` is the decoder's message.
+/// A `-bin` header is not base64; HTTP status 400; `reason` is the decoder's message.
 #[must_use]
-pub fn malformed_binary_metadata(value: &[u8], name: &[u8], why: &str) -> Status {
+pub fn malformed_binary_metadata(value: &[u8], name: &[u8], reason: &str) -> Status {
     let value = quote(value);
     let name = quote(name);
-    let message = format!("malformed binary metadata {value} in header {name}: {why}");
+    let message = format!("malformed binary metadata {value} in header {name}: {reason}");
     Status::new(Code::Internal, message)
 }

@@ -53,7 +53,7 @@ proptest! {
     fn hostile_bytes_are_read_as_prost_reads_them(
         bytes in prop_oneof![
             sample::hostile_bytes(),
-            sample::damaged((header(), sample::put_request()).prop_map(|(header, put)| {
+            sample::corrupted((header(), sample::put_request()).prop_map(|(header, put)| {
                 let message = put.encode_to_vec();
                 to_ref(&header, Some(OpRef::Put(&message))).encode_to_vec()
             })),
@@ -108,7 +108,7 @@ fn every_operation_stands_under_its_number() {
 }
 
 #[test]
-fn malformed_internal_requests_are_refused() {
+fn malformed_internal_requests_are_rejected() {
     let check = |bytes: &[u8], error| assert_eq!(InternalRequestRef::decode(bytes), Err(error));
     check(b"\x22\x00\x22\x00", DecodeError::Ambiguous);
     check(b"\x1a\x00\x22\x00", DecodeError::Ambiguous);

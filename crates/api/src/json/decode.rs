@@ -1,6 +1,6 @@
 //! Converts a JSON value to an encoded message.
 
-use super::string::{self, Bad};
+use super::string::{self, StringError};
 use super::{Error, MESSAGE_DEPTH_MAX, VALUE_DEPTH_MAX, base64, number};
 use crate::schema::{Field, Kind, Message};
 
@@ -9,7 +9,8 @@ use crate::schema::{Field, Kind, Message};
 /// # Errors
 /// The errors of Go's `protojson`, and [`Error::TooDeep`] at a depth that Go would still accept.
 pub fn decode(message: &Message, text: &[u8]) -> Result<Vec<u8>, Error> {
-    let mut decoder = Decoder { text, at: 0, out: Vec::new(), marks: Vec::new(), extra: 0 };
+    let mut decoder =
+        Decoder { text, at: 0, out: Vec::new(), prefixes: Vec::new(), prefix_bytes: 0 };
     decoder.message(message, MESSAGE_DEPTH_MAX)?;
     if decoder.peek().is_some() {
         return Err(decoder.unexpected());
@@ -18,7 +19,7 @@ pub fn decode(message: &Message, text: &[u8]) -> Result<Vec<u8>, Error> {
 }
 
 /// A length, and the position in the message at which it belongs.
-struct Mark {
+struct LengthPrefix {
     at: usize,
     len: usize,
 }
@@ -30,9 +31,9 @@ struct Decoder<'a> {
     /// known at the end of that part.
     out: Vec<u8>,
     /// The lengths, in the order of their positions.
-    marks: Vec<Mark>,
+    prefixes: Vec<LengthPrefix>,
     /// The number of bytes that the known lengths take.
-    extra: usize,
+    prefix_bytes: usize,
 }
 
 impl Decoder<'_> {
@@ -43,7 +44,7 @@ impl Decoder<'_> {
         }
         self.at += 1;
         let mut seen: u64 = 0;
-        let mut chosen: Vec<&str> = Vec::new();
+        let mut set_oneofs: Vec<&str> = Vec::new();
         let mut is_first = true;
         while self.has_next(b'}', &mut is_first)? {
             let (start, name) = self.name()?;
@@ -66,12 +67,12 @@ impl Decoder<'_> {
                 continue;
             }
             if let Some(oneof) = field.oneof {
-                if chosen.contains(&oneof) {
+                if set_oneofs.contains(&oneof) {
                     let raw = self.raw(start);
-                    let what = format!("error parsing {raw}, oneof {oneof} is already set");
-                    return Err(self.error(start, &what));
+                    let detail = format!("error parsing {raw}, oneof {oneof} is already set");
+                    return Err(self.error(start, &detail));
                 }
-                chosen.push(oneof);
+                set_oneofs.push(oneof);
             }
             if field.is_list { self.list(field, depth)? } else { self.value(field, depth)? }
         }
@@ -92,10 +93,10 @@ impl Decoder<'_> {
 
     fn value(&mut self, field: &Field, depth: usize) -> Result<(), Error> {
         if let Kind::Message(message) = field.kind {
-            self.tag(field.number, 2);
-            let mark = self.open();
+            self.tag(field.number, WIRE_LEN);
+            let prefix = self.open();
             self.message(message, depth)?;
-            self.close(mark);
+            self.close(prefix);
             return Ok(());
         }
         self.peek();
@@ -107,8 +108,8 @@ impl Decoder<'_> {
             let kind = field.kind.name();
             let name = field.json_name;
             let raw = self.raw(start);
-            let what = format!("invalid value for {kind} field {name}: {raw}");
-            return Err(self.error(start, &what));
+            let detail = format!("invalid value for {kind} field {name}: {raw}");
+            return Err(self.error(start, &detail));
         }
         Ok(())
     }
@@ -131,25 +132,25 @@ impl Decoder<'_> {
                 if text.is_empty() && !is_explicit {
                     return Ok(Some(()));
                 }
-                self.tag(field.number, 2);
-                let mark = self.open();
+                self.tag(field.number, WIRE_LEN);
+                let prefix = self.open();
                 let decoded = base64::decode(&text, &mut self.out);
-                self.close(mark);
+                self.close(prefix);
                 return Ok(decoded);
             }
             (Kind::String, Some(b'"')) => {
                 let text = self.string()?;
                 if !text.is_empty() || is_explicit {
-                    self.tag(field.number, 2);
-                    let mark = self.open();
+                    self.tag(field.number, WIRE_LEN);
+                    let prefix = self.open();
                     self.out.extend_from_slice(text.as_bytes());
-                    self.close(mark);
+                    self.close(prefix);
                 }
                 return Ok(Some(()));
             }
             (Kind::Enum(values), Some(b'"')) => {
                 let name = self.string()?;
-                match values.values.iter().find(|(known, _)| *known == name) {
+                match values.values.iter().find(|(candidate, _)| *candidate == name) {
                     Some((_, number)) => Some(i64::from(*number).cast_unsigned()),
                     // An unknown name is ignored, like an unknown field.
                     None => return Ok(Some(())),
@@ -176,7 +177,7 @@ impl Decoder<'_> {
             self.skip()?;
         }
         if varint != 0 || is_explicit {
-            self.tag(field.number, 0);
+            self.tag(field.number, WIRE_VARINT);
             self.varint(varint);
         }
         Ok(Some(()))
@@ -213,7 +214,7 @@ impl Decoder<'_> {
                     self.at += 1;
                     continue;
                 }
-                Some(_) => self.at += self.word_len(),
+                Some(_) => self.at += self.token_len(),
             }
             if open == 0 {
                 return Ok(());
@@ -222,9 +223,9 @@ impl Decoder<'_> {
     }
 
     /// The length of the word or number at the current position, at least 1.
-    fn word_len(&self) -> usize {
+    fn token_len(&self) -> usize {
         let rest = self.text.get(self.at..).unwrap_or_default();
-        rest.iter().take_while(|byte| number::is_word(**byte)).count().max(1)
+        rest.iter().take_while(|byte| number::is_token_byte(**byte)).count().max(1)
     }
 
     /// Whether there is another member or element; consumes the comma before it, or the
@@ -266,8 +267,8 @@ impl Decoder<'_> {
                 self.at += len;
                 Ok(string)
             }
-            Err(Bad::Ends) => Err(Error::Invalid(UNEXPECTED_END.to_owned())),
-            Err(Bad::Syntax(what)) => Err(self.syntax(self.at, &what)),
+            Err(StringError::UnexpectedEnd) => Err(Error::Invalid(UNEXPECTED_END.to_owned())),
+            Err(StringError::Syntax(detail)) => Err(self.syntax(self.at, &detail)),
         }
     }
 
@@ -287,8 +288,8 @@ impl Decoder<'_> {
         let rest = self.text.get(at..).unwrap_or_default();
         let len = match rest.first() {
             Some(b'"') => string::read(rest).map_or(1, |(_, len)| len),
-            Some(byte) if number::is_word(*byte) => {
-                rest.iter().take_while(|byte| number::is_word(**byte)).count()
+            Some(byte) if number::is_token_byte(*byte) => {
+                rest.iter().take_while(|byte| number::is_token_byte(**byte)).count()
             }
             _ => 1,
         };
@@ -302,14 +303,14 @@ impl Decoder<'_> {
         }
     }
 
-    fn syntax(&self, at: usize, what: &str) -> Error {
+    fn syntax(&self, at: usize, detail: &str) -> Error {
         let (line, column) = self.position(at);
-        Error::Invalid(format!("proto: syntax error (line {line}:{column}): {what}"))
+        Error::Invalid(format!("proto: syntax error (line {line}:{column}): {detail}"))
     }
 
-    fn error(&self, at: usize, what: &str) -> Error {
+    fn error(&self, at: usize, detail: &str) -> Error {
         let (line, column) = self.position(at);
-        Error::Invalid(format!("proto: (line {line}:{column}): {what}"))
+        Error::Invalid(format!("proto: (line {line}:{column}): {detail}"))
     }
 
     fn position(&self, at: usize) -> (usize, usize) {
@@ -328,40 +329,44 @@ impl Decoder<'_> {
         push_varint(&mut self.out, value);
     }
 
-    /// Reserves a place for a length.
+    /// Reserves a length prefix.
     fn open(&mut self) -> OpenLength {
-        self.marks.push(Mark { at: self.out.len(), len: 0 });
-        OpenLength { mark: self.marks.len() - 1, extra: self.extra }
+        self.prefixes.push(LengthPrefix { at: self.out.len(), len: 0 });
+        OpenLength { prefix: self.prefixes.len() - 1, prefix_bytes: self.prefix_bytes }
     }
 
     /// Sets a reserved length to the size of everything that was written since then.
-    fn close(&mut self, OpenLength { mark, extra }: OpenLength) {
-        let Some(mark) = self.marks.get_mut(mark) else { return };
-        mark.len = self.out.len() - mark.at + (self.extra - extra);
-        self.extra += varint_len(mark.len);
+    fn close(&mut self, OpenLength { prefix, prefix_bytes }: OpenLength) {
+        let Some(prefix) = self.prefixes.get_mut(prefix) else { return };
+        prefix.len = self.out.len() - prefix.at + (self.prefix_bytes - prefix_bytes);
+        self.prefix_bytes += varint_len(prefix.len);
     }
 
     fn assemble(self) -> Vec<u8> {
-        let mut whole = Vec::with_capacity(self.out.len() + self.extra);
+        let mut message = Vec::with_capacity(self.out.len() + self.prefix_bytes);
         let mut from = 0;
-        for Mark { at, len } in self.marks {
-            whole.extend_from_slice(self.out.get(from..at).unwrap_or_default());
-            push_varint(&mut whole, len as u64);
+        for LengthPrefix { at, len } in self.prefixes {
+            message.extend_from_slice(self.out.get(from..at).unwrap_or_default());
+            push_varint(&mut message, len as u64);
             from = at;
         }
-        whole.extend_from_slice(self.out.get(from..).unwrap_or_default());
-        whole
+        message.extend_from_slice(self.out.get(from..).unwrap_or_default());
+        message
     }
 }
 
 /// A length prefix that is reserved, and whose value is not known yet.
 #[derive(Clone, Copy)]
 struct OpenLength {
-    /// Its index in `marks`.
-    mark: usize,
+    /// Its index in `prefixes`.
+    prefix: usize,
     /// The total size of the finished length prefixes when it was reserved.
-    extra: usize,
+    prefix_bytes: usize,
 }
+
+// Protobuf wire types.
+const WIRE_VARINT: u64 = 0;
+const WIRE_LEN: u64 = 2;
 
 const UNEXPECTED_END: &str = "proto: unexpected EOF";
 

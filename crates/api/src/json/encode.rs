@@ -51,27 +51,27 @@ fn write_field(
     let mut reader = Reader::new(bytes);
     let mut last = None;
     let mut count = 0_usize;
-    while let Some(found) = reader.next_field()? {
-        if found.number != field.number {
+    while let Some(wire_field) = reader.next_field()? {
+        if wire_field.number != field.number {
             continue;
         }
         if !field.is_list {
-            last = Some(found.value);
+            last = Some(wire_field.value);
             continue;
         }
         if count == 0 {
-            begin(field, is_first, out);
+            write_name(field, is_first, out);
         }
         out.push(if count == 0 { '[' } else { ',' });
-        write_value(field, found.value, for_html, out)?;
+        write_value(field, wire_field.value, for_html, out)?;
         count += 1;
     }
     if count > 0 {
         out.push(']');
     }
     let Some(value) = last else { return Ok(()) };
-    if is_shown(field, value) {
-        begin(field, is_first, out);
+    if is_emitted(field, value) {
+        write_name(field, is_first, out);
         write_value(field, value, for_html, out)?;
     }
     Ok(())
@@ -79,12 +79,12 @@ fn write_field(
 
 /// Whether a field that is not a list is written. A default value is omitted, unless its presence
 /// says something.
-pub(super) fn is_shown(field: &Field, value: Value<'_>) -> bool {
+pub(super) fn is_emitted(field: &Field, value: Value<'_>) -> bool {
     let has_presence = field.oneof.is_some() || matches!(field.kind, Kind::Message(_));
     has_presence || !matches!(value, Value::Varint(0) | Value::Bytes([]))
 }
 
-pub(super) fn begin(field: &Field, is_first: &mut bool, out: &mut String) {
+pub(super) fn write_name(field: &Field, is_first: &mut bool, out: &mut String) {
     if !std::mem::take(is_first) {
         out.push(',');
     }

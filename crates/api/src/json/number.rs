@@ -7,37 +7,39 @@ const DIGITS_MAX: usize = 20;
 /// end follows it.
 pub(super) fn len(text: &[u8]) -> Option<usize> {
     let parts = Parts::read(text)?;
-    let is_delimited = text.get(parts.len).is_none_or(|byte| !is_word(*byte));
+    let is_delimited = text.get(parts.len).is_none_or(|byte| !is_token_byte(*byte));
     is_delimited.then_some(parts.len)
 }
 
 /// Whether a byte can be part of a number or a word.
-pub(super) fn is_word(byte: u8) -> bool {
+pub(super) fn is_token_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.' | b'_')
 }
 
 /// Returns the value of a decimal number, if it is an integer.
 pub(super) fn integer(number: &[u8]) -> Option<i128> {
     let parts = Parts::read(number)?;
-    let whole = if parts.whole == b"0" { b"" } else { parts.whole };
+    let integer_part = if parts.integer_part == b"0" { b"" } else { parts.integer_part };
     let fraction = parts.fraction.trim_suffix_zeros();
-    if whole.is_empty() && fraction.is_empty() {
+    if integer_part.is_empty() && fraction.is_empty() {
         return Some(0);
     }
     let exponent: i32 = match parts.exponent {
         b"" => 0,
         digits => std::str::from_utf8(digits).ok()?.parse().ok()?,
     };
-    let mut digits = whole.to_vec();
+    let mut digits = integer_part.to_vec();
     if let Ok(shift) = usize::try_from(exponent) {
-        if fraction.len() > shift || whole.len().checked_add(shift)? > DIGITS_MAX {
+        if fraction.len() > shift || integer_part.len().checked_add(shift)? > DIGITS_MAX {
             return None;
         }
         digits.extend_from_slice(fraction);
-        digits.resize(whole.len() + shift, b'0');
+        digits.resize(integer_part.len() + shift, b'0');
     } else {
-        let kept = whole.len().checked_sub(usize::try_from(exponent.unsigned_abs()).ok()?)?;
-        if !fraction.is_empty() || digits.split_off(kept).iter().any(|digit| *digit != b'0') {
+        let integer_len =
+            integer_part.len().checked_sub(usize::try_from(exponent.unsigned_abs()).ok()?)?;
+        if !fraction.is_empty() || digits.split_off(integer_len).iter().any(|digit| *digit != b'0')
+        {
             return None;
         }
         // As in Go, a number is rejected if no digits are left.
@@ -66,7 +68,7 @@ impl TrimZeros for [u8] {
 /// A number's parts.
 struct Parts<'a> {
     is_negative: bool,
-    whole: &'a [u8],
+    integer_part: &'a [u8],
     fraction: &'a [u8],
     /// With its sign.
     exponent: &'a [u8],
@@ -77,12 +79,12 @@ impl<'a> Parts<'a> {
     fn read(text: &'a [u8]) -> Option<Self> {
         let is_negative = text.first() == Some(&b'-');
         let mut at = usize::from(is_negative);
-        let whole = match text.get(at)? {
+        let integer_part = match text.get(at)? {
             b'0' => text.get(at..=at)?,
             b'1'..=b'9' => digits(text, at),
             _ => return None,
         };
-        at += whole.len();
+        at += integer_part.len();
         let mut fraction: &[u8] = b"";
         if text.get(at) == Some(&b'.') && text.get(at + 1).is_some_and(u8::is_ascii_digit) {
             fraction = digits(text, at + 1);
@@ -96,7 +98,7 @@ impl<'a> Parts<'a> {
             at = start + sign + digits(text, start + sign).len();
             exponent = text.get(start..at)?;
         }
-        Some(Self { is_negative, whole, fraction, exponent, len: at })
+        Some(Self { is_negative, integer_part, fraction, exponent, len: at })
     }
 }
 

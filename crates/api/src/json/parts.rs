@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf as _, Bytes};
 
-use super::encode::{begin, is_shown, write_value};
+use super::encode::{is_emitted, write_name, write_value};
 use crate::schema::Message;
 use crate::wire::{DecodeError, Reader};
 
@@ -15,7 +15,7 @@ use crate::wire::{DecodeError, Reader};
 pub struct Parts {
     message: &'static Message,
     /// The bytes that are not converted yet. A field may span chunks.
-    pieces: VecDeque<Bytes>,
+    chunks: VecDeque<Bytes>,
     part_bytes: usize,
     progress: Progress,
     is_first_field: bool,
@@ -25,45 +25,45 @@ pub struct Parts {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    NotBegun,
-    Begun,
+    NotStarted,
+    Started,
     Finished,
 }
 
 impl Parts {
-    /// Converts the message that consists of `pieces`. Each part but the last has at least
+    /// Converts the message that consists of `chunks`. Each part but the last has at least
     /// `part_bytes` bytes.
     #[must_use]
-    pub fn new(message: &'static Message, pieces: VecDeque<Bytes>, part_bytes: usize) -> Self {
-        let progress = Progress::NotBegun;
-        Self { message, pieces, part_bytes, progress, is_first_field: true, list: None }
+    pub fn new(message: &'static Message, chunks: VecDeque<Bytes>, part_bytes: usize) -> Self {
+        let progress = Progress::NotStarted;
+        Self { message, chunks, part_bytes, progress, is_first_field: true, list: None }
     }
 
     /// The bytes of the message that are not converted yet.
     #[must_use]
     pub fn unconverted_bytes(&self) -> usize {
-        self.pieces.iter().map(Bytes::len).sum()
+        self.chunks.iter().map(Bytes::len).sum()
     }
 
     fn fill(&mut self, out: &mut String) -> Result<(), DecodeError> {
-        if std::mem::replace(&mut self.progress, Progress::Begun) == Progress::NotBegun {
+        if std::mem::replace(&mut self.progress, Progress::Started) == Progress::NotStarted {
             out.push('{');
         }
         while out.len() < self.part_bytes {
-            let Some(mut piece) = self.pieces.pop_front() else {
+            let Some(mut chunk) = self.chunks.pop_front() else {
                 out.push_str(if self.list.is_some() { "]}" } else { "}" });
                 self.progress = Progress::Finished;
                 break;
             };
-            match self.write_field(&piece, out) {
-                Ok(len) => piece.advance(len),
-                Err(DecodeError::Truncated) if !self.pieces.is_empty() => {
-                    piece = [piece, self.pieces.pop_front().unwrap_or_default()].concat().into();
+            match self.write_field(&chunk, out) {
+                Ok(len) => chunk.advance(len),
+                Err(DecodeError::Truncated) if !self.chunks.is_empty() => {
+                    chunk = [chunk, self.chunks.pop_front().unwrap_or_default()].concat().into();
                 }
                 Err(error) => return Err(error),
             }
-            if !piece.is_empty() {
-                self.pieces.push_front(piece);
+            if !chunk.is_empty() {
+                self.chunks.push_front(chunk);
             }
         }
         Ok(())
@@ -72,9 +72,10 @@ impl Parts {
     /// Writes the first field of `bytes`, and returns its length.
     fn write_field(&mut self, bytes: &[u8], out: &mut String) -> Result<usize, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let Some(found) = reader.next_field()? else { return Ok(0) };
+        let Some(wire_field) = reader.next_field()? else { return Ok(0) };
         let len = bytes.len() - reader.remaining();
-        let Some(field) = self.message.fields.iter().find(|field| field.number == found.number)
+        let Some(field) =
+            self.message.fields.iter().find(|field| field.number == wire_field.number)
         else {
             return Ok(len);
         };
@@ -82,17 +83,17 @@ impl Parts {
             out.push(',');
         } else {
             out.push_str(if self.list.take().is_some() { "]" } else { "" });
-            if !field.is_list && !is_shown(field, found.value) {
+            if !field.is_list && !is_emitted(field, wire_field.value) {
                 return Ok(len);
             }
-            begin(field, &mut self.is_first_field, out);
+            write_name(field, &mut self.is_first_field, out);
             if field.is_list {
                 out.push('[');
                 self.list = Some(field.number);
             }
         }
         // The field is complete, so more bytes would not fix an error inside it.
-        write_value(field, found.value, false, out).map_err(|_| DecodeError::Tag)?;
+        write_value(field, wire_field.value, false, out).map_err(|_| DecodeError::Tag)?;
         Ok(len)
     }
 }
@@ -138,8 +139,8 @@ mod tests {
             let message = crate::schema::route("/v3/kv/range").expect("a route").output;
             let mut whole = String::new();
             super::super::encode(message, &bytes, false, &mut whole).expect("a valid message");
-            let pieces = bytes.chunks(piece_bytes).map(Bytes::copy_from_slice).collect();
-            let parts: Result<String, _> = Parts::new(message, pieces, part_bytes).collect();
+            let chunks = bytes.chunks(piece_bytes).map(Bytes::copy_from_slice).collect();
+            let parts: Result<String, _> = Parts::new(message, chunks, part_bytes).collect();
             prop_assert_eq!(parts, Ok(whole));
         }
     }

@@ -11,7 +11,7 @@ pub struct Values {
     /// returned, so that the rest is moved once for each chunk and not for each value.
     start: usize,
     /// Bytes of the buffer that the scanner has seen.
-    seen: usize,
+    scanned: usize,
     scanner: Scanner,
     max: usize,
 }
@@ -20,12 +20,12 @@ impl Values {
     /// Accepts values of at most `max` bytes.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        Self { buffer: Vec::new(), start: 0, seen: 0, scanner: Scanner::default(), max }
+        Self { buffer: Vec::new(), start: 0, scanned: 0, scanner: Scanner::default(), max }
     }
 
     /// Adds a chunk of the text.
-    pub fn push(&mut self, piece: &[u8]) {
-        self.buffer.extend_from_slice(piece);
+    pub fn push(&mut self, chunk: &[u8]) {
+        self.buffer.extend_from_slice(chunk);
     }
 
     /// The bytes of text that are kept in memory.
@@ -41,30 +41,30 @@ impl Values {
     /// If the text is not valid, or a value is too large. No more values can be read after an
     /// error.
     pub fn next_value(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        while let Some(byte) = self.buffer.get(self.seen) {
+        while let Some(byte) = self.buffer.get(self.scanned) {
             match self.scanner.step(*byte)? {
                 Step::More if self.scanner.state == State::InString => {
-                    self.seen +=
-                        1 + plain_len(self.buffer.get(self.seen + 1..).unwrap_or_default());
+                    self.scanned +=
+                        1 + unescaped_len(self.buffer.get(self.scanned + 1..).unwrap_or_default());
                 }
-                Step::More => self.seen += 1,
+                Step::More => self.scanned += 1,
                 Step::Last => {
-                    self.seen += 1;
-                    return Ok(Some(self.cut()));
+                    self.scanned += 1;
+                    return Ok(Some(self.take_value()));
                 }
-                Step::Before => return Ok(Some(self.cut())),
+                Step::Before => return Ok(Some(self.take_value())),
             }
-            if self.seen - self.start > self.max {
+            if self.scanned - self.start > self.max {
                 return Err(Error::TooLarge(self.max));
             }
         }
         if self.scanner.is_outside() {
             // Space before a value need not be kept.
-            self.start = self.seen;
+            self.start = self.scanned;
         }
         if self.start > 0 {
             self.buffer = self.buffer.split_off(self.start);
-            self.seen -= std::mem::take(&mut self.start);
+            self.scanned -= std::mem::take(&mut self.start);
         }
         Ok(None)
     }
@@ -81,21 +81,21 @@ impl Values {
             return Ok(None);
         }
         match self.scanner.step(b' ') {
-            Ok(Step::Before) => Ok(Some(self.cut())),
+            Ok(Step::Before) => Ok(Some(self.take_value())),
             _ => Err(Error::UnexpectedEnd),
         }
     }
 
-    fn cut(&mut self) -> Vec<u8> {
-        let start = std::mem::replace(&mut self.start, self.seen);
+    fn take_value(&mut self) -> Vec<u8> {
+        let start = std::mem::replace(&mut self.start, self.scanned);
         self.scanner = Scanner::default();
-        self.buffer.get(start..self.seen).unwrap_or_default().trim_ascii_start().to_vec()
+        self.buffer.get(start..self.scanned).unwrap_or_default().trim_ascii_start().to_vec()
     }
 }
 
 /// How many bytes at the start of `text` stand for themselves in a string. Most of a long value
 /// consists of these.
-fn plain_len(text: &[u8]) -> usize {
+fn unescaped_len(text: &[u8]) -> usize {
     let mut rest = text;
     while let [b' '..=b'!' | b'#'..=b'[' | b']'.., tail @ ..] = rest {
         rest = tail;
@@ -116,7 +116,7 @@ enum Step {
 
 /// What the scanner is inside of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Inside {
+enum Container {
     Key,
     Member,
     Array,
@@ -149,7 +149,7 @@ enum State {
 #[derive(Debug, Default)]
 struct Scanner {
     state: State,
-    stack: Vec<Inside>,
+    stack: Vec<Container>,
 }
 
 impl Scanner {
@@ -158,7 +158,7 @@ impl Scanner {
         self.state == State::BeginValue && self.stack.is_empty()
     }
 
-    fn go(&mut self, state: State) -> Result<Step, Error> {
+    fn transition(&mut self, state: State) -> Result<Step, Error> {
         self.state = state;
         Ok(Step::More)
     }
@@ -175,24 +175,28 @@ impl Scanner {
             (S::BeginValue | S::BeginValueOrEmpty, _) => self.begin_value(byte),
             (S::BeginKeyOrEmpty, b'}') => {
                 if let Some(top) = self.stack.last_mut() {
-                    *top = Inside::Member;
+                    *top = Container::Member;
                 }
                 self.end_value(byte)
             }
-            (S::BeginKey | S::BeginKeyOrEmpty, b'"') => self.go(S::InString),
+            (S::BeginKey | S::BeginKeyOrEmpty, b'"') => self.transition(S::InString),
             (S::BeginKey | S::BeginKeyOrEmpty, _) => {
                 Err(invalid(byte, "looking for beginning of object key string"))
             }
             (S::EndValue, _) => self.end_value(byte),
             (S::InString | S::Escape | S::Unicode(_), _) => self.string(byte),
-            (S::Literal(word, read), _) => {
-                if word.as_bytes().get(read) != Some(&byte) {
-                    let expected = word.get(read..=read).unwrap_or_default();
-                    let context = format!("in literal {word} (expecting '{expected}')");
+            (S::Literal(literal, read), _) => {
+                if literal.as_bytes().get(read) != Some(&byte) {
+                    let expected = literal.get(read..=read).unwrap_or_default();
+                    let context = format!("in literal {literal} (expecting '{expected}')");
                     return Err(invalid(byte, &context));
                 }
-                let is_whole = read + 1 == word.len();
-                self.go(if is_whole { S::EndValue } else { S::Literal(word, read + 1) })
+                let is_complete = read + 1 == literal.len();
+                self.transition(if is_complete {
+                    S::EndValue
+                } else {
+                    S::Literal(literal, read + 1)
+                })
             }
             _ => self.number(byte),
         }
@@ -200,66 +204,66 @@ impl Scanner {
 
     fn begin_value(&mut self, byte: u8) -> Result<Step, Error> {
         match byte {
-            b'{' => self.open(byte, Inside::Key, State::BeginKeyOrEmpty),
-            b'[' => self.open(byte, Inside::Array, State::BeginValueOrEmpty),
-            b'"' => self.go(State::InString),
-            b'-' => self.go(State::Minus),
-            b'0' => self.go(State::Zero),
-            b'1'..=b'9' => self.go(State::Digits),
-            b't' => self.go(State::Literal("true", 1)),
-            b'f' => self.go(State::Literal("false", 1)),
-            b'n' => self.go(State::Literal("null", 1)),
+            b'{' => self.open(byte, Container::Key, State::BeginKeyOrEmpty),
+            b'[' => self.open(byte, Container::Array, State::BeginValueOrEmpty),
+            b'"' => self.transition(State::InString),
+            b'-' => self.transition(State::Minus),
+            b'0' => self.transition(State::Zero),
+            b'1'..=b'9' => self.transition(State::Digits),
+            b't' => self.transition(State::Literal("true", 1)),
+            b'f' => self.transition(State::Literal("false", 1)),
+            b'n' => self.transition(State::Literal("null", 1)),
             _ => Err(invalid(byte, "looking for beginning of value")),
         }
     }
 
-    fn open(&mut self, byte: u8, inside: Inside, state: State) -> Result<Step, Error> {
-        self.stack.push(inside);
+    fn open(&mut self, byte: u8, container: Container, state: State) -> Result<Step, Error> {
+        self.stack.push(container);
         if self.stack.len() > VALUE_DEPTH_MAX {
             return Err(invalid(byte, "exceeded max depth"));
         }
-        self.go(state)
+        self.transition(state)
     }
 
     fn end_value(&mut self, byte: u8) -> Result<Step, Error> {
         let Some(top) = self.stack.last_mut() else { return Ok(Step::Before) };
         if is_space(byte) {
-            return self.go(State::EndValue);
+            return self.transition(State::EndValue);
         }
         match (*top, byte) {
-            (Inside::Key, b':') => {
-                *top = Inside::Member;
-                self.go(State::BeginValue)
+            (Container::Key, b':') => {
+                *top = Container::Member;
+                self.transition(State::BeginValue)
             }
-            (Inside::Member, b',') => {
-                *top = Inside::Key;
-                self.go(State::BeginKey)
+            (Container::Member, b',') => {
+                *top = Container::Key;
+                self.transition(State::BeginKey)
             }
-            (Inside::Array, b',') => self.go(State::BeginValue),
-            (Inside::Member, b'}') | (Inside::Array, b']') => {
+            (Container::Array, b',') => self.transition(State::BeginValue),
+            (Container::Member, b'}') | (Container::Array, b']') => {
                 self.stack.pop();
                 self.state = State::EndValue;
                 Ok(if self.stack.is_empty() { Step::Last } else { Step::More })
             }
-            (Inside::Key, _) => Err(invalid(byte, "after object key")),
-            (Inside::Member, _) => Err(invalid(byte, "after object key:value pair")),
-            (Inside::Array, _) => Err(invalid(byte, "after array element")),
+            (Container::Key, _) => Err(invalid(byte, "after object key")),
+            (Container::Member, _) => Err(invalid(byte, "after object key:value pair")),
+            (Container::Array, _) => Err(invalid(byte, "after array element")),
         }
     }
 
     fn string(&mut self, byte: u8) -> Result<Step, Error> {
         match (self.state, byte) {
-            (State::InString, b'"') => self.go(State::EndValue),
-            (State::InString, b'\\') => self.go(State::Escape),
+            (State::InString, b'"') => self.transition(State::EndValue),
+            (State::InString, b'\\') => self.transition(State::Escape),
             (State::InString, 0..0x20) => Err(invalid(byte, "in string literal")),
             (State::InString, _) => Ok(Step::More),
             (State::Escape, b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"') => {
-                self.go(State::InString)
+                self.transition(State::InString)
             }
-            (State::Escape, b'u') => self.go(State::Unicode(4)),
-            (State::Unicode(1), _) if byte.is_ascii_hexdigit() => self.go(State::InString),
-            (State::Unicode(left), _) if byte.is_ascii_hexdigit() => {
-                self.go(State::Unicode(left.saturating_sub(1)))
+            (State::Escape, b'u') => self.transition(State::Unicode(4)),
+            (State::Unicode(1), _) if byte.is_ascii_hexdigit() => self.transition(State::InString),
+            (State::Unicode(remaining), _) if byte.is_ascii_hexdigit() => {
+                self.transition(State::Unicode(remaining.saturating_sub(1)))
             }
             (State::Unicode(_), _) => Err(invalid(byte, "in \\u hexadecimal character escape")),
             _ => Err(invalid(byte, "in string escape code")),
@@ -269,17 +273,17 @@ impl Scanner {
     fn number(&mut self, byte: u8) -> Result<Step, Error> {
         use State as S;
         match (self.state, byte) {
-            (S::Minus, b'0') => self.go(S::Zero),
-            (S::Minus, b'1'..=b'9') => self.go(S::Digits),
+            (S::Minus, b'0') => self.transition(S::Zero),
+            (S::Minus, b'1'..=b'9') => self.transition(S::Digits),
             (S::Minus, _) => Err(invalid(byte, "in numeric literal")),
             (S::Digits, b'0'..=b'9') => Ok(Step::More),
-            (S::Digits | S::Zero, b'.') => self.go(S::Dot),
-            (S::Digits | S::Zero | S::Fraction, b'e' | b'E') => self.go(S::Exponent),
-            (S::Dot | S::Fraction, b'0'..=b'9') => self.go(S::Fraction),
+            (S::Digits | S::Zero, b'.') => self.transition(S::Dot),
+            (S::Digits | S::Zero | S::Fraction, b'e' | b'E') => self.transition(S::Exponent),
+            (S::Dot | S::Fraction, b'0'..=b'9') => self.transition(S::Fraction),
             (S::Dot, _) => Err(invalid(byte, "after decimal point in numeric literal")),
-            (S::Exponent, b'+' | b'-') => self.go(S::ExponentSign),
+            (S::Exponent, b'+' | b'-') => self.transition(S::ExponentSign),
             (S::Exponent | S::ExponentSign | S::ExponentDigits, b'0'..=b'9') => {
-                self.go(S::ExponentDigits)
+                self.transition(S::ExponentDigits)
             }
             (S::Exponent | S::ExponentSign, _) => {
                 Err(invalid(byte, "in exponent of numeric literal"))

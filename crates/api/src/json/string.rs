@@ -2,40 +2,40 @@
 
 /// Why a string is not valid, with the messages of Go's `protojson`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Bad {
+pub(super) enum StringError {
     /// The text ends inside it.
-    Ends,
+    UnexpectedEnd,
     /// Something else.
     Syntax(String),
 }
 
 /// Reads the string at the start of `text`, quotes included; also returns how many bytes it takes.
-pub(super) fn read(text: &[u8]) -> Result<(String, usize), Bad> {
+pub(super) fn read(text: &[u8]) -> Result<(String, usize), StringError> {
     let mut out = String::new();
     let mut at = 1;
     loop {
         let rest = text.get(at..).unwrap_or_default();
-        let plain = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..0x20));
-        let (chunk, rest) = rest.split_at(plain.unwrap_or(rest.len()));
+        let special_at = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..0x20));
+        let (chunk, rest) = rest.split_at(special_at.unwrap_or(rest.len()));
         let chunk = std::str::from_utf8(chunk)
-            .map_err(|_| Bad::Syntax("invalid UTF-8 in string".to_owned()))?;
+            .map_err(|_| StringError::Syntax("invalid UTF-8 in string".to_owned()))?;
         out.push_str(chunk);
         at += chunk.len();
         match rest.first() {
-            None => return Err(Bad::Ends),
+            None => return Err(StringError::UnexpectedEnd),
             Some(b'"') => return Ok((out, at + 1)),
             Some(b'\\') => at += escape(rest, &mut out)?,
             Some(byte) => {
                 let what = format!("invalid character {:?} in string", char::from(*byte));
-                return Err(Bad::Syntax(what));
+                return Err(StringError::Syntax(what));
             }
         }
     }
 }
 
 /// Decodes the escape at the start of `text`; returns how many bytes it takes.
-fn escape(text: &[u8], out: &mut String) -> Result<usize, Bad> {
-    let char = match text.get(1).ok_or(Bad::Ends)? {
+fn escape(text: &[u8], out: &mut String) -> Result<usize, StringError> {
+    let char = match text.get(1).ok_or(StringError::UnexpectedEnd)? {
         byte @ (b'"' | b'\\' | b'/') => char::from(*byte),
         b'b' => '\u{8}',
         b'f' => '\u{c}',
@@ -43,24 +43,24 @@ fn escape(text: &[u8], out: &mut String) -> Result<usize, Bad> {
         b'r' => '\r',
         b't' => '\t',
         b'u' => return unicode(text, out),
-        _ => return Err(bad_code(text.get(..2))),
+        _ => return Err(invalid_escape(text.get(..2))),
     };
     out.push(char);
     Ok(2)
 }
 
-fn unicode(text: &[u8], out: &mut String) -> Result<usize, Bad> {
-    let first = text.get(..6).ok_or(Bad::Ends)?;
-    let unit = hex(first).ok_or_else(|| bad_code(Some(first)))?;
+fn unicode(text: &[u8], out: &mut String) -> Result<usize, StringError> {
+    let first = text.get(..6).ok_or(StringError::UnexpectedEnd)?;
+    let unit = hex(first).ok_or_else(|| invalid_escape(Some(first)))?;
     if !(0xd800..0xe000).contains(&unit) {
         out.push(char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER));
         return Ok(6);
     }
-    let second = text.get(6..12).ok_or(Bad::Ends)?;
-    let low = second.starts_with(b"\\u").then(|| hex(second)).flatten();
+    let second = text.get(6..12).ok_or(StringError::UnexpectedEnd)?;
+    let low = if second.starts_with(b"\\u") { hex(second) } else { None };
     let (high, low) = match low {
         Some(low) if unit < 0xdc00 && (0xdc00..0xe000).contains(&low) => (unit, low),
-        _ => return Err(bad_code(Some(second))),
+        _ => return Err(invalid_escape(Some(second))),
     };
     let point = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
     out.push(char::from_u32(point).unwrap_or(char::REPLACEMENT_CHARACTER));
@@ -73,7 +73,7 @@ fn hex(text: &[u8]) -> Option<u32> {
     digits.iter().try_fold(0, |value, digit| Some(value << 4 | char::from(*digit).to_digit(16)?))
 }
 
-fn bad_code(code: Option<&[u8]>) -> Bad {
+fn invalid_escape(code: Option<&[u8]>) -> StringError {
     let code = gotext::quote(code.unwrap_or_default());
-    Bad::Syntax(format!("invalid escape code {code} in string"))
+    StringError::Syntax(format!("invalid escape code {code} in string"))
 }

@@ -16,7 +16,7 @@ fn output(path: &str) -> &'static Message {
 }
 
 /// The values of a text, or what is wrong with it.
-fn values(pieces: &[&[u8]]) -> String {
+fn values(chunks: &[&[u8]]) -> String {
     let mut values = Values::new(100_000);
     let mut out = String::new();
     let mut take = |found: Result<Option<Vec<u8>>, super::Error>| match found {
@@ -30,8 +30,8 @@ fn values(pieces: &[&[u8]]) -> String {
             false
         }
     };
-    for piece in pieces {
-        values.push(piece);
+    for chunk in chunks {
+        values.push(chunk);
     }
     while take(values.finish()) {}
     out
@@ -63,7 +63,7 @@ fn a_text_is_cut_into_values() {
 }
 
 #[test]
-fn invalid_json_is_refused_with_go_error_texts() {
+fn invalid_json_is_rejected_with_go_error_texts() {
     let table = [
         ("{a:1}", "invalid character 'a' looking for beginning of object key string"),
         ("{'a':1}", "invalid character '\\'' looking for beginning of object key string"),
@@ -95,7 +95,7 @@ fn invalid_json_is_refused_with_go_error_texts() {
 }
 
 #[test]
-fn invalid_messages_are_refused_with_go_error_texts() {
+fn invalid_messages_are_rejected_with_go_error_texts() {
     let table = [
         ("null", "proto: syntax error (line 1:1): unexpected token null"),
         ("[]", "proto: syntax error (line 1:1): unexpected token ["),
@@ -284,7 +284,7 @@ proptest! {
             encode(message, &bytes, false, &mut written).expect("a message");
             prop_assert!(decode(message, written.as_bytes()).is_ok());
         }
-        let pieces: Vec<&[u8]> = text.as_bytes().chunks(1).collect();
-        prop_assert_eq!(values(&pieces), values(&[text.as_bytes()]));
+        let chunks: Vec<&[u8]> = text.as_bytes().chunks(1).collect();
+        prop_assert_eq!(values(&chunks), values(&[text.as_bytes()]));
     }
 }

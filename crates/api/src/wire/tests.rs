@@ -25,7 +25,7 @@ fn reads_each_wire_type() {
 }
 
 #[test]
-fn refuses_malformed_messages() {
+fn rejects_malformed_messages() {
     let check = |bytes: &[u8], error| assert_eq!(read(bytes), Err(error), "{bytes:?}");
     check(&[0x08], DecodeError::Truncated);
     check(&[0x08, 0x80], DecodeError::Truncated);

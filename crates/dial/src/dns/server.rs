@@ -64,7 +64,7 @@ impl ConnectionProvider for Servers {
     ) -> Result<Self::FutureConn, NetError> {
         // Only the settings have the zone of the address.
         let mut servers = self.0.settings.servers.iter();
-        let address = servers.find(|it| it.ip() == ip && it.port() == config.port);
+        let address = servers.find(|server| server.ip() == ip && server.port() == config.port);
         let address = *address.ok_or(NetError::NoConnections)?;
         Ok(ready(Ok(Server { address, lookup: Arc::clone(&self.0) })))
     }
@@ -86,39 +86,39 @@ impl DnsHandle for Server {
     type Runtime = Sockets;
 
     fn send(&self, request: DnsRequest) -> Self::Response {
-        stream::once(self.clone().ask(request)).boxed()
+        stream::once(self.clone().query(request)).boxed()
     }
 }
 
 impl Server {
-    async fn ask(self, request: DnsRequest) -> Result<DnsResponse, NetError> {
+    async fn query(self, request: DnsRequest) -> Result<DnsResponse, NetError> {
         let Lookup { name, settings, sequence, last_failure, .. } = &*self.lookup;
         let _guard = if settings.is_sequential { Some(sequence.lock().await) } else { None };
         let question = request.queries.first().cloned().unwrap_or_default();
-        let answer =
-            self.exchange(request).await.and_then(|answer| check_response(answer, &question));
+        let response =
+            self.exchange(request).await.and_then(|response| check_response(response, &question));
         if question.name.eq_ignore_root(name) {
-            let reason = answer.as_ref().err().cloned().unwrap_or(Reason::NotFound);
+            let reason = response.as_ref().err().cloned().unwrap_or(Reason::NotFound);
             *last_failure.lock() = Some((self.address, reason));
         }
-        Ok(DnsResponse::from_message(answer.map_err(io::Error::other)?)?)
+        Ok(DnsResponse::from_message(response.map_err(io::Error::other)?)?)
     }
 
     /// Queries over UDP, and over TCP if the response does not fit into a datagram.
     async fn exchange(&self, mut request: DnsRequest) -> Result<Message, Reason> {
         if !self.lookup.settings.is_tcp_only {
-            let mut answer = self.in_time(self.over_udp(request.clone())).await?;
+            let mut response = self.with_query_timeout(self.over_udp(request.clone())).await?;
             // DIFF(etcd): Go gives up on a server that does not understand EDNS. The C libraries
             // can resolve names through it.
-            if answer.response_code == ResponseCode::FormErr {
+            if response.response_code == ResponseCode::FormErr {
                 request.edns = None;
-                answer = self.in_time(self.over_udp(request.clone())).await?;
+                response = self.with_query_timeout(self.over_udp(request.clone())).await?;
             }
-            if !answer.truncation {
-                return Ok(answer);
+            if !response.truncation {
+                return Ok(response);
             }
         }
-        self.in_time(self.over_tcp(request)).await
+        self.with_query_timeout(self.over_tcp(request)).await
     }
 
     async fn over_udp(&self, request: DnsRequest) -> Result<DnsResponse, NetError> {
@@ -138,12 +138,12 @@ impl Server {
         client.await?.send(request).first_answer().await
     }
 
-    async fn in_time(
+    async fn with_query_timeout(
         &self,
         exchange: impl Future<Output = Result<DnsResponse, NetError>>,
     ) -> Result<Message, Reason> {
         match timeout(self.lookup.settings.timeout, exchange).await {
-            Ok(Ok(answer)) => Ok(answer.into_message()),
+            Ok(Ok(response)) => Ok(response.into_message()),
             Ok(Err(NetError::Timeout)) | Err(_) => Err(Reason::Timeout),
             Ok(Err(NetError::Io(error))) => Err(Reason::from(&*error)),
             Ok(Err(_)) => Err(Reason::Misbehaving),
@@ -153,24 +153,25 @@ impl Server {
 
 /// Returns a response with only the records that were requested, or the reason to query another
 /// server.
-fn check_response(mut answer: Message, question: &Query) -> Result<Message, Reason> {
-    let is_empty = answer.answers.is_empty() && answer.additionals.is_empty();
-    let knows = answer.authoritative || answer.recursion_available || answer.edns.is_some();
-    match answer.response_code {
-        _ if answer.queries != std::slice::from_ref(question) => return Err(Reason::Misbehaving),
-        ResponseCode::NoError if is_empty && !knows => return Err(Reason::LameReferral),
+fn check_response(mut response: Message, question: &Query) -> Result<Message, Reason> {
+    let is_empty = response.answers.is_empty() && response.additionals.is_empty();
+    let is_capable =
+        response.authoritative || response.recursion_available || response.edns.is_some();
+    match response.response_code {
+        _ if response.queries != std::slice::from_ref(question) => return Err(Reason::Misbehaving),
+        ResponseCode::NoError if is_empty && !is_capable => return Err(Reason::LameReferral),
         ResponseCode::NoError => {}
-        ResponseCode::NXDomain => answer.answers.clear(),
+        ResponseCode::NXDomain => response.answers.clear(),
         _ => return Err(Reason::Misbehaving),
     }
     // The server has followed the CNAMEs, in whatever order it lists them. hickory must not follow
     // them again.
-    answer.answers.retain(|record| {
+    response.answers.retain(|record| {
         record.record_type() == question.query_type && record.dns_class == question.query_class
     });
-    answer.answers.iter_mut().for_each(|record| record.name = question.name.clone());
-    answer.authorities.clear();
-    answer.additionals.clear();
-    answer.metadata.truncation = false;
-    Ok(answer)
+    response.answers.iter_mut().for_each(|record| record.name = question.name.clone());
+    response.authorities.clear();
+    response.additionals.clear();
+    response.metadata.truncation = false;
+    Ok(response)
 }

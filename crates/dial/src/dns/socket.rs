@@ -53,7 +53,7 @@ impl RuntimeProvider for Sockets {
 pub(super) struct Connected {
     socket: UdpSocket,
     /// The address that was queried. It counts as the sender of each response, since the socket
-    /// takes no others. Answers to `0.0.0.0` come from a loopback address, and hickory would ignore
+    /// takes no others. Replies to `0.0.0.0` come from a loopback address, and hickory would ignore
     /// them.
     server: SocketAddr,
 }
@@ -77,7 +77,8 @@ impl DnsUdpSocket for Connected {
     async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let len = self.socket.recv(buffer).await?;
         // hickory ignores what cannot be trimmed, and waits for another response.
-        let Some(trimmed) = trim(&buffer[..len]).filter(|it| it.len() <= buffer.len()) else {
+        let Some(trimmed) = trim(&buffer[..len]).filter(|trimmed| trimmed.len() <= buffer.len())
+        else {
             return Ok((len, self.server));
         };
         buffer[..trimmed.len()].copy_from_slice(&trimmed);

@@ -10,7 +10,10 @@ use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder};
 pub(super) fn trim(datagram: &[u8]) -> Option<Vec<u8>> {
     let mut decoder = BinDecoder::new(datagram);
     let Header { metadata, counts } = Header::read(&mut decoder).ok()?;
-    let question = (counts.queries == 1).then(|| Query::read(&mut decoder).ok())??;
+    if counts.queries != 1 {
+        return None;
+    }
+    let question = Query::read(&mut decoder).ok()?;
     let mut message = Message::query();
     message.metadata = metadata;
     // A truncated message may end within a record.

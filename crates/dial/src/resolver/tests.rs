@@ -67,10 +67,10 @@ fn zone() -> Vec<(Name, RData)> {
 }
 
 fn reply(manner: Manner, query: &Message, is_udp: bool) -> Vec<Vec<u8>> {
-    let mut answer = mock::answer(query, &zone());
+    let mut response = mock::response(query, &zone());
     let mut fail = |code| {
-        answer.answers.clear();
-        answer.metadata.response_code = code;
+        response.answers.clear();
+        response.metadata.response_code = code;
     };
     let mut messages = Vec::new();
     match manner {
@@ -84,31 +84,31 @@ fn reply(manner: Manner, query: &Message, is_udp: bool) -> Vec<Vec<u8>> {
         RejectsEdns if query.edns.is_some() => fail(ResponseCode::FormErr),
         Lame => {
             fail(ResponseCode::NoError);
-            answer.metadata.recursion_available = false;
+            response.metadata.recursion_available = false;
         }
-        Truncates | TruncatesWithoutTcp if is_udp => answer = answer.truncate(),
+        Truncates | TruncatesWithoutTcp if is_udp => response = response.truncate(),
         Noisy => {
-            let denial = mock::answer(query, &[]);
+            let denial = mock::response(query, &[]);
             let mut other_id = denial.clone();
             let mut other_name = denial.clone();
             other_id.metadata.id = !query.id;
             other_name.queries[0].name = name("other.test");
             let [denial, other_id, other_name] =
-                [denial, other_id, other_name].map(|it| mock::encode(query, &it, is_udp));
+                [denial, other_id, other_name].map(|message| mock::encode(query, &message, is_udp));
             let name_points_to_itself = [&denial[..12], &[0xc0, 12, 0, 1, 0, 1]].concat();
             messages = vec![vec![], vec![1], other_id, other_name, name_points_to_itself];
         }
         Aliases => {
-            answer.answers.iter_mut().for_each(|record| record.name = name("alias.test"));
+            response.answers.iter_mut().for_each(|record| record.name = name("alias.test"));
             let alias = RData::CNAME(CNAME(name("alias.test")));
-            answer.add_answer(Record::from_rdata(query.queries[0].name.clone(), 60, alias));
+            response.add_answer(Record::from_rdata(query.queries[0].name.clone(), 60, alias));
         }
         _ => {}
     }
     if matches!(manner, Adds(..)) {
-        answer.edns = None;
+        response.edns = None;
     }
-    let mut bytes = mock::encode(query, &answer, is_udp);
+    let mut bytes = mock::encode(query, &response, is_udp);
     if let (Adds(section, count, records), true) = (manner, is_udp) {
         bytes[5 + 2 * section] += count;
         bytes.extend(records);
@@ -131,7 +131,7 @@ impl Machine {
         let ports = loop {
             let mut port = 0;
             let ports = (0..manners.len()).map(|index| {
-                Ports::bind((ip(index), port).into()).inspect(|it| port = it.address.port())
+                Ports::bind((ip(index), port).into()).inspect(|addr| port = addr.address.port())
             });
             match ports.collect::<io::Result<Vec<_>>>() {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
@@ -142,7 +142,7 @@ impl Machine {
         let resolver = Resolver {
             etc: Some(etc.path().to_owned()),
             dns_port: ports[0].address.port(),
-            library: Library::Plain,
+            library: Library::Basic,
             getaddrinfo: |_| Ok(vec![([127, 0, 9, 9], 0).into()]),
         };
         let machine = Self { etc, resolver, queries: Arc::default() };
@@ -171,7 +171,9 @@ impl Machine {
     /// The addresses of a host, or the error without the port of the server.
     fn find_within(&self, host: &str, limit: Duration) -> String {
         match wait(self.resolver.clone().addresses(host, limit)) {
-            Ok(found) => found.iter().map(|it| it.ip().to_string()).collect::<Vec<_>>().join(" "),
+            Ok(found) => {
+                found.iter().map(|addr| addr.ip().to_string()).collect::<Vec<_>>().join(" ")
+            }
             Err(error) => error.to_string().replace(&format!(":{}:", self.resolver.dns_port), ":"),
         }
     }
@@ -208,7 +210,7 @@ fn a_server_that_does_not_help_is_followed_by_the_next() {
 }
 
 #[test]
-fn a_silent_server_does_not_use_up_the_time_of_the_next() {
+fn an_unresponsive_server_does_not_use_up_the_time_of_the_next() {
     let machine = Machine::new(&[Silent, Healthy], "options timeout:1 attempts:5");
     assert_eq!(machine.find("a.test"), "127.0.1.1");
 }
@@ -231,7 +233,7 @@ fn faults_in_records_that_are_not_needed_do_not_matter() {
 }
 
 #[test]
-fn odd_servers_are_understood() {
+fn nonconforming_servers_are_understood() {
     for manner in [Healthy, FailsForIpv6, Truncates, RejectsEdns, Noisy, Aliases] {
         Machine::new(&[manner], "").finds_each_type(&[manner]);
     }

@@ -6,13 +6,13 @@ fn story(text: &str, times: usize) -> String {
     let Some(terms) = Terms::parse(text) else { return "bad".to_owned() };
     let mut done = Vec::new();
     for _ in 0..times {
-        let mut act = "-".to_owned();
+        let mut action = "-".to_owned();
         let value = terms.evaluate(|performed, value| {
-            act = format!("{performed:?}({value})");
-            (performed == Act::Return).then(|| value.clone())
+            action = format!("{performed:?}({value})");
+            (performed == Action::Return).then(|| value.clone())
         });
-        assert!(value.is_none() || act.starts_with("Return"));
-        done.push(act);
+        assert!(value.is_none() || action.starts_with("Return"));
+        done.push(action);
     }
     format!("{} count {}", done.join(" "), terms.count())
 }
@@ -41,7 +41,7 @@ fn terms_in_order() {
 }
 
 #[test]
-fn invalid_terms_are_refused() {
+fn invalid_terms_are_rejected() {
     let bad = [
         "",
         "panics",

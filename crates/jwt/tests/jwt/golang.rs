@@ -53,7 +53,7 @@ fn tokens_of_each_method_are_read_by_that_method_alone() {
 }
 
 #[test]
-fn a_changed_token_is_refused() {
+fn a_changed_token_is_rejected() {
     for method in Method::ALL {
         let verifier = verifier(*method);
         let token = token_of(*method);

@@ -82,7 +82,7 @@ fn signed_tokens_round_trip() {
 }
 
 #[test]
-fn keys_that_cannot_be_used_are_refused() {
+fn keys_that_cannot_be_used_are_rejected() {
     let (rsa, rsa_public) = pair(Method::Rs256);
     let refused = |method, private: Option<&[u8]>, public: Option<&[u8]>| {
         Jwt::new(method, private, public).expect_err("refused")
@@ -179,7 +179,7 @@ fn claims_count_as_in_golang_jwt() {
 }
 
 #[test]
-fn malformed_tokens_are_refused() {
+fn malformed_tokens_are_rejected() {
     let claims = r#"{"username":"root","revision":7}"#;
     for (header, expected) in [
         (r#"{"alg":"none"}"#, TokenError::Method),

@@ -36,32 +36,32 @@ const NAME_BYTES_MAX: usize = 255;
 
 /// A client's first message.
 pub(super) enum Hello {
-    Usual(Box<Accepted>),
+    Valid(Box<Accepted>),
     /// rustls rejects the server name. These are all bytes that were read.
-    OddName(Vec<u8>),
+    InvalidSni(Vec<u8>),
 }
 
 /// Reads the `ClientHello`. If it is invalid, the client gets an alert.
 pub(super) async fn read(socket: &mut impl Socket) -> io::Result<Hello> {
-    let mut both =
+    let mut duplex =
         tokio::io::join(Recorder { socket: &mut *socket, bytes: Vec::new() }, Vec::new());
-    let error = match LazyConfigAcceptor::new(Default::default(), &mut both).await {
-        Ok(start) => return Ok(Hello::Usual(Box::new(start.accepted))),
+    let error = match LazyConfigAcceptor::new(Default::default(), &mut duplex).await {
+        Ok(start) => return Ok(Hello::Valid(Box::new(start.accepted))),
         Err(error) => error,
     };
-    let (Recorder { bytes, .. }, alert) = both.into_inner();
-    let odd_name = rustls::Error::from(PeerMisbehaved::ServerNameMustContainOneHostName);
-    if error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&odd_name) {
-        return Ok(Hello::OddName(bytes));
+    let (Recorder { bytes, .. }, alert) = duplex.into_inner();
+    let invalid_sni = rustls::Error::from(PeerMisbehaved::ServerNameMustContainOneHostName);
+    if error.get_ref().and_then(|cause| cause.downcast_ref()) == Some(&invalid_sni) {
+        return Ok(Hello::InvalidSni(bytes));
     }
     // The client may have disconnected already.
     let _ = socket.write_all(&alert).await;
     Err(error)
 }
 
-/// Performs the handshake that began with the bytes of [`Hello::OddName`]. `config` must be one of
-/// [`super::transcript`].
-pub(super) async fn accept_odd_name<S: Socket>(
+/// Performs the handshake that began with the bytes of [`Hello::InvalidSni`]. `config` must be one
+/// of [`super::transcript`].
+pub(super) async fn accept_invalid_sni<S: Socket>(
     mut socket: S,
     mut received: &[u8],
     config: Arc<ServerConfig>,
@@ -115,11 +115,11 @@ async fn feed(
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let processed = connection.process_new_packets();
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         while connection.wants_write() {
-            connection.write_tls(&mut answer)?;
+            connection.write_tls(&mut response)?;
         }
-        let sent = socket.write_all(&answer).await;
+        let sent = socket.write_all(&response).await;
         processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         sent?;
     }
@@ -158,13 +158,13 @@ fn extensions(messages: &[u8]) -> Option<Vec<Range<usize>>> {
     let list = skip(skip(skip(38, 1)?, 2)?, 1)?;
     let mut at = list + 2;
     let end = skip(list, 2)?;
-    let mut found = Vec::new();
+    let mut ranges = Vec::new();
     while at < end {
         let next = skip(at + 2, 2)?;
-        found.push(at..next);
+        ranges.push(at..next);
         at = next;
     }
-    Some(found)
+    Some(ranges)
 }
 
 fn is_complete(message: &[u8]) -> bool {

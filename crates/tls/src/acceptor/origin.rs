@@ -32,8 +32,8 @@ impl Lookup for System {
     }
 
     async fn addresses(&self, name: &str) -> io::Result<Vec<IpAddr>> {
-        let found = dial::resolve_host(name, 0, self.time_left()).await?;
-        Ok(found.iter().map(|address| address.ip()).collect())
+        let resolved = dial::resolve_host(name, 0, self.time_left()).await?;
+        Ok(resolved.iter().map(|address| address.ip()).collect())
     }
 }
 
@@ -59,32 +59,32 @@ pub(super) async fn check(
     if names.is_empty() {
         return Ok(());
     }
-    let mut why = String::new();
+    let mut reason = String::new();
     match lookup.names(from).await {
-        Ok(found) if found.iter().any(|name| is_named(names, name)) => return Ok(()),
+        Ok(resolved) if resolved.iter().any(|name| matches_san(names, name)) => return Ok(()),
         Ok(_) => {}
-        Err(error) => why = format!(" ({error})"),
+        Err(error) => reason = format!(" ({error})"),
     }
     for name in names.iter().filter(|name| !name.starts_with("*.")) {
         match lookup.addresses(name).await {
-            Ok(found) if found.iter().any(|address| address.to_canonical() == from) => {
+            Ok(resolved) if resolved.iter().any(|address| address.to_canonical() == from) => {
                 return Ok(());
             }
             Ok(_) => {}
-            Err(error) => why = format!(" ({error})"),
+            Err(error) => reason = format!(" ({error})"),
         }
     }
     let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
     let names = names.join(" ");
-    Err(format!("tls: \"{from}\" does not match any of DNSNames [{names}]{why}"))
+    Err(format!("tls: \"{from}\" does not match any of DNSNames [{names}]{reason}"))
 }
 
-/// Whether `found` is among the certificate's names. As in etcd, an asterisk matches any number of
-/// labels here.
-fn is_named(names: &[String], found: &str) -> bool {
+/// Whether `resolved` is among the certificate's names. As in etcd, an asterisk matches any number
+/// of labels here.
+fn matches_san(names: &[String], resolved: &str) -> bool {
     names.iter().any(|name| match name.strip_prefix('*') {
-        Some(domain) if domain.starts_with('.') => found.ends_with(domain),
-        _ => name == found,
+        Some(domain) if domain.starts_with('.') => resolved.ends_with(domain),
+        _ => name == resolved,
     })
 }
 
@@ -97,15 +97,15 @@ mod tests {
 
     impl Lookup for Table {
         async fn names(&self, address: IpAddr) -> io::Result<Vec<String>> {
-            let found = self.0.iter().filter(|(_, at)| IpAddr::from(*at) == address);
-            Ok(found.map(|(name, _)| (*name).to_owned()).collect())
+            let resolved = self.0.iter().filter(|(_, at)| IpAddr::from(*at) == address);
+            Ok(resolved.map(|(name, _)| (*name).to_owned()).collect())
         }
 
         async fn addresses(&self, name: &str) -> io::Result<Vec<IpAddr>> {
-            let found = self.0.iter().filter(|(known, _)| *known == name);
-            let found: Vec<IpAddr> = found.map(|(_, at)| IpAddr::from(*at)).collect();
+            let resolved = self.0.iter().filter(|(by_path, _)| *by_path == name);
+            let resolved: Vec<IpAddr> = resolved.map(|(_, at)| IpAddr::from(*at)).collect();
             let unknown = io::Error::other(format!("lookup {name}: no such host"));
-            if found.is_empty() { Err(unknown) } else { Ok(found) }
+            if resolved.is_empty() { Err(unknown) } else { Ok(resolved) }
         }
     }
 
@@ -113,8 +113,8 @@ mod tests {
         let addresses = addresses.iter().map(|address| IpAddr::from(*address).to_string());
         let names: Vec<String> =
             names.iter().map(|&name| name.to_owned()).chain(addresses).collect();
-        let made = rcgen::generate_simple_self_signed(names).expect("a certificate");
-        let certificate = Certificate::parse(made.cert.der()).expect("a certificate");
+        let cert_pem = rcgen::generate_simple_self_signed(names).expect("a certificate");
+        let certificate = Certificate::parse(cert_pem.cert.der()).expect("a certificate");
         let table = Table(&[("b.etcd.test", [10, 0, 0, 2]), ("c.test", [10, 0, 0, 3])]);
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         runtime.block_on(check(&certificate, [10, 0, 0, 2].into(), &table))

@@ -18,13 +18,13 @@ thread_local! {
 /// A waker for a future that records the call and wakes the surrounding task.
 #[derive(Default)]
 struct WakeSignal {
-    has_rung: AtomicBool,
+    is_woken: AtomicBool,
     task: Mutex<Option<Waker>>,
 }
 
 impl Wake for WakeSignal {
     fn wake(self: Arc<Self>) {
-        self.has_rung.store(true, Ordering::Release);
+        self.is_woken.store(true, Ordering::Release);
         let task = self.task.lock().take();
         if let Some(task) = task {
             task.wake();
@@ -35,13 +35,13 @@ impl Wake for WakeSignal {
 /// Runs `future`. Each poll waits for the thread's permit, and the future is polled again only
 /// after it was woken.
 pub(super) async fn run<T>(mut future: Pin<Box<impl Future<Output = T>>>) -> T {
-    let bell = Arc::new(WakeSignal::default());
-    let waker = Waker::from(Arc::clone(&bell));
+    let signal = Arc::new(WakeSignal::default());
+    let waker = Waker::from(Arc::clone(&signal));
     loop {
         let permits = PERMIT.with(Arc::clone);
         // The semaphore is never closed, so this does not fail.
         let permit = permits.acquire().await;
-        bell.has_rung.store(false, Ordering::Release);
+        signal.is_woken.store(false, Ordering::Release);
         let step = future.as_mut().poll(&mut Context::from_waker(&waker));
         tokio::task::yield_now().await;
         drop(permit);
@@ -49,8 +49,8 @@ pub(super) async fn run<T>(mut future: Pin<Box<impl Future<Output = T>>>) -> T {
             return output;
         }
         std::future::poll_fn(|cx| {
-            *bell.task.lock() = Some(cx.waker().clone());
-            if bell.has_rung.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+            *signal.task.lock() = Some(cx.waker().clone());
+            if signal.is_woken.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }

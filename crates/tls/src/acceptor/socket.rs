@@ -33,8 +33,8 @@ impl Socket for tokio::net::UnixStream {
         use rustix::net::{RecvFlags, recv};
         let mut byte = [0];
         let peek = || Ok(recv(self, &mut byte, RecvFlags::PEEK)?.0);
-        let seen = self.async_io(tokio::io::Interest::READABLE, peek).await?;
-        Ok((seen > 0).then_some(byte[0]))
+        let len = self.async_io(tokio::io::Interest::READABLE, peek).await?;
+        Ok((len > 0).then_some(byte[0]))
     }
 
     fn address(&self) -> Option<IpAddr> {

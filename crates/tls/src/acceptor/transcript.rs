@@ -25,30 +25,30 @@ static SUITES: LazyLock<Vec<SupportedCipherSuite>> =
     LazyLock::new(|| suites::ALL.iter().map(restoring_suite).collect());
 
 /// The same provider, with hashes that restore a `ClientHello`.
-pub(super) fn provider(usual: CryptoProvider) -> CryptoProvider {
+pub(super) fn provider(inner: CryptoProvider) -> CryptoProvider {
     let is_chosen = |suite: &SupportedCipherSuite| {
-        usual.cipher_suites.iter().any(|chosen| chosen.suite() == suite.suite())
+        inner.cipher_suites.iter().any(|chosen| chosen.suite() == suite.suite())
     };
-    CryptoProvider { cipher_suites: SUITES.iter().copied().filter(is_chosen).collect(), ..usual }
+    CryptoProvider { cipher_suites: SUITES.iter().copied().filter(is_chosen).collect(), ..inner }
 }
 
 /// The same verifier, which restores the `ClientHello` before it checks a signature of TLS 1.2.
-pub(super) fn verifier(usual: Arc<dyn ClientCertVerifier>) -> Arc<dyn ClientCertVerifier> {
-    Arc::new(Restoring(usual))
+pub(super) fn verifier(inner: Arc<dyn ClientCertVerifier>) -> Arc<dyn ClientCertVerifier> {
+    Arc::new(Restoring(inner))
 }
 
 fn restoring_suite(suite: &SupportedCipherSuite) -> SupportedCipherSuite {
-    let common = |usual: &CipherSuiteCommon| CipherSuiteCommon {
-        hash_provider: Box::leak(Box::new(Restoring(usual.hash_provider))),
-        ..*usual
+    let common = |inner: &CipherSuiteCommon| CipherSuiteCommon {
+        hash_provider: Box::leak(Box::new(Restoring(inner.hash_provider))),
+        ..*inner
     };
     match *suite {
-        SupportedCipherSuite::Tls12(usual) => {
-            let suite = Tls12CipherSuite { common: common(&usual.common), ..*usual };
+        SupportedCipherSuite::Tls12(inner) => {
+            let suite = Tls12CipherSuite { common: common(&inner.common), ..*inner };
             SupportedCipherSuite::Tls12(Box::leak(Box::new(suite)))
         }
-        SupportedCipherSuite::Tls13(usual) => {
-            let suite = Tls13CipherSuite { common: common(&usual.common), ..*usual };
+        SupportedCipherSuite::Tls13(inner) => {
+            let suite = Tls13CipherSuite { common: common(&inner.common), ..*inner };
             SupportedCipherSuite::Tls13(Box::leak(Box::new(suite)))
         }
     }
@@ -156,9 +156,9 @@ mod tests {
         let restricted = Options { cipher_suites: vec![chosen], ..Options::default() };
         suites::install_default_suites();
         let installed = CryptoProvider::clone(CryptoProvider::get_default().expect("a provider"));
-        for usual in [Options::default().provider(), restricted.provider(), installed] {
-            let restoring = provider(usual.clone());
-            for suite in usual.cipher_suites.iter().chain(&restoring.cipher_suites) {
+        for inner in [Options::default().provider(), restricted.provider(), installed] {
+            let restoring = provider(inner.clone());
+            for suite in inner.cipher_suites.iter().chain(&restoring.cipher_suites) {
                 let (common, is_limited) = match suite {
                     SupportedCipherSuite::Tls12(it) => (&it.common, false),
                     SupportedCipherSuite::Tls13(it) => (

@@ -35,7 +35,7 @@ fn expiries_cover_the_chain_and_the_bundle_and_follow_the_files() {
     let soon = || {
         assert_eq!((server.expiries(), server.expiries().len()), (client.expiries(), 3));
         let soon = server.expiries().into_iter().filter(tls::Expiry::is_soon);
-        soon.map(|it| format!("{} {}", it.kind, it.common_name)).collect::<Vec<_>>()
+        soon.map(|expiry| format!("{} {}", expiry.kind, expiry.common_name)).collect::<Vec<_>>()
     };
     assert_eq!(soon(), ["authority root", "own own"]);
     write(90);

@@ -198,7 +198,7 @@ fn certificates_are_revoked_while_the_server_runs() {
 }
 
 #[test]
-fn a_server_makes_its_own_certificate() {
+fn a_server_generates_a_self_signed_certificate() {
     let folder = Folder::new();
     let own = folder.path("fixtures/client");
     let hosts = ["127.0.0.1:2379", "etcd.test:1", "[::1]:2379"];
@@ -223,7 +223,7 @@ fn a_server_makes_its_own_certificate() {
 }
 
 #[test]
-fn an_own_certificate_names_hosts_without_a_port_and_no_empty_host() {
+fn a_self_signed_certificate_names_hosts_without_a_port_and_no_empty_host() {
     let folder = Folder::new();
     let hosts = [":2379", "", "etcd.test", "127.0.0.1", "::1", "[::2]", "[::3]:2379"];
     Options::self_signed(&folder.path(""), &hosts, 1).expect("a certificate");

@@ -199,7 +199,7 @@ fn a_member_connects_only_to_peers_with_an_allowed_name() {
 }
 
 #[test]
-fn a_short_key_of_an_authority_and_sha_1_are_named_by_the_side_that_refuses_them() {
+fn a_short_key_of_an_authority_and_sha_1_are_named_by_the_side_that_rejects_them() {
     if !has_openssl() {
         return;
     }

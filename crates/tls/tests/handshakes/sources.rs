@@ -56,13 +56,16 @@ fn a_pipe_is_read_once_for_all_its_uses() {
 }
 
 #[test]
-fn huge_and_endless_files_are_refused() {
+fn huge_and_endless_files_are_rejected() {
     let folder = Folder::new();
     let authority = Authority::new("CA");
     let good = side(&folder, "good", &params("good", HERE), &authority, &authority);
     make_huge(&folder.path("huge"));
-    let fields: [fn(&mut Options) -> &mut Option<_>; 3] =
-        [|it| &mut it.cert, |it| &mut it.key, |it| &mut it.trusted_ca];
+    let fields: [fn(&mut Options) -> &mut Option<_>; 3] = [
+        |options| &mut options.cert,
+        |options| &mut options.key,
+        |options| &mut options.trusted_ca,
+    ];
     for field in fields {
         for path in [folder.path("huge"), "/dev/zero".into()] {
             let mut options = good.clone();

@@ -37,7 +37,7 @@ fn judge_client(change: impl FnOnce(&mut CertificateParams)) -> Seen {
 }
 
 #[test]
-fn clients_are_refused_in_gos_words() {
+fn clients_are_rejected_with_go_error_messages() {
     let seen = judge_client(|params| params.not_after = date_time_ymd(2001, 2, 3));
     let text = seen.server_text();
     assert!(text.starts_with(
@@ -61,7 +61,7 @@ fn clients_are_refused_in_gos_words() {
 }
 
 #[test]
-fn untrusted_certificates_are_refused_on_both_sides() {
+fn untrusted_certificates_are_rejected_on_both_sides() {
     let folder = Folder::new();
     let ours = Authority::new("ours");
     let theirs = Authority::new("theirs");
@@ -106,7 +106,7 @@ fn a_server_certificate_must_match_the_dialed_name() {
 }
 
 #[test]
-fn certificates_that_the_web_refuses_and_go_accepts() {
+fn certificates_that_the_web_rejects_and_go_accepts() {
     let folder = Folder::new();
     let authority = Authority::new("CA");
     let member = side(&folder, "member", &params("member", HERE), &authority, &authority);
@@ -136,7 +136,7 @@ fn certificates_that_the_web_refuses_and_go_accepts() {
 }
 
 #[test]
-fn certificates_of_an_expired_authority_are_refused() {
+fn certificates_of_an_expired_authority_are_rejected() {
     let old = Authority::with("old", |params| params.not_after = date_time_ymd(2001, 2, 3));
     let folder = Folder::new();
     let member = side(&folder, "member", &params("member", HERE), &old, &old);
@@ -201,7 +201,7 @@ fn versions_and_suites_must_meet() {
 /// A client may send any number of CA certificates, but the search does not follow them without
 /// limit.
 #[test]
-fn an_overlong_certificate_chain_is_refused() {
+fn an_overlong_certificate_chain_is_rejected() {
     let folder = Folder::new();
     let authority = Authority::new("CA");
     let server = side(&folder, "server", &params("server", HERE), &authority, &authority);

@@ -18,25 +18,35 @@ pub(super) enum Wildcards {
     MatchPartly,
 }
 
+#[derive(Clone, Debug)]
+struct Domain {
+    /// See [`key`].
+    key: Vec<u8>,
+    text: String,
+}
+
 /// A set of domains.
 #[derive(Clone, Debug)]
 pub(super) struct Domains {
-    /// Keys and texts, in the order of the keys. No domain covers another.
-    sorted: Vec<(Vec<u8>, String)>,
-    /// For wildcards that match partly: each key without the first label, and its place in
+    /// In the order of their keys. No domain covers another.
+    sorted: Vec<Domain>,
+    /// For wildcards that match partly: each key without the first label, and its index in
     /// `sorted`.
     by_parent: BTreeMap<Vec<u8>, usize>,
 }
 
 impl Domains {
     pub(super) fn new(domains: &[&str], wildcards: Wildcards) -> Self {
-        let mut sorted: Vec<_> = domains.iter().map(|&text| (key(text), text.to_owned())).collect();
-        sorted.sort_by(|one, other| one.0.cmp(&other.0));
-        sorted.dedup_by(|later, earlier| covers(&earlier.0, &later.0));
+        let mut sorted: Vec<_> =
+            domains.iter().map(|&text| Domain { key: key(text), text: text.to_owned() }).collect();
+        sorted.sort_by(|one, other| one.key.cmp(&other.key));
+        sorted.dedup_by(|later, earlier| covers(&earlier.key, &later.key));
         let mut by_parent = BTreeMap::new();
         if wildcards == Wildcards::MatchPartly {
-            let places = sorted.iter().enumerate();
-            by_parent.extend(places.filter_map(|(at, (key, _))| Some((parent(key)?.to_vec(), at))));
+            let indexed = sorted.iter().enumerate();
+            by_parent.extend(
+                indexed.filter_map(|(at, domain)| Some((parent(&domain.key)?.to_vec(), at))),
+            );
         }
         Self { sorted, by_parent }
     }
@@ -48,11 +58,11 @@ impl Domains {
     /// The domain that covers a valid name.
     pub(super) fn find(&self, name: &str) -> Option<&str> {
         let key = key(name);
-        let before = self.sorted.partition_point(|(own, _)| *own <= key).checked_sub(1);
-        let covering = before.filter(|at| covers(&self.sorted[*at].0, &key));
+        let before = self.sorted.partition_point(|domain| domain.key <= key).checked_sub(1);
+        let covering = before.filter(|at| covers(&self.sorted[*at].key, &key));
         let overlapping =
             || if name.starts_with('*') { self.by_parent.get(parent(&key)?) } else { None };
-        covering.or_else(|| overlapping().copied()).map(|at| self.sorted[at].1.as_str())
+        covering.or_else(|| overlapping().copied()).map(|at| self.sorted[at].text.as_str())
     }
 }
 

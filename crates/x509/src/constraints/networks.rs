@@ -11,7 +11,7 @@ use crate::names::address;
 pub(super) struct Network {
     address: IpAddr,
     /// The bits that follow the prefix.
-    free_bits: std::cmp::Reverse<u32>,
+    host_bits: std::cmp::Reverse<u32>,
 }
 
 impl Network {
@@ -22,26 +22,26 @@ impl Network {
             let text = format!("IP constraint contained value of length {}", bytes.len());
             return Err(Error::Malformed(text));
         };
-        let free_bits = width(mask) - number(mask).count_ones();
-        if number(mask).trailing_zeros() < free_bits {
+        let host_bits = width(mask) - number(mask).count_ones();
+        if number(mask).trailing_zeros() < host_bits {
             return Err(Error::Malformed(format!("IP constraint contained invalid mask {mask}")));
         }
-        Ok(Self { address: first, free_bits: std::cmp::Reverse(free_bits) })
+        Ok(Self { address: first, host_bits: std::cmp::Reverse(host_bits) })
     }
 
     /// As in Go, an IPv4-mapped IPv6 address counts as IPv4 on both sides.
     fn contains(self, other: IpAddr) -> bool {
-        let own = self.address.to_canonical();
+        let base = self.address.to_canonical();
         let other = other.to_canonical();
-        let differing = (number(own) ^ number(other)).checked_shr(self.free_bits.0);
-        own.is_ipv4() == other.is_ipv4() && differing.unwrap_or(0) == 0
+        let differing = (number(base) ^ number(other)).checked_shr(self.host_bits.0);
+        base.is_ipv4() == other.is_ipv4() && differing.unwrap_or(0) == 0
     }
 
     fn last(self) -> IpAddr {
-        let free = u128::MAX.checked_shr(128 - self.free_bits.0).unwrap_or(0);
+        let host_mask = u128::MAX.checked_shr(128 - self.host_bits.0).unwrap_or(0);
         match self.address {
-            IpAddr::V4(first) => (first | Ipv4Addr::from_bits(free as u32)).into(),
-            IpAddr::V6(first) => (first | Ipv6Addr::from_bits(free)).into(),
+            IpAddr::V4(first) => (first | Ipv4Addr::from_bits(host_mask as u32)).into(),
+            IpAddr::V6(first) => (first | Ipv6Addr::from_bits(host_mask)).into(),
         }
     }
 }
@@ -49,7 +49,7 @@ impl Network {
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = self.address.to_canonical();
-        write!(f, "{address}/{}", width(address).saturating_sub(self.free_bits.0))
+        write!(f, "{address}/{}", width(address).saturating_sub(self.host_bits.0))
     }
 }
 

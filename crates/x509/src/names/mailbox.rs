@@ -18,7 +18,7 @@ impl Mailbox {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (local, domain) = match text.strip_prefix('"') {
             Some(rest) => quoted_local(rest)?,
-            None => plain_local(text)?,
+            None => unquoted_local(text)?,
         };
         is_domain(domain).then(|| Self { local, domain: domain.to_ascii_lowercase() })
     }
@@ -37,7 +37,7 @@ fn quoted_local(text: &str) -> Option<(String, &str)> {
     loop {
         match rest.next()? {
             '"' => return Some((local, rest.as_str().strip_prefix('@')?)),
-            '\\' => local.push(rest.next().filter(|it| !matches!(it, '\0' | '\n' | '\r'))?),
+            '\\' => local.push(rest.next().filter(|c| !matches!(c, '\0' | '\n' | '\r'))?),
             '\0' | '\t' | '\n' | '\r' => return None,
             character => local.push(character),
         }
@@ -45,18 +45,19 @@ fn quoted_local(text: &str) -> Option<(String, &str)> {
 }
 
 /// Splits an address without quotes into the local part and the domain.
-fn plain_local(text: &str) -> Option<(String, &str)> {
+fn unquoted_local(text: &str) -> Option<(String, &str)> {
     let mut local = String::new();
     let mut rest = text.chars();
     loop {
         match rest.next()? {
             '@' => break,
             '\\' => local.push(rest.next()?),
-            it if it.is_ascii_alphanumeric() || "!#$%&'*+-./=?^_`{|}~".contains(it) => {
-                local.push(it)
-            }
+            c if c.is_ascii_alphanumeric() || "!#$%&'*+-./=?^_`{|}~".contains(c) => local.push(c),
             _ => return None,
         }
     }
-    local.split('.').all(|word| !word.is_empty()).then(|| (local.clone(), rest.as_str()))
+    if local.split('.').any(str::is_empty) {
+        return None;
+    }
+    Some((local, rest.as_str()))
 }

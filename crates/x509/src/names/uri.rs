@@ -46,11 +46,12 @@ impl Uri {
 /// The host and port of a URI; `None` if any part of the URI is invalid.
 fn host(uri: &str) -> Option<String> {
     let (uri, fragment) = uri.split_once('#').unwrap_or((uri, ""));
-    if uri.starts_with(':') || uri.contains(|it: char| it.is_ascii_control()) {
+    if uri.starts_with(':') || uri.contains(|c: char| c.is_ascii_control()) {
         return None;
     }
     unescape(fragment, |_| true)?;
-    let (scheme, rest) = uri.split_once(':').filter(|(it, _)| is_scheme(it)).unwrap_or(("", uri));
+    let (scheme, rest) =
+        uri.split_once(':').filter(|(prefix, _)| is_scheme(prefix)).unwrap_or(("", uri));
     let rest = rest.split_once('?').map_or(rest, |(rest, _)| rest);
     if !rest.starts_with('/') {
         if !scheme.is_empty() {
@@ -67,7 +68,10 @@ fn host(uri: &str) -> Option<String> {
     };
     unescape(path, |_| true)?;
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    if !user.bytes().all(|it| it.is_ascii_alphanumeric() || b"!$%&'()*+,-.:;=@_~".contains(&it)) {
+    if !user
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"!$%&'()*+,-.:;=@_~".contains(&byte))
+    {
         return None;
     }
     unescape(user, |_| true)?;
@@ -75,8 +79,8 @@ fn host(uri: &str) -> Option<String> {
 }
 
 fn is_scheme(text: &str) -> bool {
-    text.starts_with(|it: char| it.is_ascii_alphabetic())
-        && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"+-.".contains(&it))
+    text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))
 }
 
 fn is_in_host(byte: u8) -> bool {
@@ -84,46 +88,47 @@ fn is_in_host(byte: u8) -> bool {
 }
 
 fn unescape_host(scheme: &str, host: &str) -> Option<String> {
-    let is_port = |port: &str| port.bytes().all(|it| it.is_ascii_digit());
-    if !host.bytes().all(|it| is_in_host(it) || it == b'%')
+    let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
+    if !host.bytes().all(|byte| is_in_host(byte) || byte == b'%')
         || host.rfind('[').is_some_and(|at| at > 0)
     {
         return None;
     }
     if let Some(rest) = host.strip_prefix('[') {
         let (inside, port) = rest.rsplit_once(']')?;
-        let (address, zone) =
-            inside.split_once("%25").map_or((inside, None), |it| (it.0, Some(it.1)));
+        let (address, zone) = inside
+            .split_once("%25")
+            .map_or((inside, None), |(address, zone)| (address, Some(zone)));
         let is_valid = address.parse::<Ipv6Addr>().is_ok()
             && zone != Some("")
             && (port.is_empty() || is_port(port.strip_prefix(':')?));
         if !is_valid {
             return None;
         }
-        return unescape(host, |it| is_in_host(it) || it == b'%');
+        return unescape(host, |byte| is_in_host(byte) || byte == b'%');
     }
     // Databases have lists of hosts and ports in their URIs, so only HTTP is limited to one colon.
-    let is_http = ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it));
+    let is_http = ["http", "https"].iter().any(|name| scheme.eq_ignore_ascii_case(name));
     let split = if is_http { host.split_once(':') } else { host.rsplit_once(':') };
     if split.is_some_and(|(_, port)| !is_port(port)) {
         return None;
     }
-    unescape(host, |it| it == b'%')
+    unescape(host, |byte| byte == b'%')
 }
 
 /// Replaces each `%xx` with its character; `None` if one is malformed, or stands for a byte that is
 /// not allowed.
 fn unescape(text: &str, is_allowed: fn(u8) -> bool) -> Option<String> {
     let mut parts = text.split('%');
-    let mut plain = parts.next()?.to_owned();
+    let mut unescaped = parts.next()?.to_owned();
     for part in parts {
         let (digits, rest) = part.split_at_checked(2)?;
         if digits.starts_with('+') {
             return None;
         }
         let byte = u8::from_str_radix(digits, 16).ok();
-        plain.push(char::from(byte.filter(|byte| is_allowed(*byte))?));
-        plain.push_str(rest);
+        unescaped.push(char::from(byte.filter(|byte| is_allowed(*byte))?));
+        unescaped.push_str(rest);
     }
-    Some(plain)
+    Some(unescaped)
 }

@@ -35,7 +35,9 @@ const DIFFERENCES: [Difference; 7] = [
     Difference {
         row: "RSA key above 8,192 bits",
         share_max: 75,
-        applies: |case, _| certificates(&case.roots).any(|it| it.key().rsa_bits() > Some(8192)),
+        applies: |case, _| {
+            certificates(&case.roots).any(|certificate| certificate.key().rsa_bits() > Some(8192))
+        },
     },
     Difference {
         row: "Ed25519 key of small order",
@@ -108,7 +110,7 @@ impl Case {
     fn has_short_key(&self) -> bool {
         certificates(&self.roots)
             .chain(certificates(&self.chain))
-            .any(|it| it.check_key_size().is_err())
+            .any(|certificate| certificate.check_key_size().is_err())
     }
 
     /// Returns how both sides agree, or what is wrong.
@@ -121,9 +123,11 @@ impl Case {
             Ok((leaf, validity)) => return self.compare_accepted(&leaf, validity),
             Err(error) => error,
         };
-        let difference = DIFFERENCES.iter().find(|it| (it.applies)(self, &error.to_string()));
+        let difference = DIFFERENCES.iter().find(|known| (known.applies)(self, &error.to_string()));
         if self.error.is_empty() {
-            return difference.map(|it| it.row).ok_or_else(|| format!("only we refuse: {error}"));
+            return difference
+                .map(|known| known.row)
+                .ok_or_else(|| format!("only we refuse: {error}"));
         }
         let is_own_rule = difference.is_some() || self.has_short_key();
         if self.stage == "verify" && !is_own_rule && cause(&error.to_string()) != cause(&self.error)
@@ -155,7 +159,9 @@ impl Case {
             let pem: String = self.lists.iter().map(block).collect();
             for file in [pem.into_bytes(), decode(&self.lists).concat()] {
                 let revoked = Revoked::parse(&file).map_err(|error| error.to_string())?;
-                if certificates(&self.chain).any(|it| revoked.contains(&it)) != self.revoked {
+                if certificates(&self.chain).any(|certificate| revoked.contains(&certificate))
+                    != self.revoked
+                {
                     return Err(format!("revoked in Go: {}", self.revoked));
                 }
             }

@@ -43,7 +43,7 @@ impl Holder {
 }
 
 #[test]
-fn long_chains_are_refused_at_the_stated_limits() {
+fn long_chains_are_rejected_at_the_stated_limits() {
     let holders: Vec<_> = (0..=100).map(|at| Holder::new(&at.to_string(), Vec::new())).collect();
     let chain: Vec<_> = holders.windows(2).rev().map(|pair| pair[0].sign(&pair[1])).collect();
     let last = |count: usize| holders[0].judge(&chain[chain.len() - count..]);
@@ -93,7 +93,7 @@ fn thousands_of_names_are_checked_against_thousands_of_constraints() {
 
 /// If part of a file were skipped, the certificates in that part would be let in.
 #[test]
-fn a_file_of_lists_that_is_cut_off_or_damaged_is_refused_as_a_whole() {
+fn a_file_of_lists_that_is_cut_off_or_corrupted_is_rejected_as_a_whole() {
     let root = Holder::new("root", Vec::new());
     let mut leaf = Holder::new("leaf", Vec::new());
     leaf.params.serial_number = Some(2.into());
@@ -156,7 +156,7 @@ fn extensions() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn any_extensions_are_judged_without_a_panic(data in extensions()) {
+    fn any_extensions_are_checked_without_a_panic(data in extensions()) {
         chain::run(&data);
     }
 }

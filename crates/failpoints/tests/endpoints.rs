@@ -38,7 +38,7 @@ fn call(address: &str, request: &str, body: &str) -> (String, String) {
 }
 
 #[test]
-fn the_pages_are_gofails() {
+fn the_endpoints_match_gofail() {
     let (address, complaints) = start("walBeforeSync=1*return(7);nobody=panic;beforeMoveVictims=x");
     assert_eq!(
         complaints,
@@ -86,7 +86,7 @@ fn the_pages_are_gofails() {
 }
 
 #[test]
-fn malformed_requests_are_refused() {
+fn malformed_requests_are_rejected() {
     let (address, _) = start("");
     let long = format!("GET /{} HTTP/1.1\r\n\r\n", "x".repeat(64 << 10));
     let requests =
