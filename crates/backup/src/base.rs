@@ -9,13 +9,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tracing::{info, warn};
 
+pub(crate) use crate::local_db::open_checked;
 use crate::name::Name;
 use crate::progress::Progress;
-pub(crate) use crate::resident::open_checked;
 use crate::revisions::READ_AHEAD;
 use crate::{
     Base, Change, Error, Mark, Nanos, Result, Revisions, Store, Target, TimelineId, format_time,
-    resident,
+    local_db,
 };
 
 /// Copies a base snapshot to `out`, verifying each part.
@@ -83,8 +83,8 @@ pub(crate) async fn download_for<'a>(
                 if target.timeline.is_rejected(base) {
                     warn!("`backup verify` has found wrong data in this base");
                 }
-                let rest = revision.saturating_add(1)..=target.revision;
-                return Ok((base.mark.reached, Revisions::new(store, target.timeline, rest)));
+                let remaining = revision.saturating_add(1)..=target.revision;
+                return Ok((base.mark.reached, Revisions::new(store, target.timeline, remaining)));
             }
             Err(error) if error.is_loss() => {
                 warn!(%error, "looking for an earlier base, which may have older users and roles");
@@ -94,7 +94,7 @@ pub(crate) async fn download_for<'a>(
         }
     }
     Err(missing_key.unwrap_or_else(|| {
-        Error::Refused(format!(
+        Error::Rejected(format!(
             "no intact base leads to revision {}. `etcdutl backup verify STORE` lists the damage",
             target.revision
         ))
@@ -111,7 +111,7 @@ pub(crate) fn scratch_file(work_dir: &Path) -> Result<File> {
 /// Calls `visit` with each change in a database, in order, and with its revision. Keys and values
 /// borrow from the memory map.
 pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(i64, Change)) -> Result {
-    resident::scan(database, |row| {
+    local_db::scan(database, |row| {
         row.change(database)?.into_iter().for_each(|change| visit(row.rev.main, change));
         Ok(())
     })

@@ -30,11 +30,12 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    pub(crate) fn seal(plain: &[u8], encryption: &Encryption) -> Result<Self> {
-        let body = zstd::bulk::compress(plain, LEVEL).and_then(|frame| encryption.encrypt(frame));
+    pub(crate) fn pack(plaintext: &[u8], encryption: &Encryption) -> Result<Self> {
         let body =
-            body.map_err(|error| Error::Refused(format!("cannot compress or encrypt: {error}")))?;
-        let plain_bytes = plain.len() as u64;
+            zstd::bulk::compress(plaintext, LEVEL).and_then(|frame| encryption.encrypt(frame));
+        let body =
+            body.map_err(|error| Error::Rejected(format!("cannot compress or encrypt: {error}")))?;
+        let plain_bytes = plaintext.len() as u64;
         Ok(Self {
             body: body.into(),
             plain_bytes,
@@ -43,26 +44,26 @@ impl Block {
         })
     }
 
-    /// Appends the message to `plain`, which may grow to `bytes_max`. `name` is for errors.
+    /// Appends the message to `plaintext`, which may grow to `bytes_max`. `name` is for errors.
     pub(crate) fn open(
         &self,
         name: &str,
         encryption: &Encryption,
-        plain: &mut Vec<u8>,
+        plaintext: &mut Vec<u8>,
         bytes_max: u64,
     ) -> Result {
-        let damaged = |what| Error::Damaged(name.to_owned(), what);
-        if self.plain_bytes > bytes_max.saturating_sub(plain.len() as u64) {
-            return Err(damaged("its content is too large"));
+        let corrupted = |reason| Error::Corrupted(name.to_owned(), reason);
+        if self.plain_bytes > bytes_max.saturating_sub(plaintext.len() as u64) {
+            return Err(corrupted("its content is too large"));
         }
         let frame = encryption.decrypt(name, &self.recipients, &self.body)?;
         // Reading one extra byte detects content that exceeds its declared size, without
         // decompressing all of it.
         let read = zstd::Decoder::new(frame)
-            .and_then(|it| it.take(self.plain_bytes + 1).read_to_end(plain));
+            .and_then(|decoder| decoder.take(self.plain_bytes + 1).read_to_end(plaintext));
         match read {
             Ok(length) if length as u64 == self.plain_bytes => Ok(()),
-            _ => Err(damaged("its content cannot be unpacked")),
+            _ => Err(corrupted("its content cannot be unpacked")),
         }
     }
 }
@@ -74,12 +75,12 @@ mod tests {
     #[test]
     fn a_block_is_never_inflated_beyond_its_announced_size_or_the_limit() {
         let encryption = Encryption::default();
-        let block = Block::seal(&vec![0; 1 << 20], &encryption).expect("a block");
+        let block = Block::pack(&vec![0; 1 << 20], &encryption).expect("a block");
         for (plain_bytes, bytes_max) in [(10, 1 << 20), (1 << 20, 10), (u64::MAX, 1 << 20)] {
             let block = Block { plain_bytes, ..block.clone() };
-            let mut plain = Vec::new();
-            let result = block.open("name", &encryption, &mut plain, bytes_max);
-            assert!(matches!(result, Err(Error::Damaged(..))) && plain.len() <= 11);
+            let mut plaintext = Vec::new();
+            let result = block.open("name", &encryption, &mut plaintext, bytes_max);
+            assert!(matches!(result, Err(Error::Corrupted(..))) && plaintext.len() <= 11);
         }
     }
 }

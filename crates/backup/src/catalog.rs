@@ -39,7 +39,7 @@ impl Catalog {
 
 fn nothing_found(store: &Store, number: Option<u64>) -> Error {
     let name = store.name();
-    Error::Refused(match number {
+    Error::Rejected(match number {
         Some(number) => {
             format!("the store has no timeline {number}. `etcdutl backup list STORE` shows them")
         }

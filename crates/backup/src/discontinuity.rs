@@ -8,7 +8,7 @@ use std::time::Duration;
 pub enum Discontinuity {
     /// The cluster ID differs from the timeline's.
     #[error("the cluster's id changed from {old:x} to {new:x}")]
-    OtherId {
+    ClusterIdChanged {
         /// The cluster ID recorded in the timeline.
         old: u64,
         /// The current cluster ID.
@@ -24,29 +24,31 @@ pub enum Discontinuity {
     },
     /// The cluster and the backup disagree about the changes in this revision.
     #[error("the cluster's revision {0} differs from the backup's")]
-    OtherChanges(i64),
+    RevisionMismatch(i64),
     /// The timeline has ended for this reason, and the cluster's Raft log shows that it was also
     /// restored.
     #[error("{0}; it was restored, since its log differs from the backup's")]
-    OtherLog(Box<Self>),
+    RaftLogChanged(Box<Self>),
     /// The clock of the backup process was set back by this much.
     #[error("the follower's clock went back by {}", gotext::std_duration(*.0))]
     ClockSetBack(Duration),
     /// A compaction has removed revisions that the backup lacks.
-    #[error("the cluster was compacted to revision {compacted} while the follower was at {due}")]
+    #[error(
+        "the cluster was compacted to revision {compacted} while the follower was at {expected}"
+    )]
     Compacted {
         /// The revision of the compaction.
         compacted: i64,
         /// The first revision that the backup lacks.
-        due: i64,
+        expected: i64,
     },
     /// The watch has skipped or repeated a revision.
-    #[error("the cluster sent revision {sent} instead of {due}")]
+    #[error("the cluster sent revision {sent} instead of {expected}")]
     OutOfOrder {
         /// The revision that has arrived.
         sent: i64,
         /// The first revision that the backup lacks.
-        due: i64,
+        expected: i64,
     },
     /// A revision does not fit into an object.
     #[error("a revision is too large for a segment")]
@@ -65,10 +67,10 @@ impl Discontinuity {
     /// a gap.
     pub(crate) fn is_fork(&self) -> bool {
         match self {
-            Self::OtherId { .. }
+            Self::ClusterIdChanged { .. }
             | Self::EarlierRevision { .. }
-            | Self::OtherChanges(_)
-            | Self::OtherLog(_) => true,
+            | Self::RevisionMismatch(_)
+            | Self::RaftLogChanged(_) => true,
             Self::ClockSetBack(_)
             | Self::Compacted { .. }
             | Self::OutOfOrder { .. }
@@ -88,8 +90,9 @@ pub(crate) fn write_reason(cause: Option<&Discontinuity>) -> String {
 /// earlier releases have only this string, and those releases look for the same words in the heads
 /// that this one writes.
 pub(crate) fn is_reason_a_fork(reason: &str) -> bool {
-    const WORDS: [&str; 3] = ["the cluster went back", "differs from the backup's", "id changed"];
-    WORDS.iter().any(|words| reason.contains(words))
+    const FORK_PHRASES: [&str; 3] =
+        ["the cluster went back", "differs from the backup's", "id changed"];
+    FORK_PHRASES.iter().any(|phrase| reason.contains(phrase))
 }
 
 #[cfg(test)]
@@ -99,21 +102,21 @@ mod tests {
     /// Except for the last, the strings are those that earlier releases have stored.
     #[test]
     fn each_cause_is_written_and_read_as_in_earlier_releases() {
-        use Discontinuity as It;
-        let compacted = It::Compacted { compacted: 9, due: 5 };
+        use Discontinuity as Cause;
+        let compacted = Cause::Compacted { compacted: 9, expected: 5 };
         let lost = "missing from the store: revisions 3 to 4 of timeline 1";
         #[rustfmt::skip]
         let table = [
-            (It::OtherId { old: 0xa1, new: 0xb2 }, "the cluster's id changed from a1 to b2", true),
-            (It::EarlierRevision { old: 9, new: 5 }, "the cluster went back from revision 9 to 5", true),
-            (It::OtherChanges(7), "the cluster's revision 7 differs from the backup's", true),
-            (It::ClockSetBack(Duration::from_secs(90)), "the follower's clock went back by 1m30s", false),
+            (Cause::ClusterIdChanged { old: 0xa1, new: 0xb2 }, "the cluster's id changed from a1 to b2", true),
+            (Cause::EarlierRevision { old: 9, new: 5 }, "the cluster went back from revision 9 to 5", true),
+            (Cause::RevisionMismatch(7), "the cluster's revision 7 differs from the backup's", true),
+            (Cause::ClockSetBack(Duration::from_secs(90)), "the follower's clock went back by 1m30s", false),
             (compacted.clone(), "the cluster was compacted to revision 9 while the follower was at 5", false),
-            (It::OutOfOrder { sent: 9, due: 5 }, "the cluster sent revision 9 instead of 5", false),
-            (It::RevisionTooLarge, "a revision is too large for a segment", false),
-            (It::NoBase, "the previous timeline has no base", false),
-            (It::Lost(lost.to_owned()), lost, false),
-            (It::OtherLog(compacted.into()), "the cluster was compacted to revision 9 while the follower was at 5; it was restored, since its log differs from the backup's", true),
+            (Cause::OutOfOrder { sent: 9, expected: 5 }, "the cluster sent revision 9 instead of 5", false),
+            (Cause::RevisionTooLarge, "a revision is too large for a segment", false),
+            (Cause::NoBase, "the previous timeline has no base", false),
+            (Cause::Lost(lost.to_owned()), lost, false),
+            (Cause::RaftLogChanged(compacted.into()), "the cluster was compacted to revision 9 while the follower was at 5; it was restored, since its log differs from the backup's", true),
         ];
         for (cause, stored, is_fork) in table {
             assert_eq!(write_reason(Some(&cause)), stored);

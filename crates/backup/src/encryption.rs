@@ -24,7 +24,7 @@ const LABEL_CHARS: usize = 16;
 /// Each recipient adds up to 1.6 kB to each segment.
 const RECIPIENTS_MAX: usize = 32;
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
-/// The length of the field in a hidden fingerprint that identifies the set of recipients.
+/// The length of the field in a masked fingerprint that identifies the set of recipients.
 const SECRET_ID_BYTES: usize = 8;
 
 /// The public keys for writing and the private keys for reading. Without any, a store is only
@@ -46,19 +46,19 @@ impl Encryption {
         } else if let Ok(key) = text.parse::<pq::Recipient>() {
             self.recipients.insert(key.to_string(), Box::new(key));
         } else if text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") {
-            return Err(refused(
+            return Err(rejection(
                 "this is a private key. Pass its public key, which `age-keygen -y FILE` prints",
             ));
         } else {
-            return Err(refused(
+            return Err(rejection(
                 "this is not a public key of age (age1... or age1pq1...), or it is mistyped",
             ));
         }
         if self.recipients.len() > RECIPIENTS_MAX {
-            return Err(refused(format!("there are more than {RECIPIENTS_MAX} recipients")));
+            return Err(rejection(format!("there are more than {RECIPIENTS_MAX} recipients")));
         }
         self.encryptor().map(drop).map_err(|_| {
-            refused("post-quantum keys cannot be mixed with X25519 keys, which would undo their protection")
+            rejection("post-quantum keys cannot be mixed with X25519 keys, which would undo their protection")
         })
     }
 
@@ -75,11 +75,11 @@ impl Encryption {
             } else if let Ok(key) = line.parse::<pq::Identity>() {
                 self.identities.push((label(&key.to_public().to_string()), Box::new(key)));
             } else if line.starts_with("age1") {
-                return Err(refused(
+                return Err(rejection(
                     "this is a public key. Reading needs the private key, AGE-SECRET-KEY-...",
                 ));
             } else {
-                return Err(refused(
+                return Err(rejection(
                     "this is not a private key of age (AGE-SECRET-KEY-...), or it is mistyped. \
                      SSH keys, plugins and files with a passphrase are not supported",
                 ));
@@ -106,12 +106,12 @@ impl Encryption {
         )
     }
 
-    pub(crate) fn encrypt(&self, plain: Vec<u8>) -> io::Result<Vec<u8>> {
+    pub(crate) fn encrypt(&self, plaintext: Vec<u8>) -> io::Result<Vec<u8>> {
         if self.recipients.is_empty() {
-            return Ok(plain);
+            return Ok(plaintext);
         }
         let mut writer = self.encryptor().map_err(io::Error::other)?.wrap_output(Vec::new())?;
-        writer.write_all(&plain)?;
+        writer.write_all(&plaintext)?;
         writer.finish()
     }
 
@@ -125,20 +125,23 @@ impl Encryption {
         if labels.is_empty() {
             return Ok(Box::new(body));
         }
-        let fitting = self.identities.iter().filter(|(label, _)| labels.contains(label));
-        let keys = fitting.map(|(_, key)| &**key as &dyn age::Identity);
+        let matching = self.identities.iter().filter(|(label, _)| labels.contains(label));
+        let keys = matching.map(|(_, key)| &**key as &dyn age::Identity);
         match Decryptor::new_buffered(body).and_then(|decryptor| decryptor.decrypt(keys)) {
             Ok(reader) => Ok(Box::new(reader)),
             Err(DecryptError::NoMatchingKeys) => Err(self.missing_key(name, labels)),
-            Err(_) => Err(Error::Damaged(name.to_owned(), "it cannot be decrypted")),
+            Err(_) => Err(Error::Corrupted(name.to_owned(), "it cannot be decrypted")),
         }
     }
 
     fn missing_key(&self, name: &str, labels: &[String]) -> Error {
-        let given = Vec::from_iter(self.identities.iter().map(|(label, _)| label.clone()));
-        let problem = match given.as_slice() {
+        let identity_labels =
+            Vec::from_iter(self.identities.iter().map(|(label, _)| label.clone()));
+        let problem = match identity_labels.as_slice() {
             [] => "no private key was given".to_owned(),
-            given => format!("the given private key belongs to {}", list(given)),
+            identity_labels => {
+                format!("the given private key belongs to {}", list(identity_labels))
+            }
         };
         Error::Key(format!(
             "{name} is encrypted to {}, but {problem}. Pass the file with the matching key as --identity. \
@@ -148,14 +151,14 @@ impl Encryption {
     }
 
     /// Prepares the metadata of a base snapshot for the store, where it is readable without a key.
-    pub(crate) fn describe(&self, base: Base) -> Base {
-        Base { fingerprint: self.hide(&base.fingerprint), recipients: self.labels(), ..base }
+    pub(crate) fn prepare_metadata(&self, base: Base) -> Base {
+        Base { fingerprint: self.mask(&base.fingerprint), recipients: self.labels(), ..base }
     }
 
     /// Turns a [`fingerprint`] into its stored form. Without recipients, that is the digest. With
     /// them it is the shape, an ID of the recipients, and a hash of the digest for which the whole
     /// public keys are needed.
-    pub(crate) fn hide(&self, fingerprint: &[u8]) -> Vec<u8> {
+    pub(crate) fn mask(&self, fingerprint: &[u8]) -> Vec<u8> {
         let Some((digest, shape)) = fingerprint.split_at_checked(DIGEST_BYTES) else {
             return Vec::new();
         };
@@ -169,7 +172,7 @@ impl Encryption {
 
     /// Whether a stored fingerprint matches these changes. If the recipients have changed, only the
     /// shape is compared.
-    pub(crate) fn recognizes(&self, stored: &[u8], changes: &[Change]) -> bool {
+    pub(crate) fn fingerprint_matches(&self, stored: &[u8], changes: &[Change]) -> bool {
         let actual = fingerprint(changes);
         let Some((digest, shape)) = actual.split_at_checked(DIGEST_BYTES) else {
             return stored.is_empty();
@@ -177,10 +180,10 @@ impl Encryption {
         if stored.len() == DIGEST_BYTES {
             return stored == digest;
         }
-        let hidden = self.hide(&actual);
+        let masked = self.mask(&actual);
         let id = SHAPE_BYTES..SHAPE_BYTES + SECRET_ID_BYTES;
-        if hidden.get(id.clone()) == stored.get(id) {
-            hidden == stored
+        if masked.get(id.clone()) == stored.get(id) {
+            masked == stored
         } else {
             stored.starts_with(shape)
         }
@@ -193,7 +196,7 @@ impl std::fmt::Debug for Encryption {
     }
 }
 
-/// Refuses to continue an encrypted store in plain text. It only reads, so a backup process calls
+/// Fails if an encrypted store would continue unencrypted. It only reads, so a backup process calls
 /// it before it claims the store.
 pub(crate) async fn check_recipients(store: &Store) -> Result {
     let ids = timeline_ids(store).await?;
@@ -205,12 +208,12 @@ pub(crate) async fn check_recipients(store: &Store) -> Result {
         // Falls back on the other objects if the head is lost.
         let base = timeline.bases.last().map(|base| Name::Base(base.mark));
         let segment =
-            timeline.segments().try_fold(None, |_, it| it.map(Name::Segment).map(Some))?;
+            timeline.segments().try_fold(None, |_, extent| extent.map(Name::Segment).map(Some))?;
         for name in [Some(Name::Head), segment, base].into_iter().flatten() {
             match store.read(&id.path(name)).await {
                 Ok(object) if object.recipients.is_empty() => return Ok(()),
                 Ok(object) => {
-                    return Err(refused(format!(
+                    return Err(rejection(format!(
                         "the store is encrypted to {}, and this follower would write plain text. Pass --recipient \
                          or --recipients-file, or use another store for a backup without encryption",
                         list(&object.recipients)
@@ -229,27 +232,29 @@ fn label(public_key: &str) -> String {
 }
 
 fn list(labels: &[String]) -> String {
-    let shown =
-        labels.iter().take(RECIPIENTS_MAX).map(|it| format!("{}...", label(it).escape_debug()));
-    Vec::from_iter(shown).join(" or ")
+    let abbreviated = labels
+        .iter()
+        .take(RECIPIENTS_MAX)
+        .map(|recipient| format!("{}...", label(recipient).escape_debug()));
+    Vec::from_iter(abbreviated).join(" or ")
 }
 
-fn refused(text: impl Into<String>) -> Error {
-    Error::Refused(text.into())
+fn rejection(text: impl Into<String>) -> Error {
+    Error::Rejected(text.into())
 }
 
 /// Calls `add` with each line that is neither empty nor a comment. Errors never quote a line, which
 /// may be secret.
 fn for_each_key(path: &Path, mut add: impl FnMut(&str) -> Result) -> Result {
     if path.to_string_lossy().to_ascii_uppercase().starts_with("AGE-SECRET-KEY-") {
-        return Err(refused("pass the name of a file, not the key itself"));
+        return Err(rejection("pass the name of a file, not the key itself"));
     }
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| refused(format!("{path:?}: {}", gotext::os_error(&error))))?;
+        .map_err(|error| rejection(format!("{path:?}: {}", gotext::os_error(&error))))?;
     if bytes.len() as u64 > KEY_FILE_BYTES_MAX {
-        return Err(refused(format!("{path:?} is too large for a file of keys")));
+        return Err(rejection(format!("{path:?} is too large for a file of keys")));
     }
     // Keys are ASCII, so this also reads UTF-16, which PowerShell writes, and drops a byte order
     // mark.
@@ -261,11 +266,11 @@ fn for_each_key(path: &Path, mut add: impl FnMut(&str) -> Result) -> Result {
         // `age-keygen` prints this line to the terminal, from where it is copied.
         let key = key.strip_prefix("Public key: ").unwrap_or(key);
         if !key.is_empty() {
-            add(key).map_err(|error| refused(format!("line {number} of {path:?}: {error}")))?;
+            add(key).map_err(|error| rejection(format!("line {number} of {path:?}: {error}")))?;
             count += 1;
         }
     }
-    if count == 0 { Err(refused(format!("{path:?} holds no key"))) } else { Ok(()) }
+    if count == 0 { Err(rejection(format!("{path:?} holds no key"))) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -297,8 +302,8 @@ mod tests {
             reader.add_identity_file(file.path()).expect("keys");
             for writer in [to(&classic.to_public()), to(&quantum.to_public())] {
                 let body = writer.encrypt(b"value".into()).expect("encrypt");
-                let plain = reader.decrypt("name", &writer.labels(), &body).expect("decrypt");
-                assert_eq!(io::read_to_string(plain).expect("read"), "value");
+                let plaintext = reader.decrypt("name", &writer.labels(), &body).expect("decrypt");
+                assert_eq!(io::read_to_string(plaintext).expect("read"), "value");
             }
             let error = reader.add_recipients_file(file.path()).expect_err("private").to_string();
             assert!(error.contains("line 3") && !error.contains(first), "{error}");
@@ -314,11 +319,20 @@ mod tests {
                 kv: KeyValue { value: value.into(), ..KeyValue::default() },
             }]
         };
-        let [own, other] = [(); 2].map(|()| to(&x25519::Identity::generate().to_public()));
-        let stored = own.hide(&fingerprint(&put("1")));
-        assert!(own.recognizes(&stored, &put("1")) && !own.recognizes(&stored, &put("2")));
-        assert!(other.recognizes(&stored, &put("2")) && !other.recognizes(&stored, &put("22")));
-        let plain = Encryption::default().hide(&fingerprint(&put("1")));
-        assert!(own.recognizes(&plain, &put("1")) && !own.recognizes(&plain, &put("2")));
+        let [local, other] = [(); 2].map(|()| to(&x25519::Identity::generate().to_public()));
+        let stored = local.mask(&fingerprint(&put("1")));
+        assert!(
+            local.fingerprint_matches(&stored, &put("1"))
+                && !local.fingerprint_matches(&stored, &put("2"))
+        );
+        assert!(
+            other.fingerprint_matches(&stored, &put("2"))
+                && !other.fingerprint_matches(&stored, &put("22"))
+        );
+        let plaintext = Encryption::default().mask(&fingerprint(&put("1")));
+        assert!(
+            local.fingerprint_matches(&plaintext, &put("1"))
+                && !local.fingerprint_matches(&plaintext, &put("2"))
+        );
     }
 }

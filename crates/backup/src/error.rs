@@ -23,7 +23,7 @@ pub enum Error {
     Missing(Loss),
     /// The named object is corrupted.
     #[error("{0} is damaged: {1}")]
-    Damaged(String, &'static str),
+    Corrupted(String, &'static str),
     /// None of the given private keys decrypts an object. The message names the keys that do.
     #[error("{0}")]
     Key(String),
@@ -32,7 +32,7 @@ pub enum Error {
         "cannot delete {0}: {1}. The store may be locked, read-only or unreachable, or the credentials may not allow \
          deletions. Every point that was to be kept is still restorable"
     )]
-    Undeleted(String, String),
+    DeleteFailed(String, String),
     /// A snapshot is not an intact database.
     #[error("the snapshot failed verification: {0}")]
     Snapshot(String),
@@ -48,7 +48,7 @@ pub enum Error {
     },
     /// The operation cannot succeed as it was requested. The message says what to do instead.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The cluster has rejected a write with `database space exceeded`. The message says what to
     /// do.
     #[error("{0}")]
@@ -62,7 +62,7 @@ pub enum Error {
     OtherCluster(String),
     /// The members' data, or objects in the backup, are inconsistent with each other.
     #[error("{0}")]
-    Disputed(String),
+    Inconsistent(String),
     /// An RPC to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] client::Error),
@@ -107,7 +107,7 @@ impl Error {
     pub(crate) fn is_loss(&self) -> bool {
         matches!(
             self,
-            Self::Missing(_) | Self::Damaged(..) | Self::Snapshot(_) | Self::InvalidBase { .. }
+            Self::Missing(_) | Self::Corrupted(..) | Self::Snapshot(_) | Self::InvalidBase { .. }
         )
     }
 }

@@ -4,26 +4,26 @@
 //! A *session* lasts as long as one watch stream on one member. It begins by choosing that member
 //! ([`members`]), and by checking that the cluster continues the newest timeline ([`start`]). Then
 //! four loops run concurrently on one thread: [`clock`] timestamps revisions, [`recorder`] writes
-//! segments, [`bases`] takes snapshots, and [`audit`] compares the members' hashes. A large base
-//! snapshot therefore does not block revisions. Pruning and merging ([`upkeep`]), the HTTP
-//! endpoints ([`pages`]) and the [`transfer`] of a base outlive sessions.
+//! segments, [`bases`] takes snapshots, and [`hash_check`] compares the members' hashes. A large
+//! base snapshot therefore does not block revisions. Pruning and merging ([`maintenance`]), the
+//! HTTP endpoints ([`http_server`]) and the [`transfer`] of a base outlive sessions.
 
-mod audit;
 mod bases;
 mod clock;
 mod feed;
+mod hash_check;
 mod heartbeat;
+mod http_server;
+mod loss_detector;
+mod maintenance;
+mod member_hashes;
 mod members;
-mod pages;
-mod patrol;
 mod recorder;
 mod snapshot;
+mod snapshot_check;
 mod start;
 mod status;
 mod transfer;
-mod upkeep;
-mod verdict;
-mod votes;
 mod writer;
 
 use std::path::PathBuf;
@@ -39,9 +39,9 @@ use tracing::{error, info, warn};
 
 use crate::catalog::timeline_ids;
 use crate::{Discontinuity, Error, Result, Retention, Store, base, location};
-use audit::HashChecker;
-use bases::{Bases, Pending};
+use bases::{BaseScheduler, PendingBase};
 use clock::Clock;
+use hash_check::HashChecker;
 pub use members::Endpoint;
 use recorder::Recorder;
 use start::{SessionHistory, Start};
@@ -54,7 +54,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the cluster ID mismatch is logged.
-const REMINDER_PAUSE: Duration = Duration::from_secs(60);
+const MISMATCH_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Options for continuous backup.
 #[derive(Clone, Debug)]
@@ -103,24 +103,24 @@ pub async fn follow(
     options: &FollowOptions,
     stop: impl Future<Output = ()>,
 ) -> Result {
-    announce(store);
+    log_startup(store);
     base::scratch_file(&options.work_dir)?;
     let status = Arc::new(Status::new(options));
-    let _pages = pages::serve(&options.metrics_addresses, &status).await?;
+    let _http_server = http_server::serve(&options.metrics_addresses, &status).await?;
     let writer = Writer::new(store, &status, options.retention);
     let context = Context { options, writer: &writer, status: &status };
     let stop = stop.shared();
-    let overdue = stop.clone().then(|()| sleep(STOP_TIMEOUT));
+    let stop_timeout = stop.clone().then(|()| sleep(STOP_TIMEOUT));
     tokio::select! {
         result = Box::pin(run_sessions(context, stop)) => result,
-        never = Box::pin(upkeep::run(context)) => match never {},
-        () = overdue => Err(Error::Refused(
+        never = Box::pin(maintenance::run(context)) => match never {},
+        () = stop_timeout => Err(Error::Rejected(
             "the store did not accept the last revisions. The next start reads them again".to_owned(),
         )),
     }
 }
 
-fn announce(store: &Store) {
+fn log_startup(store: &Store) {
     let labels = store.encryption().labels();
     let encryption =
         if labels.is_empty() { "none".to_owned() } else { format!("to {}", labels.join(" ")) };
@@ -138,27 +138,27 @@ fn announce(store: &Store) {
 async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> Result {
     let mut stop = pin!(stop);
     let mut backoff = Backoff::up_to(Duration::from_secs(2));
-    let mut past = SessionHistory::default();
+    let mut history = SessionHistory::default();
     let mut pending = None;
-    let mut reminded: Option<Instant> = None;
+    let mut mismatch_logged_at: Option<Instant> = None;
     loop {
-        let starting = async {
+        let start_session = async {
             backoff.wait().await;
             let newest = match context.writer.timeline() {
                 None => timeline_ids(context.writer.store).await?.pop(),
-                own => own,
+                current => current,
             };
-            Box::pin(Start::new(context, newest, &past)).await
+            Box::pin(Start::new(context, newest, &history)).await
         };
         let start = tokio::select! {
-            start = starting => start,
+            start = start_session => start,
             () = &mut stop => return Ok(()),
         };
         let error = match start {
             Ok(start) => {
-                past.discontinuity = None;
-                reminded = None;
-                match Box::pin(run_session(context, start, &past, &mut pending, stop.as_mut()))
+                history.discontinuity = None;
+                mismatch_logged_at = None;
+                match Box::pin(run_session(context, start, &history, &mut pending, stop.as_mut()))
                     .await?
                 {
                     Some(error) => error,
@@ -170,8 +170,8 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
         context.status.record_interruption(&error);
         match error {
             Error::Discontinuity(cause) => {
-                let earlier_fork = past.discontinuity.take().filter(Discontinuity::is_fork);
-                past.discontinuity = earlier_fork.or(Some(cause));
+                let earlier_fork = history.discontinuity.take().filter(Discontinuity::is_fork);
+                history.discontinuity = earlier_fork.or(Some(cause));
             }
             error if is_fatal(&error) => return Err(error),
             Error::Store { .. } | Error::OtherCluster(_) | Error::File(_)
@@ -179,9 +179,11 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             {
                 return Err(error);
             }
-            Error::OtherCluster(_) if reminded.is_some_and(|it| it.elapsed() < REMINDER_PAUSE) => {}
+            Error::OtherCluster(_)
+                if mismatch_logged_at
+                    .is_some_and(|logged_at| logged_at.elapsed() < MISMATCH_LOG_INTERVAL) => {}
             Error::OtherCluster(_) => {
-                reminded = Some(Instant::now());
+                mismatch_logged_at = Some(Instant::now());
                 error!(%error, "the backup has stopped");
             }
             error => warn!(%error, "cannot follow the cluster; trying again"),
@@ -192,16 +194,16 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
 /// Returns the error that ended the session, or `None` if `stop` completed.
 async fn run_session<'a>(
     context: Context<'a>,
-    Start { member, mut feed, timeline, head, is_same_log }: Start,
-    past: &SessionHistory,
-    pending: &mut Option<Pending<'a>>,
+    Start { member, mut feed, timeline, head, is_same_raft_log }: Start,
+    history: &SessionHistory,
+    pending: &mut Option<PendingBase<'a>>,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Error>> {
     let id = timeline.id;
     let endpoint = &member.endpoint.name;
     info!(timeline = id.number, revision = head.mark.revision, endpoint, "following the cluster");
-    if !is_same_log && let Some(outdated) = pending.take() {
-        outdated.abandon(past);
+    if !is_same_raft_log && let Some(outdated) = pending.take() {
+        outdated.abandon(history);
     }
     if let Some(pending) = pending {
         pending.limit_to(head.mark.revision);
@@ -220,26 +222,27 @@ async fn run_session<'a>(
         base_marks.subscribe(),
         hashes.subscribe(),
     );
-    let mut bases = Bases::new(context, timeline, recorder.stored(), base_marks, past);
-    let mut audit = HashChecker::new(context, member.probe, recorder.stored(), hashes, past);
-    let end = tokio::select! {
+    let mut bases = BaseScheduler::new(context, timeline, recorder.stored(), base_marks, history);
+    let mut hash_checker =
+        HashChecker::new(context, member.probe, recorder.stored(), hashes, history);
+    let end_error = tokio::select! {
         Err(error) = Box::pin(clock.run(context, &member.client)) => Some(error),
-        Err(error) = Box::pin(recorder.run(&mut feed, past)) => Some(error),
+        Err(error) = Box::pin(recorder.run(&mut feed, history)) => Some(error),
         Err(error) = Box::pin(bases.run(&member.client, pending)) => Some(error),
-        Err(error) = Box::pin(audit.run()) => Some(error),
+        Err(error) = Box::pin(hash_checker.run()) => Some(error),
         () = stop => None,
     };
     // If the cluster is gone for good, the revisions in memory are the only copy.
     let finished = async {
         recorder.write_segment().await?;
-        if end.is_none() {
-            Box::pin(audit.finish()).await;
+        if end_error.is_none() {
+            Box::pin(hash_checker.finish()).await;
         }
-        recorder.sign_off(end.is_none()).await
+        recorder.write_final_head(end_error.is_none()).await
     };
     match Box::pin(finished).await {
-        Err(error @ Error::Discontinuity(_)) if end.is_some() => Ok(Some(error)),
-        finished => finished.map(|()| end),
+        Err(error @ Error::Discontinuity(_)) if end_error.is_some() => Ok(Some(error)),
+        finished => finished.map(|()| end_error),
     }
 }
 
@@ -247,7 +250,7 @@ async fn run_session<'a>(
 fn is_fatal(error: &Error) -> bool {
     use client::Error::{Config, Endpoint, NoEndpoints, Tls};
     match error {
-        Error::Refused(_) | Error::Cluster(Config(_) | Endpoint { .. } | NoEndpoints | Tls(_)) => {
+        Error::Rejected(_) | Error::Cluster(Config(_) | Endpoint { .. } | NoEndpoints | Tls(_)) => {
             true
         }
         Error::Cluster(error) => {
@@ -265,19 +268,19 @@ fn stalled() -> Error {
 
 /// Retry backoff. There is no delay before the first attempt, or after a long one.
 struct Backoff {
-    due: Instant,
-    pause: Duration,
-    pause_max: Duration,
+    next_attempt_at: Instant,
+    delay: Duration,
+    delay_max: Duration,
 }
 
 impl Backoff {
-    fn up_to(pause_max: Duration) -> Self {
-        Self { due: Instant::now(), pause: Duration::from_millis(50), pause_max }
+    fn up_to(delay_max: Duration) -> Self {
+        Self { next_attempt_at: Instant::now(), delay: Duration::from_millis(50), delay_max }
     }
 
     async fn wait(&mut self) {
-        tokio::time::sleep_until(self.due).await;
-        self.due = Instant::now() + self.pause;
-        self.pause = (self.pause * 2).min(self.pause_max);
+        tokio::time::sleep_until(self.next_attempt_at).await;
+        self.next_attempt_at = Instant::now() + self.delay;
+        self.delay = (self.delay * 2).min(self.delay_max);
     }
 }

@@ -8,7 +8,7 @@ use prost::Message;
 
 use crate::Nanos;
 use crate::hash::RecordedHash;
-use crate::idle::Presence;
+use crate::idle::WriterInfo;
 
 /// The lengths of the two parts of a [`fingerprint`].
 pub(crate) const DIGEST_BYTES: usize = 32;
@@ -127,7 +127,7 @@ pub(crate) struct Head {
     pub(crate) reason: String,
     /// The backup process that has written the head; `None` after it has stopped.
     #[prost(message, optional, tag = "20")]
-    pub(crate) presence: Option<Presence>,
+    pub(crate) presence: Option<WriterInfo>,
     /// The cluster's hashes at recent revisions, oldest first.
     #[prost(message, repeated, tag = "21")]
     pub(crate) hashes: Vec<RecordedHash>,
@@ -135,7 +135,7 @@ pub(crate) struct Head {
     /// written the head.
     #[prost(bool, optional, tag = "22")]
     pub(crate) is_fork: Option<bool>,
-    /// A value that the cluster's [surplus](crate::lineage) has reached.
+    /// A value that the cluster's [index offset](crate::lineage) has reached.
     #[prost(sint64, optional, tag = "23")]
     pub(crate) surplus: Option<i64>,
     /// Counts the bytes of segments before compression.
@@ -145,8 +145,8 @@ pub(crate) struct Head {
     pub(crate) upkeep: Upkeep,
 }
 
-/// Where the next backup process resumes pruning and merging. Earlier releases drop this field,
-/// which costs one full pass.
+/// The maintenance state: where the next backup process resumes pruning and merging. Earlier
+/// releases drop this field, which costs one full pass.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Upkeep {
     /// Before this revision, only daily bases are left.
@@ -176,7 +176,7 @@ pub(crate) struct BaseList {
 /// result is empty.
 ///
 /// It consists of a *digest* of everything, and a *shape*, which leaves out the bytes of keys and
-/// values. `Encryption::hide` makes the form that is stored.
+/// values. `Encryption::mask` makes the form that is stored.
 pub(crate) fn fingerprint(changes: &[Change]) -> Vec<u8> {
     if changes.is_empty() {
         return Vec::new();

@@ -19,12 +19,12 @@ use prost::Message;
 
 use crate::base::{invalid, scratch_file};
 use crate::block::Block;
-use crate::{Nanos, Result, Store, now, resident};
+use crate::{Nanos, Result, Store, local_db, now};
 
 /// The bytes of database per partition.
-const SHARE_BYTES: u64 = 8 << 20;
+const PARTITION_BYTES: u64 = 8 << 20;
 /// The maximum number of partitions. Each takes a file descriptor.
-const SHARES_MAX: u64 = 256;
+const PARTITIONS_MAX: u64 = 256;
 
 /// The HashKV result on which most of the queried members agree.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -62,8 +62,9 @@ impl ClusterHash {
         }
         let mut hash = crc32c::crc32c(Bucket::Key.name());
         let mut index = 0;
-        resident::scan(database, |row| {
-            if row.rev.main <= self.revision && (row.rev.main > compact || current.has(index)) {
+        local_db::scan(database, |row| {
+            if row.rev.main <= self.revision && (row.rev.main > compact || current.contains(index))
+            {
                 hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, row.key), row.value);
             }
             index += 1;
@@ -89,8 +90,8 @@ pub(crate) struct RecordedHash {
 }
 
 impl RecordedHash {
-    pub(crate) async fn seal(store: &Store, hash: ClusterHash) -> Result<Self> {
-        let sealed = store.seal(&hash).await?;
+    pub(crate) async fn pack(store: &Store, hash: ClusterHash) -> Result<Self> {
+        let sealed = store.pack(&hash).await?;
         Ok(Self { revision: hash.revision, members: hash.members, time: now(), sealed })
     }
 
@@ -100,16 +101,16 @@ impl RecordedHash {
             return Ok(None);
         }
         let name = format!("the hash of revision {}", self.revision);
-        store.unseal(&name, self.sealed.clone()).await.map(Some)
+        store.unpack_block(&name, self.sealed.clone()).await.map(Some)
     }
 }
 
 /// The revision of the last compaction that has begun; 0 if there was none.
 pub(crate) fn compact_revision(database: &ReadTx) -> Result<i64> {
-    let Some(mark) = database.get(Bucket::Meta.name(), mvcc::SCHEDULED_COMPACT_KEY)? else {
+    let Some(value) = database.get(Bucket::Meta.name(), mvcc::SCHEDULED_COMPACT_KEY)? else {
         return Ok(0);
     };
-    Ok(Rev::from_key(mark).ok_or_else(|| invalid("a malformed compact revision"))?.0.main)
+    Ok(Rev::from_key(value).ok_or_else(|| invalid("a malformed compact revision"))?.0.main)
 }
 
 /// A set of records, by their positions in the bucket.
@@ -122,25 +123,25 @@ impl RowSet {
         self.0[index / 8] |= 1 << (index % 8);
     }
 
-    fn has(&self, index: usize) -> bool {
+    fn contains(&self, index: usize) -> bool {
         self.0.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
     }
 }
 
 /// Finds the last put of each key that exists at a revision.
 fn current_rows(database: &ReadTx, revision: i64, work_dir: &Path) -> Result<RowSet> {
-    let count = database.size().div_ceil(SHARE_BYTES).clamp(1, SHARES_MAX);
-    let shares = (0..count).map(|_| Ok((BufWriter::new(scratch_file(work_dir)?), 0_u64)));
-    let mut shares: Vec<(BufWriter<File>, u64)> = shares.collect::<Result<_>>()?;
+    let count = database.size().div_ceil(PARTITION_BYTES).clamp(1, PARTITIONS_MAX);
+    let partitions = (0..count).map(|_| Ok((BufWriter::new(scratch_file(work_dir)?), 0_u64)));
+    let mut partitions: Vec<(BufWriter<File>, u64)> = partitions.collect::<Result<_>>()?;
     let hasher = RandomState::new();
     let mut index = 0_u64;
-    resident::scan(database, |row| {
+    local_db::scan(database, |row| {
         if row.rev.main <= revision {
             let key = KeyValueRef::decode(row.value).map_err(invalid)?.key;
             let digest = [0_u8, 1].map(|half| hasher.hash_one((half, key)));
-            let (share, records) = &mut shares[(digest[0] % count) as usize];
+            let (partition, records) = &mut partitions[(digest[0] % count) as usize];
             let record = [digest[0], digest[1], index << 1 | u64::from(row.is_delete)];
-            share.write_all(record.map(u64::to_le_bytes).as_flattened())?;
+            partition.write_all(record.map(u64::to_le_bytes).as_flattened())?;
             *records += 1;
         }
         index += 1;
@@ -148,12 +149,13 @@ fn current_rows(database: &ReadTx, revision: i64, work_dir: &Path) -> Result<Row
     })?;
     let mut current = RowSet::default();
     let mut last_puts = HashMap::new();
-    for (share, records) in shares {
-        let mut share = BufReader::new(share.into_inner().map_err(|it| it.into_error())?);
-        share.rewind()?;
+    for (partition, records) in partitions {
+        let mut partition =
+            BufReader::new(partition.into_inner().map_err(|error| error.into_error())?);
+        partition.rewind()?;
         for _ in 0..records {
             let mut record = [[0; 8]; 3];
-            share.read_exact(record.as_flattened_mut())?;
+            partition.read_exact(record.as_flattened_mut())?;
             let [low, high, row] = record.map(u64::from_le_bytes);
             match row & 1 {
                 0 => last_puts.insert((low, high), row >> 1),

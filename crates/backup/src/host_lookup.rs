@@ -20,8 +20,8 @@ impl DnsResolver for HostLookup {
         let host = host.to_owned();
         Box::pin(async move {
             // The client's connect timeout includes the DNS lookup.
-            let found = dial::resolve_host(&host, 0, Duration::MAX).await?;
-            Ok(found.iter().map(|address| address.ip()).collect())
+            let addresses = dial::resolve_host(&host, 0, Duration::MAX).await?;
+            Ok(addresses.iter().map(|address| address.ip()).collect())
         })
     }
 }

@@ -19,7 +19,7 @@ const LATENESS_MAX: Duration = Duration::from_secs(30);
 
 /// The backup process that has written a head.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Presence {
+pub(crate) struct WriterInfo {
     /// The deadline for its next write; 0 if it cannot confirm that the store has every revision.
     #[prost(int64, tag = "1")]
     pub(crate) promise: Nanos,
@@ -36,8 +36,8 @@ pub(crate) struct Presence {
     started: u64,
 }
 
-impl Presence {
-    pub(crate) fn of_this_process(flush_interval: Duration) -> Self {
+impl WriterInfo {
+    pub(crate) fn for_current_process(flush_interval: Duration) -> Self {
         let process = std::process::id();
         let (machine, (_, started)) =
             process_scope().zip(process_state(process)).unwrap_or_default();
@@ -47,7 +47,9 @@ impl Presence {
 
     /// Whether the process runs; `None` if that cannot be seen from here.
     fn is_running(&self) -> Option<bool> {
-        process_scope().filter(|machine| *machine == self.machine)?;
+        if process_scope()? != self.machine {
+            return None;
+        }
         // With `hidepid`, the processes of other users are hidden, and so is PID 1.
         let state = process_state(self.process);
         let is_hidden = state.is_none() && process_state(1).is_none();
@@ -60,33 +62,35 @@ impl Presence {
 
 impl Timeline {
     /// The backup process of the head, unless it is known to have exited.
-    fn presence(&self) -> Option<&Presence> {
-        self.head.as_ref()?.presence.as_ref().filter(|it| it.is_running() != Some(false))
+    fn writer_info(&self) -> Option<&WriterInfo> {
+        self.head.as_ref()?.presence.as_ref().filter(|writer| writer.is_running() != Some(false))
     }
 
     /// Whether a backup process may be writing to this timeline now.
-    pub(crate) fn is_followed(&self) -> bool {
-        self.presence().is_some_and(|it| {
-            let due = it.promise.max(self.end().until.saturating_add(it.flush_interval));
-            it.is_running() == Some(true) || before(now(), LATENESS_MAX) <= due
+    pub(crate) fn has_active_writer(&self) -> bool {
+        self.writer_info().is_some_and(|writer| {
+            let deadline =
+                writer.promise.max(self.end().until.saturating_add(writer.flush_interval));
+            writer.is_running() == Some(true) || before(now(), LATENESS_MAX) <= deadline
         })
     }
 
     /// The time up to which the timeline has every revision, if its backup process meets its
     /// heartbeat deadline. Without one, that is the recorded time.
     #[must_use]
-    pub fn presumed_until(&self) -> Nanos {
-        let promised = |it: &Presence| it.promise.min(now().saturating_sub(it.flush_interval));
-        self.presence().map_or(0, promised).max(self.end().until)
+    pub fn idle_until(&self) -> Nanos {
+        let confirmed_until =
+            |writer: &WriterInfo| writer.promise.min(now().saturating_sub(writer.flush_interval));
+        self.writer_info().map_or(0, confirmed_until).max(self.end().until)
     }
 
     /// A mark for a time in the current idle period. A restore must not miss changes, so the backup
     /// process must be verifiably running.
-    pub(crate) fn presumed_mark(&self, time: Nanos) -> Option<Mark> {
+    pub(crate) fn idle_mark(&self, time: Nanos) -> Option<Mark> {
         let end = self.end();
-        let until = self.presumed_until();
+        let until = self.idle_until();
         let is_in_idle_period = time > end.until && until > end.until;
-        if !is_in_idle_period || self.presence()?.is_running() != Some(true) {
+        if !is_in_idle_period || self.writer_info()?.is_running() != Some(true) {
             return None;
         }
         warn!(
@@ -103,12 +107,13 @@ mod tests {
     use crate::format::Head;
 
     #[test]
-    fn a_promise_counts_until_it_expires_or_its_process_is_known_to_be_gone() {
-        let here = Presence { promise: 90, ..Presence::of_this_process(Duration::from_secs(5)) };
-        let gone = Presence { started: here.started + 1, ..here.clone() };
-        let elsewhere = Presence { machine: "other".to_owned(), ..here.clone() };
-        let withdrawn = Presence { promise: 0, ..here.clone() };
-        for (presence, until, restores, is_followed) in [
+    fn a_heartbeat_deadline_counts_until_it_expires_or_its_process_is_known_to_be_gone() {
+        let here =
+            WriterInfo { promise: 90, ..WriterInfo::for_current_process(Duration::from_secs(5)) };
+        let gone = WriterInfo { started: here.started + 1, ..here.clone() };
+        let elsewhere = WriterInfo { machine: "other".to_owned(), ..here.clone() };
+        let withdrawn = WriterInfo { promise: 0, ..here.clone() };
+        for (presence, until, restores, has_active_writer) in [
             (Some(here), 90, true, true),
             (Some(elsewhere), 90, false, false),
             (Some(withdrawn), 20, false, true),
@@ -118,9 +123,9 @@ mod tests {
             let mark = Mark { revision: 5, reached: 10, until: 20 };
             let head = Some(Head { mark, presence, ..Head::default() });
             let timeline = Timeline { head, ..Timeline::default() };
-            assert_eq!(timeline.presumed_until(), until);
-            assert_eq!(timeline.presumed_mark(50).is_some(), restores);
-            assert_eq!(timeline.is_followed(), is_followed);
+            assert_eq!(timeline.idle_until(), until);
+            assert_eq!(timeline.idle_mark(50).is_some(), restores);
+            assert_eq!(timeline.has_active_writer(), has_active_writer);
         }
     }
 }

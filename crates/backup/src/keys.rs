@@ -22,7 +22,7 @@ impl KeyFilter<'_> {
     #[must_use]
     pub fn matches(self, key: &[u8]) -> bool {
         match self {
-            Self::Key(wanted) => key == wanted,
+            Self::Key(expected) => key == expected,
             Self::Prefix(prefix) => key.starts_with(prefix),
         }
     }
@@ -37,7 +37,7 @@ pub async fn keys_at(
     work_dir: &Path,
 ) -> Result<BTreeMap<Bytes, KeyValue>> {
     let file = base::scratch_file(work_dir)?;
-    let (_, mut rest) = base::download_for(store, target, &file).await?;
+    let (_, mut remaining) = base::download_for(store, target, &file).await?;
     let mut keys = BTreeMap::new();
     let mut apply = |Change { is_delete, kv }| {
         if is_delete {
@@ -47,7 +47,7 @@ pub async fn keys_at(
         }
     };
     base::scan(&base::open_checked(&file)?, |_, change| apply(change))?;
-    while let Some(revisions) = rest.next().await? {
+    while let Some(revisions) = remaining.next().await? {
         for mut change in revisions.into_iter().flat_map(|revision| revision.changes) {
             // Without these copies, one key would keep its whole segment in memory.
             change.kv.key = Bytes::copy_from_slice(&change.kv.key);

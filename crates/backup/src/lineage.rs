@@ -2,34 +2,34 @@
 //! may have lost its data, and the earlier timeline may be the only copy.
 //!
 //! After a compaction, revisions cannot be compared. A restore then shows in the cluster's
-//! *surplus*: its Raft index minus its revision. An entry creates at most one revision, so the
-//! surplus never decreases, unless a restore begins a new Raft log.
+//! *index offset* (the head's `surplus`): its Raft index minus its revision. An entry creates at
+//! most one revision, so the offset never decreases, unless a restore starts a new Raft log.
 
 use crate::discontinuity::is_reason_a_fork;
 use crate::{Catalog, Timeline};
 
 impl Timeline {
     /// Whether this timeline was already pruned down to at most its daily base snapshots.
-    fn is_remnant(&self) -> bool {
+    fn is_fully_pruned(&self) -> bool {
         let is_pruned = self.pruned > 0 && self.end().revision <= self.pruned;
         self.head.is_none() && (is_pruned || !self.has_data)
     }
 
     /// Whether `next` diverges from this timeline, or continuity can no longer be proved.
-    pub(crate) fn is_abandoned_by(&self, next: &Self) -> bool {
+    pub(crate) fn diverges_from_next(&self, next: &Self) -> bool {
         let is_unknown = next.head.is_none() || next.id.number.abs_diff(self.id.number) != 1;
         let recorded = next.head.as_ref().and_then(|head| head.is_fork);
         let is_fork = recorded.unwrap_or_else(|| is_reason_a_fork(next.reason()));
-        !self.is_remnant() && (is_unknown || is_fork || next.start() < self.end().revision)
+        !self.is_fully_pruned() && (is_unknown || is_fork || next.start() < self.end().revision)
     }
 
-    /// Whether the cluster has begun a new Raft log since this timeline followed it. `surplus` is
-    /// an upper bound of its current one.
-    pub(crate) fn has_other_log(&self, surplus: i64) -> bool {
+    /// Whether the cluster has begun a new Raft log since this timeline followed it. `index_offset`
+    /// is an upper bound of its current one.
+    pub(crate) fn has_new_raft_log(&self, index_offset: i64) -> bool {
         let recorded = self.head.as_ref().and_then(|head| head.surplus);
         // No index is negative, which gives a bound even for a head that records none.
         let lowest = self.end().revision.saturating_neg();
-        surplus < recorded.map_or(lowest, |recorded| recorded.max(lowest))
+        index_offset < recorded.map_or(lowest, |recorded| recorded.max(lowest))
     }
 }
 
@@ -37,7 +37,7 @@ impl Catalog {
     /// The timelines whose history the next one does not continue, oldest first.
     pub fn abandoned(&self) -> impl Iterator<Item = &Timeline> {
         let pairs = self.timelines.iter().zip(self.timelines.iter().skip(1));
-        pairs.filter(|(earlier, next)| earlier.is_abandoned_by(next)).map(|(earlier, _)| earlier)
+        pairs.filter(|(earlier, next)| earlier.diverges_from_next(next)).map(|(earlier, _)| earlier)
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
             (gap, Some(true), true),
         ] {
             let next = timeline(2, reason, is_fork);
-            assert_eq!(timeline(1, "", None).is_abandoned_by(&next), expected, "{reason}");
+            assert_eq!(timeline(1, "", None).diverges_from_next(&next), expected, "{reason}");
         }
     }
 }

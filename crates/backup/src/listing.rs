@@ -250,7 +250,9 @@ impl Sorter {
         self.unsorted.sort_unstable_by_key(|entry| entry.name);
         self.unsorted.dedup_by_key(|entry| entry.name);
         let Some(first) = self.unsorted.first() else { return Ok(()) };
-        let precedes = |run: &mut Listing| run.pages.last().is_some_and(|it| it.last < first.name);
+        let precedes = |run: &mut Listing| {
+            run.pages.last().is_some_and(|last_page| last_page.last < first.name)
+        };
         let mut run =
             self.levels[0].pop_if(precedes).unwrap_or_else(|| Listing::new(&self.scratch));
         self.unsorted.chunks(PAGE_ENTRIES).for_each(|page| run.push_page(page.to_vec()));
@@ -276,13 +278,13 @@ fn merge(mut runs: Vec<Listing>, scratch: &Arc<Scratch>) -> Result<Listing> {
     let mut heads = heads.collect::<Result<Vec<_>>>()?;
     let mut merged = Listing::new(scratch);
     let mut page = Vec::new();
-    while let Some(&least) = heads.iter().flatten().min_by_key(|entry| entry.name) {
+    while let Some(&smallest) = heads.iter().flatten().min_by_key(|entry| entry.name) {
         for (head, run) in heads.iter_mut().zip(&mut runs) {
-            if head.is_some_and(|entry| entry.name == least.name) {
+            if head.is_some_and(|entry| entry.name == smallest.name) {
                 *head = run.next().transpose()?;
             }
         }
-        page.push(least);
+        page.push(smallest);
         if page.len() == PAGE_ENTRIES {
             merged.push_page(std::mem::take(&mut page));
         }
@@ -301,7 +303,7 @@ mod tests {
         for work_dir in [dir.path().to_owned(), dir.path().join("missing")] {
             let scratch = Scratch::new(work_dir);
             let mut sorter = Sorter::new(&scratch);
-            let shuffled = (0..5000).map(|it| Name::PrunedTo(it * 7919 % 3000));
+            let shuffled = (0..5000).map(|number| Name::PrunedTo(number * 7919 % 3000));
             sorter.extend(shuffled.map(|name| Entry { name, bytes: 0 }))?;
             let mut listing = sorter.finish()?;
             let file_bytes = scratch.space().bytes;
@@ -310,7 +312,8 @@ mod tests {
                 listing.set(Name::PrunedTo(oldest + 3000), true)?;
             }
             assert_eq!(scratch.space().bytes, file_bytes);
-            let is_in_file = listing.pages.iter().all(|it| matches!(it.content, Content::File(_)));
+            let is_in_file =
+                listing.pages.iter().all(|number| matches!(number.content, Content::File(_)));
             assert_eq!(is_in_file, scratch.work_dir.exists());
             let entries = Arc::new(listing).entries(Name::Head).collect::<Result<Vec<_>>>()?;
             assert!(entries.iter().map(|entry| entry.name.revision()).eq(100..3100));

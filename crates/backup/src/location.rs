@@ -22,13 +22,14 @@ const SCHEMES: [&str; 16] = [
     "sftp", "ssh", "file",
 ];
 /// The variables in which other tools expect the endpoint.
-const FOREIGN_ENDPOINTS: [&str; 3] = ["AWS_S3_ENDPOINT", "AWS_S3_ENDPOINT_URL", "AWS_ENDPOINTS"];
+const UNSUPPORTED_ENDPOINT_VARIABLES: [&str; 3] =
+    ["AWS_S3_ENDPOINT", "AWS_S3_ENDPOINT_URL", "AWS_ENDPOINTS"];
 /// The `object_store` settings that disable certificate verification or let another server
 /// impersonate the store.
 const WEAKEN_TLS: [ClientConfigKey; 2] =
     [ClientConfigKey::AllowInvalidCertificates, ClientConfigKey::ProxyCaCertificate];
 /// The domain of Amazon's regions in China, which `object_store` does not know.
-const CHINA: &str = "amazonaws.com.cn";
+const AWS_CHINA_DOMAIN: &str = "amazonaws.com.cn";
 
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 /// The non-empty `AWS_*` environment variables.
@@ -92,22 +93,24 @@ pub(crate) fn describe(location: &Path) -> Description {
 pub(crate) fn endpoint_variable() -> Option<&'static str> {
     let mut names = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]
         .into_iter()
-        .chain(FOREIGN_ENDPOINTS);
+        .chain(UNSUPPORTED_ENDPOINT_VARIABLES);
     names.find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }
 
-/// Refuses to create a store in a directory that is used for something else.
-fn check_place(path: &Path) -> Result<()> {
+/// Fails if the directory for a new store is used for something else.
+fn check_store_dir(path: &Path) -> Result<()> {
     let is_store = |dir: &Path| {
         let mut entries = dir.read_dir().into_iter().flatten().flatten();
         dir.join(OWNER).is_file()
-            && entries.any(|it| TimelineId::parse(&it.file_name().to_string_lossy()).is_some())
+            && entries
+                .any(|entry| TimelineId::parse(&entry.file_name().to_string_lossy()).is_some())
     };
     if is_store(path) {
         return Ok(());
     }
     let absolute = std::path::absolute(path)?;
-    let existing = absolute.ancestors().find_map(|it| it.canonicalize().ok()).unwrap_or_default();
+    let existing =
+        absolute.ancestors().find_map(|ancestor| ancestor.canonicalize().ok()).unwrap_or_default();
     if let Some(outer) = existing.ancestors().find(|dir| is_store(dir)) {
         return Err(format!(
             "it is inside the store {outer:?}. Name that store, or a directory outside it"
@@ -124,7 +127,7 @@ fn check_place(path: &Path) -> Result<()> {
 /// Whether a path holds a URL that has lost a character, also after a library has made the path
 /// absolute.
 fn has_scheme(path: &str) -> bool {
-    let is_scheme = |word: &str| SCHEMES.contains(&word.trim().to_ascii_lowercase().as_str());
+    let is_scheme = |token: &str| SCHEMES.contains(&token.trim().to_ascii_lowercase().as_str());
     let mut heads = path.split('/').filter_map(|part| Some(part.split_once([':', ';'])?.0));
     heads.any(is_scheme) || path.split_once("//").is_some_and(|(head, _)| is_scheme(head))
 }
@@ -133,8 +136,9 @@ fn has_scheme(path: &str) -> bool {
 /// variable that was not expanded.
 fn looks_remote(path: &str) -> bool {
     let first = path.split('/').next().unwrap_or_default();
-    let is_cloud =
-        [".amazonaws.com", ".googleapis.com", ".windows.net"].iter().any(|it| first.ends_with(it));
+    let is_cloud = [".amazonaws.com", ".googleapis.com", ".windows.net"]
+        .iter()
+        .any(|domain| first.ends_with(domain));
     let has_remote = first.starts_with('$')
         || first.starts_with("s3.")
         || first.contains(':')
@@ -152,7 +156,7 @@ fn open_directory(path: &Path, options: &StoreOptions) -> Result<Clients> {
         return Err("no shell has expanded the ~. Write the whole path, or begin with ./ for a directory of that name".into());
     }
     if options.create {
-        check_place(path)?;
+        check_store_dir(path)?;
     }
     if options.create && !path.exists() {
         OsDisk.create_dir_all(path, 0o700)?;
@@ -169,15 +173,18 @@ fn open_directory(path: &Path, options: &StoreOptions) -> Result<Clients> {
 fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
     let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
     // In a URL, a bucket named `.` or `..` would vanish, and the prefix would take its place.
-    if !bucket.starts_with(|c: char| c.is_ascii_alphanumeric()) || !is_word(bucket, "-._") {
+    if !bucket.starts_with(|c: char| c.is_ascii_alphanumeric())
+        || !is_alphanumeric_or(bucket, "-._")
+    {
         return Err("the name of a bucket consists of letters, digits, dots and hyphens. \
                     The server belongs into --s3-endpoint"
             .into());
     }
-    let texts = std::env::vars_os()
+    let all_variables = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    let variables: Variables =
-        texts.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty()).collect();
+    let variables: Variables = all_variables
+        .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
+        .collect();
     let mut builder = AmazonS3Builder::new().with_client_options(host_lookup::client_options());
     for (name, value) in &variables {
         if let Ok(key) = name.to_ascii_lowercase().parse() {
@@ -196,14 +203,15 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
     if let Some(region) = chinese_region(&variables)
         && !variables.contains_key("AWS_ENDPOINT_URL_STS")
     {
-        builder = builder.with_config(Key::StsEndpoint, format!("https://sts.{region}.{CHINA}"));
+        builder = builder
+            .with_config(Key::StsEndpoint, format!("https://sts.{region}.{AWS_CHINA_DOMAIN}"));
     }
     if let Some(endpoint) = endpoint(bucket, options.s3_endpoint.as_ref(), &variables)? {
-        let is_plain = endpoint.scheme() == "http";
+        let is_http = endpoint.scheme() == "http";
         builder = builder
-            .with_allow_http(is_plain)
+            .with_allow_http(is_http)
             .with_config(Key::S3Endpoint, endpoint.as_str().trim_end_matches('/'));
-        if is_plain && has_keys {
+        if is_http && has_keys {
             // Nothing uses TLS then, and a container may have no root certificates.
             builder =
                 builder.with_config(Key::Client(ClientConfigKey::NoSystemCertificates), "true");
@@ -225,12 +233,12 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
         lister: Lister::Bucket(Bucket {
             client,
             prefix: if prefix.as_ref().is_empty() { String::new() } else { format!("{prefix}/") },
-            lists_ranges: !is_on(&variables, "AWS_S3_EXPRESS") && !bucket.ends_with("--x-s3"),
+            lists_ranges: !is_enabled(&variables, "AWS_S3_EXPRESS") && !bucket.ends_with("--x-s3"),
         }),
     })
 }
 
-fn is_on(variables: &Variables, name: &str) -> bool {
+fn is_enabled(variables: &Variables, name: &str) -> bool {
     let value = variables.get(name).map(|value| value.to_ascii_lowercase());
     matches!(value.as_deref(), Some("1" | "true" | "on" | "yes" | "y"))
 }
@@ -274,12 +282,13 @@ fn check_role(variables: &Variables) -> Result<()> {
 
 fn chinese_region(variables: &Variables) -> Option<&String> {
     let region = variables.get("AWS_REGION").or(variables.get("AWS_DEFAULT_REGION"));
-    region.filter(|region| region.starts_with("cn-") && is_word(region, "-"))
+    region.filter(|region| region.starts_with("cn-") && is_alphanumeric_or(region, "-"))
 }
 
 /// The URL with which every request names `bucket`; `None` for Amazon S3.
 fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Result<Option<Url>> {
-    let in_china = chinese_region(variables).map(|region| format!("https://s3.{region}.{CHINA}"));
+    let in_china =
+        chinese_region(variables).map(|region| format!("https://s3.{region}.{AWS_CHINA_DOMAIN}"));
     let Some(text) = chosen_endpoint(flag, variables)?.or(in_china.as_ref()) else {
         return Ok(None);
     };
@@ -289,14 +298,14 @@ fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Resul
     }
     let mut url = parse_endpoint(text)
         .ok_or_else(|| format!("the endpoint {text:?} is not a URL like https://HOST:PORT"))?;
-    if is_on(variables, "AWS_S3_EXPRESS") {
+    if is_enabled(variables, "AWS_S3_EXPRESS") {
         return Err(
             "AWS_S3_EXPRESS contacts Amazon, but another endpoint is given. Unset one of them"
                 .into(),
         );
     }
     let path = url.path().trim_matches('/');
-    let is_virtual = is_on(variables, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST");
+    let is_virtual = is_enabled(variables, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST");
     // Some services are mounted at `/s3` or at a longer path. Others treat the first path segment
     // as the bucket.
     if !path.is_empty() && (is_virtual || (path != "s3" && !path.contains('/'))) {
@@ -335,7 +344,9 @@ fn chosen_endpoint<'a>(
         (Some(endpoint), _) | (_, Some(endpoint)) => return Ok(Some(endpoint)),
         (None, None) => {}
     }
-    if let Some(name) = FOREIGN_ENDPOINTS.iter().find(|name| variables.contains_key(**name)) {
+    if let Some(name) =
+        UNSUPPORTED_ENDPOINT_VARIABLES.iter().find(|name| variables.contains_key(**name))
+    {
         return Err(format!(
             "{name} is not read, so the requests would go to Amazon. Set AWS_ENDPOINT_URL, or unset {name}"
         )
@@ -343,7 +354,7 @@ fn chosen_endpoint<'a>(
     }
     // The region becomes a part of Amazon's host name.
     for name in ["AWS_REGION", "AWS_DEFAULT_REGION"] {
-        if variables.get(name).is_some_and(|region| !is_word(region, "-")) {
+        if variables.get(name).is_some_and(|region| !is_alphanumeric_or(region, "-")) {
             return Err(format!("{name} is not a region such as us-east-1").into());
         }
     }
@@ -358,7 +369,7 @@ fn parse_endpoint(text: &str) -> Option<Url> {
     (matches!(url.scheme(), "http" | "https") && !text.contains(['?', '#'])).then_some(url)
 }
 
-fn is_word(text: &str, punctuation: &str) -> bool {
+fn is_alphanumeric_or(text: &str, punctuation: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
 }
 
@@ -377,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_the_settings_for_a_role_are_refused() {
+    fn half_of_the_settings_for_a_role_are_rejected() {
         let check = |names: &[&str]| {
             check_role(&names.iter().map(|name| (format!("AWS_{name}"), "a".to_owned())).collect())
         };
@@ -389,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_name_the_bucket_or_the_settings_are_refused() {
+    fn requests_name_the_bucket_or_the_settings_are_rejected() {
         let hosted = "VIRTUAL_HOSTED_STYLE_REQUEST=True";
         for (settings, expected) in [
             (hosted.to_owned(), "Amazon S3"),

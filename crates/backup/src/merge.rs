@@ -26,7 +26,7 @@ pub const MERGE_AFTER: Duration = Duration::from_secs(3600);
 /// The largest stored size of a merged segment. It bounds the memory of a merge.
 const STORED_BYTES_MAX: u64 = 4 << 20;
 /// The largest unpacked size of a merged segment. It bounds the memory of a reader.
-const PLAIN_BYTES_MAX: u64 = 16 << 20;
+const UNPACKED_BYTES_MAX: u64 = 16 << 20;
 /// A segment above this size is rewritten only if that adds a quarter to it, which bounds write
 /// amplification.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -169,8 +169,11 @@ impl Plan {
         }
         let size = |extent: &Extent| batch.sizes[extent].min(STORED_BYTES_MAX);
         let mut bytes = 0;
-        for extent in
-            plan.covered.iter().map(|(cover, _)| *cover).filter(|it| it.last.reached < before)
+        for extent in plan
+            .covered
+            .iter()
+            .map(|(cover, _)| *cover)
+            .filter(|segment| segment.last.reached < before)
         {
             // A run ends at a base, so that a prune can remove it, and its loss does not reach
             // beyond the base.
@@ -230,22 +233,22 @@ impl Merger<'_> {
         }
         let mut merged = Object::default();
         let mut sources = Vec::new();
-        let mut plain_bytes = 0_u64;
+        let mut unpacked_bytes = 0_u64;
         for (extent, object) in objects {
-            let fits = |it: &Object| {
-                it.recipients == merged.recipients
-                    && plain_bytes.saturating_add(it.plain_bytes()) <= PLAIN_BYTES_MAX
+            let fits = |candidate: &Object| {
+                candidate.recipients == merged.recipients
+                    && unpacked_bytes.saturating_add(candidate.plain_bytes()) <= UNPACKED_BYTES_MAX
             };
             if !object.as_ref().is_some_and(fits) {
                 self.replace(&sources, &merged).await?;
                 sources.clear();
                 merged = Object::default();
-                plain_bytes = 0;
+                unpacked_bytes = 0;
             }
             let Some(object) = object else { continue };
-            plain_bytes = plain_bytes.saturating_add(object.plain_bytes());
+            unpacked_bytes = unpacked_bytes.saturating_add(object.plain_bytes());
             if object.is_first_format {
-                let block = Block::seal(&object.message, &Encryption::default())?;
+                let block = Block::pack(&object.message, &Encryption::default())?;
                 merged.blocks.push(Block { last_revision: extent.last.revision, ..block });
             }
             merged.blocks.extend(object.blocks);
@@ -276,8 +279,9 @@ impl Merger<'_> {
                 (extent.first, extent.last.revision) != (cover.first, cover.last.revision);
             is_smaller && ends.binary_search(&extent.last.revision).is_ok() && ends.len() > 1
         };
-        let names =
-            Vec::from_iter(segments.iter().filter(is_copied).map(|it| id.path(Name::Segment(*it))));
+        let names = Vec::from_iter(
+            segments.iter().filter(is_copied).map(|segment| id.path(Name::Segment(*segment))),
+        );
         let mut progress = Progress::new("removing merged segments", names.len() as u64);
         let deletions = stream::iter(names).map(async |name| store.delete(&name).await);
         let mut deletions = pin!(deletions.buffer_unordered(READ_AHEAD));

@@ -195,11 +195,11 @@ impl Name {
 
     /// Returns `None` for unrelated files.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let mut words = text.split('-');
-        let kind = words.next()?;
+        let mut fields = text.split('-');
+        let kind = fields.next()?;
         // Readers add 1 to revisions.
-        let number = |word: &str| word.parse().ok().filter(|number| *number < i64::MAX);
-        let numbers: Vec<i64> = words.map(number).collect::<Option<_>>()?;
+        let number = |field: &str| field.parse().ok().filter(|number| *number < i64::MAX);
+        let numbers: Vec<i64> = fields.map(number).collect::<Option<_>>()?;
         let name = match (kind, numbers.as_slice()) {
             ("head", []) => Self::Head,
             ("pruned", []) => Self::Pruned,

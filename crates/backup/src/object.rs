@@ -10,7 +10,7 @@ use crate::{Error, Result};
 
 const HEADER: &[u8] = b"etcdbak2";
 /// In the first format, the message itself follows the header.
-const FIRST_HEADER: &[u8] = b"etcdbak1";
+const V1_HEADER: &[u8] = b"etcdbak1";
 const CHECKSUM_BYTES: usize = 32;
 /// The size of an object without content.
 pub(crate) const OBJECT_BYTES_MIN: u64 = (HEADER.len() + CHECKSUM_BYTES) as u64;
@@ -40,7 +40,7 @@ impl Object {
     pub(crate) fn to_bytes(&self, name: &str) -> Bytes {
         let mut bytes = Vec::with_capacity(HEADER.len() + self.encoded_len() + CHECKSUM_BYTES);
         if self.is_first_format {
-            bytes.extend_from_slice(FIRST_HEADER);
+            bytes.extend_from_slice(V1_HEADER);
             bytes.extend_from_slice(&self.message);
         } else {
             bytes.extend_from_slice(HEADER);
@@ -51,13 +51,13 @@ impl Object {
     }
 
     pub(crate) fn from_bytes(name: &str, bytes: &Bytes) -> Result<Self> {
-        let damaged = |what| Error::Damaged(name.to_owned(), what);
+        let corrupted = |reason| Error::Corrupted(name.to_owned(), reason);
         let (content, expected) =
-            bytes.split_last_chunk().ok_or_else(|| damaged("it is cut short"))?;
+            bytes.split_last_chunk().ok_or_else(|| corrupted("it is cut short"))?;
         if checksum(name, content) != *expected {
-            return Err(damaged("its checksum does not match"));
+            return Err(corrupted("its checksum does not match"));
         }
-        if let Some(message) = content.strip_prefix(FIRST_HEADER) {
+        if let Some(message) = content.strip_prefix(V1_HEADER) {
             return Ok(Self {
                 message: bytes.slice_ref(message),
                 is_first_format: true,
@@ -65,7 +65,7 @@ impl Object {
             });
         }
         let content = content.strip_prefix(HEADER).ok_or_else(|| {
-            Error::Refused(format!("{name} has a newer format. Use the release that wrote it"))
+            Error::Rejected(format!("{name} has a newer format. Use the release that wrote it"))
         })?;
         Ok(Self { is_first_format: false, ..parse(name, bytes.slice_ref(content))? })
     }
@@ -81,7 +81,7 @@ impl Object {
 
 /// Decodes a message from the object `name`.
 pub(crate) fn parse<M: Message + Default>(name: &str, message: Bytes) -> Result<M> {
-    M::decode(message).map_err(|_| Error::Damaged(name.to_owned(), "its message is malformed"))
+    M::decode(message).map_err(|_| Error::Corrupted(name.to_owned(), "its message is malformed"))
 }
 
 /// The checksum covers the name, since readers rely on the numbers in it.
@@ -108,22 +108,22 @@ mod tests {
             let bytes = object.to_bytes("name");
             assert!(bytes.starts_with(start));
             assert_eq!(Object::from_bytes("name", &bytes).ok(), Some(object));
-            let is_damaged =
-                |name, bytes| matches!(Object::from_bytes(name, &bytes), Err(Error::Damaged(..)));
+            let is_corrupted =
+                |name, bytes| matches!(Object::from_bytes(name, &bytes), Err(Error::Corrupted(..)));
             for at in 0..bytes.len() {
                 let mut changed = bytes.to_vec();
                 changed[at] ^= 1;
                 assert!(
-                    is_damaged("name", changed.into()) && is_damaged("name", bytes.slice(..at))
+                    is_corrupted("name", changed.into()) && is_corrupted("name", bytes.slice(..at))
                 );
             }
-            assert!(is_damaged("other", bytes));
+            assert!(is_corrupted("other", bytes));
         }
     }
 
     #[test]
-    fn a_newer_format_is_not_taken_for_damage() {
+    fn a_newer_format_is_not_taken_for_corruption() {
         let bytes = [&b"etcdbak3"[..], &checksum("name", b"etcdbak3")].concat();
-        assert!(matches!(Object::from_bytes("name", &bytes.into()), Err(Error::Refused(_))));
+        assert!(matches!(Object::from_bytes("name", &bytes.into()), Err(Error::Rejected(_))));
     }
 }

@@ -42,7 +42,7 @@ impl Point {
         let time = match with_offset(text) {
             Some(time) => time,
             None => calendar::parse(text, now)
-                .map_err(|reason| Error::Refused(format!("{text:?} {reason}")))?,
+                .map_err(|reason| Error::Rejected(format!("{text:?} {reason}")))?,
         };
         Ok(Self::Time(nanos_of(time)))
     }

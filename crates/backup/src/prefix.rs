@@ -23,7 +23,7 @@ use live::Cluster;
 use write::Writer;
 
 /// How many conflicts an error names.
-const CONFLICTS_SHOWN: usize = 10;
+const CONFLICTS_LISTED_MAX: usize = 10;
 const PREVIEW_AGAIN: &str =
     "Make a new preview, without --apply and --previewed-revision; it shows what is left to do";
 
@@ -67,7 +67,7 @@ pub struct Difference {
     /// The key in the cluster.
     pub live: Option<KeyValue>,
     /// The key at the point, with the lease that it gets.
-    pub wanted: Option<KeyValue>,
+    pub desired: Option<KeyValue>,
 }
 
 impl Difference {
@@ -112,7 +112,7 @@ impl Counts {
 pub struct PrefixRestore<'a> {
     options: &'a PrefixOptions<'a>,
     cluster: Cluster,
-    wanted: BTreeMap<Bytes, KeyValue>,
+    desired: BTreeMap<Bytes, KeyValue>,
     /// The flags that identify the recovery point. A relative time such as `10m ago` would resolve
     /// differently in the next run.
     point: String,
@@ -127,13 +127,13 @@ impl<'a> PrefixRestore<'a> {
     ) -> Result<Self> {
         let cluster = Cluster::connect(options, target.timeline.id.cluster).await?;
         let filter = KeyFilter::Prefix(options.prefix);
-        let wanted = keys_at(store, target, filter, options.work_dir).await?;
-        if wanted.is_empty() {
+        let desired = keys_at(store, target, filter, options.work_dir).await?;
+        if desired.is_empty() {
             let revision = target.revision;
             warn!(revision, "the point has no key with this prefix; check the prefix and --at");
         }
         let point = format!("--timeline {} --at {}", target.timeline.id.number, target.revision);
-        Ok(Self { options, cluster, wanted, point })
+        Ok(Self { options, cluster, desired, point })
     }
 
     /// Reports each difference, and changes nothing. Returns the revision of the cluster that was
@@ -147,7 +147,7 @@ impl<'a> PrefixRestore<'a> {
         let mut counts = Counts::default();
         while let Some(difference) = differences.next().await? {
             counts.add(difference.action);
-            report(&difference).map_err(unprintable)?;
+            report(&difference).map_err(output_error)?;
         }
         Ok((revision, counts))
     }
@@ -167,7 +167,7 @@ impl<'a> PrefixRestore<'a> {
         let remaining = || Remaining::new(self, previewed.unwrap_or(current), current);
         let planned = check(remaining()).await?;
         if previewed.is_none() && planned.deleted > 0 {
-            return Err(Error::Refused(format!(
+            return Err(Error::Rejected(format!(
                 "the restore would delete {} keys that did not exist at the point. Nothing was written. Run it \
                  without --apply, and pass the flags that this preview prints; or add --keep-new-keys",
                 planned.deleted
@@ -177,12 +177,12 @@ impl<'a> PrefixRestore<'a> {
         info!(keys = total, "restoring the prefix");
         let mut progress = Progress::new("writing keys", total);
         let mut counts = Counts::default();
-        let done = |difference: &Difference| {
+        let on_written = |difference: &Difference| {
             counts.add(difference.action);
             progress.advance(usize::from(difference.action != Action::Skip));
-            report(difference).map_err(unprintable)
+            report(difference).map_err(output_error)
         };
-        let Err(error) = Writer::new(&self.cluster, done).write_all(remaining()).await else {
+        let Err(error) = Writer::new(&self.cluster, on_written).write_all(remaining()).await else {
             return Ok(counts);
         };
         let text = format!(
@@ -196,7 +196,7 @@ impl<'a> PrefixRestore<'a> {
         );
         Err(match error {
             Error::NoSpace(_) => Error::NoSpace(text),
-            _ => Error::Refused(text),
+            _ => Error::Rejected(text),
         })
     }
 
@@ -210,7 +210,7 @@ impl<'a> PrefixRestore<'a> {
 /// Counts what is left to do, and looks for conflicts before anything is written.
 async fn check(mut remaining: Remaining<'_>) -> Result<Counts> {
     let mut counts = Counts::default();
-    let mut shown = Vec::new();
+    let mut conflicting_keys = Vec::new();
     let mut conflicts = 0_u64;
     let mut unplanned = 0_u64;
     while let Some((state, difference)) = remaining.next().await? {
@@ -219,17 +219,17 @@ async fn check(mut remaining: Remaining<'_>) -> Result<Counts> {
             State::Unplanned => unplanned += 1,
             State::Conflict => {
                 conflicts += 1;
-                if shown.len() < CONFLICTS_SHOWN {
-                    shown.push(gotext::quote(&difference.key));
+                if conflicting_keys.len() < CONFLICTS_LISTED_MAX {
+                    conflicting_keys.push(gotext::quote(&difference.key));
                 }
             }
         }
     }
     if conflicts > 0 {
-        return Err(Error::Refused(format!(
+        return Err(Error::Rejected(format!(
             "{conflicts} of the keys have changed since the preview, among them {}. Nothing was written. \
              {PREVIEW_AGAIN}",
-            shown.join(", ")
+            conflicting_keys.join(", ")
         )));
     }
     if unplanned > 0 {
@@ -241,6 +241,6 @@ async fn check(mut remaining: Remaining<'_>) -> Result<Counts> {
     Ok(counts)
 }
 
-fn unprintable(error: io::Error) -> Error {
-    Error::Refused(format!("cannot write the output: {}", gotext::os_error(&error)))
+fn output_error(error: io::Error) -> Error {
+    Error::Rejected(format!("cannot write the output: {}", gotext::os_error(&error)))
 }

@@ -10,18 +10,18 @@ pub(crate) struct Progress {
     step: &'static str,
     done: u64,
     total: u64,
-    reported: Instant,
+    reported_at: Instant,
 }
 
 impl Progress {
     pub(crate) fn new(step: &'static str, total: u64) -> Self {
-        Self { step, done: 0, total, reported: Instant::now() }
+        Self { step, done: 0, total, reported_at: Instant::now() }
     }
 
     pub(crate) fn advance(&mut self, amount: usize) {
         self.done += amount as u64;
-        if self.reported.elapsed() >= INTERVAL {
-            self.reported = Instant::now();
+        if self.reported_at.elapsed() >= INTERVAL {
+            self.reported_at = Instant::now();
             tracing::info!(done = self.done, total = self.total, "{}", self.step);
         }
     }

@@ -30,7 +30,7 @@ pub(crate) use expiry::expire;
 const DAY: Nanos = 24 * 3600 * 1_000_000_000;
 /// If a store has had no write for longer than this, its backup process has stopped, or the clock
 /// is wrong.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const STALENESS_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The maximum number of attempts when a concurrent prune removes a base snapshot that this one
 /// planned to keep.
 const ATTEMPTS_MAX: usize = 3;
@@ -39,7 +39,7 @@ const ATTEMPTS_MAX: usize = 3;
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
     /// The retention window: every point up to this age stays restorable.
-    pub everything: Duration,
+    pub window: Duration,
     /// The first base of each day (in UTC) stays until it has this age.
     pub daily: Duration,
 }
@@ -53,9 +53,17 @@ pub struct Pruned {
     pub bytes: u64,
     /// The numbers of the timelines that are deleted entirely.
     pub timelines: Vec<u64>,
-    /// The number and the last revision of each timeline that stays because the next does not
-    /// continue its history.
-    pub spared: Vec<(u64, i64)>,
+    /// The timelines that stay because the next one does not continue their history.
+    pub diverged: Vec<DivergedTimeline>,
+}
+
+/// A timeline whose history the next one does not continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DivergedTimeline {
+    /// The number of the timeline.
+    pub number: u64,
+    /// Its last revision.
+    pub last_revision: i64,
 }
 
 /// Removes what `retention` does not keep at the time `now`. With `dry_run`, it only counts. The
@@ -77,48 +85,55 @@ pub async fn prune(
         let timelines = Catalog::load_all(store, None).await?;
         let now = trusted_time(&timelines, now);
         let mut plans = Plans::default();
-        let mut spared = Vec::new();
+        let mut diverged = Vec::new();
         for cluster in BTreeSet::from_iter(timelines.iter().map(|timeline| timeline.id.cluster)) {
-            let own = Vec::from_iter(timelines.iter().filter(|it| it.id.cluster == cluster));
-            let abandoned = own.windows(2).filter(|pair| pair[0].is_abandoned_by(pair[1]));
-            spared.extend(abandoned.map(|pair| (pair[0].id.number, pair[0].end().revision)));
-            let is_spared = |timeline: &&Timeline| {
+            let cluster_timelines = Vec::from_iter(
+                timelines.iter().filter(|candidate| candidate.id.cluster == cluster),
+            );
+            let abandoned =
+                cluster_timelines.windows(2).filter(|pair| pair[0].diverges_from_next(pair[1]));
+            diverged.extend(abandoned.map(|pair| DivergedTimeline {
+                number: pair[0].id.number,
+                last_revision: pair[0].end().revision,
+            }));
+            let is_protected = |timeline: &&Timeline| {
                 let number = timeline.id.number;
-                !dropped.contains(&number) && spared.iter().any(|(spared, _)| *spared == number)
+                !dropped.contains(&number) && diverged.iter().any(|other| other.number == number)
             };
-            for history in own.split_inclusive(is_spared) {
+            for history in cluster_timelines.split_inclusive(is_protected) {
                 plans.add_history(history, retention, now).await?;
             }
         }
-        let is_unknown = |number: &&u64| spared.iter().all(|(spared, _)| spared != *number);
+        let is_unknown =
+            |number: &&u64| diverged.iter().all(|timeline| timeline.number != **number);
         if let Some(number) = dropped.iter().find(is_unknown) {
-            return Err(Error::Refused(format!(
+            return Err(Error::Rejected(format!(
                 "nothing was removed, since timeline {number} is not one that --drop-timeline can release. \
                  `backup prune --dry-run` without that flag names those"
             )));
         }
-        spared.retain(|(number, _)| !dropped.contains(number));
+        diverged.retain(|timeline| !dropped.contains(&timeline.number));
         match plans.check(store).await {
-            Ok(()) => return Ok(Pruned { spared, ..plans.execute(store, dry_run).await? }),
+            Ok(()) => return Ok(Pruned { diverged, ..plans.execute(store, dry_run).await? }),
             Err(Error::Missing(_)) if attempts < ATTEMPTS_MAX => {
                 tracing::warn!(
                     "another prune has removed a base that this one wanted to keep; starting over"
                 );
             }
-            Err(error) => return Err(unreadable(&error)),
+            Err(error) => return Err(unreadable_base_error(&error)),
         }
     }
 }
 
-fn unreadable(error: &Error) -> Error {
-    Error::Refused(format!("nothing was removed, since the base to keep is unreadable: {error}"))
+fn unreadable_base_error(error: &Error) -> Error {
+    Error::Rejected(format!("nothing was removed, since the base to keep is unreadable: {error}"))
 }
 
 /// The time from which ages are measured: `now`, unless that is far beyond the end of the backup.
 fn trusted_time(timelines: &[Timeline], now: Nanos) -> Nanos {
     let marks = timelines.iter().flat_map(Timeline::marks);
     let end = marks.map(|mark| mark.reached.max(mark.until)).max();
-    let Some(end) = end.filter(|end| between(*end, now) > SILENCE_MAX) else { return now };
+    let Some(end) = end.filter(|end| between(*end, now) > STALENESS_MAX) else { return now };
     tracing::warn!(
         end = crate::format_time(end),
         "the backup ends more than a day ago, so ages count from its end. Check the clock, and that the follower runs"
@@ -128,7 +143,7 @@ fn trusted_time(timelines: &[Timeline], now: Nanos) -> Nanos {
 
 /// A base that stays in place of others.
 #[derive(Clone, Copy)]
-struct Kept<'a> {
+struct RetainedBase<'a> {
     id: TimelineId,
     base: &'a Base,
 }
@@ -136,7 +151,7 @@ struct Kept<'a> {
 #[derive(Default)]
 struct Plans<'a> {
     plans: Vec<Plan<'a>>,
-    kept: Vec<Kept<'a>>,
+    retained: Vec<RetainedBase<'a>>,
 }
 
 impl<'a> Plans<'a> {
@@ -147,40 +162,49 @@ impl<'a> Plans<'a> {
         retention: Retention,
         now: Nanos,
     ) -> Result<Option<Mark>> {
-        let cutoff = before(now, retention.everything);
-        let all = timelines.iter().flat_map(|&it| it.bases.iter().map(move |base| (it, base)));
-        let trusted = all.filter(|(it, base)| base.is_trusted() && !it.is_rejected(base));
-        let bases = Vec::from_iter(trusted.map(|(it, base)| Kept { id: it.id, base }));
-        let Some(&anchor) = bases.iter().rfind(|it| it.base.mark.reached <= cutoff) else {
+        let cutoff = before(now, retention.window);
+        let all = timelines
+            .iter()
+            .flat_map(|&timeline| timeline.bases.iter().map(move |base| (timeline, base)));
+        let trusted =
+            all.filter(|(timeline, base)| base.is_trusted() && !timeline.is_rejected(base));
+        let bases =
+            Vec::from_iter(trusted.map(|(timeline, base)| RetainedBase { id: timeline.id, base }));
+        let Some(&anchor) = bases.iter().rfind(|candidate| candidate.base.mark.reached <= cutoff)
+        else {
             return Ok(None);
         };
-        let daily =
-            first_of_each_day(bases.iter().map(|it| it.base.mark), before(now, retention.daily));
-        let mut own = Vec::new();
+        let daily = first_of_each_day(
+            bases.iter().map(|candidate| candidate.base.mark),
+            before(now, retention.daily),
+        );
+        let mut plans = Vec::new();
         for timeline in timelines {
             // After the clock was set back, an earlier timeline may have later times.
             if timeline.id < anchor.id && timeline.end().until < cutoff {
-                own.push(Plan::new(timeline, None, &daily).await?);
+                plans.push(Plan::new(timeline, None, &daily).await?);
             } else if timeline.id == anchor.id {
-                own.push(Plan::new(timeline, Some(anchor.base.mark), &daily).await?);
+                plans.push(Plan::new(timeline, Some(anchor.base.mark), &daily).await?);
             }
         }
-        own.retain(|plan| plan.objects > 0 || plan.removes_all);
-        if !own.is_empty() {
-            let days =
-                BTreeSet::from_iter(own.iter().flat_map(Plan::bases).map(|it| it.reached / DAY));
+        plans.retain(|plan| plan.objects > 0 || plan.removes_all);
+        if !plans.is_empty() {
+            let days = BTreeSet::from_iter(
+                plans.iter().flat_map(Plan::bases).map(|mark| mark.reached / DAY),
+            );
             let replaces_removed =
                 |mark: Mark| days.contains(&(mark.reached / DAY)) && daily.contains(&mark);
-            let is_kept =
-                |it: &&Kept<'_>| it.base.mark == anchor.base.mark || replaces_removed(it.base.mark);
-            self.kept.extend(bases.iter().filter(is_kept));
-            self.plans.append(&mut own);
+            let is_retained = |candidate: &&RetainedBase<'_>| {
+                candidate.base.mark == anchor.base.mark || replaces_removed(candidate.base.mark)
+            };
+            self.retained.extend(bases.iter().filter(is_retained));
+            self.plans.append(&mut plans);
         }
         Ok(Some(anchor.base.mark))
     }
 
     async fn check(&self, store: &Store) -> Result {
-        for Kept { id, base } in &self.kept {
+        for RetainedBase { id, base } in &self.retained {
             base::check(store, *id, base).await?;
         }
         Ok(())
@@ -230,8 +254,9 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     async fn new(timeline: &'a Timeline, anchor: Option<Mark>, daily: &[Mark]) -> Result<Self> {
         let revision = anchor.unwrap_or_else(|| timeline.end()).revision.max(timeline.pruned);
-        let daily =
-            BTreeSet::from_iter(daily.iter().copied().filter(|it| timeline.described.contains(it)));
+        let daily = BTreeSet::from_iter(
+            daily.iter().copied().filter(|mark| timeline.with_metadata.contains(mark)),
+        );
         let removes_all = anchor.is_none() && daily.is_empty();
         let mut plan =
             Self { timeline, revision, anchor, daily, removes_all, objects: 0, bytes: 0 };
@@ -260,12 +285,12 @@ impl<'a> Plan<'a> {
 
     /// The base snapshots to delete.
     fn bases(&self) -> impl Iterator<Item = Mark> {
-        self.timeline.described.iter().copied().filter(|mark| self.removes(Name::Base(*mark)))
+        self.timeline.with_metadata.iter().copied().filter(|mark| self.removes(Name::Base(*mark)))
     }
 
     async fn execute(&self, store: &Store) -> Result {
         let id = self.timeline.id;
-        let mut marked = self.write_marker(store).await;
+        let mut marker_result = self.write_marker(store).await;
         let mut progress = Progress::new("removing objects", self.objects);
         let mut batch: Vec<Name> = Vec::new();
         let mut entries = self.timeline.objects.entries(Name::Head);
@@ -274,14 +299,15 @@ impl<'a> Plan<'a> {
             let next = entries.next().transpose()?.map(|entry| entry.name);
             // Objects of one kind do not refer to each other, so they may be deleted in any order.
             if let Some(first) = batch.first()
-                && (batch.len() == READ_AHEAD || next.is_none_or(|it| it.kind() != first.kind()))
+                && (batch.len() == READ_AHEAD
+                    || next.is_none_or(|next_name| next_name.kind() != first.kind()))
             {
                 progress.advance(batch.len());
                 let deletions = stream::iter(batch.drain(..)).map(|name| delete(store, id, name));
                 deletions.buffer_unordered(READ_AHEAD).try_collect::<()>().await?;
                 // A full store accepts the marker only after some deletions.
-                if marked.is_err() {
-                    marked = self.write_marker(store).await;
+                if marker_result.is_err() {
+                    marker_result = self.write_marker(store).await;
                 }
             }
             let Some(name) = next else { break };
@@ -289,7 +315,7 @@ impl<'a> Plan<'a> {
                 batch.push(name);
             }
         }
-        marked?;
+        marker_result?;
         self.remove_markers(store).await
     }
 
@@ -334,7 +360,7 @@ async fn delete(store: &Store, id: TimelineId, name: Name) -> Result {
     let path = id.path(name);
     store.delete(&path).await?;
     if !matches!(name, Name::Segment(_)) && store.exists(&path).await? {
-        return Err(Error::Undeleted(
+        return Err(Error::DeleteFailed(
             path,
             "the store confirms it, but keeps the object".to_owned(),
         ));

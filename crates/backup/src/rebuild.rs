@@ -37,11 +37,11 @@ pub(crate) async fn rebuild_in(
     file: &File,
     path: &Path,
 ) -> Result<Nanos> {
-    let (base_time, mut rest) = base::download_for(store, target, file).await?;
+    let (base_time, mut remaining) = base::download_for(store, target, file).await?;
     let options = bolt::Options { no_sync: true, ..bolt::Options::default() };
     let mut database = Db::in_file(OsDisk, OsFile::from(file.try_clone()?), path, options)?;
     let mut leases = Leases::default();
-    while let Some(segment) = rest.next_segment().await? {
+    while let Some(segment) = remaining.next_segment().await? {
         append(&mut database, &segment)?;
         leases.track(&segment);
     }
@@ -65,16 +65,24 @@ fn append(database: &mut Db<OsDisk>, segment: &Segment) -> Result {
 
 /// The lease ID and TTL of each live key that was put with a lease after the base snapshot.
 #[derive(Default)]
-struct Leases(HashMap<Vec<u8>, (i64, i64)>);
+struct Leases {
+    by_key: HashMap<Vec<u8>, AttachedLease>,
+}
+
+struct AttachedLease {
+    id: i64,
+    /// The granted TTL in seconds, or 0 if it is unknown.
+    ttl: i64,
+}
 
 impl Leases {
     fn track(&mut self, segment: &Segment) {
         for Change { kv, .. } in segment.revisions.iter().flat_map(|revision| &revision.changes) {
             if kv.lease == 0 {
-                self.0.remove(&kv.key[..]);
+                self.by_key.remove(&kv.key[..]);
             } else {
                 let ttl = segment.ttls.get(&kv.lease).copied().unwrap_or(0);
-                self.0.insert(kv.key.to_vec(), (kv.lease, ttl));
+                self.by_key.insert(kv.key.to_vec(), AttachedLease { id: kv.lease, ttl });
             }
         }
     }
@@ -82,8 +90,8 @@ impl Leases {
     /// Writes the leases. Without them, their keys would never expire.
     fn save(self, database: &mut Db<OsDisk>) -> Result {
         let mut ttls = BTreeMap::new();
-        for (id, ttl) in self.0.into_values() {
-            ttls.entry(id).and_modify(|known| *known = ttl.max(*known)).or_insert(ttl);
+        for AttachedLease { id, ttl } in self.by_key.into_values() {
+            ttls.entry(id).and_modify(|max_ttl| *max_ttl = ttl.max(*max_ttl)).or_insert(ttl);
         }
         let mut tx = database.begin_write()?;
         let mut rows = tx.create_bucket_if_missing(Bucket::Lease.name())?;

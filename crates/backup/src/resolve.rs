@@ -41,7 +41,7 @@ impl Target<'_> {
         if self.bases.is_empty() {
             let time = format_time(time);
             let revision = self.revision;
-            return Err(Error::Refused(format!(
+            return Err(Error::Rejected(format!(
                 "no base of {time} leads to revision {revision}. {ADVICE}"
             )));
         }
@@ -65,14 +65,14 @@ pub async fn resolve<'a>(
         Point::Latest => latest(catalog)?,
         Point::Now => {
             let (timeline, revision) = latest(catalog)?;
-            warn_if_behind(timeline.presumed_mark(now()).unwrap_or(timeline.end()), tolerance);
+            warn_if_behind(timeline.idle_mark(now()).unwrap_or(timeline.end()), tolerance);
             (timeline, revision)
         }
         Point::Revision(revision) => (timeline_with(catalog, revision)?, revision),
         Point::Time(time) => {
             let timeline = timeline_at(catalog, time)?;
             let bounds = bounds_at(store, timeline, time).await?;
-            bounds.refuse_future()?;
+            bounds.reject_future()?;
             (timeline, bounds.choose(tolerance)?)
         }
     };
@@ -82,7 +82,7 @@ pub async fn resolve<'a>(
     if bases.is_empty() {
         let mut lines = vec![format!("revision {revision} cannot be restored. {ADVICE}")];
         lines.extend(timeline.problems.iter().map(Error::to_string));
-        return Err(Error::Refused(lines.join("\n")));
+        return Err(Error::Rejected(lines.join("\n")));
     }
     timeline.problems.iter().for_each(|problem| warn!(%problem, "the timeline has lost a piece"));
     Ok(Target { timeline, revision, bases })
@@ -91,7 +91,7 @@ pub async fn resolve<'a>(
 fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
     let timeline = catalog.timelines.last().expect("a catalog has a timeline");
     if timeline.bases.is_empty() && timeline.problems.is_empty() {
-        return Err(Error::Refused(format!(
+        return Err(Error::Rejected(format!(
             "timeline {} has no base yet. Wait for its follower, or choose another with --timeline. {ADVICE}",
             timeline.id.number
         )));
@@ -101,14 +101,15 @@ fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
 
 /// A backup always ends before the present, so `now` cannot be rejected for that.
 fn warn_if_behind(end: Mark, tolerance: Duration) {
-    let doubt = between(end.until, now());
-    if doubt > tolerance {
+    let uncertainty = between(end.until, now());
+    if uncertainty > tolerance {
         let revision = end.revision;
         let time = format_time(end.until);
-        let doubt = gotext::std_duration(Duration::from_millis(doubt.as_millis() as u64));
+        let uncertainty =
+            gotext::std_duration(Duration::from_millis(uncertainty.as_millis() as u64));
         warn!(
             revision,
-            time, "the backup ends {doubt} before now; later changes, if any, are not in it"
+            time, "the backup ends {uncertainty} before now; later changes, if any, are not in it"
         );
     }
 }
@@ -117,7 +118,7 @@ fn warn_if_behind(end: Mark, tolerance: Duration) {
 #[must_use]
 pub fn unix_time_hint(number: i64) -> Option<String> {
     let is_near = number.abs_diff(now() / 1_000_000_000) < 10 * 365 * 24 * 3600;
-    is_near.then(|| format!("For a Unix time, write @{number}"))
+    if is_near { Some(format!("For a Unix time, write @{number}")) } else { None }
 }
 
 fn timeline_with(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
@@ -130,10 +131,12 @@ fn timeline_with(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
     match Vec::from_iter(catalog.timelines.iter().filter(spans)).as_slice() {
         [] => {
             let hint = unix_time_hint(revision).map(|hint| format!("{hint}. ")).unwrap_or_default();
-            Err(Error::Refused(format!("revision {revision} is not in the backup. {hint}{ADVICE}")))
+            Err(Error::Rejected(format!(
+                "revision {revision} is not in the backup. {hint}{ADVICE}"
+            )))
         }
         [timeline] => Ok(timeline),
-        several => Err(Error::Refused(format!(
+        several => Err(Error::Rejected(format!(
             "revision {revision} is in the timelines {:?}. Choose one with --timeline, or name a time",
             Vec::from_iter(several.iter().map(|timeline| timeline.id.number))
         ))),
@@ -141,10 +144,10 @@ fn timeline_with(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
 }
 
 fn timeline_at(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
-    let has_begun =
+    let has_started =
         |timeline: &&Timeline| timeline.bases.iter().any(|base| base.mark.reached <= time);
-    catalog.timelines.iter().rfind(has_begun).ok_or_else(|| {
-        Error::Refused(format!(
+    catalog.timelines.iter().rfind(has_started).ok_or_else(|| {
+        Error::Rejected(format!(
             "the backup has no base from before {}. {ADVICE}",
             format_time(time)
         ))
@@ -155,20 +158,24 @@ fn timeline_at(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
 async fn bounds_at(store: &Store, timeline: &Timeline, time: Nanos) -> Result<Bounds> {
     let mut marks = nearest_marks(timeline, time)?;
     marks.extend(timeline.marks());
-    marks.extend(timeline.presumed_mark(time));
-    let rough = Bounds::of(&marks, time);
-    if rough.doubt.is_zero() {
-        return Ok(rough);
+    marks.extend(timeline.idle_mark(time));
+    let coarse = Bounds::of(&marks, time);
+    if coarse.uncertainty.is_zero() {
+        return Ok(coarse);
     }
     for extent in timeline.segments() {
         let extent = extent?;
-        let has = |revision| (extent.first..=extent.last.revision).contains(&revision);
-        if has(rough.low.saturating_add(1)) || rough.high.is_some_and(has) {
+        let contains = |revision| (extent.first..=extent.last.revision).contains(&revision);
+        if contains(coarse.low.saturating_add(1)) || coarse.high.is_some_and(contains) {
             marks.push(extent.last);
-            for it in read_segment(store, timeline.id, extent).await?.revisions {
+            for recorded in read_segment(store, timeline.id, extent).await?.revisions {
                 // Both times hold for the revision and for the one before it.
-                let mark = |revision| Mark { revision, reached: it.latest, until: it.earliest };
-                marks.extend([mark(it.number - 1), mark(it.number)]);
+                let mark = |revision| Mark {
+                    revision,
+                    reached: recorded.latest,
+                    until: recorded.earliest,
+                };
+                marks.extend([mark(recorded.number - 1), mark(recorded.number)]);
             }
         }
     }
@@ -206,7 +213,7 @@ struct Bounds {
     /// `None` if the timeline ends before the time.
     high: Option<i64>,
     /// How long before the time the revision after `low` may have been made.
-    doubt: Duration,
+    uncertainty: Duration,
 }
 
 impl Bounds {
@@ -215,17 +222,17 @@ impl Bounds {
         let low = marks.iter().filter(|mark| mark.reached <= time).map(revision).max().unwrap_or(0);
         let high = marks.iter().filter(|mark| mark.until >= time).map(revision).min();
         let until = marks.iter().filter(|mark| mark.revision <= low).map(|mark| mark.until).max();
-        Self { time, low, high, doubt: between(until.unwrap_or(0), time) }
+        Self { time, low, high, uncertainty: between(until.unwrap_or(0), time) }
     }
 
     /// A time that the backup covers is accepted, since the backup process's clock may be ahead of
     /// this one.
-    fn refuse_future(&self) -> Result {
+    fn reject_future(&self) -> Result {
         if self.high.is_some() {
             return Ok(());
         }
         match describe_future(self.time) {
-            Some(future) => Err(Error::Refused(format!(
+            Some(future) => Err(Error::Rejected(format!(
                 "{future}. By then the cluster will be at revision {} or later. Check the day and the time zone, \
                  or write \"yesterday HH:MM\" or \"latest\"",
                 self.low
@@ -237,27 +244,28 @@ impl Bounds {
     fn choose(&self, tolerance: Duration) -> Result<i64> {
         let time = format_time(self.time);
         let revision = self.low;
-        let doubt = gotext::std_duration(self.doubt);
-        if self.doubt > tolerance {
-            return Err(Error::Refused(match self.high {
+        let uncertainty = gotext::std_duration(self.uncertainty);
+        if self.uncertainty > tolerance {
+            return Err(Error::Rejected(match self.high {
                 Some(high) => format!(
                     "at {time} the cluster was at a revision from {revision} to {high}: the backup has no record of \
-                     the {doubt} before that time. Name a revision (`etcdutl backup history STORE KEY` shows them), or raise \
+                     the {uncertainty} before that time. Name a revision (`etcdutl backup history STORE KEY` shows them), or raise \
                      --tolerance to take {revision}"
                 ),
                 None => format!(
-                    "at {time} the cluster was at revision {revision} or later: the timeline ends {doubt} before \
+                    "at {time} the cluster was at revision {revision} or later: the timeline ends {uncertainty} before \
                      that time. Either the cluster was idle, which the follower records only rarely, or the \
                      follower is behind or has stopped. Name revision {revision}, or raise --tolerance to take it"
                 ),
             }));
         }
-        if self.doubt.is_zero() {
+        if self.uncertainty.is_zero() {
             info!(time, revision, "the cluster was at exactly this revision");
         } else {
             info!(
                 time,
-                revision, "this revision may lack changes of the last {doubt} before the time"
+                revision,
+                "this revision may lack changes of the last {uncertainty} before the time"
             );
         }
         Ok(revision)
@@ -269,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_never_includes_later_changes_and_is_refused_if_in_doubt() {
+    fn a_time_never_includes_later_changes_and_is_rejected_if_uncertain() {
         // The backup process was down from 40 to 100, while revisions 7 to 9 were committed.
         let marks = [(5, 10, 20), (6, 23, 40), (7, 100, 40), (9, 100, 120)]
             .map(|(revision, reached, until)| Mark { revision, reached, until });

@@ -72,7 +72,7 @@ impl<'a> Revisions<'a> {
         }
         let mut segment = loop {
             match self.segments.next().await.transpose()? {
-                None => return Err(self.timeline.hole(self.next..=self.last)),
+                None => return Err(self.timeline.gap_error(self.next..=self.last)),
                 Some((extent, Err(error))) if error.is_loss() => {
                     self.find_replacement(extent, error).await?
                 }
@@ -81,7 +81,7 @@ impl<'a> Revisions<'a> {
         };
         segment.revisions.retain(|revision| (self.next..=self.last).contains(&revision.number));
         if let Some(first) = segment.revisions.first().filter(|first| first.number != self.next) {
-            return Err(self.timeline.hole(self.next..=first.number - 1));
+            return Err(self.timeline.gap_error(self.next..=first.number - 1));
         }
         self.next = segment.revisions.last().map_or(self.next, |last| last.number + 1);
         self.progress.advance(segment.revisions.len());
@@ -94,7 +94,8 @@ impl<'a> Revisions<'a> {
         self.lost.insert(extent);
         let lost = self.lost.clone();
         let current = list_segments(self.store, self.timeline.id).await?;
-        let intact = current.filter(move |it| !it.as_ref().is_ok_and(|it| lost.contains(it)));
+        let intact = current
+            .filter(move |segment| !segment.as_ref().is_ok_and(|extent| lost.contains(extent)));
         let mut needed = needed(intact, self.next, self.last).peekable();
         if !matches!(needed.peek(), Some(Ok(first)) if first.first <= self.next) {
             return Err(loss);
@@ -152,9 +153,9 @@ pub(crate) async fn read_segment(store: &Store, id: TimelineId, extent: Extent) 
     loop {
         match read_exact(store, id, source).await {
             Ok(mut segment) => {
-                segment
-                    .revisions
-                    .retain(|it| (extent.first..=extent.last.revision).contains(&it.number));
+                segment.revisions.retain(|revision| {
+                    (extent.first..=extent.last.revision).contains(&revision.number)
+                });
                 return Ok(segment);
             }
             Err(error) if error.is_loss() => {
@@ -191,7 +192,7 @@ async fn unpack(store: &Store, name: &str, extent: Extent, object: Object) -> Re
     let segment: Segment = store.unpack(name, object).await?;
     let numbers = segment.revisions.iter().map(|revision| revision.number);
     if numbers.ne(extent.first..=extent.last.revision) {
-        return Err(Error::Damaged(name.to_owned(), "its revisions are not those in its name"));
+        return Err(Error::Corrupted(name.to_owned(), "its revisions are not those in its name"));
     }
     Ok(segment)
 }
@@ -208,7 +209,7 @@ pub(crate) async fn last_fingerprint(
         return Ok(object.fingerprint);
     }
     let last = parse::<Segment>(&name, object.message)?.revisions.pop().unwrap_or_default();
-    Ok(store.encryption().hide(&fingerprint(&last.changes)))
+    Ok(store.encryption().mask(&fingerprint(&last.changes)))
 }
 
 /// Checks the checksums of a timeline's segments, and their revisions where a key matches. Returns
@@ -220,7 +221,7 @@ pub(crate) async fn check_segments(
 ) -> Result<Vec<Error>> {
     let id = timeline.id;
     let mut problems = Vec::new();
-    let mut total = timeline.segments().try_fold(0, |count, it| it.map(|_| count + 1))?;
+    let mut total = timeline.segments().try_fold(0, |count, extent| extent.map(|_| count + 1))?;
     let mut pending = stream::iter(timeline.segments()).boxed();
     let mut seen = BTreeSet::new();
     loop {

@@ -58,7 +58,7 @@ pub struct Store {
     /// Whether the bucket has rejected a write without a checksum, and accepted it with one.
     needs_checksums: AtomicBool,
     /// Whether the bucket has versioning enabled, once a read has shown it.
-    keeps_versions: OnceLock<bool>,
+    is_versioned: OnceLock<bool>,
     #[cfg(test)]
     cost: std::sync::Mutex<tests::Cost>,
 }
@@ -68,9 +68,9 @@ impl Store {
     pub fn open(location: &std::path::Path, options: &StoreOptions) -> Result<Self> {
         let location::Description { name, is_new_directory } = location::describe(location);
         let clients = location::open(location, options).map_err(|error| {
-            Error::Refused(format!("cannot open the store {location:?}: {error}"))
+            Error::Rejected(format!("cannot open the store {location:?}: {error}"))
         })?;
-        let (needs_checksums, keeps_versions) = Default::default();
+        let (needs_checksums, is_versioned) = Default::default();
         let encryption = Arc::clone(&options.encryption);
         Ok(Self {
             name,
@@ -80,7 +80,7 @@ impl Store {
             timeout: options.timeout,
             encryption,
             needs_checksums,
-            keeps_versions,
+            is_versioned,
             #[cfg(test)]
             cost: std::sync::Mutex::default(),
         })
@@ -111,8 +111,8 @@ impl Store {
     /// Whether a write has shown that the bucket has versioning enabled. Then a deletion frees no
     /// space.
     #[must_use]
-    pub fn keeps_versions(&self) -> bool {
-        self.keeps_versions.get() == Some(&true)
+    pub fn is_versioned(&self) -> bool {
+        self.is_versioned.get() == Some(&true)
     }
 
     /// Writes a message. Segments and parts are compressed and encrypted; all else is readable
@@ -124,12 +124,12 @@ impl Store {
         let mut object = Object { recipients: self.encryption.labels(), ..Object::default() };
         let message = Bytes::from(message.encode_to_vec());
         match Name::of_path(name) {
-            Some(Name::Part(..)) => object.blocks.push(self.seal_bytes(message).await?),
+            Some(Name::Part(..)) => object.blocks.push(self.pack_bytes(message).await?),
             Some(Name::Segment(extent)) => {
                 let last = parse::<Segment>(name, message.clone())?.revisions.pop();
                 object.fingerprint =
-                    self.encryption.hide(&fingerprint(&last.unwrap_or_default().changes));
-                let block = self.seal_bytes(message).await?;
+                    self.encryption.mask(&fingerprint(&last.unwrap_or_default().changes));
+                let block = self.pack_bytes(message).await?;
                 object.blocks.push(Block { last_revision: extent.last.revision, ..block });
             }
             _ => object.message = message,
@@ -143,17 +143,21 @@ impl Store {
     }
 
     /// Compresses and encrypts a message, for a field of an object that is readable without a key.
-    pub(crate) async fn seal(&self, message: &impl Message) -> Result<Block> {
-        self.seal_bytes(message.encode_to_vec().into()).await
+    pub(crate) async fn pack(&self, message: &impl Message) -> Result<Block> {
+        self.pack_bytes(message.encode_to_vec().into()).await
     }
 
-    /// Reverses [`Self::seal`] for a block of the object `name`.
-    pub(crate) async fn unseal<M: Message + Default>(&self, name: &str, block: Block) -> Result<M> {
+    /// Reverses [`Self::pack`] for a block of the object `name`.
+    pub(crate) async fn unpack_block<M: Message + Default>(
+        &self,
+        name: &str,
+        block: Block,
+    ) -> Result<M> {
         self.unpack(name, Object { blocks: vec![block], ..Object::default() }).await
     }
 
-    async fn seal_bytes(&self, message: Bytes) -> Result<Block> {
-        self.compute(move |encryption| Block::seal(&message, encryption)).await
+    async fn pack_bytes(&self, message: Bytes) -> Result<Block> {
+        self.compute(move |encryption| Block::pack(&message, encryption)).await
     }
 
     pub(crate) async fn unpack<M: Message + Default>(
@@ -168,14 +172,14 @@ impl Store {
         let is_part = matches!(Name::of_path(name), Some(Name::Part(..)));
         let bytes_max = if is_part { PART_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let owned_name = name.to_owned();
-        let plain = self.compute(move |encryption| {
-            let mut plain = Vec::new();
+        let plaintext = self.compute(move |encryption| {
+            let mut plaintext = Vec::new();
             for block in &object.blocks {
-                block.open(&owned_name, encryption, &mut plain, bytes_max)?;
+                block.open(&owned_name, encryption, &mut plaintext, bytes_max)?;
             }
-            Ok(plain)
+            Ok(plaintext)
         });
-        parse(name, plain.await?.into())
+        parse(name, plaintext.await?.into())
     }
 
     /// Runs `work` on another thread, so that it does not delay the backup process's probes.
@@ -193,7 +197,7 @@ impl Store {
         let bytes = object.to_bytes(name);
         #[cfg(test)]
         self.cost().add_bytes(bytes.len() as u64);
-        let _note = WriteGuard { store: self, name };
+        let _guard = WriteGuard { store: self, name };
         let Clients { objects, with_checksums, .. } = &self.clients;
         let Some(with_checksums) = with_checksums else {
             return self.write_with(objects, name, bytes).await;
@@ -211,16 +215,16 @@ impl Store {
 
     async fn write_with(&self, client: &impl ObjectStore, name: &str, bytes: Bytes) -> Result {
         let written = self.request("write", name, client.put(&name.into(), bytes.into())).await?;
-        if !is_version(written.version.as_deref()) || self.keeps_versions.get().is_some() {
+        if !is_version(written.version.as_deref()) || self.is_versioned.get().is_some() {
             return Ok(());
         }
         // Cloudflare R2 has no versioning. It returns a version ID for a write, but not for a read.
         let Ok(read) = self.request("read", name, client.get(&name.into())).await else {
             return Ok(());
         };
-        let keeps_versions = is_version(read.meta.version.as_deref());
-        let is_news = self.keeps_versions.set(keeps_versions).is_ok();
-        if is_news && keeps_versions {
+        let is_versioned = is_version(read.meta.version.as_deref());
+        let is_first_check = self.is_versioned.set(is_versioned).is_ok();
+        if is_first_check && is_versioned {
             tracing::warn!(
                 "the bucket keeps versions, so objects that are replaced or removed still take space. \
                  Add a lifecycle rule that expires noncurrent versions"
@@ -234,12 +238,12 @@ impl Store {
     pub(crate) async fn read(&self, name: &str) -> Result<Object> {
         let first = self.read_bytes(name).await?;
         match Object::from_bytes(name, &first) {
-            Err(Error::Damaged(..)) => {}
+            Err(Error::Corrupted(..)) => {}
             result => return result,
         }
         let second = self.read_bytes(name).await?;
-        let damage = match Object::from_bytes(name, &second) {
-            Err(damage @ Error::Damaged(..)) => damage,
+        let corruption = match Object::from_bytes(name, &second) {
+            Err(corruption @ Error::Corrupted(..)) => corruption,
             result => return result,
         };
         let reason = match Box::pin(self.listed_size(name)).await? {
@@ -247,7 +251,7 @@ impl Store {
                 format!("the answer was cut short after {} of {size} bytes", second.len())
             }
             _ if first != second => "two reads gave different bytes".to_owned(),
-            _ => return Err(damage),
+            _ => return Err(corruption),
         };
         Err(Error::Store { action: format!("read {name}"), reason })
     }
@@ -258,7 +262,7 @@ impl Store {
             self.request("read", name, if_found(self.clients.objects.get(&path))).await?;
         let response = response.ok_or_else(|| Error::Missing(Loss::Object(name.to_owned())))?;
         if response.meta.size > OBJECT_BYTES_MAX {
-            return Err(Error::Damaged(name.to_owned(), "it is too large"));
+            return Err(Error::Corrupted(name.to_owned(), "it is too large"));
         }
         #[cfg(test)]
         self.cost().add_bytes(response.meta.size);
@@ -292,18 +296,22 @@ impl Store {
         }
         let list =
             self.request("list", name, self.clients.objects.list_with_delimiter(None)).await?;
-        Ok(list.objects.iter().find(|it| it.location.as_ref() == name).map(|it| it.size))
+        Ok(list
+            .objects
+            .iter()
+            .find(|object| object.location.as_ref() == name)
+            .map(|object| object.size))
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result {
-        self.note(name, false);
+        self.record_change(name, false);
         match self
             .request("delete", name, if_found(self.clients.objects.delete(&name.into())))
             .await
         {
             Err(Error::Store { reason, .. }) => {
-                self.note(name, true);
-                Err(Error::Undeleted(name.to_owned(), reason))
+                self.record_change(name, true);
+                Err(Error::DeleteFailed(name.to_owned(), reason))
             }
             result => result.map(drop),
         }
@@ -315,9 +323,9 @@ impl Store {
         Ok(list.await?.common_prefixes.into_iter().map(String::from).collect())
     }
 
-    fn note(&self, name: &str, exists: bool) {
+    fn record_change(&self, name: &str, exists: bool) {
         if let Lister::Directory(directory) = &self.clients.lister {
-            directory.note(name, exists);
+            directory.record_change(name, exists);
         }
     }
 
@@ -364,7 +372,7 @@ struct WriteGuard<'a> {
 
 impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
-        self.store.note(self.name, true);
+        self.store.record_change(self.name, true);
     }
 }
 
@@ -397,12 +405,12 @@ fn describe(error: &dyn std::error::Error) -> String {
 /// Keeps only the code and the message of a server's error in XML. The other elements repeat the
 /// request, with its session token.
 fn without_details(text: &str) -> String {
-    let Some(start) = ["<?xml", "<Error"].iter().filter_map(|it| text.find(it)).min() else {
+    let Some(start) = ["<?xml", "<Error"].iter().filter_map(|tag| text.find(tag)).min() else {
         return text.to_owned();
     };
     let element = |name| text.split_once(&format!("<{name}>"))?.1.split('<').next();
-    let kept: Vec<&str> = ["Code", "Message"].into_iter().filter_map(element).collect();
-    format!("{}{}", &text[..start], kept.join(": "))
+    let elements: Vec<&str> = ["Code", "Message"].into_iter().filter_map(element).collect();
+    format!("{}{}", &text[..start], elements.join(": "))
 }
 
 fn is_version(id: Option<&str>) -> bool {
@@ -413,5 +421,7 @@ fn is_version(id: Option<&str>) -> bool {
 /// had no checksum.
 fn requires_checksum(reason: &str) -> bool {
     let reason = reason.to_ascii_lowercase();
-    ["400 bad request", "content-md5", "x-amz-checksum"].iter().any(|sign| reason.contains(sign))
+    ["400 bad request", "content-md5", "x-amz-checksum"]
+        .iter()
+        .any(|pattern| reason.contains(pattern))
 }

@@ -53,7 +53,10 @@ pub fn describe_future(time: Nanos) -> Option<String> {
         gotext::rfc3339(time, &TimeZone::system())
     };
     let now = now();
-    (time > now).then(|| format!("{} is in the future: it is now {}", local(time), local(now)))
+    if time <= now {
+        return None;
+    }
+    Some(format!("{} is in the future: it is now {}", local(time), local(now)))
 }
 
 /// Parses a duration such as `90s`, `1h30m`, `7d` or `2 weeks`. A day has 24 hours.
@@ -64,7 +67,7 @@ pub fn parse_age(text: &str) -> Result<Duration> {
     let span = text.trim().parse::<Span>().ok();
     let age = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     age.and_then(|age| age.try_into().ok()).ok_or_else(|| {
-        Error::Refused(format!("{text:?} is not a duration such as 90s, 1h30m or 7d"))
+        Error::Rejected(format!("{text:?} is not a duration such as 90s, 1h30m or 7d"))
     })
 }
 

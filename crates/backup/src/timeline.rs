@@ -33,7 +33,7 @@ pub struct Timeline {
     /// The unbroken runs of segments, oldest first.
     pub(crate) runs: Vec<Extent>,
     /// The base snapshots that have a metadata object, even if they are incomplete.
-    pub(crate) described: BTreeSet<Mark>,
+    pub(crate) with_metadata: BTreeSet<Mark>,
     pub(crate) rejected: BTreeSet<Mark>,
     /// The bases that were moved out of the head.
     pub(crate) listed_bases: Vec<Mark>,
@@ -47,13 +47,13 @@ impl Timeline {
 
     fn find_missing(&self) -> Result<Vec<Error>> {
         let has_segments = self.runs.iter().any(|run| run.last.revision > self.pruned);
-        let earlier = self.listed_bases.iter().copied().filter(|it| it.revision > self.pruned);
+        let earlier = self.listed_bases.iter().copied().filter(|mark| mark.revision > self.pruned);
         let mut expected = BTreeSet::from_iter(self.expected_bases());
         // An earlier release leaves the lists behind when it removes a timeline.
         if self.head.is_some() {
             expected.extend(earlier);
         }
-        let absent = expected.difference(&self.described);
+        let absent = expected.difference(&self.with_metadata);
         let mut missing = Vec::from_iter(absent.map(|mark| self.missing(Name::Base(*mark))));
         if has_segments && !self.objects.contains(Name::Head)? {
             missing.push(self.missing(Name::Head));
@@ -62,16 +62,16 @@ impl Timeline {
         if self.pruned > 0 && has_segments && !has_anchor {
             missing.push(Error::Missing(Loss::Anchor { timeline: self.id, revision: self.pruned }));
         }
-        let mut reached = self.start().max(self.pruned);
+        let mut covered_to = self.start().max(self.pruned);
         let end = self.end().revision;
         for extent in &self.runs {
-            if extent.first - 1 > reached {
-                missing.push(self.hole(reached + 1..=extent.first - 1));
+            if extent.first - 1 > covered_to {
+                missing.push(self.gap_error(covered_to + 1..=extent.first - 1));
             }
-            reached = reached.max(extent.last.revision);
+            covered_to = covered_to.max(extent.last.revision);
         }
-        if reached < end {
-            missing.push(self.hole(reached + 1..=end));
+        if covered_to < end {
+            missing.push(self.gap_error(covered_to + 1..=end));
         }
         Ok(missing)
     }
@@ -86,7 +86,7 @@ impl Timeline {
         Error::Missing(Loss::Object(self.id.path(name)))
     }
 
-    pub(crate) fn hole(&self, revisions: RangeInclusive<i64>) -> Error {
+    pub(crate) fn gap_error(&self, revisions: RangeInclusive<i64>) -> Error {
         let (first, last) = revisions.into_inner();
         Error::Missing(Loss::Revisions { timeline: self.id, first, last })
     }
@@ -166,7 +166,7 @@ impl Timeline {
     /// Whether a loss makes it impossible to restore the last revision from a base.
     fn breaks_restore(&self, base: &Base, loss: &Error) -> bool {
         match loss {
-            Error::Missing(Loss::Object(path)) | Error::Damaged(path, _) => {
+            Error::Missing(Loss::Object(path)) | Error::Corrupted(path, _) => {
                 match self.id.name_in(path) {
                     Some(Name::Base(mark) | Name::Part(mark, _)) => mark == base.mark,
                     Some(Name::Segment(extent)) => extent.last.revision > base.mark.revision,
@@ -214,7 +214,7 @@ mod tests {
             ..Timeline::default()
         };
         let missing = |path| Error::Missing(Loss::Object(path));
-        let hole = |timeline| Error::Missing(Loss::Revisions { timeline, first: 6, last: 7 });
+        let gap_error = |timeline| Error::Missing(Loss::Revisions { timeline, first: 6, last: 7 });
         let invalid = |timeline, revision| {
             let reason = format!("unlike revision 5 of {id}");
             Error::InvalidBase { timeline, revision, reason }
@@ -223,10 +223,10 @@ mod tests {
             (missing(id.path(Name::Part(mark(5), 0))), false),
             (missing(id.path(Name::Part(mark(1), 0))), true),
             (missing(other.path(segment(6, 9))), true),
-            (Error::Damaged(id.path(segment(6, 9)), "it is cut short"), false),
-            (Error::Damaged(id.path(segment(2, 5)), "it is cut short"), true),
-            (hole(id), false),
-            (hole(other), true),
+            (Error::Corrupted(id.path(segment(6, 9)), "it is cut short"), false),
+            (Error::Corrupted(id.path(segment(2, 5)), "it is cut short"), true),
+            (gap_error(id), false),
+            (gap_error(other), true),
             (invalid(id, 5), false),
             (invalid(id, 1), true),
             (invalid(other, 5), true),

@@ -44,7 +44,8 @@ impl Action {
                 result
             }
         };
-        result.map_err(|it| Failure { message: advice::complete(input, &it.message), ..it })
+        result
+            .map_err(|error| Failure { message: advice::complete(input, &error.message), ..error })
     }
 }
 

@@ -11,9 +11,9 @@ use cobra::Input;
 use platform::OsDisk;
 
 use crate::failure::{Failure, Result};
-use crate::{damage, log, progress};
+use crate::{corruption, log, progress};
 
-/// The pause between two attempts to lock a file.
+/// The delay between two attempts to lock a file.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
 
 pub(crate) fn snap_dir(data_dir: &Path) -> PathBuf {
@@ -30,8 +30,8 @@ pub(crate) fn db_path(data_dir: &Path) -> PathBuf {
 
 /// Warns if a new database could not be given the owner of the old one. `file` names the new
 /// database in the warning.
-pub(crate) fn warn_of_lost_owner(kept: io::Result<()>, file: &str) {
-    let Err(error) = kept else { return };
+pub(crate) fn warn_if_chown_failed(chown_result: io::Result<()>, file: &str) {
+    let Err(error) = chown_result else { return };
     let message = "failed to keep the owner of the database; check that the member can open";
     log::warn(&format!("{message} {file}"), &[("error", gotext::os_error(&error).into())]);
 }
@@ -51,12 +51,12 @@ impl LockTimeout {
     /// DIFF(etcd): the upstream tool panics after the timeout, waits forever in `snapshot status`,
     /// and takes no lock in `snapshot restore`.
     fn retry<T>(self, open: impl Fn() -> std::result::Result<T, backend::Error>) -> Result<T> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         progress::step("waiting for the lock of the database", || {
             loop {
                 match open() {
                     Err(backend::Error::Bolt(error @ bolt::Error::Locked(_))) => {
-                        if self.0.is_some_and(|timeout| begun.elapsed() >= timeout) {
+                        if self.0.is_some_and(|timeout| started_at.elapsed() >= timeout) {
                             let advice =
                                 "Stop the member first, or use etcdctl on the running member.";
                             return Err(Failure::from(error).with_advice(advice));
@@ -64,7 +64,7 @@ impl LockTimeout {
                         thread::sleep(LOCK_RETRY);
                     }
                     Err(backend::Error::Bolt(error @ bolt::Error::Damaged(_))) => {
-                        return Err(Failure::from(error).with_advice(damage::UNREADABLE));
+                        return Err(Failure::from(error).with_advice(corruption::UNREADABLE));
                     }
                     result => return Ok(result?),
                 }
@@ -123,7 +123,7 @@ pub(crate) fn open_unchecked(path: &Path, timeout: LockTimeout) -> Result<bolt::
 /// exists.
 pub(crate) fn open_for_reading(path: &Path, timeout: LockTimeout) -> Result<bolt::ReadTx> {
     let file = open_unchecked(path, timeout)?;
-    progress::step("checking the pages of the database", || damage::check(&file))?;
+    progress::step("checking the pages of the database", || corruption::check(&file))?;
     if file.bucket(Bucket::Key.name())?.is_none() {
         return Err(Failure::new(format!(
             "{} is a bbolt database, but not one of etcd: it has no bucket \"key\"",

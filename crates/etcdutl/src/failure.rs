@@ -32,10 +32,10 @@ impl Failure {
     }
 
     /// For `map_err`: prefixes the error with the operation that failed.
-    pub(crate) fn context<E: Into<Self>>(what: &str) -> impl FnOnce(E) -> Self {
+    pub(crate) fn context<E: Into<Self>>(operation: &str) -> impl FnOnce(E) -> Self {
         move |error| {
             let failure = error.into();
-            Self { message: format!("{what}: {}", failure.message), ..failure }
+            Self { message: format!("{operation}: {}", failure.message), ..failure }
         }
     }
 

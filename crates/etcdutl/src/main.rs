@@ -7,7 +7,7 @@
 //! function in [`command`]. `cargo xtask conformance utl` compares the tool with etcd's.
 
 mod command;
-mod damage;
+mod corruption;
 mod database;
 mod failure;
 mod log;
@@ -26,8 +26,8 @@ use stdio::output;
 
 fn main() -> ExitCode {
     stdio::stop::end_first_process_on_signal();
-    let words = stdio::words::arguments();
-    let arguments = words.get(1..).unwrap_or_default();
+    let argv = stdio::words::arguments();
+    let arguments = argv.get(1..).unwrap_or_default();
     if stdio::version::is_flag(arguments) {
         stdio::version::print_for_flag(&command::version_lines());
         return ExitCode::SUCCESS;

@@ -36,7 +36,7 @@ impl Column {
         Self { title, json_name, field_name, text: unquoted(&value), value }
     }
 
-    pub(crate) fn shown_as(self, text: String) -> Self {
+    pub(crate) fn with_text(self, text: String) -> Self {
         Self { text, ..self }
     }
 }
@@ -57,20 +57,23 @@ impl Format {
     }
 
     pub(crate) fn print(self, columns: &[Column]) {
-        let each = |part: fn(&Column) -> String| columns.iter().map(part).collect::<Vec<_>>();
+        let map_columns =
+            |part: fn(&Column) -> String| columns.iter().map(part).collect::<Vec<_>>();
         let text = match self {
-            Self::Simple => each(|it| it.text.clone()).join(", ") + "\n",
+            Self::Simple => map_columns(|column| column.text.clone()).join(", ") + "\n",
             Self::Table => {
-                let titles: Vec<&str> = columns.iter().map(|it| it.title).collect();
-                gotext::table(&titles, &[each(|it| it.text.clone())])
+                let titles: Vec<&str> = columns.iter().map(|column| column.title).collect();
+                gotext::table(&titles, &[map_columns(|column| column.text.clone())])
             }
             Self::Json => {
-                let members = each(|it| format!("\"{}\":{}", it.json_name, it.value));
+                let members =
+                    map_columns(|column| format!("\"{}\":{}", column.json_name, column.value));
                 format!("{{{}}}\n", members.join(","))
             }
-            Self::Fields => {
-                each(|it| format!("\"{}\" : {}\n", it.field_name, unquoted(&it.value))).concat()
-            }
+            Self::Fields => map_columns(|column| {
+                format!("\"{}\" : {}\n", column.field_name, unquoted(&column.value))
+            })
+            .concat(),
         };
         output::stdout(text.as_bytes());
     }

@@ -19,7 +19,7 @@ pub(crate) fn step<T>(name: &str, work: impl FnOnce() -> T) -> T {
 
 /// Runs a step that counts how many of `total` bytes it has handled.
 pub(crate) fn step_of_bytes<T>(name: &str, total: u64, work: impl FnOnce(&AtomicU64) -> T) -> T {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let done = &AtomicU64::new(0);
     thread::scope(|scope| {
         // The reporter ends when the sender is dropped.
@@ -27,7 +27,7 @@ pub(crate) fn step_of_bytes<T>(name: &str, total: u64, work: impl FnOnce(&Atomic
         scope.spawn(move || {
             while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let mut fields =
-                    vec![("elapsed", format!("{}s", begun.elapsed().as_secs()).into())];
+                    vec![("elapsed", format!("{}s", started_at.elapsed().as_secs()).into())];
                 if total > 0 {
                     fields.push(("done", gotext::size(done.load(Ordering::Relaxed)).into()));
                     fields.push(("total", gotext::size(total).into()));

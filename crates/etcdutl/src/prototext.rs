@@ -24,11 +24,11 @@ pub(crate) fn fields(bytes: &[u8]) -> Option<Vec<wire::Field<'_>>> {
 fn format_nested(message: &Message, bytes: &[u8], depth: usize) -> Option<String> {
     let Some(depth) = depth.checked_sub(1) else { return Some("...".to_owned()) };
     let declared = |number| message.fields.iter().position(|field| field.number == number);
-    let mut found = fields(bytes)?;
-    found.sort_by_key(|field| declared(field.number).unwrap_or(usize::MAX));
+    let mut wire_fields = fields(bytes)?;
+    wire_fields.sort_by_key(|field| declared(field.number).unwrap_or(usize::MAX));
     let mut parts = Vec::new();
-    for wire::Field { number, value } in found {
-        match declared(number).map(|at| &message.fields[at]) {
+    for wire::Field { number, value } in wire_fields {
+        match declared(number).map(|index| &message.fields[index]) {
             Some(field) if is_unset(field, value) => {}
             Some(field) => parts.push(format!("{}:{}", field.name, typed(field, value, depth)?)),
             None => parts.push(format!("{number}:{}", untyped(value))),
@@ -54,7 +54,7 @@ fn typed(field: &Field, value: Value<'_>, depth: usize) -> Option<String> {
         (Kind::Int32 | Kind::Int64, Value::Varint(number)) => number.cast_signed().to_string(),
         (Kind::Enum(names), Value::Varint(number)) => {
             let number = number as i32;
-            let named = names.values.iter().find(|(_, known)| *known == number);
+            let named = names.values.iter().find(|(_, declared)| *declared == number);
             named.map_or_else(|| number.to_string(), |(name, _)| (*name).to_owned())
         }
         _ => untyped(value),
@@ -73,13 +73,13 @@ fn untyped(value: Value<'_>) -> String {
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let mut out = String::from('"');
     for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match letter {
+        for character in chunk.valid().chars() {
+            match character {
                 '\0'..' ' | '"' | '\\' | '\x7f' => {
-                    out.extend((letter as u8).escape_ascii().map(char::from))
+                    out.extend((character as u8).escape_ascii().map(char::from))
                 }
-                '\u{80}'..='\u{9f}' => out += &format!("\\u{:04x}", u32::from(letter)),
-                _ => out.push(letter),
+                '\u{80}'..='\u{9f}' => out += &format!("\\u{:04x}", u32::from(character)),
+                _ => out.push(character),
             }
         }
         out.extend(chunk.invalid().escape_ascii().map(char::from));

@@ -18,7 +18,7 @@ use crate::progress;
 /// How many corrupted pages are named for one range of records.
 const PAGES_NAMED_MAX: usize = 10;
 
-const LOCKED_OUT: &str = "The user root is lost, so the salvage can only be managed if --disable-auth turns authentication off. \
+const ROOT_LOST_ADVICE: &str = "The user root is lost, so the salvage can only be managed if --disable-auth turns authentication off. \
     Keep other clients away from the member until you have added the users, and have run `etcdctl auth enable`.";
 
 /// The records of etcd's buckets.
@@ -45,11 +45,11 @@ impl Schema for Etcd {
         if name != Bucket::Key.name() {
             return Vec::new();
         }
-        let put = KeyValueRef::decode(value).ok().filter(|it| it.mod_revision > 0);
+        let put = KeyValueRef::decode(value).ok().filter(|kv| kv.mod_revision > 0);
         let Some(put) = put else { return Vec::new() };
-        let stated = Rev::from_key(key).map(|(rev, _)| rev);
+        let key_revision = Rev::from_key(key).map(|(rev, _)| rev);
         let sub = key.last_chunk().map_or(0, |sub| u32::from_be_bytes(*sub).into());
-        let mut revisions = Vec::from_iter(stated);
+        let mut revisions = Vec::from_iter(key_revision);
         revisions.push(Rev { main: put.mod_revision, sub });
         revisions.sort();
         let row = |rev: Rev| {
@@ -102,41 +102,44 @@ pub(crate) fn describe(salvage: &Salvage<'_>, out: Out<'_>) -> Result {
     for loss in salvage.losses() {
         describe_loss(salvage, loss, out)?;
     }
-    if locks_out(salvage) {
-        writeln!(out, "{LOCKED_OUT}")?;
+    if lacks_root_user(salvage) {
+        writeln!(out, "{ROOT_LOST_ADVICE}")?;
     }
     Ok(())
 }
 
 /// Whether authentication is on in the copy, although it has no user who can add users or turn it
 /// off.
-pub(crate) fn locks_out(salvage: &Salvage<'_>) -> bool {
+pub(crate) fn lacks_root_user(salvage: &Salvage<'_>) -> bool {
     salvage.get(Bucket::Auth.name(), AUTH_ENABLED_KEY) == Some(&[1])
         && salvage.get(Bucket::AuthUsers.name(), b"root").is_none()
 }
 
 fn describe_loss(salvage: &Salvage<'_>, loss: &Loss, out: Out<'_>) -> Result {
     let mut pages = Vec::from_iter(loss.pages.iter().take(PAGES_NAMED_MAX).map(u64::to_string));
-    pages.extend((loss.pages.len() > PAGES_NAMED_MAX).then(|| "and more".to_owned()));
+    if loss.pages.len() > PAGES_NAMED_MAX {
+        pages.push("and more".to_owned());
+    }
     let pages =
         if pages.is_empty() { String::new() } else { format!(" (page {})", pages.join(", ")) };
     writeln!(out, "In the salvage, {} may be missing or wrong{pages}.", range_name(loss))?;
-    let doubtful = loss.doubtful.iter().map(|(key, value)| (&key[..], &value[..]));
-    list_rows("It keeps these as the damaged pages show them", loss, doubtful, out)?;
+    let unverified = loss.doubtful.iter().map(|(key, value)| (&key[..], &value[..]));
+    list_rows("It keeps these as the damaged pages show them", loss, unverified, out)?;
     if !loss.found.is_empty() {
         writeln!(out, "  It finds {} of them on other pages.", loss.found.len())?;
         // Only a compaction removes a revision, so the later ones are certain.
-        let mark = salvage.get(Bucket::Meta.name(), SCHEDULED_COMPACT_KEY).and_then(Rev::from_key);
-        let compacted = match mark {
+        let scheduled_compact =
+            salvage.get(Bucket::Meta.name(), SCHEDULED_COMPACT_KEY).and_then(Rev::from_key);
+        let compacted = match scheduled_compact {
             Some((rev, _)) => rev.main,
             None if salvage.get(Bucket::Meta.name(), CONSISTENT_INDEX_KEY).is_some() => 0,
             None => i64::MAX,
         };
-        let is_in_doubt = |key: &&[u8]| {
+        let may_be_stale = |key: &&[u8]| {
             Rev::from_key(key)
                 .is_none_or(|(rev, is_tombstone)| !is_tombstone && rev.main <= compacted)
         };
-        let mut keys = Vec::from_iter(loss.found.iter().map(Vec::as_slice).filter(is_in_doubt));
+        let mut keys = Vec::from_iter(loss.found.iter().map(Vec::as_slice).filter(may_be_stale));
         keys.sort_unstable();
         let rows = keys
             .into_iter()

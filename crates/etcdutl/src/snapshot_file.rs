@@ -54,8 +54,8 @@ impl Trailer {
 /// DIFF(etcd): etcd's tools check the hash only in a restore.
 pub(crate) fn check_hash(path: &Path) -> Result<Trailer> {
     match Trailer::of(path)? {
-        Trailer::Wrong(why) => {
-            let message = format!("the hash at the end of {} is wrong: {why}", path.display());
+        Trailer::Wrong(reason) => {
+            let message = format!("the hash at the end of {} is wrong: {reason}", path.display());
             Err(Failure::new(message).with_advice(SKIP_ADVICE))
         }
         trailer => Ok(trailer),
@@ -63,7 +63,7 @@ pub(crate) fn check_hash(path: &Path) -> Result<Trailer> {
 }
 
 /// Like [`check_hash`], for commands that must keep etcd's exit code, or work on corrupted files.
-pub(crate) fn warn_of_wrong_hash(path: &Path) {
+pub(crate) fn warn_if_hash_mismatch(path: &Path) {
     if matches!(Trailer::of(path), Ok(Trailer::Wrong(_))) {
         let message =
             "the hash at the end of the snapshot is wrong, so its contents may have changed";
@@ -98,8 +98,8 @@ impl<'a> Backup<'a> {
         let mismatch = if skip_hash_check { None } else { source.hash_mismatch()? };
         match (mismatch, database::open_for_reading(path, timeout)) {
             (None, database) => Ok(Self { source, database: database? }),
-            (Some(mismatch), Err(damage)) => {
-                Err(Failure::new(mismatch).with_advice(&damage.message))
+            (Some(mismatch), Err(failure)) => {
+                Err(Failure::new(mismatch).with_advice(&failure.message))
             }
             (Some(mismatch), Ok(_)) => Err(Failure::new(mismatch).with_advice(SKIP_ADVICE)),
         }
@@ -140,11 +140,13 @@ impl<'a> Source<'a> {
             hasher.update(chunk);
             Ok(())
         })?;
-        let found = hasher.finish();
-        let found = found.as_ref();
+        let digest = hasher.finish();
+        let actual = digest.as_ref();
         let list = |bytes: &[u8]| format!("{bytes:?}").replace(',', "");
-        Ok((found != expected)
-            .then(|| format!("expected sha256 {}, got {}", list(&expected), list(found))))
+        if actual == expected {
+            return Ok(None);
+        }
+        Ok(Some(format!("expected sha256 {}, got {}", list(&expected), list(actual))))
     }
 
     /// Calls `visit` with each chunk of the database and its offset.

@@ -11,14 +11,14 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::Context;
-use super::patrol::LossDetector;
+use super::loss_detector::LossDetector;
 use super::recorder::Stored;
 use super::start::SessionHistory;
-use super::transfer::{PAUSE_MAX, Transfer, Transferred};
+use super::transfer::{BACKOFF_MAX, Transfer, Transferred};
 use crate::format::BaseList;
 use crate::name::{Kind, Name};
 use crate::time::between;
-use crate::{Base, Mark, Nanos, Result, Timeline, TimelineId, leftovers, now};
+use crate::{Base, Mark, Nanos, Result, Timeline, TimelineId, now, orphans};
 
 /// A base snapshot is due when the segments since the last one exceed both its size and this
 /// minimum. That bounds the restore time and the size of the restored database.
@@ -28,7 +28,7 @@ const HEAD_BASES_MAX: usize = 8;
 const HEAD_BASES_MIN: usize = 2;
 
 /// A base snapshot in progress. It outlives sessions, since a large one may span a leader change.
-pub(super) struct Pending<'a> {
+pub(super) struct PendingBase<'a> {
     transfer: LocalBoxFuture<'a, Result<Transferred>>,
     /// The request in [`SessionHistory::needs_base`] that it fulfils.
     request: Option<&'static str>,
@@ -36,26 +36,26 @@ pub(super) struct Pending<'a> {
     revision_max: Rc<Cell<i64>>,
 }
 
-impl Pending<'_> {
+impl PendingBase<'_> {
     /// Records the revision up to which a new session has checked the history. After it, a cluster
     /// that was restored or started with `--force-new-cluster` may diverge from the snapshot.
     pub(super) fn limit_to(&self, revision: i64) {
         self.revision_max.update(|max| max.min(revision));
     }
 
-    pub(super) fn abandon(self, past: &SessionHistory) {
-        past.needs_base.set(past.needs_base.get().or(self.request));
+    pub(super) fn abandon(self, history: &SessionHistory) {
+        history.needs_base.set(history.needs_base.get().or(self.request));
     }
 }
 
-pub(super) struct Bases<'a, 'session> {
+pub(super) struct BaseScheduler<'a, 'session> {
     context: Context<'a>,
-    past: &'session SessionHistory,
+    history: &'session SessionHistory,
     id: TimelineId,
     newest: Option<Base>,
-    patrol: LossDetector,
+    loss_detector: LossDetector,
     /// When the newest base was taken, or last found to be still in the store.
-    renewed: Nanos,
+    verified_at: Nanos,
     /// The value of [`Stored::bytes`] at which the next base is due.
     due_at_bytes: u64,
     stored: watch::Receiver<Stored>,
@@ -63,33 +63,34 @@ pub(super) struct Bases<'a, 'session> {
     marks: watch::Sender<Vec<Mark>>,
 }
 
-impl<'a, 'session> Bases<'a, 'session> {
+impl<'a, 'session> BaseScheduler<'a, 'session> {
     pub(super) fn new(
         context: Context<'a>,
         mut timeline: Timeline,
         stored: watch::Receiver<Stored>,
         marks: watch::Sender<Vec<Mark>>,
-        past: &'session SessionHistory,
+        history: &'session SessionHistory,
     ) -> Self {
         let newest = timeline.bases.pop();
         let due_at_bytes = newest.as_ref().map_or(0, |base| {
             // Earlier releases did not record this count, so the compressed sizes serve as a lower
             // bound.
-            let later = timeline
+            let later_segments = timeline
                 .objects
                 .entries(Kind::Segment.first_name(base.mark.revision.saturating_add(1)));
-            let sizes = later.map_while(Result::ok).map(|entry| entry.bytes);
-            let left = sizes.fold(base.bytes.max(SEGMENTS_BYTES_MIN), u64::saturating_sub);
-            due_at_bytes(base).min(stored.borrow().bytes.saturating_add(left))
+            let sizes = later_segments.map_while(Result::ok).map(|entry| entry.bytes);
+            let remaining_bytes =
+                sizes.fold(base.bytes.max(SEGMENTS_BYTES_MIN), u64::saturating_sub);
+            due_at_bytes(base).min(stored.borrow().bytes.saturating_add(remaining_bytes))
         });
-        let renewed = newest.as_ref().map_or(0, |base| base.mark.reached);
+        let verified_at = newest.as_ref().map_or(0, |base| base.mark.reached);
         Self {
             context,
-            past,
+            history,
             id: timeline.id,
             newest,
-            patrol: LossDetector::default(),
-            renewed,
+            loss_detector: LossDetector::default(),
+            verified_at,
             due_at_bytes,
             stored,
             marks,
@@ -99,16 +100,16 @@ impl<'a, 'session> Bases<'a, 'session> {
     pub(super) async fn run(
         &mut self,
         client: &Client,
-        pending: &mut Option<Pending<'a>>,
+        pending: &mut Option<PendingBase<'a>>,
     ) -> Result<Infallible> {
         loop {
-            self.shorten_head().await?;
-            let mut pause = self.context.options.flush_interval;
+            self.trim_head().await?;
+            let mut delay = self.context.options.flush_interval;
             if pending.is_none()
-                && let Some(reason) = self.why_due(client).await
+                && let Some(reason) = self.next_base_reason(client).await
             {
                 info!(reason, "taking a base");
-                self.remove_leftovers().await;
+                self.remove_orphans().await;
                 let revision_max = Rc::new(Cell::new(i64::MAX));
                 let transfer = Transfer {
                     revision_max: Rc::clone(&revision_max),
@@ -118,15 +119,20 @@ impl<'a, 'session> Bases<'a, 'session> {
                     recorded_bytes: self.stored.borrow().bytes,
                 };
                 let transfer = transfer.run().boxed_local();
-                *pending =
-                    Some(Pending { transfer, revision_max, request: self.past.needs_base.take() });
+                *pending = Some(PendingBase {
+                    transfer,
+                    revision_max,
+                    request: self.history.needs_base.take(),
+                });
             }
-            if let Some(Pending { transfer, revision_max, .. }) = pending {
+            if let Some(PendingBase { transfer, revision_max, .. }) = pending {
                 let transferred = match transfer.as_mut().await {
-                    Ok(done) if done.base.mark.revision <= revision_max.get() => done,
+                    Ok(completed) if completed.base.mark.revision <= revision_max.get() => {
+                        completed
+                    }
                     result => {
                         if let Some(failed) = pending.take() {
-                            failed.abandon(self.past);
+                            failed.abandon(self.history);
                         }
                         result?;
                         warn!(
@@ -141,16 +147,16 @@ impl<'a, 'session> Bases<'a, 'session> {
                 *pending = None;
                 // Even if users change all the time, members send snapshots for only a fifth of the
                 // time.
-                pause = pause.max(4 * transferred.cost);
+                delay = delay.max(4 * transferred.fetch_duration);
             }
-            sleep(pause).await;
+            sleep(delay).await;
         }
     }
 
-    async fn remove_leftovers(&self) {
+    async fn remove_orphans(&self) {
         let writer = self.context.writer;
         if writer.check_owner().await.is_ok()
-            && let Err(error) = Box::pin(leftovers::remove(writer.store, self.id)).await
+            && let Err(error) = Box::pin(orphans::remove(writer.store, self.id)).await
         {
             warn!(%error, "cannot remove the leftovers of interrupted writes; the backup goes on");
         }
@@ -158,7 +164,7 @@ impl<'a, 'session> Bases<'a, 'session> {
 
     /// Writes the metadata of a base snapshot whose parts are uploaded.
     async fn add(&mut self, base: Base) -> Result {
-        // A base that is ahead of the segments would leave a hole before it if the backup process
+        // A base that is ahead of the segments would leave a gap before it if the backup process
         // were killed now.
         let caught_up = self.stored.wait_for(|stored| stored.revision >= base.mark.revision);
         caught_up.await.map(drop).expect("the recorder outlives this loop");
@@ -176,15 +182,15 @@ impl<'a, 'session> Bases<'a, 'session> {
             marks.dedup();
         });
         self.context.status.record_base(&base);
-        self.past.checked_part.set(Some(Name::Part(base.mark, base.parts().saturating_sub(1))));
-        self.renewed = base.mark.reached;
+        self.history.checked_part.set(Some(Name::Part(base.mark, base.parts().saturating_sub(1))));
+        self.verified_at = base.mark.reached;
         self.newest = Some(base);
         Ok(())
     }
 
     /// Moves old bases from the head, which is written at each flush, to an object that is written
     /// once.
-    async fn shorten_head(&self) -> Result {
+    async fn trim_head(&self) -> Result {
         let mut bases = self.marks.borrow().clone();
         if bases.len() > HEAD_BASES_MAX {
             let recent = bases.split_off(bases.len() - HEAD_BASES_MIN);
@@ -195,39 +201,39 @@ impl<'a, 'session> Bases<'a, 'session> {
         Ok(())
     }
 
-    async fn why_due(&mut self, client: &Client) -> Option<&'static str> {
+    async fn next_base_reason(&mut self, client: &Client) -> Option<&'static str> {
         let Some(base) = &self.newest else { return Some("the timeline has none") };
         let stored = self.stored.borrow().revision;
         if let Some(loss) =
-            self.patrol.find_loss(self.context, self.past, self.id, base, stored).await
+            self.loss_detector.find_loss(self.context, self.history, self.id, base, stored).await
         {
             warn!(loss, "the store has lost a piece that the newest revision needs");
             self.context.status.record_loss(loss);
-            self.past.needs_base.set(Some("the store has lost a piece"));
-            return self.past.needs_base.get();
+            self.history.needs_base.set(Some("the store has lost a piece"));
+            return self.history.needs_base.get();
         }
         if base.recipients != self.context.writer.store.encryption().labels() {
             return Some("the recipients have changed");
         }
-        if let Some(reason) = self.past.needs_base.get() {
+        if let Some(reason) = self.history.needs_base.get() {
             return Some(reason);
         }
         let age = between(base.mark.reached, now());
         let interval = self.context.options.base_interval;
-        if base.is_disputed && age >= interval.min(PAUSE_MAX) {
+        if base.is_disputed && age >= interval.min(BACKOFF_MAX) {
             return Some("members have contradicted the last one");
         }
         if age >= interval && self.stored.borrow().revision > base.mark.revision {
             return Some("the base interval has passed");
         }
-        if between(self.renewed, now()) >= interval {
+        if between(self.verified_at, now()) >= interval {
             // A new base snapshot would be identical, but a bucket lifecycle rule may have expired
             // this one.
             let listed = Timeline::load_recent(self.context.writer.store, self.id).await;
             if listed.is_ok_and(|timeline| !timeline.bases.contains(base)) {
                 return Some("the last one is gone");
             }
-            self.renewed = now();
+            self.verified_at = now();
         }
         if self.stored.borrow().bytes >= self.due_at_bytes {
             return Some("the segments have outgrown the last base");
@@ -236,8 +242,8 @@ impl<'a, 'session> Bases<'a, 'session> {
         // Outages are reported by the probes.
         let auth = client.auth_status().await.ok()?;
         let has_changed =
-            (auth.auth_revision, auth.enabled) != (base.auth_revision, base.auth_enabled);
-        has_changed.then_some("users or roles have changed")
+            auth.auth_revision != base.auth_revision || auth.enabled != base.auth_enabled;
+        if has_changed { Some("users or roles have changed") } else { None }
     }
 }
 

@@ -24,7 +24,7 @@ const MARKS_MAX: usize = 1 << 20;
 const STEP_BACK_MAX: Duration = Duration::from_secs(1);
 /// The extra time, compared with the responsive members, that a member gets for a probe after
 /// failing one.
-const LAST_CHANCE: Duration = Duration::from_secs(1);
+const RETRY_GRACE: Duration = Duration::from_secs(1);
 /// The key that a probe reads. It need not exist; its name explains the probes in the hot spots and
 /// the access log.
 const PROBE_KEY: &str = "(probe of etcdutl backup follow)";
@@ -50,7 +50,7 @@ impl Probe {
         let new = self.mark;
         let step_back = between(new.reached, old.reached.max(old.until));
         let cause = if self.cluster != earlier.cluster {
-            Discontinuity::OtherId { old: earlier.cluster, new: self.cluster }
+            Discontinuity::ClusterIdChanged { old: earlier.cluster, new: self.cluster }
         } else if new.revision < old.revision {
             Discontinuity::EarlierRevision { old: old.revision, new: new.revision }
         } else if step_back > STEP_BACK_MAX {
@@ -95,15 +95,15 @@ impl Clock {
                 Err(error) if is_fatal(&error) => return Err(error),
                 Err(error) => {
                     status.count(Failure::Cluster);
-                    let was_answered = self.has_response.replace(false);
-                    if was_answered {
+                    let was_responsive = self.has_response.replace(false);
+                    if was_responsive {
                         warn!(%error, "the member does not answer; times will be imprecise");
                     }
-                    match Box::pin(members::survey(options, &[cluster])).await {
+                    match Box::pin(members::probe_endpoints(options, &[cluster])).await {
                         Ok(members) => {
                             let marks = members.iter().map(|member| member.probe.mark);
-                            let slowest = marks.map(|it| between(it.until, it.reached)).max();
-                            let limit = slowest.unwrap_or_default() + LAST_CHANCE;
+                            let slowest = marks.map(|mark| between(mark.until, mark.reached)).max();
+                            let limit = slowest.unwrap_or_default() + RETRY_GRACE;
                             Probe::send(&client.with_timeout(limit)).await?
                         }
                         Err(error @ Error::OtherCluster(_)) => return Err(error),

@@ -56,8 +56,8 @@ impl Feed {
         }
     }
 
-    /// Whether a compaction has ended the feed by removing only the revision that was due.
-    pub(super) fn has_lost_only_one(&self) -> bool {
+    /// Whether a compaction has ended the feed by removing only the next expected revision.
+    pub(super) fn is_only_next_compacted(&self) -> bool {
         self.assembler.compacted_to.checked_sub(1) == Some(self.assembler.next)
     }
 
@@ -66,7 +66,7 @@ impl Feed {
         let response = message.and_then(|message| WatchResponse::decode(message).ok());
         let response = response.ok_or(client::Error::Unexpected("the end of the watch stream"))?;
         if !response.events.is_empty()
-            && response.header.is_some_and(|it| it.cluster_id != self.cluster)
+            && response.header.is_some_and(|header| header.cluster_id != self.cluster)
         {
             return Err(client::Error::Unexpected("events of another cluster").into());
         }
@@ -90,13 +90,14 @@ impl Assembler {
     fn push(&mut self, response: WatchResponse) -> Result {
         if response.compact_revision != 0 {
             self.compacted_to = response.compact_revision;
-            let cause = Discontinuity::Compacted { compacted: self.compacted_to, due: self.next };
+            let cause =
+                Discontinuity::Compacted { compacted: self.compacted_to, expected: self.next };
             return Err(cause.into());
         }
         if response.canceled {
             let text = response.cancel_reason.rsplit("desc = ").next().unwrap_or_default();
-            let known = api::Error::from_message(text).map(client::Error::from);
-            return Err(known
+            let etcd_error = api::Error::from_message(text).map(client::Error::from);
+            return Err(etcd_error
                 .unwrap_or(client::Error::WatchCanceled(response.cancel_reason))
                 .into());
         }
@@ -107,7 +108,8 @@ impl Assembler {
                 self.finish_revision();
             }
             if kv.mod_revision != self.next {
-                let cause = Discontinuity::OutOfOrder { sent: kv.mod_revision, due: self.next };
+                let cause =
+                    Discontinuity::OutOfOrder { sent: kv.mod_revision, expected: self.next };
                 return Err(cause.into());
             }
             let kv = if is_delete { KeyValue { key: kv.key, ..KeyValue::default() } } else { kv };
@@ -144,7 +146,10 @@ mod tests {
                 kvs.map(|kv| client::Event { kv: Some(kv), ..Default::default() }).collect();
             assembler.push(WatchResponse { events, fragment, ..WatchResponse::default() }).ok()?;
             Some(Vec::from_iter(
-                assembler.complete.drain(..).map(|it| (it.number, it.changes.len())),
+                assembler
+                    .complete
+                    .drain(..)
+                    .map(|assembled| (assembled.number, assembled.changes.len())),
             ))
         };
         assert_eq!(push(&[2, 2, 3], true), Some(vec![(2, 2)]));

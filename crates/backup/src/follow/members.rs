@@ -23,7 +23,7 @@ const GRACE_MIN: Duration = Duration::from_millis(300);
 /// How many connections are made for each member that may be behind a load balancer.
 const CONNECTIONS_PER_MEMBER: usize = 3;
 /// The maximum number of members to discover behind load balancers.
-const HIDDEN_MAX: usize = 6;
+const DISCOVERED_MAX: usize = 6;
 
 /// The address of a member, or of a load balancer.
 #[derive(Clone, Debug)]
@@ -49,42 +49,46 @@ impl Member {
         Ok(Self { endpoint: endpoint.clone(), client, probe })
     }
 
-    /// Returns two bounds on the cluster's [surplus](crate::lineage). It is at least the first from
-    /// now on, and was at most the second when the backup process connected.
-    pub(super) async fn surplus(&self) -> Result<RangeInclusive<i64>> {
+    /// Returns two bounds on the cluster's [index offset](crate::lineage). It is at least the first
+    /// from now on, and was at most the second when the backup process connected.
+    pub(super) async fn index_offset_bounds(&self) -> Result<RangeInclusive<i64>> {
         let status = Box::pin(self.client.status(&self.endpoint.name)).await?;
         let later = Box::pin(Probe::send(&self.client)).await?;
-        let surplus = |index, probe: Probe| {
+        let index_offset = |index, probe: Probe| {
             probe.mark.revision.saturating_neg().saturating_add_unsigned(index)
         };
-        Ok(surplus(status.raft_applied_index, later)..=surplus(status.raft_index, self.probe))
+        Ok(index_offset(status.raft_applied_index, later)
+            ..=index_offset(status.raft_index, self.probe))
     }
 }
 
 /// Connects to the members of the first of `clusters` that responds, or of any cluster if that list
 /// is empty. The result is in the order of the endpoints, and not empty.
-pub(super) async fn survey(options: &FollowOptions, clusters: &[u64]) -> Result<Vec<Member>> {
-    survey_until(options, clusters, Responded::Most).await
+pub(super) async fn probe_endpoints(
+    options: &FollowOptions,
+    clusters: &[u64],
+) -> Result<Vec<Member>> {
+    probe_endpoints_until(options, clusters, WaitFor::Majority).await
 }
 
-/// Which endpoints a survey waits for. One that is down takes its whole timeout.
+/// Which endpoints to wait for. One that is down takes its whole timeout.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Responded {
-    Most,
+pub(super) enum WaitFor {
+    Majority,
     All,
 }
 
-/// Like [`survey`], but the caller chooses which endpoints to wait for.
-pub(super) async fn survey_until(
+/// Like [`probe_endpoints`], but the caller chooses which endpoints to wait for.
+pub(super) async fn probe_endpoints_until(
     options: &FollowOptions,
     clusters: &[u64],
-    answered: Responded,
+    wait_for: WaitFor,
 ) -> Result<Vec<Member>> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let attempts = options.endpoints.iter().enumerate();
     let mut attempts: FuturesUnordered<_> =
         attempts.map(async |(index, endpoint)| (index, Member::connect(endpoint).await)).collect();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut errors = Vec::new();
     let mut deadline = None;
     loop {
@@ -93,7 +97,7 @@ pub(super) async fn survey_until(
             None => attempts.next().await,
         };
         match next {
-            Some((index, Ok(member))) => answers.push((index, member)),
+            Some((index, Ok(member))) => responses.push((index, member)),
             // A malformed endpoint can never work, so fail fast.
             Some((_, Err(error @ Error::Cluster(client::Error::Endpoint { .. })))) => {
                 return Err(error);
@@ -101,28 +105,28 @@ pub(super) async fn survey_until(
             Some((_, Err(error))) => errors.push(error),
             None => break,
         }
-        let is_wanted =
-            |member: &Member| clusters.first().is_none_or(|it| *it == member.probe.cluster);
-        let wanted = answers.iter().filter(|(_, member)| is_wanted(member)).count();
-        let have_most_answered = 2 * wanted > options.endpoints.len();
-        if have_most_answered && answered == Responded::Most {
-            deadline.get_or_insert_with(|| Instant::now() + begun.elapsed().max(GRACE_MIN));
+        let is_expected_cluster =
+            |member: &Member| clusters.first().is_none_or(|id| *id == member.probe.cluster);
+        let matching = responses.iter().filter(|(_, member)| is_expected_cluster(member)).count();
+        let has_majority = 2 * matching > options.endpoints.len();
+        if has_majority && wait_for == WaitFor::Majority {
+            deadline.get_or_insert_with(|| Instant::now() + started_at.elapsed().max(GRACE_MIN));
         }
     }
-    answers.sort_by_key(|(index, _)| *index);
-    let mut members = Vec::from_iter(answers.into_iter().map(|(_, member)| member));
+    responses.sort_by_key(|(index, _)| *index);
+    let mut members = Vec::from_iter(responses.into_iter().map(|(_, member)| member));
     let Some(first) = members.first() else {
         let error = errors.into_iter().max_by_key(is_fatal);
         return Err(error.unwrap_or(client::Error::NoEndpoints.into()));
     };
-    let found = BTreeSet::from_iter(members.iter().map(|member| member.probe.cluster));
-    let cluster = match (clusters.iter().find(|it| found.contains(it)), clusters.first()) {
+    let cluster_ids = BTreeSet::from_iter(members.iter().map(|member| member.probe.cluster));
+    let cluster = match (clusters.iter().find(|id| cluster_ids.contains(id)), clusters.first()) {
         (Some(cluster), _) => *cluster,
-        (None, Some(expected)) => return Err(other_cluster(first, *expected)),
-        (None, None) if found.len() == 1 => first.probe.cluster,
+        (None, Some(expected)) => return Err(cluster_mismatch_error(first, *expected)),
+        (None, None) if cluster_ids.len() == 1 => first.probe.cluster,
         (None, None) => {
             return Err(Error::OtherCluster(format!(
-                "the endpoints belong to the clusters {found:x?}. A store holds the backup of one, so correct --endpoints"
+                "the endpoints belong to the clusters {cluster_ids:x?}. A store holds the backup of one, so correct --endpoints"
             )));
         }
     };
@@ -130,13 +134,13 @@ pub(super) async fn survey_until(
     Ok(members)
 }
 
-fn other_cluster(member: &Member, expected: u64) -> Error {
+fn cluster_mismatch_error(member: &Member, expected: u64) -> Error {
     let endpoint = &member.endpoint.name;
-    let found = member.probe.cluster;
+    let actual = member.probe.cluster;
     Error::OtherCluster(format!(
-        "the store holds the backup of cluster {expected:x}, but {endpoint} belongs to cluster {found:x}. Correct \
+        "the store holds the backup of cluster {expected:x}, but {endpoint} belongs to cluster {actual:x}. Correct \
          --endpoints, or give that cluster its own store. If the cluster was restored or replaced, start the follower \
-         with --accept-cluster-id {found:x}"
+         with --accept-cluster-id {actual:x}"
     ))
 }
 
@@ -146,15 +150,15 @@ pub(super) async fn discover(options: &FollowOptions, members: &mut Vec<Member>)
     let Some(first) = members.first() else { return 0 };
     let Ok(list) = first.client.member_list_serializable().await else { return members.len() };
     let voters = list.members.iter().filter(|member| !member.is_learner).count();
-    let hidden = voters.saturating_sub(options.endpoints.len()).min(HIDDEN_MAX);
+    let undiscovered = voters.saturating_sub(options.endpoints.len()).min(DISCOVERED_MAX);
     let endpoints = members.iter().map(|member| &member.endpoint).cycle();
-    let attempts = endpoints.take(hidden * CONNECTIONS_PER_MEMBER).map(Member::connect);
+    let attempts = endpoints.take(undiscovered * CONNECTIONS_PER_MEMBER).map(Member::connect);
     let cluster = first.probe.cluster;
-    let found = join_all(attempts).await;
-    for found in found.into_iter().flatten() {
-        let is_new = members.iter().all(|member| member.probe.member != found.probe.member);
-        if is_new && found.probe.cluster == cluster {
-            members.push(found);
+    let connections = join_all(attempts).await;
+    for candidate in connections.into_iter().flatten() {
+        let is_new = members.iter().all(|member| member.probe.member != candidate.probe.member);
+        if is_new && candidate.probe.cluster == cluster {
+            members.push(candidate);
         }
     }
     voters

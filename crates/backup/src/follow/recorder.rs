@@ -21,7 +21,7 @@ use super::heartbeat::Heartbeat;
 use super::start::SessionHistory;
 use crate::format::{Head, Segment};
 use crate::hash::RecordedHash;
-use crate::idle::Presence;
+use crate::idle::WriterInfo;
 use crate::name::{Extent, Name};
 use crate::{Error, Mark, Nanos, Result, Revision, TimelineId, now};
 
@@ -52,7 +52,7 @@ pub(super) struct Recorder<'a> {
     bases: watch::Receiver<Vec<Mark>>,
     hashes: watch::Receiver<Vec<RecordedHash>>,
     stored: watch::Sender<Stored>,
-    presence: Presence,
+    writer_info: WriterInfo,
     heartbeat: Heartbeat,
     /// Whether the stored head lacks a segment, or is that of an earlier session.
     is_head_outdated: bool,
@@ -84,7 +84,7 @@ impl<'a> Recorder<'a> {
             new_leases: BTreeSet::new(),
             bases,
             hashes,
-            presence: Presence::of_this_process(options.flush_interval),
+            writer_info: WriterInfo::for_current_process(options.flush_interval),
             heartbeat: Heartbeat::new(
                 options.flush_interval,
                 options.idle_interval,
@@ -101,21 +101,21 @@ impl<'a> Recorder<'a> {
     pub(super) async fn run(
         &mut self,
         feed: &mut Feed,
-        past: &SessionHistory,
+        history: &SessionHistory,
     ) -> Result<Infallible> {
         let interval = self.context.options.flush_interval;
-        let mut silence = Duration::ZERO;
-        while silence < past.read_timeout() {
+        let mut stalled_for = Duration::ZERO;
+        while stalled_for < history.read_timeout() {
             let is_behind = self.head.mark.revision < self.clock.cluster_revision();
             let responses = feed.responses;
             self.collect(feed, Instant::now() + interval).await?;
-            let is_silent =
+            let is_stalled =
                 is_behind && self.segment.revisions.is_empty() && feed.responses == responses;
-            silence = if is_silent { silence + interval } else { Duration::ZERO };
+            stalled_for = if is_stalled { stalled_for + interval } else { Duration::ZERO };
             self.write_segment().await?;
             self.update_head().await?;
         }
-        Err(past.record_stall())
+        Err(history.record_stall())
     }
 
     async fn collect(&mut self, feed: &mut Feed, deadline: Instant) -> Result {
@@ -128,7 +128,7 @@ impl<'a> Recorder<'a> {
             {
                 self.add(revision?);
             }
-            self.look_up_leases().await;
+            self.fetch_lease_ttls().await;
             if Instant::now() >= deadline {
                 break;
             }
@@ -152,7 +152,7 @@ impl<'a> Recorder<'a> {
 
     /// Queries the TTLs of leases, which events don't carry. A failure does not block the
     /// revisions.
-    async fn look_up_leases(&mut self) {
+    async fn fetch_lease_ttls(&mut self) {
         let client = self.client;
         let lookups = stream::iter(self.new_leases.clone())
             .map(async |id| (id, client.lease_time_to_live(id, false).await));
@@ -171,7 +171,7 @@ impl<'a> Recorder<'a> {
 
     /// Writes the collected revisions. If the future is dropped, the next call writes them.
     pub(super) async fn write_segment(&mut self) -> Result {
-        self.look_up_leases().await;
+        self.fetch_lease_ttls().await;
         let mark = &mut self.head.mark;
         mark.until = mark.until.max(self.clock.until(mark.revision));
         if let Some(first) = self.segment.revisions.first() {
@@ -194,16 +194,16 @@ impl<'a> Recorder<'a> {
     async fn update_head(&mut self) -> Result {
         let instant = Instant::now();
         let is_current = self.clock.confirms(self.head.mark.revision);
-        let has_promised = self.presence.promise != 0;
-        let has_news = self.is_head_outdated
+        let has_deadline = self.writer_info.promise != 0;
+        let has_changed = self.is_head_outdated
             || *self.bases.borrow() != self.head.bases
             || *self.hashes.borrow() != self.head.hashes
-            || is_current != has_promised;
-        if has_news || (is_current && self.heartbeat.is_due(instant)) {
-            let pause = self.heartbeat.beat(instant);
-            let pause = Nanos::try_from(pause.as_nanos()).unwrap_or(Nanos::MAX);
-            self.presence.promise = if is_current { now().saturating_add(pause) } else { 0 };
-            self.write_head(Some(self.presence.clone())).await?;
+            || is_current != has_deadline;
+        if has_changed || (is_current && self.heartbeat.is_due(instant)) {
+            let interval = self.heartbeat.record_write(instant);
+            let interval = Nanos::try_from(interval.as_nanos()).unwrap_or(Nanos::MAX);
+            self.writer_info.promise = if is_current { now().saturating_add(interval) } else { 0 };
+            self.write_head(Some(self.writer_info.clone())).await?;
         } else if self.heartbeat.take_owner_check(instant) {
             match self.context.writer.check_owner().await {
                 // A write is retried and reported until the store works again.
@@ -215,14 +215,15 @@ impl<'a> Recorder<'a> {
     }
 
     /// Writes the head without a heartbeat deadline, at the end of a session.
-    pub(super) async fn sign_off(&mut self, is_stopping: bool) -> Result {
-        self.presence.promise = 0;
-        self.write_head((!is_stopping).then(|| self.presence.clone())).await
+    pub(super) async fn write_final_head(&mut self, is_stopping: bool) -> Result {
+        self.writer_info.promise = 0;
+        let writer_info = if is_stopping { None } else { Some(self.writer_info.clone()) };
+        self.write_head(writer_info).await
     }
 
-    async fn write_head(&mut self, presence: Option<Presence>) -> Result {
-        self.head.presence = presence;
-        self.head.upkeep = self.context.writer.upkeep(self.id);
+    async fn write_head(&mut self, writer_info: Option<WriterInfo>) -> Result {
+        self.head.presence = writer_info;
+        self.head.upkeep = self.context.writer.maintenance(self.id);
         self.head.bases.clone_from(&self.bases.borrow());
         self.head.hashes.clone_from(&self.hashes.borrow());
         self.context.writer.put(&self.id.path(Name::Head), &self.head).await?;

@@ -17,7 +17,7 @@ use super::{STALL_TIMEOUT, stalled};
 use crate::base::{self, invalid};
 use crate::format::fingerprint;
 use crate::progress::Progress;
-use crate::{Base, Mark, Result, now, resident};
+use crate::{Base, Mark, Result, local_db, now};
 
 /// Returns a verified database and its metadata. `member` has only one endpoint.
 pub(super) async fn fetch(member: &Client, cluster: u64, work_dir: &Path) -> Result<(File, Base)> {
@@ -53,18 +53,18 @@ async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
     let mut hasher = Context::new(&SHA256);
     let mut remaining = snapshot.total_bytes;
     let mut progress = Progress::new("receiving a snapshot", remaining);
-    let mut behind = WriteBehind::cached();
+    let mut write_behind = WriteBehind::cached();
     loop {
         let chunk = timeout(STALL_TIMEOUT, snapshot.next()).await.map_err(|_| stalled())??;
         let chunk = chunk.ok_or_else(|| invalid("it is cut short"))?;
-        let Some(rest) = remaining.checked_sub(chunk.len() as u64) else {
+        let Some(still_remaining) = remaining.checked_sub(chunk.len() as u64) else {
             let is_intact = remaining == 0 && hasher.finish().as_ref() == chunk;
             return if is_intact { Ok(()) } else { Err(invalid("its SHA-256 does not match")) };
         };
-        remaining = rest;
+        remaining = still_remaining;
         hasher.update(&chunk);
         file.write_all(&chunk)?;
-        behind.appended(file, chunk.len())?;
+        write_behind.appended(file, chunk.len())?;
         progress.advance(chunk.len());
     }
 }
@@ -72,12 +72,12 @@ async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
 /// Checks all pages and records. Returns the database's revision, and the fingerprint of that
 /// revision.
 fn inspect(file: &File) -> Result<(i64, Vec<u8>)> {
-    let database = resident::open_checked(file)?;
+    let database = local_db::open_checked(file)?;
     let stored = mvcc::stored_revision(&backend::Reader::of_file(database.clone()));
     // A cluster without any write is at revision 1.
     let revision = stored.map_err(invalid)?.max(1);
     let mut changes = Vec::new();
-    resident::scan(&database, |row| {
+    local_db::scan(&database, |row| {
         let change = row.change(&database)?;
         if row.rev.main == revision {
             changes.extend(change);

@@ -14,11 +14,11 @@ use tracing::{info, warn};
 use super::clock::Probe;
 use super::feed::Feed;
 use super::members::{self, Member};
-use super::{Context, FollowOptions, STALL_TIMEOUT, audit, is_fatal, stalled};
+use super::{Context, FollowOptions, STALL_TIMEOUT, hash_check, is_fatal, stalled};
 use crate::discontinuity::write_reason;
 use crate::encryption::check_recipients;
 use crate::format::{Head, Upkeep};
-use crate::idle::Presence;
+use crate::idle::WriterInfo;
 use crate::name::{Extent, Name};
 use crate::revisions::last_fingerprint;
 use crate::time::between;
@@ -32,7 +32,7 @@ const ROUTES_MAX: usize = 64;
 /// State carried from one session to the next.
 #[derive(Default)]
 pub(super) struct SessionHistory {
-    /// Why it must start a new timeline.
+    /// Why the next session must start a new timeline.
     pub(super) discontinuity: Option<Discontinuity>,
     /// Why later points need another base.
     pub(super) needs_base: Cell<Option<&'static str>>,
@@ -66,20 +66,20 @@ impl SessionHistory {
 
     /// Prefers a member that agrees with the majority, has the stored revision, and has not failed
     /// lately.
-    fn choose(&self, members: Vec<Member>, dissenters: &[u64], revision: i64) -> Member {
+    fn choose(&self, members: Vec<Member>, mismatched_members: &[u64], revision: i64) -> Member {
         let mut tried = self.tried.borrow_mut();
         let route = |member: &Member| Route {
             member: member.probe.member,
             endpoint: member.endpoint.name.clone(),
         };
         let best = members.into_iter().min_by_key(|member| {
-            let dissents = dissenters.contains(&member.probe.member);
+            let has_hash_mismatch = mismatched_members.contains(&member.probe.member);
             let is_behind = member.probe.mark.revision < revision;
-            let last_tried = tried.iter().position(|it| *it == route(member));
-            (dissents, is_behind, last_tried)
+            let last_tried = tried.iter().position(|tried_route| *tried_route == route(member));
+            (has_hash_mismatch, is_behind, last_tried)
         });
         let best = best.expect("a survey finds a member");
-        tried.retain(|it| *it != route(&best));
+        tried.retain(|tried_route| *tried_route != route(&best));
         tried.push(route(&best));
         if tried.len() > ROUTES_MAX {
             tried.remove(0);
@@ -105,33 +105,33 @@ pub(super) struct Start {
     pub(super) timeline: Timeline,
     pub(super) head: Head,
     /// Whether the timeline is continued, and the cluster's Raft log shows no sign of a restore.
-    pub(super) is_same_log: bool,
+    pub(super) is_same_raft_log: bool,
 }
 
 impl Start {
-    /// Begins a new timeline if there is no `newest`, or if `past` gives a reason for it.
+    /// Begins a new timeline if there is no `newest`, or if `history` gives a reason for it.
     pub(super) async fn new(
         context: Context<'_>,
         newest: Option<TimelineId>,
-        past: &SessionHistory,
+        history: &SessionHistory,
     ) -> Result<Self> {
         let Context { options, writer, .. } = context;
         let clusters = newest.map(|id| id.cluster).into_iter().chain(options.accepted_cluster);
-        let mut members = members::survey(options, &Vec::from_iter(clusters)).await?;
+        let mut members = members::probe_endpoints(options, &Vec::from_iter(clusters)).await?;
         members::discover(options, &mut members).await;
-        let dissenters = audit::dissenters(context, &members).await;
+        let mismatched_members = hash_check::mismatched_members(context, &members).await;
         let previous = match newest {
             Some(id) => Some(Timeline::load_recent(writer.store, id).await?),
             None => None,
         };
         let has_other_writer =
-            !writer.has_claimed() && previous.as_ref().is_some_and(Timeline::is_followed);
+            !writer.has_claimed() && previous.as_ref().is_some_and(Timeline::has_active_writer);
         if !writer.has_claimed() {
             check_takeover(context, previous.as_ref(), &members, has_other_writer).await?;
         }
         let end = previous.as_ref().map_or(0, |timeline| timeline.end().revision);
-        let source = past.choose(members, &dissenters, end);
-        // The previous owner may have written newer revisions since the survey's probe.
+        let source = history.choose(members, &mismatched_members, end);
+        // The previous owner may have written newer revisions since the first probe.
         let member = Member::connect(&source.endpoint).await?;
         if member.probe.cluster != source.probe.cluster {
             return Err(client::Error::Unexpected("an answer of another cluster").into());
@@ -139,9 +139,11 @@ impl Start {
         // Behind a load balancer, the two connections may lead to different members.
         let member =
             Member { probe: Probe { member: source.probe.member, ..member.probe }, ..member };
-        let absence = previous.as_ref().map(|it| between(it.end().until, member.probe.mark.until));
-        if !writer.has_claimed() && absence.is_some_and(|it| it > prune::SILENCE_MAX) {
-            writer.begin_probation();
+        let backup_age = previous
+            .as_ref()
+            .map(|timeline| between(timeline.end().until, member.probe.mark.until));
+        if !writer.has_claimed() && backup_age.is_some_and(|age| age > prune::STALENESS_MAX) {
+            writer.suspend_pruning();
             if options.retention.is_some() {
                 warn!(
                     "the backup ends more than a day ago. Retention removes nothing for an hour; check the clock"
@@ -150,10 +152,13 @@ impl Start {
         }
         let connections = Connections { source, member };
         match previous {
-            Some(timeline) if past.discontinuity.is_none() => {
-                Self::resume(context, connections, timeline, past, has_other_writer).await
+            Some(timeline) if history.discontinuity.is_none() => {
+                Self::resume(context, connections, timeline, history, has_other_writer).await
             }
-            previous => Self::begin(context, connections, previous, past, has_other_writer).await,
+            previous => {
+                Self::start_timeline(context, connections, previous, history, has_other_writer)
+                    .await
+            }
         }
     }
 
@@ -162,14 +167,14 @@ impl Start {
         Context { options, writer, .. }: Context<'_>,
         Connections { source, member }: Connections,
         timeline: Timeline,
-        past: &SessionHistory,
+        history: &SessionHistory,
         has_other_writer: bool,
     ) -> Result<Self> {
         let id = timeline.id;
         let probe = member.probe;
         // Clusters with the same initial settings have the same ID, so only the history tells them
         // apart.
-        let refuse_if_rival = |error| match error {
+        let check_other_writer = |error| match error {
             Error::Discontinuity(reason)
                 if has_other_writer && options.accepted_cluster != Some(probe.cluster) =>
             {
@@ -184,42 +189,49 @@ impl Start {
         };
         probe
             .check_follows(Probe { cluster: id.cluster, mark: timeline.end(), ..probe })
-            .map_err(refuse_if_rival)?;
-        let surplus = member.surplus().await?;
-        let has_surplus = timeline.head.as_ref().is_some_and(|head| head.surplus.is_some());
-        let is_same_log = has_surplus && !timeline.has_other_log(*surplus.end());
+            .map_err(check_other_writer)?;
+        let index_offset = member.index_offset_bounds().await?;
+        let has_index_offset = timeline.head.as_ref().is_some_and(|head| head.surplus.is_some());
+        let is_same_raft_log = has_index_offset && !timeline.has_new_raft_log(*index_offset.end());
         // Storing the first base snapshot may outlast a session, or even the process.
-        let awaits_base = is_same_log && timeline.bases.is_empty() && timeline.problems.is_empty();
-        let (mut head, fingerprint) = head_of(writer.store, &timeline, awaits_base).await?;
-        let last =
-            LastRevision { revision: head.mark.revision, fingerprint: &fingerprint, is_same_log };
-        let feed = feed_after(writer.store, source, last, past).await.map_err(refuse_if_rival)?;
-        head.surplus = Some(*surplus.start());
+        let awaits_base =
+            is_same_raft_log && timeline.bases.is_empty() && timeline.problems.is_empty();
+        let (mut head, fingerprint) = recover_head(writer.store, &timeline, awaits_base).await?;
+        let last = LastRevision {
+            revision: head.mark.revision,
+            fingerprint: &fingerprint,
+            is_same_raft_log,
+        };
+        let feed = open_feed_after(writer.store, source, last, history)
+            .await
+            .map_err(check_other_writer)?;
+        head.surplus = Some(*index_offset.start());
         if let Some(stored) = &timeline.head
             && !writer.has_claimed()
         {
             // The directory of the timeline may have other permissions than the store.
             writer.store.put(&id.path(Name::Head), stored).await?;
             writer.claim(has_other_writer.then_some(stored.upkeep)).await?;
-            writer.put(&id.path(Name::Head), &with_presence(stored, options)).await?;
+            writer.put(&id.path(Name::Head), &with_writer_info(stored, options)).await?;
         }
-        Ok(Self { member, feed, timeline, head, is_same_log })
+        Ok(Self { member, feed, timeline, head, is_same_raft_log })
     }
 
-    async fn begin(
+    async fn start_timeline(
         Context { options, writer, .. }: Context<'_>,
         Connections { source, member }: Connections,
         previous: Option<Timeline>,
-        past: &SessionHistory,
+        history: &SessionHistory,
         has_other_writer: bool,
     ) -> Result<Self> {
-        let number = previous.as_ref().map_or(1, |it| it.id.number.saturating_add(1));
+        let number = previous.as_ref().map_or(1, |prev| prev.id.number.saturating_add(1));
         let id = TimelineId { number, cluster: member.probe.cluster };
-        let surplus = member.surplus().await?;
-        let has_other_log = previous.as_ref().is_some_and(|it| it.has_other_log(*surplus.end()));
-        let cause = match past.discontinuity.clone() {
-            Some(gap) if has_other_log && !gap.is_fork() => {
-                Some(Discontinuity::OtherLog(gap.into()))
+        let index_offset = member.index_offset_bounds().await?;
+        let has_new_raft_log =
+            previous.as_ref().is_some_and(|prev| prev.has_new_raft_log(*index_offset.end()));
+        let cause = match history.discontinuity.clone() {
+            Some(gap) if has_new_raft_log && !gap.is_fork() => {
+                Some(Discontinuity::RaftLogChanged(gap.into()))
             }
             cause => cause,
         };
@@ -227,18 +239,18 @@ impl Start {
             mark: member.probe.mark,
             reason: write_reason(cause.as_ref()),
             is_fork: Some(cause.is_some_and(|cause| cause.is_fork())),
-            surplus: Some(*surplus.start()),
+            surplus: Some(*index_offset.start()),
             ..Head::default()
         };
         let last =
-            LastRevision { revision: head.mark.revision, fingerprint: &[], is_same_log: true };
-        let feed = feed_after(writer.store, source, last, past).await?;
+            LastRevision { revision: head.mark.revision, fingerprint: &[], is_same_raft_log: true };
+        let feed = open_feed_after(writer.store, source, last, history).await?;
         if !writer.has_claimed() {
             let stored = previous.as_ref().and_then(|timeline| timeline.head.as_ref());
-            let upkeep = stored.map_or_else(Upkeep::default, |head| head.upkeep);
-            writer.claim(has_other_writer.then_some(upkeep)).await?;
+            let maintenance = stored.map_or_else(Upkeep::default, |head| head.upkeep);
+            writer.claim(has_other_writer.then_some(maintenance)).await?;
         }
-        writer.put(&id.path(Name::Head), &with_presence(&head, options)).await?;
+        writer.put(&id.path(Name::Head), &with_writer_info(&head, options)).await?;
         match previous {
             Some(_) => warn!(
                 timeline = number,
@@ -252,7 +264,7 @@ impl Start {
             feed,
             timeline: Timeline { id, ..Timeline::default() },
             head,
-            is_same_log: false,
+            is_same_raft_log: false,
         })
     }
 }
@@ -270,13 +282,13 @@ async fn check_takeover(
         && base.recipients != recipients
     {
         if has_other_writer {
-            return Err(Error::Refused(
+            return Err(Error::Rejected(
                 "another follower seems to be at work on the store, with other recipients. Correct --recipient, \
                  or stop that follower first to change the keys"
                     .to_owned(),
             ));
         }
-        warn_of_other_keys(&base.recipients, &recipients);
+        warn_recipients_changed(&base.recipients, &recipients);
     }
     match try_snapshot(options, members).await {
         Err(error) if has_other_writer || is_fatal(&error) => return Err(error),
@@ -289,11 +301,11 @@ async fn check_takeover(
 
 /// A head that names this backup process. Without it, a second backup process would consider the
 /// store unowned until the first flush.
-fn with_presence(head: &Head, options: &FollowOptions) -> Head {
-    Head { presence: Some(Presence::of_this_process(options.flush_interval)), ..head.clone() }
+fn with_writer_info(head: &Head, options: &FollowOptions) -> Head {
+    Head { presence: Some(WriterInfo::for_current_process(options.flush_interval)), ..head.clone() }
 }
 
-fn warn_of_other_keys(old: &[String], new: &[String]) {
+fn warn_recipients_changed(old: &[String], new: &[String]) {
     let list = |keys: &[String]| if keys.is_empty() { "none".to_owned() } else { keys.join(" ") };
     warn!(
         old = list(old),
@@ -327,7 +339,11 @@ async fn try_snapshot(options: &FollowOptions, members: &[Member]) -> Result {
 
 /// Finds the end of a timeline, and its fingerprint. After a kill, the stored head may lack the
 /// last segment or base.
-async fn head_of(store: &Store, timeline: &Timeline, awaits_base: bool) -> Result<(Head, Vec<u8>)> {
+async fn recover_head(
+    store: &Store,
+    timeline: &Timeline,
+    awaits_base: bool,
+) -> Result<(Head, Vec<u8>)> {
     let mark = timeline.end();
     let base = timeline.bases_for(mark.revision).next();
     let is_restorable = base.is_some() || awaits_base;
@@ -335,9 +351,10 @@ async fn head_of(store: &Store, timeline: &Timeline, awaits_base: bool) -> Resul
         let problem = timeline.problems.last().map(Error::to_string);
         return Err(problem.map_or(Discontinuity::NoBase, Discontinuity::Lost).into());
     };
-    let is_earlier =
-        |it: &Result<Extent>| it.as_ref().is_ok_and(|it| it.last.revision < mark.revision);
-    let fingerprint = match timeline.segments().find(|it| !is_earlier(it)).transpose()? {
+    let is_earlier = |segment: &Result<Extent>| {
+        segment.as_ref().is_ok_and(|extent| extent.last.revision < mark.revision)
+    };
+    let fingerprint = match timeline.segments().find(|segment| !is_earlier(segment)).transpose()? {
         None => base.map(|base| base.fingerprint.clone()).unwrap_or_default(),
         Some(extent) => match last_fingerprint(store, timeline.id, extent).await {
             Err(error) if error.is_loss() => {
@@ -363,30 +380,33 @@ struct LastRevision<'a> {
     /// Empty if it is unknown.
     fingerprint: &'a [u8],
     /// Whether the cluster's Raft log shows no sign of a restore since.
-    is_same_log: bool,
+    is_same_raft_log: bool,
 }
 
 /// Opens the feed after a revision. If that has a fingerprint, it is read again and compared, since
 /// a restored cluster may have the same ID and other changes.
-async fn feed_after(
+async fn open_feed_after(
     store: &Store,
     source: Member,
     last: LastRevision<'_>,
-    past: &SessionHistory,
+    history: &SessionHistory,
 ) -> Result<Feed> {
     let Member { client, probe: Probe { cluster, .. }, .. } = source;
-    let LastRevision { revision, fingerprint, is_same_log } = last;
+    let LastRevision { revision, fingerprint, is_same_raft_log } = last;
     let opening = async {
         if !fingerprint.is_empty() {
             let mut feed = Feed::open(client.clone(), cluster, revision).await?;
             match feed.next().await {
-                Ok(found) if store.encryption().recognizes(fingerprint, &found.changes) => {
+                Ok(received)
+                    if store.encryption().fingerprint_matches(fingerprint, &received.changes) =>
+                {
                     return Ok(feed);
                 }
-                Ok(_) => return Err(Discontinuity::OtherChanges(revision).into()),
+                Ok(_) => return Err(Discontinuity::RevisionMismatch(revision).into()),
                 // The cluster still has every revision that the backup lacks.
-                Err(_) if is_same_log && feed.has_lost_only_one() => {
-                    past.needs_base
+                Err(_) if is_same_raft_log && feed.is_only_next_compacted() => {
+                    history
+                        .needs_base
                         .set(Some("the last revision is compacted, and could not be compared"));
                 }
                 Err(error) => return Err(error),
@@ -394,5 +414,5 @@ async fn feed_after(
         }
         Feed::open(client, cluster, revision.saturating_add(1)).await
     };
-    timeout(past.read_timeout(), Box::pin(opening)).await.map_err(|_| past.record_stall())?
+    timeout(history.read_timeout(), Box::pin(opening)).await.map_err(|_| history.record_stall())?
 }

@@ -20,7 +20,7 @@ pub(super) enum Failure {
     OtherCluster,
     Store,
     Base,
-    Dispute,
+    HashMismatch,
     Gap,
     Retention,
     Merge,
@@ -105,7 +105,7 @@ impl Status {
         self.count(match error {
             Error::OtherCluster(_) => Failure::OtherCluster,
             Error::Discontinuity(_) => Failure::Gap,
-            Error::Disputed(_) => Failure::Dispute,
+            Error::Inconsistent(_) => Failure::HashMismatch,
             Error::Cluster(_) => Failure::Cluster,
             _ => Failure::Store,
         });
@@ -168,10 +168,10 @@ impl Status {
     }
 
     /// Why the backup is not healthy; `None` if it is.
-    pub(super) fn problem(&self) -> Option<String> {
+    pub(super) fn unhealthy_reason(&self) -> Option<String> {
         let state = self.state();
         let age = self.age(&state);
-        let problem = match &state.base {
+        let unhealthy_reason = match &state.base {
             _ if state.timeline.is_none() => "the follower has not reached the cluster".to_owned(),
             _ if state.is_other_cluster => "the backup has stopped".to_owned(),
             None => "the timeline has no base yet".to_owned(),
@@ -185,14 +185,14 @@ impl Status {
             _ => return None,
         };
         Some(match state.interruption.as_ref().or(state.failed_write.as_ref()) {
-            Some(cause) => format!("{problem}: {cause}"),
-            None => problem,
+            Some(cause) => format!("{unhealthy_reason}: {cause}"),
+            None => unhealthy_reason,
         })
     }
 
     /// Writes all metrics in Prometheus's text format.
     pub(super) fn render(&self) -> String {
-        let is_healthy = self.problem().is_none();
+        let is_healthy = self.unhealthy_reason().is_none();
         let state = self.state();
         let base = state.base.clone().unwrap_or_default();
         let seconds = |time: Nanos| time as f64 / 1e9;
@@ -207,7 +207,7 @@ impl Status {
             ("base_timestamp_seconds", "When the newest base was taken.", seconds(base.mark.reached)),
             ("base_revision", "The revision of the newest base.", base.mark.revision as f64),
             ("base_size_bytes", "The size of the newest base's database.", base.bytes as f64),
-            ("base_confirmations", "How many members had the hash of the newest base.", base.hash.as_ref().map_or(0, |it| it.members).into()),
+            ("base_confirmations", "How many members had the hash of the newest base.", base.hash.as_ref().map_or(0, |hash| hash.members).into()),
             ("retention_timestamp_seconds", "When retention last succeeded.", seconds(state.pruned_at)),
         ];
         let registry = Registry::new();

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::members::{self, Member};
+use super::snapshot_check::{self, SnapshotCheck};
 use super::status::Failure;
-use super::verdict::{self, SnapshotCheck};
 use super::{Backoff, Context, is_fatal, snapshot};
 use crate::format::PART_BYTES;
 use crate::hash::RecordedHash;
@@ -24,7 +24,7 @@ use crate::progress::Progress;
 use crate::{Base, Result, TimelineId};
 
 /// The maximum retry backoff.
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(600);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Transfer<'a> {
     pub(super) context: Context<'a>,
@@ -41,19 +41,19 @@ pub(super) struct Transfer<'a> {
 pub(super) struct Transferred {
     pub(super) base: Base,
     /// How long a member took to send the snapshot.
-    pub(super) cost: Duration,
+    pub(super) fetch_duration: Duration,
 }
 
 impl Transfer<'_> {
     pub(super) async fn run(self) -> Result<Transferred> {
         let writer = self.context.writer;
-        let (file, base, cost) = Box::pin(self.fetch_from_any()).await?;
+        let (file, base, fetch_duration) = Box::pin(self.fetch_from_any()).await?;
         let base = Base {
             recorded_bytes: self.recorded_bytes,
-            ..writer.store.encryption().describe(base)
+            ..writer.store.encryption().prepare_metadata(base)
         };
         self.upload(&file, &base).await?;
-        Ok(Transferred { base, cost })
+        Ok(Transferred { base, fetch_duration })
     }
 
     /// Tries each member until one sends a snapshot that the others confirm. Also returns how long
@@ -64,11 +64,12 @@ impl Transfer<'_> {
     /// segments restore every point, and are more likely to be right.
     async fn fetch_from_any(&self) -> Result<(File, Base, Duration)> {
         let Context { options, status, writer } = self.context;
-        let mut backoff = Backoff::up_to(PAUSE_MAX);
+        let mut backoff = Backoff::up_to(BACKOFF_MAX);
         let mut accepts_unknown = false;
         let mut had_only_ties = false;
         loop {
-            let Ok(mut members) = members::survey(options, &[self.id.cluster]).await else {
+            let Ok(mut members) = members::probe_endpoints(options, &[self.id.cluster]).await
+            else {
                 // The probes report an outage.
                 sleep(options.flush_interval).await;
                 continue;
@@ -77,9 +78,9 @@ impl Transfer<'_> {
             let mut has_majority = false;
             let mut has_tie = false;
             for member in members {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 let endpoint = &member.endpoint.name;
-                let (file, mut base, verdict) = match self.fetch_from(&member).await {
+                let (file, mut base, check) = match self.fetch_from(&member).await {
                     Ok(fetched) => fetched,
                     Err(error) if is_fatal(&error) => return Err(error),
                     Err(error) => {
@@ -88,9 +89,9 @@ impl Transfer<'_> {
                         continue;
                     }
                 };
-                match verdict {
+                match check {
                     SnapshotCheck::Confirmed(hash) => {
-                        base.hash = Some(RecordedHash::seal(writer.store, hash).await?)
+                        base.hash = Some(RecordedHash::pack(writer.store, hash).await?)
                     }
                     SnapshotCheck::Unknown if accepts_unknown => {
                         warn!(
@@ -103,7 +104,7 @@ impl Transfer<'_> {
                         continue;
                     }
                     SnapshotCheck::Contradicted { hashes, is_tie } => {
-                        status.count(Failure::Dispute);
+                        status.count(Failure::HashMismatch);
                         base.is_disputed = is_tie && had_only_ties && self.is_first;
                         has_tie |= is_tie;
                         has_majority |= !is_tie;
@@ -121,7 +122,7 @@ impl Transfer<'_> {
                         }
                     }
                 }
-                return Ok((file, base, begun.elapsed()));
+                return Ok((file, base, started_at.elapsed()));
             }
             had_only_ties = has_tie && !has_majority;
             backoff.wait().await;
@@ -133,8 +134,9 @@ impl Transfer<'_> {
         self.revision_max.set(i64::MAX);
         let (file, base) =
             snapshot::fetch(&member.client, self.id.cluster, &options.work_dir).await?;
-        let verdict = verdict::of(options, self.id.cluster, &file, base.mark.revision).await?;
-        Ok((file, base, verdict))
+        let check =
+            snapshot_check::check(options, self.id.cluster, &file, base.mark.revision).await?;
+        Ok((file, base, check))
     }
 
     async fn upload(&self, mut file: &File, base: &Base) -> Result {

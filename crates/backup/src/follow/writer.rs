@@ -19,20 +19,20 @@ use crate::name::OWNER;
 use crate::time::between;
 use crate::{Error, Nanos, Result, Retention, Store, TimelineId, format_time, now};
 
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// How long the operator has to notice a backup process that was started by mistake, before it
 /// removes anything.
-const PROBATION: Duration = Duration::from_secs(3600);
+const PRUNE_GRACE_PERIOD: Duration = Duration::from_secs(3600);
 
 pub(super) struct Writer<'a> {
     pub(super) store: &'a Store,
     status: &'a Status,
     identity: String,
     has_claimed: Cell<bool>,
-    probation_end: Cell<Instant>,
-    /// The timeline to which `upkeep` belongs.
+    pruning_suspended_until: Cell<Instant>,
+    /// The timeline to which `maintenance` belongs.
     timeline: Cell<Option<TimelineId>>,
-    upkeep: Cell<Upkeep>,
+    maintenance: Cell<Upkeep>,
 }
 
 impl<'a> Writer<'a> {
@@ -43,11 +43,11 @@ impl<'a> Writer<'a> {
             status,
             identity,
             has_claimed: Cell::new(false),
-            probation_end: Cell::new(Instant::now()),
+            pruning_suspended_until: Cell::new(Instant::now()),
             timeline: Cell::new(None),
-            upkeep: Cell::new(Upkeep {
-                keep: retention.map(|it| it.everything.as_secs()),
-                keep_daily: retention.map(|it| it.daily.as_secs()),
+            maintenance: Cell::new(Upkeep {
+                keep: retention.map(|policy| policy.window.as_secs()),
+                keep_daily: retention.map(|policy| policy.daily.as_secs()),
                 ..Upkeep::default()
             }),
         }
@@ -59,18 +59,20 @@ impl<'a> Writer<'a> {
 
     /// Until when this backup process must not prune, because its retention or its clock may be
     /// wrong.
-    pub(super) fn probation_end(&self) -> Option<Instant> {
-        Some(self.probation_end.get()).filter(|end| *end > Instant::now())
+    pub(super) fn pruning_suspended_until(&self) -> Option<Instant> {
+        let until = self.pruning_suspended_until.get();
+        if until > Instant::now() { Some(until) } else { None }
     }
 
-    pub(super) fn begin_probation(&self) {
-        self.extend_probation(PROBATION);
+    pub(super) fn suspend_pruning(&self) {
+        self.suspend_pruning_for(PRUNE_GRACE_PERIOD);
     }
 
-    fn extend_probation(&self, length: Duration) {
-        self.probation_end.set(self.probation_end.get().max(Instant::now() + length));
-        let end = now().saturating_add(length.as_nanos().try_into().unwrap_or(Nanos::MAX));
-        self.upkeep.update(|it| Upkeep { probation_end: end.max(it.probation_end), ..it });
+    fn suspend_pruning_for(&self, duration: Duration) {
+        self.pruning_suspended_until.update(|until| until.max(Instant::now() + duration));
+        let end = now().saturating_add(duration.as_nanos().try_into().unwrap_or(Nanos::MAX));
+        self.maintenance
+            .update(|state| Upkeep { probation_end: end.max(state.probation_end), ..state });
     }
 
     /// The timeline of the last session.
@@ -82,37 +84,42 @@ impl<'a> Writer<'a> {
     /// continue.
     pub(super) fn enter(&self, id: TimelineId, Upkeep { thinned_to, merged_to, .. }: Upkeep) {
         if self.timeline.replace(Some(id)) != Some(id) {
-            self.upkeep.update(|it| Upkeep { thinned_to, merged_to, ..it });
+            self.maintenance.update(|state| Upkeep { thinned_to, merged_to, ..state });
         }
     }
 
     /// What the next head of a timeline records.
-    pub(super) fn upkeep(&self, id: TimelineId) -> Upkeep {
-        if self.timeline() == Some(id) { self.upkeep.get() } else { Upkeep::default() }
+    pub(super) fn maintenance(&self, id: TimelineId) -> Upkeep {
+        if self.timeline() == Some(id) { self.maintenance.get() } else { Upkeep::default() }
     }
 
-    pub(super) fn record_upkeep(&self, id: TimelineId, change: impl FnOnce(&mut Upkeep)) {
+    pub(super) fn update_maintenance(&self, id: TimelineId, update: impl FnOnce(&mut Upkeep)) {
         if self.timeline() == Some(id) {
-            let mut upkeep = self.upkeep.get();
-            change(&mut upkeep);
-            self.upkeep.set(upkeep);
+            let mut state = self.maintenance.get();
+            update(&mut state);
+            self.maintenance.set(state);
         }
     }
 
-    /// Takes over the store. The previous owner exits when it notices that. `rival` is from the
-    /// head of one that seems to be active.
-    pub(super) async fn claim(&self, rival: Option<Upkeep>) -> Result {
+    /// Takes over the store. The previous owner exits when it notices that. `previous_owner` is
+    /// from the head of one that seems to be active.
+    pub(super) async fn claim(&self, previous_owner: Option<Upkeep>) -> Result {
         self.store.put(OWNER, &self.identity).await?;
         self.has_claimed.set(true);
-        let Some(rival) = rival else { return Ok(()) };
-        let own = self.upkeep.get();
-        if own.keep.is_some() && own.keep == rival.keep && own.keep_daily == rival.keep_daily {
+        let Some(previous_owner) = previous_owner else { return Ok(()) };
+        let local = self.maintenance.get();
+        if local.keep.is_some()
+            && local.keep == previous_owner.keep
+            && local.keep_daily == previous_owner.keep_daily
+        {
             // A killed process also appears active. If each restart began a new one-hour grace
             // period, frequent restarts would stop all pruning.
-            self.extend_probation(between(now(), rival.probation_end).min(PROBATION));
+            self.suspend_pruning_for(
+                between(now(), previous_owner.probation_end).min(PRUNE_GRACE_PERIOD),
+            );
             warn!("taking over from a follower that was at work, with the same retention");
         } else {
-            self.begin_probation();
+            self.suspend_pruning();
             warn!(
                 "taking over from a follower that was at work. Retention removes nothing for an hour; check --keep"
             );
@@ -122,7 +129,7 @@ impl<'a> Writer<'a> {
 
     /// Writes an object, retrying indefinitely while the store fails.
     pub(super) async fn put(&self, name: &str, message: &impl Message) -> Result {
-        let mut backoff = Backoff::up_to(PAUSE_MAX);
+        let mut backoff = Backoff::up_to(BACKOFF_MAX);
         let mut failures = 0_u64;
         loop {
             match self.try_put(name, message).await {
@@ -151,10 +158,10 @@ impl<'a> Writer<'a> {
     pub(super) async fn check_owner(&self) -> Result {
         match self.store.get::<String>(OWNER).await {
             Ok(owner) if owner == self.identity => Ok(()),
-            Ok(owner) => Err(Error::Refused(format!(
+            Ok(owner) => Err(Error::Rejected(format!(
                 "another follower has taken over the store: {owner:?}. Give each follower its own store"
             ))),
-            Err(error) if error.is_loss() => Err(Error::Refused(format!(
+            Err(error) if error.is_loss() => Err(Error::Rejected(format!(
                 "{error}. The store may have been emptied or unmounted. Check it, and start the follower again"
             ))),
             Err(error) => Err(error),

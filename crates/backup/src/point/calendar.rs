@@ -8,15 +8,16 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, ZonedDateTime};
 
 /// The names that stand for the same offset everywhere.
-const UNIVERSAL: [&str; 3] = ["UTC", "GMT", "Z"];
-const CLOCKS: [&str; 5] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f%p", "%I:%M%p", "%I%p"];
+const UTC_NAMES: [&str; 3] = ["UTC", "GMT", "Z"];
+const TIME_FORMATS: [&str; 5] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f%p", "%I:%M%p", "%I%p"];
 const NOT_A_POINT: &str = "is not a point. Write a revision, \"latest\", \"now\", \"10m ago\", \"HH:MM\", \
     \"yesterday HH:MM\", the output of `date`, or \"YYYY-MM-DD HH:MM:SS\", which may end with Z or an offset";
 
 /// Parses a time. An error is the rest of a sentence that begins with the input.
 pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
-    let words = split(text);
-    let fields = Fields::of_iso(&words).or_else(|| Fields::of_words(&words)).ok_or(NOT_A_POINT)?;
+    let tokens = tokenize(text);
+    let fields =
+        Fields::from_iso(&tokens).or_else(|| Fields::from_tokens(&tokens)).ok_or(NOT_A_POINT)?;
     let date = fields.date(now)?;
     if fields.weekday.is_some_and(|weekday| weekday != date.weekday()) {
         return Err(format!("contradicts itself: {date} is a {}", date.strftime("%A")));
@@ -34,19 +35,19 @@ pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String
 }
 
 /// Splits a string into words. AM and PM become part of the word before them.
-fn split(text: &str) -> Vec<String> {
-    let mut words: Vec<String> = Vec::new();
-    for word in text.split_whitespace().map(|word| word.trim_end_matches(',')) {
-        match words.last_mut() {
-            Some(last) if is_one_of(word, &["AM", "PM"]) => last.push_str(word),
-            _ => words.push(word.to_owned()),
+fn tokenize(text: &str) -> Vec<String> {
+    let mut tokens: Vec<String> = Vec::new();
+    for token in text.split_whitespace().map(|token| token.trim_end_matches(',')) {
+        match tokens.last_mut() {
+            Some(last) if is_one_of(token, &["AM", "PM"]) => last.push_str(token),
+            _ => tokens.push(token.to_owned()),
         }
     }
-    words
+    tokens
 }
 
-fn is_one_of(word: &str, names: &[&str]) -> bool {
-    names.iter().any(|name| name.eq_ignore_ascii_case(word))
+fn is_one_of(token: &str, names: &[&str]) -> bool {
+    names.iter().any(|name| name.eq_ignore_ascii_case(token))
 }
 
 /// Many zones share an abbreviation, so only those of UTC and of the local zone at that time are
@@ -61,7 +62,7 @@ fn in_named_zone(local: DateTime, name: &str, zone: &TimeZone) -> Result<Timesta
         [candidates().earlier(), candidates().later()].into_iter().flatten().filter(has_name),
     );
     // With `TZ=UTC+3`, `date` calls the local time UTC. The name then has two meanings.
-    if is_one_of(name, &UNIVERSAL) {
+    if is_one_of(name, &UTC_NAMES) {
         times.extend(Offset::UTC.to_timestamp(local));
     }
     times.dedup();
@@ -96,10 +97,10 @@ struct Fields<'a> {
 impl<'a> Fields<'a> {
     /// Parses an ISO 8601 local time, optionally followed by a zone name. A date alone means
     /// midnight.
-    fn of_iso(words: &'a [String]) -> Option<Self> {
-        let (local, zone) = match words.split_last()? {
+    fn from_iso(tokens: &'a [String]) -> Option<Self> {
+        let (local, zone) = match tokens.split_last()? {
             (last, rest) if is_zone_name(last) => (rest.join(" "), Some(Zone::Name(last))),
-            _ => (words.join(" "), None),
+            _ => (tokens.join(" "), None),
         };
         // The parser of local times would ignore an offset or a zone.
         let clock = local.split_once(['T', 't', ' ']).map_or("", |(_, clock)| clock);
@@ -111,38 +112,38 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads words in any order, since the order of `date` depends on the locale and the system.
-    fn of_words(words: &'a [String]) -> Option<Self> {
+    fn from_tokens(tokens: &'a [String]) -> Option<Self> {
         let mut fields = Self::default();
-        words.iter().try_for_each(|word| fields.add(word))?;
+        tokens.iter().try_for_each(|token| fields.add(token))?;
         Some(fields)
     }
 
     /// Returns `None` if the word is unknown, or its field is already set.
-    fn add(&mut self, word: &'a str) -> Option<()> {
+    fn add(&mut self, token: &'a str) -> Option<()> {
         let read = |formats: &[&str]| -> Option<BrokenDownTime> {
-            formats.iter().find_map(|format| strtime::parse(format, word).ok())
+            formats.iter().find_map(|format| strtime::parse(format, token).ok())
         };
-        let digits = if word.bytes().all(|byte| byte.is_ascii_digit()) { word.len() } else { 0 };
-        if word.eq_ignore_ascii_case("today") {
+        let digits = if token.bytes().all(|byte| byte.is_ascii_digit()) { token.len() } else { 0 };
+        if token.eq_ignore_ascii_case("today") {
             set(&mut self.days_ago, 0)
-        } else if word.eq_ignore_ascii_case("yesterday") {
+        } else if token.eq_ignore_ascii_case("yesterday") {
             set(&mut self.days_ago, 1)
         } else if matches!(digits, 1 | 2) {
-            set(&mut self.day, word.parse().ok()?)
+            set(&mut self.day, token.parse().ok()?)
         } else if digits == 4 {
-            set(&mut self.year, word.parse().ok()?)
-        } else if word.starts_with(['+', '-']) {
+            set(&mut self.year, token.parse().ok()?)
+        } else if token.starts_with(['+', '-']) {
             set(&mut self.zone, Zone::Offset(read(&["%z", "%:z", "%:::z"])?.offset()?))
         } else if let Some(read) = read(&["%a", "%A"]) {
             set(&mut self.weekday, read.weekday()?)
         } else if let Some(read) = read(&["%b", "%B"]) {
             set(&mut self.month, read.month()?)
-        } else if let Some(read) = read(&CLOCKS) {
+        } else if let Some(read) = read(&TIME_FORMATS) {
             set(&mut self.time, read.to_time().ok()?)
-        } else if is_zone_name(word) {
-            set(&mut self.zone, Zone::Name(word))
-        } else if word.len() == "YYYY-MM-DD".len() {
-            set(&mut self.date, word.parse().ok()?)
+        } else if is_zone_name(token) {
+            set(&mut self.zone, Zone::Name(token))
+        } else if token.len() == "YYYY-MM-DD".len() {
+            set(&mut self.date, token.parse().ok()?)
         } else {
             None
         }
@@ -167,7 +168,7 @@ impl<'a> Fields<'a> {
     fn recent_date(&self, now: &ZonedDateTime) -> Result<Date, String> {
         let today = match self.zone {
             Some(Zone::Offset(_)) => return Err("has an offset, but no date. Add it".into()),
-            Some(Zone::Name(name)) if is_one_of(name, &UNIVERSAL) => {
+            Some(Zone::Name(name)) if is_one_of(name, &UTC_NAMES) => {
                 Offset::UTC.to_datetime(now.timestamp()).date()
             }
             _ => now.date(),
@@ -182,8 +183,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn is_zone_name(word: &str) -> bool {
-    (1..=6).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_alphabetic())
+fn is_zone_name(token: &str) -> bool {
+    (1..=6).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_alphabetic())
 }
 
 fn set<T>(field: &mut Option<T>, value: T) -> Option<()> {
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_misread_is_refused() {
+    fn what_could_be_misread_is_rejected() {
         for (text, zone, reason) in [
             ("Fri Oct 24 13:09:00 UTC 2020", "UTC", "is a Saturday"),
             ("Sat Oct 24 13:09:00 CST 2020", "Europe/Berlin", "time zone \"CST\""),
@@ -253,7 +254,10 @@ mod tests {
             ("13:09 +02:00", "UTC", "no date"),
         ] {
             let result = read(text, zone);
-            assert!(result.as_ref().is_err_and(|it| it.contains(reason)), "{text}: {result:?}");
+            assert!(
+                result.as_ref().is_err_and(|message| message.contains(reason)),
+                "{text}: {result:?}"
+            );
         }
         for text in [
             "13:09pm",

@@ -12,64 +12,65 @@ use super::{Action, Difference, PrefixRestore};
 use crate::Result;
 
 /// Whether both keys are absent, or have the same value and lease.
-pub(super) fn is_same(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
-    one.map(|kv| (&kv.value, kv.lease)) == other.map(|kv| (&kv.value, kv.lease))
+pub(super) fn is_same(left: Option<&KeyValue>, right: Option<&KeyValue>) -> bool {
+    left.map(|kv| (&kv.value, kv.lease)) == right.map(|kv| (&kv.value, kv.lease))
 }
 
 /// The differences at one revision of the cluster.
 pub(super) struct Differences<'a> {
     restore: &'a PrefixRestore<'a>,
     live: Pages<'a>,
-    wanted: Peekable<Values<'a, Bytes, KeyValue>>,
+    desired: Peekable<Values<'a, Bytes, KeyValue>>,
 }
 
 impl<'a> Differences<'a> {
     pub(super) fn new(restore: &'a PrefixRestore<'a>, revision: i64) -> Self {
         let live = Pages::new(&restore.cluster, revision);
-        Self { restore, live, wanted: restore.wanted.values().peekable() }
+        Self { restore, live, desired: restore.desired.values().peekable() }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Difference>> {
         loop {
-            let (order, key) = match (self.live.peek().await?, self.wanted.peek()) {
+            let (order, key) = match (self.live.peek().await?, self.desired.peek()) {
                 (None, None) => return Ok(None),
-                (Some(live), Some(wanted)) if live.key >= wanted.key => {
-                    (live.key.cmp(&wanted.key), wanted.key.clone())
+                (Some(live), Some(desired)) if live.key >= desired.key => {
+                    (live.key.cmp(&desired.key), desired.key.clone())
                 }
                 (Some(live), _) => (Ordering::Less, live.key.clone()),
-                (None, Some(wanted)) => (Ordering::Greater, wanted.key.clone()),
+                (None, Some(desired)) => (Ordering::Greater, desired.key.clone()),
             };
             let live = if order.is_le() { self.live.pop() } else { None };
-            let mut wanted = self.wanted.next_if(|_| order.is_ge()).cloned();
-            if let Some(action) = self.decide(live.as_ref(), &mut wanted).await? {
-                return Ok(Some(Difference { action, key, live, wanted }));
+            let mut desired = if order.is_ge() { self.desired.next().cloned() } else { None };
+            if let Some(action) = self.decide(live.as_ref(), &mut desired).await? {
+                return Ok(Some(Difference { action, key, live, desired }));
             }
         }
     }
 
-    /// Returns `None` if there is nothing to do. Removes an expired or revoked lease from `wanted`
+    /// Returns `None` if there is nothing to do. Removes an expired or revoked lease from `desired`
     /// if the options require it.
     async fn decide(
         &self,
         live: Option<&KeyValue>,
-        wanted: &mut Option<KeyValue>,
+        desired: &mut Option<KeyValue>,
     ) -> Result<Option<Action>> {
         let PrefixRestore { options, cluster, .. } = self.restore;
-        let Some(wanted) = wanted else {
-            return Ok((!options.keep_new_keys).then_some(Action::Delete));
+        let Some(desired) = desired else {
+            return Ok(if options.keep_new_keys { None } else { Some(Action::Delete) });
         };
-        if wanted.lease != 0
-            && !is_same(live, Some(wanted))
-            && !cluster.has_lease(wanted.lease).await?
+        if desired.lease != 0
+            && !is_same(live, Some(desired))
+            && !cluster.has_lease(desired.lease).await?
         {
             if !options.drop_ended_leases {
                 return Ok(Some(Action::Skip));
             }
-            wanted.lease = 0;
+            desired.lease = 0;
         }
         Ok(match live {
             None => Some(Action::Put),
-            Some(_) => (!is_same(live, Some(wanted))).then_some(Action::Change),
+            Some(_) if is_same(live, Some(desired)) => None,
+            Some(_) => Some(Action::Change),
         })
     }
 }
@@ -92,13 +93,14 @@ pub(super) struct Remaining<'a> {
     /// `None` if the cluster is still at the previewed revision.
     previewed: Option<Differences<'a>>,
     /// The last difference that `previewed` has returned.
-    shown: Option<Difference>,
+    last_previewed: Option<Difference>,
 }
 
 impl<'a> Remaining<'a> {
     pub(super) fn new(restore: &'a PrefixRestore<'a>, previewed: i64, current: i64) -> Self {
-        let previewed = (previewed != current).then(|| Differences::new(restore, previewed));
-        Self { current: Differences::new(restore, current), previewed, shown: None }
+        let previewed =
+            if previewed == current { None } else { Some(Differences::new(restore, previewed)) };
+        Self { current: Differences::new(restore, current), previewed, last_previewed: None }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<(State, Difference)>> {
@@ -109,14 +111,24 @@ impl<'a> Remaining<'a> {
         let Some(previewed) = &mut self.previewed else {
             return Ok(Some((State::Planned, current)));
         };
-        while self.shown.as_ref().is_none_or(|shown| shown.key < current.key) {
-            self.shown = previewed.next().await?;
-            if self.shown.is_none() {
+        while self
+            .last_previewed
+            .as_ref()
+            .is_none_or(|last_previewed| last_previewed.key < current.key)
+        {
+            self.last_previewed = previewed.next().await?;
+            if self.last_previewed.is_none() {
                 break;
             }
         }
-        let state = match self.shown.as_ref().filter(|shown| shown.key == current.key) {
-            Some(shown) if shown.mod_revision() == current.mod_revision() => State::Planned,
+        let state = match self
+            .last_previewed
+            .as_ref()
+            .filter(|last_previewed| last_previewed.key == current.key)
+        {
+            Some(last_previewed) if last_previewed.mod_revision() == current.mod_revision() => {
+                State::Planned
+            }
             Some(_) => State::Conflict,
             None => State::Unplanned,
         };

@@ -49,7 +49,7 @@ impl Cluster {
         };
         let id = header(&client, &range.start).await?.cluster_id;
         if id != origin && !options.allow_other_cluster {
-            return Err(Error::Refused(format!(
+            return Err(Error::Rejected(format!(
                 "the backup is of cluster {origin:x}, but the endpoints belong to cluster {id:x}. Check \
                  --endpoints. To restore into another cluster on purpose, add --allow-other-cluster"
             )));
@@ -66,7 +66,7 @@ impl Cluster {
     pub(super) fn check_id(&self, header: Option<ResponseHeader>) -> Result {
         match header.unwrap_or_default().cluster_id {
             id if id == self.id => Ok(()),
-            id => Err(Error::Refused(format!(
+            id => Err(Error::Rejected(format!(
                 "the endpoints belong to two clusters, {:x} and {id:x}. Correct --endpoints",
                 self.id
             ))),
@@ -83,22 +83,22 @@ impl Cluster {
         if !self.is_origin {
             return Ok(false);
         }
-        let known = self.leases.borrow().get(&id).copied();
-        if let Some(exists) = known {
+        let cached = self.leases.borrow().get(&id).copied();
+        if let Some(exists) = cached {
             return Ok(exists);
         }
-        let exists = self.client.lease_time_to_live(id, false).await.map_err(explain)?.ttl >= 0;
+        let exists = self.client.lease_time_to_live(id, false).await.map_err(with_advice)?.ttl >= 0;
         self.leases.borrow_mut().insert(id, exists);
         Ok(exists)
     }
 }
 
 async fn header(client: &Client, key: &[u8]) -> Result<ResponseHeader> {
-    Ok(client.get(key).count_only().await.map_err(explain)?.header.unwrap_or_default())
+    Ok(client.get(key).count_only().await.map_err(with_advice)?.header.unwrap_or_default())
 }
 
 /// Adds advice for the user to a cluster error.
-pub(super) fn explain(error: client::Error) -> Error {
+pub(super) fn with_advice(error: client::Error) -> Error {
     let advice = match error {
         client::Error::Etcd(EtcdError::Compacted) => {
             format!("The cluster no longer has the revision that is compared. {PREVIEW_AGAIN}")
@@ -115,7 +115,7 @@ pub(super) fn explain(error: client::Error) -> Error {
         }
         _ => "When the cluster is available, run the same command again".to_owned(),
     };
-    Error::Refused(format!("{error}. {advice}"))
+    Error::Rejected(format!("{error}. {advice}"))
 }
 
 /// Whether gRPC has rejected a request or a response for its size.
@@ -153,7 +153,7 @@ impl<'a> Pages<'a> {
                 Err(error) if is_too_large(&error) && self.limit > 1 => {
                     self.limit = self.limit.div_ceil(8);
                 }
-                Err(error) => return Err(explain(error)),
+                Err(error) => return Err(with_advice(error)),
             }
         }
         Ok(self.page.front())
@@ -168,8 +168,8 @@ impl<'a> Pages<'a> {
         self.cluster.check_id(response.header)?;
         let keys = response.kvs.len();
         let total = response.count.unsigned_abs();
-        let fitting = PAGE_BYTES.saturating_mul(keys) / response.encoded_len().max(1);
-        self.limit = fitting.min(self.limit * 4).clamp(1, PAGE_KEYS_MAX);
+        let keys_per_page = PAGE_BYTES.saturating_mul(keys) / response.encoded_len().max(1);
+        self.limit = keys_per_page.min(self.limit * 4).clamp(1, PAGE_KEYS_MAX);
         let last = if response.more { response.kvs.last() } else { None };
         self.from = last.map(|kv| [&kv.key[..], &[0]].concat());
         let progress = || Progress::new("reading the cluster's keys", total);

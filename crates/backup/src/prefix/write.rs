@@ -16,7 +16,7 @@ use client::{Code, Compare, Comparison, Delete, EtcdError, Put, TxnResponse};
 use tracing::{info, warn};
 
 use super::compare::{Remaining, State, is_same};
-use super::live::{Cluster, explain, is_too_large};
+use super::live::{Cluster, is_too_large, with_advice};
 use super::{Action, Difference, PREVIEW_AGAIN};
 use crate::{Error, Result};
 
@@ -29,11 +29,11 @@ const OVERHEAD_BYTES: usize = 64;
 /// The maximum number of consecutive attempts without progress.
 const ATTEMPTS_MAX: u32 = 6;
 /// The initial retry backoff. It doubles with each attempt.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 
 pub(super) struct Writer<'a, F> {
     cluster: &'a Cluster,
-    done: F,
+    on_written: F,
     queue: VecDeque<Difference>,
     /// The limits of a transaction. They shrink when the server rejects one.
     operations_max: usize,
@@ -46,10 +46,10 @@ pub(super) struct Writer<'a, F> {
 }
 
 impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
-    pub(super) fn new(cluster: &'a Cluster, done: F) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, on_written: F) -> Self {
         Self {
             cluster,
-            done,
+            on_written,
             queue: VecDeque::new(),
             operations_max: OPERATIONS_MAX,
             bytes_max: BYTES_MAX,
@@ -62,11 +62,11 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
     pub(super) async fn write_all(mut self, mut remaining: Remaining<'_>) -> Result {
         while let Some((state, difference)) = remaining.next().await? {
             if difference.action == Action::Skip {
-                (self.done)(&difference)?;
+                (self.on_written)(&difference)?;
             } else if state == State::Planned {
                 self.enqueue(detached(difference));
             }
-            while self.fitting() < self.queue.len() {
+            while self.next_batch_len() < self.queue.len() {
                 self.write_next().await?;
             }
         }
@@ -94,7 +94,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
 
     /// How many of the queued keys the next transaction takes. The first is taken whatever its
     /// size.
-    fn fitting(&self) -> usize {
+    fn next_batch_len(&self) -> usize {
         let mut bytes = 0;
         let fits = |(index, difference): &(usize, &Difference)| {
             bytes += size(difference);
@@ -105,15 +105,18 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
 
     /// Sends one transaction, and dequeues the keys that are in their desired state afterwards.
     async fn write_next(&mut self) -> Result {
-        let count = self.fitting();
+        let count = self.next_batch_len();
         let error = match self.send(count).await {
             Ok(response) => {
                 self.cluster.check_id(response.header)?;
                 if !response.succeeded {
-                    return self.settle(count).await;
+                    return self.reconcile(count).await;
                 }
                 self.attempts = 0;
-                return self.queue.drain(..count).try_for_each(|it| (self.done)(&it));
+                return self
+                    .queue
+                    .drain(..count)
+                    .try_for_each(|difference| (self.on_written)(&difference));
             }
             Err(error) => error,
         };
@@ -122,7 +125,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
             info!(operations = self.operations_max, "the server needs smaller transactions");
         } else if error.is(EtcdError::RequestTooLarge) || is_too_large(&error) {
             if count == 1 {
-                return Err(Error::Refused(format!(
+                return Err(Error::Rejected(format!(
                     "a transaction with the key {} is too large: {error}. Raise the members' \
                      --max-request-bytes, and run the same command again",
                     gotext::quote(&self.queue[0].key)
@@ -133,10 +136,10 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         } else if error.is(EtcdError::NoSpace) {
             self.handle_no_space(&error).await?;
         } else if !is_transient(&error) {
-            return Err(explain(error));
+            return Err(with_advice(error));
         } else {
             warn!(%error, "a transaction has no result; its comparisons make it safe to repeat");
-            self.pause(&error.to_string()).await?;
+            self.back_off(&error.to_string()).await?;
         }
         Ok(())
     }
@@ -146,7 +149,9 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         let has_alarm = self.cluster.has_nospace().await;
         if !self.lacks_space && has_alarm != Some(true) {
             self.lacks_space = true;
-            std::mem::take(&mut self.queue).into_iter().for_each(|it| self.enqueue(it));
+            std::mem::take(&mut self.queue)
+                .into_iter()
+                .for_each(|difference| self.enqueue(difference));
             return Ok(());
         }
         let advice = match has_alarm {
@@ -165,14 +170,14 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
 
     async fn send(&self, count: usize) -> client::Result<TxnResponse> {
         let mut txn = self.cluster.client.txn();
-        for Difference { key, live, wanted, .. } in self.queue.iter().take(count) {
+        for Difference { key, live, desired, .. } in self.queue.iter().take(count) {
             let key = &key[..];
             txn = txn.when(match live {
                 Some(live) => Compare::mod_revision(key, Comparison::Equal, live.mod_revision),
                 None => Compare::create_revision(key, Comparison::Equal, 0),
             });
-            txn = match wanted {
-                Some(wanted) => txn.then(Put::new(key, &wanted.value[..]).lease(wanted.lease)),
+            txn = match desired {
+                Some(desired) => txn.then(Put::new(key, &desired.value[..]).lease(desired.lease)),
                 None => txn.then(Delete::new(key)),
             };
         }
@@ -181,16 +186,17 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
 
     /// Reads the keys of a transaction whose comparisons have failed. Fails if another client has
     /// changed one.
-    async fn settle(&mut self, count: usize) -> Result {
+    async fn reconcile(&mut self, count: usize) -> Result {
         let before = self.queue.len();
         let mut conflict = None;
         let mut unchanged: Vec<Difference> = Vec::new();
         for difference in Vec::from_iter(self.queue.drain(..count)) {
-            let response = self.cluster.client.get(&difference.key[..]).await.map_err(explain)?;
+            let response =
+                self.cluster.client.get(&difference.key[..]).await.map_err(with_advice)?;
             self.cluster.check_id(response.header)?;
             let live = response.kvs.first();
-            if is_same(live, difference.wanted.as_ref()) {
-                (self.done)(&difference)?;
+            if is_same(live, difference.desired.as_ref()) {
+                (self.on_written)(&difference)?;
             } else if live.map_or(0, |kv| kv.mod_revision) == difference.mod_revision() {
                 unchanged.push(difference);
             } else {
@@ -200,39 +206,39 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         // A transaction is atomic. If an attempt whose response was lost wrote some keys, the
         // others were deleted after it.
         if self.attempts > 0 && unchanged.len() < count {
-            conflict = conflict.or_else(|| unchanged.first().map(|it| it.key.clone()));
+            conflict = conflict.or_else(|| unchanged.first().map(|first| first.key.clone()));
         }
         if let Some(key) = conflict {
-            return Err(Error::Refused(format!(
+            return Err(Error::Rejected(format!(
                 "another client has changed the key {}, which stays as it is. {PREVIEW_AGAIN}",
                 gotext::quote(&key)
             )));
         }
         unchanged.into_iter().rev().for_each(|difference| self.queue.push_front(difference));
         if self.queue.len() == before {
-            return self.pause("another client keeps creating and deleting a key").await;
+            return self.back_off("another client keeps creating and deleting a key").await;
         }
         self.attempts = 0;
         Ok(())
     }
 
     /// Waits before the next attempt, or gives up.
-    async fn pause(&mut self, reason: &str) -> Result {
+    async fn back_off(&mut self, reason: &str) -> Result {
         self.attempts += 1;
         if self.attempts == ATTEMPTS_MAX {
-            return Err(Error::Refused(format!(
+            return Err(Error::Rejected(format!(
                 "{reason}. The last transaction may have been applied. Run the same command again to finish"
             )));
         }
-        tokio::time::sleep(FIRST_PAUSE * (1 << (self.attempts - 1))).await;
+        tokio::time::sleep(INITIAL_BACKOFF * (1 << (self.attempts - 1))).await;
         Ok(())
     }
 }
 
 /// Whether a change creates a key, or enlarges its value.
-fn needs_space(Difference { live, wanted, .. }: &Difference) -> bool {
-    let Some(wanted) = wanted else { return false };
-    live.as_ref().is_none_or(|live| wanted.value.len() > live.value.len())
+fn needs_space(Difference { live, desired, .. }: &Difference) -> bool {
+    let Some(desired) = desired else { return false };
+    live.as_ref().is_none_or(|live| desired.value.len() > live.value.len())
 }
 
 /// Whether an error is transient.
@@ -243,8 +249,8 @@ fn is_transient(error: &client::Error) -> bool {
 }
 
 /// The bytes that a key adds to a transaction. The live value counts too, since the queue holds it.
-fn size(Difference { key, live, wanted, .. }: &Difference) -> usize {
-    let values: usize = live.iter().chain(wanted).map(|kv| kv.value.len()).sum();
+fn size(Difference { key, live, desired, .. }: &Difference) -> usize {
+    let values: usize = live.iter().chain(desired).map(|kv| kv.value.len()).sum();
     2 * key.len() + values + OVERHEAD_BYTES
 }
 

@@ -1,7 +1,7 @@
 //! Incremental pruning in the backup process. Each run examines only what has expired since the
 //! last.
 
-use super::{DAY, Plans, Pruned, Retention, trusted_time, unreadable};
+use super::{DAY, Plans, Pruned, Retention, trusted_time, unreadable_base_error};
 use crate::name::{Kind, Name};
 use crate::store::Span;
 use crate::time::before;
@@ -22,11 +22,12 @@ pub(crate) async fn expire(
         return Err(head.missing(Name::Head));
     }
     let now = trusted_time(std::slice::from_ref(&head), now);
-    let cutoff = before(now, retention.everything);
+    let cutoff = before(now, retention.window);
     let daily_cutoff = before(now, retention.daily).min(cutoff);
     let last = head.revision_max();
-    let mut spans =
-        Vec::from([Kind::Segment, Kind::BaseList].map(|it| Span::new(it, 0..=last).until(cutoff)));
+    let mut spans = Vec::from(
+        [Kind::Segment, Kind::BaseList].map(|kind| Span::new(kind, 0..=last).until(cutoff)),
+    );
     for kind in [Kind::Base, Kind::Part, Kind::Rejected] {
         spans.push(Span::new(kind, 0..=last).until(daily_cutoff));
         if daily_cutoff < cutoff {
@@ -36,11 +37,12 @@ pub(crate) async fn expire(
     let expired = head.load_spans(store, &spans).await?;
     let mut plans = Plans::default();
     let anchor = plans.add_history(&[&expired], retention, now).await?;
-    plans.check(store).await.map_err(|error| unreadable(&error))?;
+    plans.check(store).await.map_err(|error| unreadable_base_error(&error))?;
     let pruned = plans.execute(store, false).await?;
     if let Some(anchor) = anchor {
         // The next prune must see whether the anchor is the first base of its day.
-        let first = expired.described.iter().find(|it| it.reached / DAY == anchor.reached / DAY);
+        let first =
+            expired.with_metadata.iter().find(|mark| mark.reached / DAY == anchor.reached / DAY);
         *thinned_to = first.map_or(0, |mark| mark.revision);
     }
     Ok(pruned)

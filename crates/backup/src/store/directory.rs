@@ -33,7 +33,7 @@ pub(crate) struct Directory {
     /// The most recently used comes last.
     indexes: tokio::sync::Mutex<Vec<Index>>,
     /// Has a lock of its own, so that no write waits for a scan.
-    notes: Mutex<Notes>,
+    tracked: Mutex<Tracked>,
 }
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ struct Index {
 }
 
 #[derive(Debug, Default)]
-struct Notes {
+struct Tracked {
     /// For each valid index, the names that have changed since it was last used, and whether they
     /// exist.
     changes: BTreeMap<TimelineId, BTreeMap<Name, bool>>,
@@ -61,21 +61,21 @@ pub(super) struct ListPage {
 
 impl Directory {
     pub(crate) fn new(root: PathBuf) -> Self {
-        Self { root, indexes: tokio::sync::Mutex::default(), notes: Mutex::default() }
+        Self { root, indexes: tokio::sync::Mutex::default(), tracked: Mutex::default() }
     }
 
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tracked(&self) -> MutexGuard<'_, Tracked> {
+        self.tracked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a write or a deletion of this process.
-    pub(super) fn note(&self, path: &str, exists: bool) {
+    pub(super) fn record_change(&self, path: &str, exists: bool) {
         let Some((id, name)) = TimelineId::of_path(path).zip(Name::of_path(path)) else { return };
-        let mut notes = self.notes();
-        let Some(changes) = notes.changes.get_mut(&id) else { return };
+        let mut tracked = self.tracked();
+        let Some(changes) = tracked.changes.get_mut(&id) else { return };
         changes.insert(name, exists);
         if changes.len() > CHANGES_MAX {
-            notes.changes.remove(&id);
+            tracked.changes.remove(&id);
         }
     }
 
@@ -87,7 +87,7 @@ impl Directory {
         indexes.iter().all(|index| index.id != id)
     }
 
-    pub(super) async fn look_up(
+    pub(super) async fn lookup(
         self: &Arc<Self>,
         store: &Store,
         id: TimelineId,
@@ -97,7 +97,7 @@ impl Directory {
         let page = self.with_index(store, id, |names| names.page(start)).await?;
         let names = page.iter().map(|entry| entry.name);
         let names =
-            Vec::from_iter(names.take_while(|it| span.is_none_or(|span| span.contains(*it))));
+            Vec::from_iter(names.take_while(|name| span.is_none_or(|span| span.contains(*name))));
         let last = if names.len() == page.len() { names.last().copied() } else { None };
         // `verify` adds these concurrently with a backup process, and removes nothing.
         let rejections = names.iter().filter_map(|name| match name {
@@ -110,7 +110,8 @@ impl Directory {
         let mut is_outdated = false;
         let present = BTreeSet::from_iter(entries.iter().map(|entry| entry.name));
         for name in names.into_iter().filter(|name| !present.contains(name)) {
-            is_outdated = is_outdated || self.with_index(store, id, |it| it.contains(name)).await?;
+            is_outdated =
+                is_outdated || self.with_index(store, id, |index| index.contains(name)).await?;
         }
         Ok(ListPage { entries, last, is_outdated })
     }
@@ -123,22 +124,22 @@ impl Directory {
     ) -> Result<T> {
         let mut indexes = self.indexes.lock().await;
         let index = indexes.iter().position(|index| index.id == id).map(|at| indexes.remove(at));
-        let changes = self.notes().changes.insert(id, BTreeMap::new());
-        let names = match index.zip(changes) {
-            Some((index, changes)) if changes.is_empty() => index.names,
-            Some((Index { mut names, .. }, changes)) => {
+        let changes = self.tracked().changes.insert(id, BTreeMap::new());
+        let names = match (index, changes) {
+            (Some(index), Some(changes)) if changes.is_empty() => index.names,
+            (Some(Index { mut names, .. }), Some(changes)) => {
                 let updating = store.compute(move |_| {
                     changes.into_iter().try_for_each(|(name, exists)| names.set(name, exists))?;
                     Ok(names)
                 });
                 updating.await?
             }
-            None => Box::pin(self.scan(store, id)).await?,
+            _ => Box::pin(self.scan(store, id)).await?,
         };
         let result = read(&names)?;
         indexes.push(Index { id, names });
         if indexes.len() > INDEXES_MAX {
-            self.notes().changes.remove(&indexes.remove(0).id);
+            self.tracked().changes.remove(&indexes.remove(0).id);
         }
         Ok(result)
     }
@@ -146,13 +147,13 @@ impl Directory {
     async fn scan(self: &Arc<Self>, store: &Store, id: TimelineId) -> Result<Listing> {
         let dir = self.root.join(id.to_string());
         let mut sorter = Sorter::new(&store.scratch);
-        let mut rest = store.on_disk(id, move || if_found(dir.read_dir())).await?;
-        while let Some(mut files) = rest.take() {
+        let mut remaining = store.on_disk(id, move || if_found(dir.read_dir())).await?;
+        while let Some(mut files) = remaining.take() {
             let this = Arc::clone(self);
             let reading = move || Ok((this.read_names(&mut files)?, files));
             let (entries, files) = store.on_disk(id, reading).await?;
             if entries.len() == PAGE_ENTRIES {
-                rest = Some(files);
+                remaining = Some(files);
             }
             sorter = store.sort(sorter, entries).await?;
         }
@@ -170,9 +171,9 @@ impl Directory {
             if let Some(name) = Name::parse(&text) {
                 entries.push(Entry { name, bytes: 0 });
             } else if is_temporary(&text) {
-                let mut notes = self.notes();
-                if notes.temporary_files.len() < TEMPORARY_FILES_MAX {
-                    notes.temporary_files.insert(file.path());
+                let mut tracked = self.tracked();
+                if tracked.temporary_files.len() < TEMPORARY_FILES_MAX {
+                    tracked.temporary_files.insert(file.path());
                 }
             }
         }
@@ -181,9 +182,10 @@ impl Directory {
 
     /// Removes the old temporary files of killed writers that scans have found.
     pub(super) fn remove_temporary_files(&self) -> io::Result<()> {
-        let mut paths = self.notes().temporary_files.clone();
-        let of_owner = (1..=TEMPORARY_FILES_MAX).map(|it| self.root.join(format!("{OWNER}#{it}")));
-        paths.extend(of_owner.take_while(|path| path.exists()));
+        let mut paths = self.tracked().temporary_files.clone();
+        let owner_files =
+            (1..=TEMPORARY_FILES_MAX).map(|number| self.root.join(format!("{OWNER}#{number}")));
+        paths.extend(owner_files.take_while(|path| path.exists()));
         for path in paths {
             if let Some(file) = if_found(path.symlink_metadata())? {
                 let age = file.modified()?.elapsed().unwrap_or_default();
@@ -196,7 +198,7 @@ impl Directory {
                     let _ = fs::remove_dir(dir);
                 }
             }
-            self.notes().temporary_files.remove(&path);
+            self.tracked().temporary_files.remove(&path);
         }
         Ok(())
     }
@@ -212,8 +214,10 @@ fn existing(dir: &Path, names: Vec<Name>) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for name in names {
         let file = if_found(dir.join(name.to_string()).metadata())?;
-        entries
-            .extend(file.filter(fs::Metadata::is_file).map(|it| Entry { name, bytes: it.len() }));
+        entries.extend(
+            file.filter(fs::Metadata::is_file)
+                .map(|metadata| Entry { name, bytes: metadata.len() }),
+        );
     }
     Ok(entries)
 }

@@ -118,7 +118,9 @@ impl Store {
         let offset = range.and_then(Span::first_digits).map(|digits| format!("{prefix}{digits}"));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
         let sorted = if options.offset.is_some() { range } else { None };
-        options.max_keys = sorted.and_then(|span| span.until).map(|_| PAGE_KEYS_MIN);
+        if sorted.is_some_and(|span| span.until.is_some()) {
+            options.max_keys = Some(PAGE_KEYS_MIN);
+        }
         let mut count = 0;
         loop {
             let page = bucket.client.list_paginated(Some(&prefix), options.clone());
@@ -162,12 +164,12 @@ impl Store {
                 let mut start = Some(first.map_or(Bound::Unbounded, Bound::Included));
                 let mut count = 0;
                 while let Some(from) = start {
-                    let found = directory.look_up(self, id, from, *span).await?;
-                    must_scan |= found.is_outdated;
-                    count += found.entries.len();
+                    let page = directory.lookup(self, id, from, *span).await?;
+                    must_scan |= page.is_outdated;
+                    count += page.entries.len();
                     let is_enough = span.is_some_and(|span| count >= span.limit);
-                    start = if is_enough { None } else { found.last.map(Bound::Excluded) };
-                    sorter = self.sort(sorter, found.entries).await?;
+                    start = if is_enough { None } else { page.last.map(Bound::Excluded) };
+                    sorter = self.sort(sorter, page.entries).await?;
                 }
             }
             if is_fresh || !must_scan {

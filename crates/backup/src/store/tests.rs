@@ -64,7 +64,7 @@ fn open(dir: &TempDir) -> Result<Store> {
 
 fn retention(days: u64, daily_days: u64) -> Retention {
     Retention {
-        everything: Duration::from_secs(days * 86400),
+        window: Duration::from_secs(days * 86400),
         daily: Duration::from_secs(daily_days * 86400),
     }
 }
@@ -95,7 +95,8 @@ impl History {
 
     fn names(&self) -> BTreeSet<String> {
         let directories = self.dir.path().read_dir().expect("a store").flatten();
-        let files = directories.flat_map(|it| it.path().read_dir().expect("a folder").flatten());
+        let files = directories
+            .flat_map(|dir_entry| dir_entry.path().read_dir().expect("a folder").flatten());
         files.map(|file| file.file_name().to_string_lossy().into_owned()).collect()
     }
 
@@ -131,7 +132,7 @@ impl History {
         let mut merged_to = 0;
         for _ in 0..3 {
             *self.store.cost() = Cost::default();
-            crate::leftovers::remove(&self.store, ID).await?;
+            crate::orphans::remove(&self.store, ID).await?;
             self.record(3, 8).await?;
             Timeline::load_recent(&self.store, ID).await?;
             expire(&self.store, ID, retention, self.now(), &mut thinned_to).await?;
@@ -149,11 +150,11 @@ async fn a_day_costs_the_same_after_a_month_and_after_a_year() -> Result {
         for _ in 0..days {
             history.record(1, 24).await?;
         }
-        let mut own = Vec::new();
+        let mut written_names = Vec::new();
         for retention in [retention(9999, 0), retention(days, 0), retention(2, days - 2)] {
-            own.push(history.cost_of_a_day(retention).await?);
+            written_names.push(history.cost_of_a_day(retention).await?);
         }
-        costs.push(own);
+        costs.push(written_names);
     }
     assert_eq!(costs[0], costs[1]);
     Ok(())
@@ -196,23 +197,24 @@ async fn the_index_of_a_directory_notices_other_processes() -> Result {
 }
 
 #[tokio::test]
-async fn only_what_no_writer_can_complete_is_a_leftover() -> Result {
+async fn only_what_no_writer_can_complete_is_an_orphan() -> Result {
     let mut history = History::new()?;
     history.record(1, 1).await?;
     fs::remove_file(history.path(Name::Base(history.head.bases[0])))?;
-    let [abandoned, described, newest] = [1, 2, 3].map(|until| Mark { until, ..history.head.mark });
-    for name in [Name::Part(described, 0), Name::Base(described), Name::Part(newest, 0)] {
+    let [abandoned, with_metadata, newest] =
+        [1, 2, 3].map(|until| Mark { until, ..history.head.mark });
+    for name in [Name::Part(with_metadata, 0), Name::Base(with_metadata), Name::Part(newest, 0)] {
         fs::write(history.path(name), "")?;
     }
     let create = |name: &str| File::create(history.path(Name::Head).with_file_name(name));
     create("head#2")?;
     create("notes#1")?.set_modified(SystemTime::UNIX_EPOCH)?;
-    let kept = history.names();
+    let retained = history.names();
     create("head#1")?.set_modified(SystemTime::UNIX_EPOCH)?;
     for index in 0..2 {
         fs::write(history.path(Name::Part(abandoned, index)), "")?;
     }
-    crate::leftovers::remove(&history.store, ID).await?;
-    assert_eq!(history.names(), kept);
+    crate::orphans::remove(&history.store, ID).await?;
+    assert_eq!(history.names(), retained);
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::{Base, Error, Mark, Result, Store, Timeline, TimelineId};
 /// The maximum number of times a timeline is listed while its problems keep changing.
 const LISTINGS_MAX: usize = 8;
 /// How many base snapshot metadata objects are fetched concurrently.
-const DESCRIPTIONS_AHEAD: usize = 8;
+const METADATA_READ_AHEAD: usize = 8;
 /// How many revisions before a base snapshot each successive attempt starts to search for the
 /// segment that continues it.
 const LOOK_BACKS: [i64; 6] = [16, 128, 1 << 10, 1 << 13, 1 << 16, 1 << 20];
@@ -65,7 +65,7 @@ impl Timeline {
                 if recent.bases_for(recent.end().revision).next().is_some() {
                     return Ok(recent);
                 }
-                let has_start = recent.runs.first().is_some_and(|it| it.first <= mark.revision);
+                let has_start = recent.runs.first().is_some_and(|run| run.first <= mark.revision);
                 if has_start || first_segment == 0 || recent.bases.is_empty() {
                     break;
                 }
@@ -78,9 +78,9 @@ impl Timeline {
     pub(crate) async fn load_head(store: &Store, id: TimelineId) -> Result<Self> {
         let mut timeline = Self { id, ..Self::default() };
         let path = id.path(Name::Head);
-        if let Some(object) = timeline.unless_lost(store.read(&path).await)? {
+        if let Some(object) = timeline.ok_if_lost(store.read(&path).await)? {
             timeline.is_first_format = object.is_first_format;
-            timeline.head = timeline.unless_lost(store.unpack(&path, object).await)?;
+            timeline.head = timeline.ok_if_lost(store.unpack(&path, object).await)?;
         }
         Ok(timeline)
     }
@@ -91,26 +91,26 @@ impl Timeline {
     }
 
     /// Returns a timeline with this head, the markers of prunes, and only the objects in `spans`.
-    /// It reports no holes.
+    /// It reports no gaps.
     pub(crate) async fn load_spans(&self, store: &Store, spans: &[Span]) -> Result<Self> {
         let Self { id, is_first_format, .. } = *self;
-        let mut part = Self { id, head: self.head.clone(), is_first_format, ..Self::default() };
+        let mut partial = Self { id, head: self.head.clone(), is_first_format, ..Self::default() };
         let objects = store.list_spans(id, &[spans, &[Span::all(Kind::PrunedTo)]].concat()).await?;
-        Box::pin(part.add_objects(store, objects)).await?;
-        Ok(part)
+        Box::pin(partial.add_objects(store, objects)).await?;
+        Ok(partial)
     }
 
     async fn add_objects(&mut self, store: &Store, objects: Arc<Listing>) -> Result {
         self.objects = objects;
         self.pruned = self.read(store, Name::Pruned).await?.unwrap_or(0);
-        // For each described base, how many parts it has before the first that is lost.
+        // For each base with metadata, how many parts it has before the first that is lost.
         let mut parts = BTreeMap::new();
         let mut truncated = Vec::new();
         for entry in self.objects.entries(Name::Head) {
             let Entry { name, bytes } = entry?;
             match name {
-                Name::Base(mark) => drop(self.described.insert(mark)),
-                Name::Part(mark, _) if !self.described.contains(&mark) => {}
+                Name::Base(mark) => drop(self.with_metadata.insert(mark)),
+                Name::Part(mark, _) if !self.with_metadata.contains(&mark) => {}
                 Name::Part(..) | Name::Segment(_) if bytes < OBJECT_BYTES_MIN => {
                     truncated.push(name)
                 }
@@ -133,7 +133,7 @@ impl Timeline {
         self.add_bases(store, &parts, &truncated).await?;
         for name in truncated {
             if !matches!(name, Name::Segment(extent) if extent.last.revision <= self.pruned) {
-                self.problems.push(Error::Damaged(self.id.path(name), "it is cut short"));
+                self.problems.push(Error::Corrupted(self.id.path(name), "it is cut short"));
             }
         }
         Ok(())
@@ -143,7 +143,7 @@ impl Timeline {
         match self.runs.last_mut() {
             Some(run) if extent.first - 1 <= run.last.revision => {
                 run.last =
-                    std::cmp::max_by_key(run.last, extent.last, |it| (it.revision, it.until));
+                    std::cmp::max_by_key(run.last, extent.last, |mark| (mark.revision, mark.until));
             }
             _ => self.runs.push(extent),
         }
@@ -157,9 +157,10 @@ impl Timeline {
     ) -> Result {
         let id = self.id;
         let read = async |mark| store.get::<Base>(&id.path(Name::Base(mark))).await;
-        let mut reads = stream::iter(self.described.clone()).map(read).buffered(DESCRIPTIONS_AHEAD);
+        let mut reads =
+            stream::iter(self.with_metadata.clone()).map(read).buffered(METADATA_READ_AHEAD);
         while let Some(base) = reads.next().await {
-            let Some(base) = self.unless_lost(base)? else { continue };
+            let Some(base) = self.ok_if_lost(base)? else { continue };
             let intact = parts.get(&base.mark).copied().unwrap_or(0);
             if intact < base.parts() {
                 let lost = Name::Part(base.mark, intact);
@@ -170,7 +171,7 @@ impl Timeline {
             }
             if self.is_rejected(&base) {
                 let reason = "`backup verify` has found wrong data in it";
-                self.problems.push(Error::Damaged(id.path(Name::Base(base.mark)), reason));
+                self.problems.push(Error::Corrupted(id.path(Name::Base(base.mark)), reason));
             }
             self.bases.push(base);
         }
@@ -178,14 +179,14 @@ impl Timeline {
     }
 
     async fn read<M: Message + Default>(&mut self, store: &Store, name: Name) -> Result<Option<M>> {
-        self.unless_lost(store.get(&self.id.path(name)).await)
+        self.ok_if_lost(store.get(&self.id.path(name)).await)
     }
 
     /// Tolerates a missing object. Corruption is recorded as a problem.
-    fn unless_lost<T>(&mut self, read: Result<T>) -> Result<Option<T>> {
+    fn ok_if_lost<T>(&mut self, read: Result<T>) -> Result<Option<T>> {
         match read {
             Err(Error::Missing(_)) => {}
-            Err(error @ Error::Damaged(..)) => self.problems.push(error),
+            Err(error @ Error::Corrupted(..)) => self.problems.push(error),
             result => return result.map(Some),
         }
         Ok(None)

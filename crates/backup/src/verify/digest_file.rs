@@ -11,7 +11,7 @@ use bolt::ReadTx;
 use mvcc::Rev;
 
 use crate::format::fingerprint;
-use crate::{Change, Result, Revision, base, hash, resident};
+use crate::{Change, Result, Revision, base, hash, local_db};
 
 const RECORD_BYTES: u64 = 24;
 /// From this many revisions on, a search is faster than reading their records.
@@ -30,20 +30,20 @@ impl DigestFile {
 
     /// Adds the revisions that are later than all before.
     pub(super) fn append(&mut self, revisions: &[Revision]) -> Result {
-        for revision in revisions.iter().filter(|it| it.number > self.last) {
+        for revision in revisions.iter().filter(|revision| revision.number > self.last) {
             for (change, sub) in revision.changes.iter().zip(0..) {
                 let record = [revision.number, sub, digest(change)];
                 self.file.write_all(record.map(i64::to_le_bytes).as_flattened())?;
             }
         }
-        self.last = revisions.last().map_or(0, |it| it.number).max(self.last);
+        self.last = revisions.last().map_or(0, |last| last.number).max(self.last);
         Ok(())
     }
 
     /// Decodes all records of the database of a base at `revision`. Returns the first revision in
     /// which a change differs from the digest file's, or is on one side only although no compaction
     /// explains that.
-    pub(super) fn contradiction(
+    pub(super) fn first_mismatch(
         &mut self,
         database: &ReadTx,
         revision: i64,
@@ -54,9 +54,9 @@ impl DigestFile {
         let compact = hash::compact_revision(database)?;
         let mut next = read(&mut records)?;
         // The revision of the last record before `next`.
-        let mut passed = None;
+        let mut previous_revision = None;
         let mut first = None;
-        resident::scan(database, |row| {
+        local_db::scan(database, |row| {
             let Some(change) = row.change(database)? else { return Ok(()) };
             // Otherwise each base would cost as much as the whole history before it.
             let needed = row.rev.main.min(compact);
@@ -69,26 +69,26 @@ impl DigestFile {
                 if rev.main > compact {
                     first.get_or_insert(rev.main);
                 }
-                passed = Some(rev.main);
+                previous_revision = Some(rev.main);
                 next = read(&mut records)?;
             }
             let differs = match next.filter(|(rev, _)| *rev == row.rev) {
                 Some((rev, expected)) => {
-                    passed = Some(rev.main);
+                    previous_revision = Some(rev.main);
                     next = read(&mut records)?;
                     expected != digest(&change)
                 }
                 // The change is only in the base. That counts if the segments have its revision.
-                None => passed == Some(row.rev.main) && row.rev.main > compact,
+                None => previous_revision == Some(row.rev.main) && row.rev.main > compact,
             };
             if differs {
                 first.get_or_insert(row.rev.main);
             }
             Ok(())
         })?;
-        let lacking =
+        let missing_from_base =
             next.map(|(rev, _)| rev.main).filter(|main| compact < *main && *main <= revision);
-        Ok(first.or(lacking))
+        Ok(first.or(missing_from_base))
     }
 }
 
@@ -140,11 +140,11 @@ mod tests {
         digests.file.flush()?;
         let mut records = BufReader::new(digests.file.get_ref());
         records.rewind()?;
-        for (wanted, found) in [(3, Some(3)), (5, Some(7)), (9, None)] {
-            skip_to(&mut records, wanted)?;
+        for (target, expected_first) in [(3, Some(3)), (5, Some(7)), (9, None)] {
+            skip_to(&mut records, target)?;
             assert_eq!(
                 read(&mut records)?.map(|(rev, _)| rev),
-                found.map(|main| Rev { main, sub: 0 })
+                expected_first.map(|main| Rev { main, sub: 0 })
             );
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::base::scratch_file;
 use crate::rebuild::rebuild_in;
-use crate::{ClusterHash, Error, Nanos, Result, Store, Target, format_time, resident};
+use crate::{ClusterHash, Error, Nanos, Result, Store, Target, format_time, local_db};
 
 /// The outcome of [`verify_restore`].
 #[derive(Debug)]
@@ -33,24 +33,25 @@ pub async fn verify_restore(
     let timeline = target.timeline;
     let in_head = timeline.head.iter().flat_map(|head| &head.hashes);
     let mut hashes = Vec::new();
-    for recorded in timeline.bases.iter().flat_map(|base| &base.hash).chain(in_head) {
+    for recorded in timeline.bases.iter().flat_map(|base_time| &base_time.hash).chain(in_head) {
         hashes.extend(recorded.open(store).await?);
     }
     hashes.sort_by_key(|hash| (hash.revision, hash.members));
     let (earlier, later) =
-        hashes.split_at(hashes.partition_point(|it| it.revision <= target.revision));
-    let (base, found) = compare(store, target, earlier.iter().rev(), work_dir).await?;
-    let mut matched = Vec::from_iter(found);
-    let used = target.bases.iter().copied().find(|it| it.mark.reached == base);
-    if found.is_none_or(|hash| hash.revision < target.revision)
-        && let Some((used, next)) = used.zip(later.first())
-        && next.revision <= timeline.reach(used).revision
+        hashes.split_at(hashes.partition_point(|hash| hash.revision <= target.revision));
+    let (base_time, matched_hash) = compare(store, target, earlier.iter().rev(), work_dir).await?;
+    let mut matched = Vec::from_iter(matched_hash);
+    let used_base =
+        target.bases.iter().copied().find(|candidate| candidate.mark.reached == base_time);
+    if matched_hash.is_none_or(|hash| hash.revision < target.revision)
+        && let Some((used_base, next)) = used_base.zip(later.first())
+        && next.revision <= timeline.reach(used_base).revision
     {
-        let further = Target { timeline, revision: next.revision, bases: vec![used] };
-        let (_, found) = compare(store, &further, later[..1].iter(), work_dir).await?;
-        matched.extend(found);
+        let later_target = Target { timeline, revision: next.revision, bases: vec![used_base] };
+        let (_, matched_hash) = compare(store, &later_target, later[..1].iter(), work_dir).await?;
+        matched.extend(matched_hash);
     }
-    Ok(Restored { base, matched })
+    Ok(Restored { base: base_time, matched })
 }
 
 /// Returns the time of the base that was used, and the first of the hashes that can be compared.
@@ -61,23 +62,23 @@ async fn compare(
     work_dir: &Path,
 ) -> Result<(Nanos, Option<ClusterHash>)> {
     let file = scratch_file(work_dir)?;
-    let base = Box::pin(rebuild_in(store, target, &file, "the local copy".as_ref())).await?;
-    let database = resident::open_checked(&file)?;
-    resident::scan(&database, |row| row.change(&database).map(drop))?;
+    let base_time = Box::pin(rebuild_in(store, target, &file, "the local copy".as_ref())).await?;
+    let database = local_db::open_checked(&file)?;
+    local_db::scan(&database, |row| row.change(&database).map(drop))?;
     for hash in hashes {
         match hash.matches(&database, work_dir)? {
-            Some(true) => return Ok((base, Some(*hash))),
+            Some(true) => return Ok((base_time, Some(*hash))),
             Some(false) => {
-                return Err(Error::Disputed(format!(
+                return Err(Error::Inconsistent(format!(
                     "the restored data does not have the hash {} that the cluster had at revision {}. The base of {} or a \
                      segment after it came from a damaged member. Restore a point from another base; `etcdutl backup list STORE` shows them",
                     hash.hash,
                     hash.revision,
-                    format_time(base)
+                    format_time(base_time)
                 )));
             }
             None => {}
         }
     }
-    Ok((base, None))
+    Ok((base_time, None))
 }

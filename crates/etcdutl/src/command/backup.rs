@@ -3,10 +3,10 @@
 
 mod encryption;
 pub(crate) mod follow;
+pub(crate) mod maintenance;
 pub(crate) mod prefix;
 pub(crate) mod repair;
 pub(crate) mod search;
-pub(crate) mod upkeep;
 pub(crate) mod verify;
 
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use stdio::stop::Stop;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Out;
-use super::restore::{Restore, refuse_newer_release};
+use super::restore::{Restore, reject_newer_release};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::log::{self, BackupEvents};
@@ -48,7 +48,7 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
         let base_time =
             session.wait_or_stop(&mut stop, backup::rebuild(&session.store, &target, path))?;
         let database = database::open_unchecked(path, LockTimeout::of(input))?;
-        refuse_newer_release(&Reader::of_file(database))?;
+        reject_newer_release(&Reader::of_file(database))?;
         Ok(backup::format_time(base_time))
     })?;
     let timeline = target.timeline.id.number;
@@ -128,7 +128,7 @@ impl<'a> Session<'a> {
 
     fn resolve<'c>(&self, catalog: &'c Catalog, point: Point) -> Result<Target<'c>> {
         if matches!(point, Point::Latest | Point::Now) {
-            warn_of_abandoned(catalog);
+            warn_if_diverged(catalog);
         }
         // An explicit tolerance also applies to `now`.
         let is_strict = point == Point::Now && self.input.changed("tolerance");
@@ -137,8 +137,8 @@ impl<'a> Session<'a> {
     }
 }
 
-fn warn_of_abandoned(catalog: &Catalog) {
-    for timeline in catalog.abandoned().filter(|it| !it.bases.is_empty()) {
+fn warn_if_diverged(catalog: &Catalog) {
+    for timeline in catalog.abandoned().filter(|earlier| !earlier.bases.is_empty()) {
         let number = timeline.id.number;
         let revision = timeline.end().revision;
         let message = format!(
@@ -159,10 +159,10 @@ fn age(input: &Input, flag: &str) -> Result<Duration> {
 }
 
 /// Reads `--keep` and `--keep-daily`. The latter is rejected if it has no effect, unless it is at
-/// least `tolerated`.
-fn retention(input: &Input, tolerated: Duration) -> Result<Retention> {
+/// least `warn_only_from`.
+fn retention(input: &Input, warn_only_from: Duration) -> Result<Retention> {
     const HOUR: Duration = Duration::from_secs(3600);
-    let everything = age(input, "keep")?;
+    let window = age(input, "keep")?;
     let daily = age(input, "keep-daily")?;
     // For other flags, 0 means "off". Releases have accepted it here, so it cannot be rejected.
     if input.text("keep") == "0" {
@@ -171,15 +171,15 @@ fn retention(input: &Input, tolerated: Duration) -> Result<Retention> {
             &[],
         );
     }
-    if !daily.is_zero() && daily < everything.max(HOUR) {
+    if !daily.is_zero() && daily < window.max(HOUR) {
         let problem = "it is shorter than --keep or an hour, so it keeps no daily bases. The unit m means minutes; \
                        write six months as 183d";
-        if daily < tolerated {
+        if daily < warn_only_from {
             return Err(invalid("keep-daily", problem));
         }
         log::warn(&format!("--keep-daily has no effect: {problem}"), &[]);
     }
-    Ok(Retention { everything, daily })
+    Ok(Retention { window, daily })
 }
 
 fn interval(input: &Input, flag: &str) -> Result<Duration> {

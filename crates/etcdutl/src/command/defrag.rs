@@ -38,18 +38,18 @@ fn defragment(path: &Path, timeout: LockTimeout) -> Result {
             ("current-db-size", gotext::size(size).into()),
         ]
     };
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let size_before = database.backend.size();
     log::info("defragmenting", &describe(size_before));
     let rewrite = if platform::is_unix() { replace_while_open } else { replace_after_closing };
     let (size, _lock) = progress::step("rewriting the database", || rewrite(database))?;
     // DIFF(etcd): the upstream tool leaves the new file owned by the invoking user, so a member
     // can't open it after `sudo etcdutl defrag`.
-    database::warn_of_lost_owner(platform::keep_owner(path, &old), "it");
+    database::warn_if_chown_failed(platform::keep_owner(path, &old), "it");
     let mut fields = describe(size);
     let change = size.cast_signed() - size_before.cast_signed();
     fields.push(("current-db-size-bytes-diff", change.into()));
-    fields.push(("took", gotext::std_duration(begun.elapsed()).into()));
+    fields.push(("took", gotext::std_duration(started_at.elapsed()).into()));
     log::info("finished defragmenting directory", &fields);
     Ok(())
 }

@@ -16,12 +16,12 @@ use super::{Out, db_path};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::rows::{self, Direction};
-use crate::{damage, progress, snapshot_file};
+use crate::{corruption, progress, snapshot_file};
 
 fn open(input: &Input) -> Result<bolt::ReadTx> {
     let path = db_path(input);
     let file = database::open_unchecked(&path, LockTimeout::of(input))?;
-    snapshot_file::warn_of_wrong_hash(&path);
+    snapshot_file::warn_if_hash_mismatch(&path);
     Ok(file)
 }
 
@@ -32,13 +32,13 @@ pub(crate) fn list_bucket(input: &Input, out: Out<'_>) -> Result {
 pub(crate) fn iterate_bucket(input: &Input, out: Out<'_>) -> Result {
     let file = open(input)?;
     let name = &input.args[1];
-    let bucket = file.bucket(name).map_err(damage::explain)?.ok_or_else(|| {
+    let bucket = file.bucket(name).map_err(corruption::explain)?.ok_or_else(|| {
         Failure::new(format!("got nil bucket for {}", name.escape_ascii()))
             .with_advice("`etcdutl dump-db list-bucket FILE` prints the names of the buckets.")
     })?;
     let decodes = input.bool("decode");
     for row in rows::of(bucket, Direction::Backward).take(super::limit_flag(input, "limit")) {
-        let bolt::Item { key, value, .. } = row.map_err(damage::explain)?;
+        let bolt::Item { key, value, .. } = row.map_err(corruption::explain)?;
         let line = if decodes { row::decoded(name, key, value) } else { row::quoted(key, value) };
         writeln!(out, "{line}")?;
     }
@@ -47,7 +47,7 @@ pub(crate) fn iterate_bucket(input: &Input, out: Out<'_>) -> Result {
 
 pub(crate) fn hash(input: &Input, out: Out<'_>) -> Result {
     let file = open(input)?;
-    damage::check_buckets(&file)?;
+    corruption::check_buckets(&file)?;
     let hash =
         progress::step("hashing the database", || backend::hash(&file, backend::skip_local))?;
     Ok(writeln!(out, "db path: {}\nHash: {hash}", file.path().display())?)

@@ -40,7 +40,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             .with_advice("--raw prints all records that are left.")
     };
     let after = write_start(input, &database::snap_dir(data_dir), out)?;
-    let (mut replay, damage) =
+    let (mut replay, read_error) =
         progress::step("reading the log", || wal::read_until_damage(&OsDisk, &wal_dir, after))
             .map_err(failed)?;
     let end = input.uint("end-index");
@@ -50,7 +50,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     if replay.is_repaired {
         log::warn("the last record is incomplete: the member has crashed, or is writing it", &[]);
     }
-    match damage {
+    match read_error {
         // A snapshot from the leader leaves a gap, and the entries before it can be requested.
         Some(error @ wal::Error::Corrupt { reason: Reason::Gap { .. }, .. })
             if input.changed("end-index") =>
@@ -58,7 +58,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             log::warn("Failed reading all WAL", &[("error", error.to_string().into())]);
             Ok(())
         }
-        damage => damage.map(failed).map_or(Ok(()), Err),
+        read_error => read_error.map(failed).map_or(Ok(()), Err),
     }
 }
 

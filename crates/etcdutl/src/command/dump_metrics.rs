@@ -21,15 +21,15 @@ use crate::progress;
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let page = progress::step("fetching the metrics", || runtime.block_on(metrics_page(input)))?;
-    catalog::write(&page, out)
+    let exposition = progress::step("fetching the metrics", || runtime.block_on(scrape(input)))?;
+    catalog::write(&exposition, out)
 }
 
-async fn metrics_page(input: &Input) -> Result<String> {
+async fn scrape(input: &Input) -> Result<String> {
     let url = input.text("addr");
     let version = input.text("download-ver");
     if url.is_empty() {
-        return page_of_sample_cluster(&version, input.bool("debug")).await;
+        return scrape_sample_cluster(&version, input.bool("debug")).await;
     }
     if !version.is_empty() {
         return Err(Failure::new("specify either 'addr' or 'download-ver'"));
@@ -48,19 +48,19 @@ async fn metrics_page(input: &Input) -> Result<String> {
 }
 
 #[cfg(unix)]
-async fn page_of_sample_cluster(version: &str, shows_log: bool) -> Result<String> {
+async fn scrape_sample_cluster(version: &str, shows_log: bool) -> Result<String> {
     let mut cluster = sample_cluster::SampleCluster::new()?;
     let server = match version {
         "" => release::installed(),
         version => release::download(version, cluster.dir())?,
     };
     cluster.start(&server, shows_log)?;
-    cluster.metrics_page().await
+    cluster.scrape().await
 }
 
 /// DIFF(etcd): Go has Unix sockets on Windows, too.
 #[cfg(not(unix))]
-fn page_of_sample_cluster(_: &str, _: bool) -> std::future::Ready<Result<String>> {
+fn scrape_sample_cluster(_: &str, _: bool) -> std::future::Ready<Result<String>> {
     let failure = Failure::new("a temporary cluster needs Unix sockets, which this system lacks");
     std::future::ready(Err(failure.with_advice("Name a running member with --addr.")))
 }

@@ -17,16 +17,17 @@ pub(crate) fn status(input: &Input) -> Result {
     let path = file_argument(input, "snapshot status")?;
     let format = Format::of(input)?;
     let file = database::open_for_reading(path, LockTimeout::of(input))?;
-    snapshot_file::warn_of_wrong_hash(path);
+    snapshot_file::warn_if_hash_mismatch(path);
     let hash = progress::step("hashing the database", || backend::hash(&file, |_, _| false))?;
     let (revision, keys) = progress::step("counting the keys", || last_revision_and_keys(&file))?;
     let size = file.size();
-    let version = cluster::load_storage_version(&Reader::of_file(file))?.map(|it| it.to_string());
+    let version = cluster::load_storage_version(&Reader::of_file(file))?
+        .map(|storage_version| storage_version.to_string());
     format.print(&[
-        Column::new(["hash", "hash", "Hash"], hash).shown_as(format!("{hash:x}")),
+        Column::new(["hash", "hash", "Hash"], hash).with_text(format!("{hash:x}")),
         Column::new(["revision", "revision", "Revision"], revision),
         Column::new(["total keys", "totalKey", "Keys"], keys),
-        Column::new(["total size", "totalSize", "Size"], size).shown_as(gotext::size(size)),
+        Column::new(["total size", "totalSize", "Size"], size).with_text(gotext::size(size)),
         Column::new(["version", "version", "Version"], version.unwrap_or_default()),
     ]);
     Ok(())
@@ -38,16 +39,16 @@ fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<(i64, usize)> {
     let mut revision = 0;
     let mut keys = HashSet::new();
     while let Some(row) = rows.next()? {
-        let damaged = |what: &str| {
+        let corrupted = |reason: &str| {
             let key = gotext::quote(row.key);
             Failure::new(format!(
-                "error during bucket key iteration, name: \"key\" err: {what} key: {key}"
+                "error during bucket key iteration, name: \"key\" err: {reason} key: {key}"
             ))
         };
         let (rev, is_tombstone) =
-            Rev::from_key(row.key).ok_or_else(|| damaged("cannot parse revision"))?;
+            Rev::from_key(row.key).ok_or_else(|| corrupted("cannot parse revision"))?;
         let key =
-            KeyValueRef::decode(row.value).map_err(|_| damaged("cannot unmarshal value,"))?.key;
+            KeyValueRef::decode(row.value).map_err(|_| corrupted("cannot unmarshal value,"))?.key;
         revision = rev.main;
         if is_tombstone {
             keys.remove(key);
@@ -63,16 +64,16 @@ pub(crate) fn hash_kv(input: &Input) -> Result {
     let format = Format::of(input)?;
     let path = file_argument(input, "hashkv")?;
     let file = database::open_for_reading(path, LockTimeout::of(input))?;
-    snapshot_file::warn_of_wrong_hash(path);
-    let (found, _) = progress::step("hashing the history of the keys", || {
+    snapshot_file::warn_if_hash_mismatch(path);
+    let (result, _) = progress::step("hashing the history of the keys", || {
         mvcc::Store::read_only(Reader::of_file(file))?.hash_kv(input.int("rev"))
     })?;
     format.print(&[
-        Column::new(["hash", "hash", "Hash"], found.hash),
-        Column::new(["hash revision", "hashRevision", "Hash revision"], found.revision),
+        Column::new(["hash", "hash", "Hash"], result.hash),
+        Column::new(["hash revision", "hashRevision", "Hash revision"], result.revision),
         Column::new(
             ["compact revision", "compactRevision", "Compact revision"],
-            found.compact_revision,
+            result.compact_revision,
         ),
     ]);
     Ok(())

@@ -26,9 +26,9 @@ pub(crate) fn run(input: &Input) -> Result {
         log::info("storage version up-to-date", &version);
         return Ok(());
     }
-    let needed =
-        progress::step("reading the log", || version_needed_by_log(&database::wal_dir(data_dir)))?;
-    let steps = match plan(current, target, needed) {
+    let min_version =
+        progress::step("reading the log", || wal_min_version(&database::wal_dir(data_dir)))?;
+    let steps = match plan(current, target, min_version) {
         Err(reason) if !input.bool("force") => return Err(Failure::new(reason)),
         steps => steps,
     };
@@ -84,15 +84,15 @@ fn storage_version(backend: &Backend) -> Result<Version> {
 fn plan(
     current: Version,
     target: Version,
-    needed: Option<Version>,
+    min_version: Option<Version>,
 ) -> std::result::Result<Vec<Version>, String> {
     let steps = current
         .migration_steps(target)
         .map_err(|reason| format!("cannot create migration plan: {reason}"))?;
-    match needed {
-        Some(needed) if target < current && target < needed => Err(format!(
+    match min_version {
+        Some(min_version) if target < current && target < min_version => Err(format!(
             "cannot downgrade storage, WAL contains newer entries, as the target version ({target}) is lower than the \
-             version ({needed}) detected from WAL logs"
+             version ({min_version}) detected from WAL logs"
         )),
         _ => Ok(steps),
     }
@@ -100,17 +100,17 @@ fn plan(
 
 /// The oldest release that can apply the entries after the last snapshot; `None` if each supported
 /// release can.
-fn version_needed_by_log(wal_dir: &Path) -> Result<Option<Version>> {
+fn wal_min_version(wal_dir: &Path) -> Result<Option<Version>> {
     let failed = |error| Failure::new(format!("failed to read wal: {error}"));
     let snapshot =
         wal::valid_snapshots(&OsDisk, wal_dir).map_err(failed)?.pop().unwrap_or_default();
     let replay = wal::open_for_read(&OsDisk, wal_dir, &snapshot).map_err(failed)?;
-    Ok(replay.entries.iter().filter_map(version_needed_by_entry).max())
+    Ok(replay.entries.iter().filter_map(entry_min_version).max())
 }
 
 /// `raft_internal.proto` has one request that is newer than 3.5. It came with 3.6, and names a
 /// version itself.
-fn version_needed_by_entry(entry: &Entry) -> Option<Version> {
+fn entry_min_version(entry: &Entry) -> Option<Version> {
     match (entry.entry_type, InternalRequestRef::decode(&entry.data).ok()?.op?) {
         (EntryType::Normal, OpRef::DowngradeVersionTest(message)) => {
             let request = DowngradeVersionTestRequest::decode(message).unwrap_or_default();

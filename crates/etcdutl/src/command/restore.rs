@@ -41,7 +41,7 @@ pub(crate) fn run(input: &Input) -> Result {
     ];
     log::info("restoring snapshot", &fields);
     let backup = Backup::open(path, input.bool("skip-hash-check"), restore.timeout)?;
-    refuse_newer_release(&Reader::of_file(backup.database.clone()))?;
+    reject_newer_release(&Reader::of_file(backup.database.clone()))?;
     unapplied::warn(path, &backup.database);
     restore.write(|db_path| backup.copy_to(db_path))?;
     log::info("restored snapshot", &fields);
@@ -77,18 +77,18 @@ impl Restore {
         if bump > 0 {
             bump_revision(&mut database, bump)?;
         }
-        warn_of_nospace(&database);
+        warn_if_nospace(&database);
         founding::prepare_database(&cluster, &mut database.backend)?;
         database.commit()?;
         // The previous commit belongs to another cluster, and does not match the new WAL.
         database.committer.repeat_commit()?;
         // The WAL is written last. A member rejects a database without one, so it never serves an
         // interrupted restore.
-        destination.begin_log()?;
+        destination.start_wal()?;
         let snap_dir = database::snap_dir(&destination.data_dir);
         let options = wal::Options::default();
         founding::write_log(&OsDisk, &cluster, &snap_dir, &destination.wal_dir, options)?;
-        destination.keep()?;
+        destination.commit()?;
         cluster.members().for_each(|member| log_member(&cluster, member));
         Ok(written)
     }
@@ -101,14 +101,14 @@ fn new_cluster(input: &Input) -> Result<Cluster> {
     let advertised = cluster::parse_urls(&urls.split(',').collect::<Vec<_>>())?;
     let initial = InitialCluster::parse(&input.text("initial-cluster"))?;
     let start = Instant::now();
-    let look_up = |host: String| {
-        let found =
+    let resolve_host = |host: String| {
+        let addresses =
             dial::wait(dial::resolve(&host, LOOKUP_TIMEOUT.saturating_sub(start.elapsed())));
-        (host, found.map(|found| found[0]).map_err(|error| error.to_string()))
+        (host, addresses.map(|addresses| addresses[0]).map_err(|error| error.to_string()))
     };
     let hosts = initial.names_to_resolve(&name, &advertised);
     let names: Names =
-        progress::step("resolving the peer URLs", || hosts.into_iter().map(look_up).collect());
+        progress::step("resolving the peer URLs", || hosts.into_iter().map(resolve_host).collect());
     initial.verify_bootstrap(&name, &advertised, false, &names)?;
     let mut cluster = Cluster::bootstrap(&initial, &input.text("initial-cluster-token"))?;
     let local_id = cluster.member_by_name(&name).expect("the name was verified").id;
@@ -118,7 +118,7 @@ fn new_cluster(input: &Input) -> Result<Cluster> {
 
 /// DIFF(etcd): the upstream tool restores such a backup, although it does not know the format that
 /// it changes.
-pub(super) fn refuse_newer_release(database: &Reader) -> Result {
+pub(super) fn reject_newer_release(database: &Reader) -> Result {
     match cluster::load_storage_version(database)? {
         Some(version) if version.cluster() > Version::STORAGE_MAX => Err(Failure::new(format!(
             "version \"{version}\" is not supported"
@@ -130,7 +130,7 @@ pub(super) fn refuse_newer_release(database: &Reader) -> Result {
     }
 }
 
-fn warn_of_nospace(database: &Database) {
+fn warn_if_nospace(database: &Database) {
     let alarms = Alarms::restore(&database.backend);
     if alarms.is_ok_and(|alarms| alarms.is_raised(AlarmType::Nospace.into())) {
         let message = "the backup contains the alarm NOSPACE, so the new cluster refuses puts until it is disarmed; see docs/tasks/nospace.md";

@@ -20,7 +20,7 @@ use super::{Out, db_path};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::snapshot_file::{self, Trailer};
-use crate::{damage, progress, salvage};
+use crate::{corruption, progress, salvage};
 
 const MISSING: &str = "Name the folder that holds `member`, or a database file. If the database is gone, see \"Repair\" in docs/tasks/checksums.md.";
 
@@ -32,15 +32,15 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             Ok(false) => failure.with_advice(MISSING),
         }
     })?;
-    let sound = match bolt::open_read_only(&OsDisk, &path) {
+    let intact = match bolt::open_read_only(&OsDisk, &path) {
         Ok(file) => check_pages(&file, &raw, out)?.then_some(file),
-        Err(bolt::Error::Damaged(damage)) => {
-            writeln!(out, "The file does not open: {}.", damage.what)?;
+        Err(bolt::Error::Damaged(error_details)) => {
+            writeln!(out, "The file does not open: {}.", error_details.what)?;
             None
         }
         Err(error) => return Err(error.into()),
     };
-    let Some(file) = sound else {
+    let Some(file) = intact else {
         return report_corruption(input, &path, &salvage::plan(&raw), out);
     };
     let contents = contents::check(input, &file)?;
@@ -53,9 +53,9 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             return report_corruption(input, &path, &salvage, out);
         }
     }
-    let misshapen =
+    let malformed =
         progress::step("checking the shape of the pages", || bolt::misshapen_pages(&file))?;
-    misshapen.iter().try_for_each(|page| writeln!(out, "{page}."))?;
+    malformed.iter().try_for_each(|page| writeln!(out, "{page}."))?;
     contents.fail_on_findings(input)?;
     if matches!(snapshot_file::check_hash(&path)?, Trailer::Missing) {
         writeln!(
@@ -63,38 +63,38 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             "The file does not end with a snapshot's hash, so a restore needs --skip-hash-check."
         )?;
     }
-    if !misshapen.is_empty() {
+    if !malformed.is_empty() {
         let message =
             format!("{} has pages on which etcd can panic when it compacts", path.display());
         return Err(Failure::new(message).with_advice(&commands::reshape(&path)));
     }
-    let verdict = match file.is_sealed() {
+    let summary = match file.is_sealed() {
         true => "all pages match their checksums",
         false => {
             "the pages are well-formed, but have no checksums until a member starts on the file"
         }
     };
-    Ok(writeln!(out, "OK: {verdict}")?)
+    Ok(writeln!(out, "OK: {summary}")?)
 }
 
 /// Lists the corrupted pages with their records. Returns whether all pages are intact.
 fn check_pages(file: &ReadTx, raw: &RawFile, out: Out<'_>) -> Result<bool> {
-    let damages = damage::find(file, Scope::File);
-    if damages.is_empty() {
+    let errors = corruption::find(file, Scope::File);
+    if errors.is_empty() {
         return Ok(true);
     }
-    let holes = progress::step("finding the rows of the damaged pages", || file.holes());
-    for hole in &holes {
-        let page = hole.damage.page;
-        let what = &hole.damage.what;
-        writeln!(out, "page {page}: {what}. It holds {}.", mvcc::describe_hole(hole))?;
-        for (revision, key) in likely_keys(raw, hole) {
+    let gaps = progress::step("finding the rows of the damaged pages", || file.holes());
+    for gap in &gaps {
+        let page = gap.damage.page;
+        let reason = &gap.damage.what;
+        writeln!(out, "page {page}: {reason}. It holds {}.", mvcc::describe_hole(gap))?;
+        for (revision, key) in likely_keys(raw, gap) {
             writeln!(out, "  revision {revision}: {}", gotext::quote(key))?;
         }
     }
-    let located: BTreeSet<u64> = holes.iter().map(|it| it.damage.page).collect();
-    for damage in damages.iter().filter(|damage| !located.contains(&damage.page)) {
-        writeln!(out, "page {}: {}.", damage.page, damage.what)?;
+    let located: BTreeSet<u64> = gaps.iter().map(|entry| entry.damage.page).collect();
+    for error in errors.iter().filter(|error| !located.contains(&error.page)) {
+        writeln!(out, "page {}: {}.", error.page, error.what)?;
     }
     Ok(false)
 }
@@ -111,12 +111,12 @@ fn report_corruption(input: &Input, path: &Path, salvage: &Salvage<'_>, out: Out
 
 /// The revisions and keys that a corrupted leaf still shows. Records that belong elsewhere are from
 /// an older or a misplaced write.
-fn likely_keys<'a>(file: &'a RawFile, hole: &Hole) -> Vec<(i64, &'a [u8])> {
-    let page = file.page(hole.damage.page).ok();
-    let page =
-        page.filter(|it| it.header.kind() == PageKind::Leaf && hole.bucket == [Bucket::Key.name()]);
+fn likely_keys<'a>(file: &'a RawFile, gap: &Hole) -> Vec<(i64, &'a [u8])> {
+    let page = file.page(gap.damage.page).ok();
+    let page = page
+        .filter(|leaf| leaf.header.kind() == PageKind::Leaf && gap.bucket == [Bucket::Key.name()]);
     let rows = page.and_then(|page| page.leaf_rows().ok()).into_iter().flatten().flatten();
-    rows.filter(|row| *row.key >= *hole.from && hole.to.as_deref().is_none_or(|to| row.key < to))
+    rows.filter(|row| *row.key >= *gap.from && gap.to.as_deref().is_none_or(|to| row.key < to))
         .filter_map(|row| {
             Some((Rev::from_key(row.key)?.0.main, KeyValueRef::decode(row.value).ok()?.key))
         })

@@ -8,17 +8,17 @@ use super::member::{
     BUMP, CLUSTER, DATA_DIR, MARK_COMPACTED, NAME, PEER_URLS, SET_ASIDE, TOKEN, WAL_DIR,
 };
 use crate::command::Action;
-use crate::command::backup::{follow, prefix, repair, restore, search, upkeep, verify};
+use crate::command::backup::{follow, maintenance, prefix, repair, restore, search, verify};
 
 #[rustfmt::skip]
 pub(super) const BACKUP: Command<Action> = Command::parent("backup <subcommand>", "Makes and restores point-in-time backups", &[
     leaf("follow <store>", One, "Continuously backs up a cluster: a base snapshot, then every revision", follow::run).flags(FOLLOW).persistent(CONNECTION),
-    leaf("list <store>", One, "Lists the revisions and times that can be restored", upkeep::list).flags(&[TIMELINE, MAX_AGE]),
+    leaf("list <store>", One, "Lists the revisions and times that can be restored", maintenance::list).flags(&[TIMELINE, MAX_AGE]),
     leaf("verify <store>", One, "Reads the whole backup, and reports what is missing or corrupted", verify::run).flags(&[
         Flag::switch("restore", "Restore a point in the work directory, and compare its hash with the cluster's"),
         AT, TOLERANCE, TIMELINE, WORK_DIR,
     ]),
-    leaf("prune <store> --keep {age}", One, "Removes old revisions and base snapshots, and merges small segments", upkeep::prune).flags(&[
+    leaf("prune <store> --keep {age}", One, "Removes old revisions and base snapshots, and merges small segments", maintenance::prune).flags(&[
         text("keep", "Retention period for point-in-time recovery, such as 36h or 7d").required(),
         Flag::new("keep-daily", Kind::Text, "0s", "Also keep one base snapshot per day up to this age"),
         Flag::new("merge-after", Kind::Text, "1h", "Merge small segments that are older than this"),

@@ -2,18 +2,18 @@
 //! restarts and upstream etcd.
 
 mod age;
+mod data_loss;
 mod faults;
-mod follower;
+mod follow;
 mod formats;
+mod maintenance;
 mod members;
-mod mishaps;
 mod mock_s3;
 mod points;
 mod prefix;
 mod repair;
 mod store_support;
 mod support;
-mod upkeep;
 mod volumes;
 
 use std::os::unix::fs::PermissionsExt;
@@ -24,9 +24,9 @@ use support::Setup;
 #[test]
 fn a_restore_has_the_hash_and_the_leases_of_the_cluster() {
     let mut setup = Setup::new();
-    let follower = setup.follow("", "stored a base");
+    let backup_process = setup.follow("", "stored a base");
     setup.record(2..=2);
-    follower.stop();
+    backup_process.stop();
     let lease = setup.call(async |client| {
         let lease = client.lease_grant(7777).await?.id;
         client
@@ -43,9 +43,9 @@ fn a_restore_has_the_hash_and_the_leases_of_the_cluster() {
         client.delete("big/").prefix().await?;
         client.put("too", "late").await.map(|_| lease)
     });
-    let follower = setup.follow("", "following");
+    let backup_process = setup.follow("", "following");
     setup.wait_stored(8);
-    follower.stop();
+    backup_process.stop();
     let hash = |setup: &Setup, revision| {
         setup.call(async |client| client.hash_kv(&setup.endpoint, revision).await).hash
     };
@@ -66,7 +66,7 @@ fn a_restore_has_the_hash_and_the_leases_of_the_cluster() {
 fn history_is_searched_and_compared_without_raw_bytes_in_the_output() {
     let setup = Setup::new();
     setup.put("a/old", "base");
-    let _follower = setup.follow("", "stored a base");
+    let _backup_process = setup.follow("", "stored a base");
     setup.call(async |client| {
         client.put(*b"a/\xff", "\x1b[2J\n").await?;
         client.put("b", "1").await?;
@@ -84,11 +84,11 @@ fn history_is_searched_and_compared_without_raw_bytes_in_the_output() {
     assert_eq!(setup.succeeds("diff --from 3"), "- \"a/old\" \"base\"\n+ \"b\" \"1\"\n");
     assert_eq!(setup.succeeds("diff b --from 4"), "");
     assert!(setup.succeeds("get a/old --at 4 -w json").contains(r#""value":"YmFzZQ==""#));
-    setup.refuses("restore --at 7", "not in the backup");
-    setup.refuses("restore --at @1", "no base from before");
-    setup.refuses("restore --at @9000000000", "revision 6 or later");
-    setup.refuses("restore --at soon", "is not a point");
-    setup.refuses("list --max-age 0", "the backup ends at");
+    setup.fails_with("restore --at 7", "not in the backup");
+    setup.fails_with("restore --at @1", "no base from before");
+    setup.fails_with("restore --at @9000000000", "revision 6 or later");
+    setup.fails_with("restore --at soon", "is not a point");
+    setup.fails_with("list --max-age 0", "the backup ends at");
     setup.succeeds("list --max-age 1d");
 }
 
@@ -107,7 +107,7 @@ fn a_change_of_users_leads_to_a_base() {
     setup.succeeds("restore --data-dir new --bump-revision 100 --mark-compacted");
     setup.serve("new");
     setup.call(async |client| client.role_get("new").await);
-    let _follower = setup.follow("", "compacted to revision 105");
+    let _backup_process = setup.follow("", "compacted to revision 105");
     setup.wait_stored(105);
     setup.record(106..=106);
     setup.has(106);
@@ -116,36 +116,36 @@ fn a_change_of_users_leads_to_a_base() {
 #[test]
 fn the_printed_flags_give_other_members_the_same_base() {
     let setup = Setup::new();
-    let follower = setup.follow("", "stored a base");
+    let backup_process = setup.follow("", "stored a base");
     setup.record(2..=2);
     let first = setup.succeeds("restore --data-dir first");
     setup.call(async |client| client.role_add("later").await);
-    follower.logs("stored a base\t{\"revision\": 2");
+    backup_process.logs("stored a base\t{\"revision\": 2");
     let flags = first.lines().last().expect("flags");
     assert_eq!(setup.succeeds(&format!("restore --data-dir second {flags}")), first);
     assert_ne!(setup.succeeds("restore --data-dir third --at 2"), first);
-    setup.refuses("restore --base @1", "no base of");
+    setup.fails_with("restore --base @1", "no base of");
 }
 
 #[test]
-fn a_compaction_that_overtakes_the_follower_starts_a_timeline() {
+fn a_compaction_that_overtakes_the_backup_process_starts_a_timeline() {
     let setup = Setup::new();
-    let follower = setup.follow("", "stored a base");
+    let backup_process = setup.follow("", "stored a base");
     setup.record(2..=2);
-    follower.stop();
+    backup_process.stop();
     setup.put("k", "3");
     setup.put("k", "4");
     setup.call(async |client| client.compact(4, true).await);
-    let _follower = setup.follow("", "the backup has a gap");
+    let _backup_process = setup.follow("", "the backup has a gap");
     setup.wait_stored(4);
     assert!(setup.succeeds("list").contains("compacted to revision 4"));
-    setup.refuses("restore --at 3", "not in the backup");
+    setup.fails_with("restore --at 3", "not in the backup");
     assert_eq!(setup.succeeds("diff --from 2"), "- \"k\" \"2\"\n+ \"k\" \"4\"\n");
 
     setup.succeeds("prune --keep 0s --keep-daily 30d");
     setup.succeeds("verify");
     setup.succeeds("get --at 1");
-    setup.refuses("get --at 2", "not in the backup");
+    setup.fails_with("get --at 2", "not in the backup");
     setup.succeeds("prune --keep 0s");
     assert!(!setup.succeeds("list").contains("Timeline 1"));
     setup.has(4);
@@ -154,23 +154,23 @@ fn a_compaction_that_overtakes_the_follower_starts_a_timeline() {
 #[test]
 fn a_restored_cluster_starts_a_timeline_even_with_the_same_id() {
     let mut setup = Setup::new();
-    let follower = setup.follow("", "stored a base");
+    let backup_process = setup.follow("", "stored a base");
     setup.record(2..=3);
-    follower.stop();
+    backup_process.stop();
     setup.succeeds("restore --at 2 --data-dir diverged");
     setup.serve("diverged");
     setup.put("k", "other");
-    let follower = setup.follow("", "revision 3 differs");
-    follower.logs("stored a base");
-    setup.refuses("restore --at 3", "in the timelines [1, 2]");
+    let backup_process = setup.follow("", "revision 3 differs");
+    backup_process.logs("stored a base");
+    setup.fails_with("restore --at 3", "in the timelines [1, 2]");
     assert_eq!(setup.succeeds("get --at 3 --timeline 1"), "\"k\" \"3\"\n");
     assert_eq!(setup.succeeds("get"), "\"k\" \"other\"\n");
     setup.serve("empty");
-    follower.logs("went back from revision 3 to 1");
+    backup_process.logs("went back from revision 3 to 1");
 }
 
 #[test]
-fn a_second_follower_takes_over_and_takes_periodic_bases() {
+fn a_second_backup_process_takes_over_and_takes_periodic_bases() {
     let setup = Setup::new();
     let first = setup.follow("", "stored a base");
     setup.record(2..=2);

@@ -42,9 +42,9 @@ struct TestDir(PathBuf);
 impl TestDir {
     fn new(name: &str) -> Self {
         let name = format!("etcdutl-{name}-{}", std::process::id());
-        let folder = Self(Path::new(env!("CARGO_TARGET_TMPDIR")).join(name));
-        fs::create_dir_all(&folder.0).expect("a folder");
-        folder.change("backup.db", |backend| {
+        let test_dir = Self(Path::new(env!("CARGO_TARGET_TMPDIR")).join(name));
+        fs::create_dir_all(&test_dir.0).expect("a folder");
+        test_dir.change("backup.db", |backend| {
             let (mut store, _) = mvcc::Store::restore(backend).expect("a store");
             for number in 0..100 {
                 let mut txn = store.begin(backend, false);
@@ -54,10 +54,10 @@ impl TestDir {
             }
             cluster::save_storage_version(Some(Version::STORAGE_MAX), backend);
         });
-        let database = folder.read("backup.db");
-        folder.write("backup.db", &[&database[..], &Sha256::digest(&database)].concat());
-        folder.succeeds("snapshot restore backup.db --data-dir data");
-        folder
+        let database = test_dir.read("backup.db");
+        test_dir.write("backup.db", &[&database[..], &Sha256::digest(&database)].concat());
+        test_dir.succeeds("snapshot restore backup.db --data-dir data");
+        test_dir
     }
 
     fn open(&self, file: &str) -> (Backend, Committer<OsDisk>) {
@@ -114,7 +114,7 @@ impl TestDir {
     }
 
     /// Checks that a command fails for this reason, changes no database, and leaves no new member.
-    fn refuses(&self, line: &str, reason: &str) -> String {
+    fn fails_with(&self, line: &str, reason: &str) -> String {
         let before = self.read(DB);
         let (code, text) = self.run(line);
         assert!(matches!(code, Some(1 | 128)) && text.contains(reason), "{line}: {code:?} {text}");
@@ -134,20 +134,20 @@ fn position(bytes: &[u8], part: &[u8]) -> usize {
 }
 
 #[test]
-fn a_database_in_use_is_refused() {
-    let folder = TestDir::new("in-use");
-    let _member = folder.open(DB);
+fn a_database_in_use_is_rejected() {
+    let test_dir = TestDir::new("in-use");
+    let _member = test_dir.open(DB);
     for command in COMMANDS {
-        folder.refuses(&format!("{command} --timeout 1ms"), "the database is in use");
+        test_dir.fails_with(&format!("{command} --timeout 1ms"), "the database is in use");
     }
-    folder.refuses("snapshot restore backup.db --data-dir data", "not empty");
+    test_dir.fails_with("snapshot restore backup.db --data-dir data", "not empty");
 }
 
 #[test]
 fn a_long_wait_is_reported_and_ends_with_the_lock() {
-    let folder = TestDir::new("wait");
-    let member = folder.open(DB);
-    let mut defrag = folder.command("defrag --data-dir data --timeout 0");
+    let test_dir = TestDir::new("wait");
+    let member = test_dir.open(DB);
+    let mut defrag = test_dir.command("defrag --data-dir data --timeout 0");
     let mut defrag = defrag.stderr(Stdio::piped()).spawn().expect("etcdutl");
     let mut log =
         BufReader::new(defrag.stderr.take().expect("piped")).lines().map_while(Result::ok);
@@ -160,127 +160,127 @@ fn a_long_wait_is_reported_and_ends_with_the_lock() {
 #[test]
 #[cfg(debug_assertions)]
 fn the_code_for_windows_restores_and_defragments_the_same_data() {
-    let folder = TestDir::new("portable");
+    let test_dir = TestDir::new("portable");
     let run = |line: &str| {
-        let output = folder.command(line).env("QUORATE_PORTABLE", "1").output().expect("etcdutl");
+        let output = test_dir.command(line).env("QUORATE_PORTABLE", "1").output().expect("etcdutl");
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
     assert!(run("snapshot restore backup.db --data-dir new").0);
     let file = "new/member/snap/db";
-    let snap = folder.0.join("new/member/snap");
-    let inode = || fs::metadata(folder.0.join(file)).expect("the database").ino();
+    let snap = test_dir.0.join("new/member/snap");
+    let inode = || fs::metadata(test_dir.0.join(file)).expect("the database").ino();
     let old = inode();
-    let member = folder.open(file);
+    let member = test_dir.open(file);
     assert!(!run("defrag --data-dir new --timeout 1ms").0);
     drop(member);
-    folder.write("new/member/snap/db.tmp.0", b"left by a crash");
+    test_dir.write("new/member/snap/db.tmp.0", b"left by a crash");
     assert!(run("defrag --data-dir new").0);
     assert_ne!(inode(), old);
     assert!(!snap.join("db.tmp.0").exists());
-    assert_eq!(run(&format!("hashkv {file}")), (true, folder.succeeds(&format!("hashkv {DB}"))));
+    assert_eq!(run(&format!("hashkv {file}")), (true, test_dir.succeeds(&format!("hashkv {DB}"))));
 }
 
 #[test]
 fn readers_share_a_backup_and_leave_it_unchanged() {
-    let folder = TestDir::new("readers");
-    let before = folder.read("backup.db");
-    let _reader = bolt::open_read_only(&OsDisk, &folder.0.join("backup.db")).expect("open");
-    assert!(folder.succeeds("snapshot status backup.db").contains(", 101, 100, "));
-    assert!(folder.succeeds("hashkv backup.db").contains(", 101, -1"));
-    folder.succeeds("snapshot restore backup.db --data-dir new");
-    assert!(folder.read("backup.db") == before);
+    let test_dir = TestDir::new("readers");
+    let before = test_dir.read("backup.db");
+    let _reader = bolt::open_read_only(&OsDisk, &test_dir.0.join("backup.db")).expect("open");
+    assert!(test_dir.succeeds("snapshot status backup.db").contains(", 101, 100, "));
+    assert!(test_dir.succeeds("hashkv backup.db").contains(", 101, -1"));
+    test_dir.succeeds("snapshot restore backup.db --data-dir new");
+    assert!(test_dir.read("backup.db") == before);
 }
 
 #[test]
-fn truncated_and_foreign_files_are_refused() {
-    let folder = TestDir::new("foreign");
-    let backup = folder.read("backup.db");
-    drop(folder.open("other.db"));
+fn truncated_and_foreign_files_are_rejected() {
+    let test_dir = TestDir::new("foreign");
+    let backup = test_dir.read("backup.db");
+    drop(test_dir.open("other.db"));
     let unreadable =
         [&[][..], b"\x1f\x8b not a database", &[0; 4 * PAGE_BYTES], &backup[..3 * PAGE_BYTES]];
-    let other = folder.read("other.db");
+    let other = test_dir.read("other.db");
     let files = unreadable.map(|bytes| (bytes, "The file does not open"));
     for (bytes, reason) in files.into_iter().chain([(&other[..], "not one of etcd")]) {
-        folder.write(DB, bytes);
+        test_dir.write(DB, bytes);
         for command in COMMANDS {
-            folder.refuses(command, reason);
+            test_dir.fails_with(command, reason);
         }
     }
-    folder.refuses("snapshot status data", "is not a regular file");
+    test_dir.fails_with("snapshot status data", "is not a regular file");
 }
 
 #[test]
 fn a_backup_of_a_newer_release_is_not_restored() {
-    let folder = TestDir::new("newer");
-    folder.succeeds("migrate --data-dir data --target-version 3.8 --force");
-    folder.refuses(COMMANDS[2], "version \"3.8.0\" is not supported");
+    let test_dir = TestDir::new("newer");
+    test_dir.succeeds("migrate --data-dir data --target-version 3.8 --force");
+    test_dir.fails_with(COMMANDS[2], "version \"3.8.0\" is not supported");
 }
 
 #[test]
 fn a_changed_value_is_restored_only_on_request() {
-    let folder = TestDir::new("hash");
-    let mut backup = folder.read("backup.db");
+    let test_dir = TestDir::new("hash");
+    let mut backup = test_dir.read("backup.db");
     let at = position(&backup, b"vvvv");
     backup[at] = b'w';
-    folder.write("backup.db", &backup);
-    let text = folder.refuses("snapshot restore backup.db --data-dir new", "expected sha256");
+    test_dir.write("backup.db", &backup);
+    let text = test_dir.fails_with("snapshot restore backup.db --data-dir new", "expected sha256");
     assert!(text.contains("All rows can be read"), "{text}");
-    folder.succeeds("snapshot restore backup.db --data-dir new --skip-hash-check");
+    test_dir.succeeds("snapshot restore backup.db --data-dir new --skip-hash-check");
 }
 
 #[test]
 fn commands_that_read_a_snapshot_report_a_wrong_hash() {
-    let folder = TestDir::new("wrong-hash");
-    let sound = folder.read("backup.db");
+    let test_dir = TestDir::new("wrong-hash");
+    let intact = test_dir.read("backup.db");
     let flipped = |at: usize| {
-        let mut bytes = sound.clone();
+        let mut bytes = intact.clone();
         bytes[at] ^= 1;
         bytes
     };
-    let last = sound.len() - 1;
+    let last = intact.len() - 1;
     for bytes in [
-        flipped(position(&sound, b"vvvv")),
+        flipped(position(&intact, b"vvvv")),
         flipped(last),
-        sound[..last].to_vec(),
-        [&sound[..], b"\n"].concat(),
+        intact[..last].to_vec(),
+        [&intact[..], b"\n"].concat(),
     ] {
-        folder.write("bad.db", &bytes);
-        folder.refuses("verify bad.db", "the hash at the end of bad.db is wrong");
+        test_dir.write("bad.db", &bytes);
+        test_dir.fails_with("verify bad.db", "the hash at the end of bad.db is wrong");
         for command in [
             "snapshot status bad.db",
             "hashkv bad.db",
             "bbolt check bad.db",
             "dump-db list-bucket bad.db",
         ] {
-            assert!(folder.succeeds(command).contains("snapshot is wrong"), "{command}");
+            assert!(test_dir.succeeds(command).contains("snapshot is wrong"), "{command}");
         }
     }
-    assert!(folder.succeeds("bbolt compact bad.db -o copy.db").contains("snapshot is wrong"));
-    folder.write("bare.db", &sound[..sound.len() - 32]);
-    assert!(folder.succeeds("verify bare.db").contains("needs --skip-hash-check"));
-    folder.write(DB, &[folder.read(DB), vec![0; 32]].concat());
-    folder.succeeds("verify data");
+    assert!(test_dir.succeeds("bbolt compact bad.db -o copy.db").contains("snapshot is wrong"));
+    test_dir.write("bare.db", &intact[..intact.len() - 32]);
+    assert!(test_dir.succeeds("verify bare.db").contains("needs --skip-hash-check"));
+    test_dir.write(DB, &[test_dir.read(DB), vec![0; 32]].concat());
+    test_dir.succeeds("verify data");
 }
 
 #[test]
 fn a_restore_warns_of_the_alarm_nospace_in_its_backup() {
-    let folder = TestDir::new("restored-alarm");
-    folder.change(DB, |backend| {
+    let test_dir = TestDir::new("restored-alarm");
+    test_dir.change(DB, |backend| {
         cluster::Alarms::default().activate(7, AlarmType::Nospace.into(), backend);
     });
-    assert!(folder.succeeds(COMMANDS[2]).contains("contains the alarm NOSPACE"));
+    assert!(test_dir.succeeds(COMMANDS[2]).contains("contains the alarm NOSPACE"));
 }
 
 #[test]
-fn the_rows_on_both_sides_of_a_damaged_page_are_counted() {
-    let folder = TestDir::new("damage");
-    let mut bytes = folder.read("backup.db");
+fn the_rows_on_both_sides_of_a_corrupted_page_are_counted() {
+    let test_dir = TestDir::new("damage");
+    let mut bytes = test_dir.read("backup.db");
     let page_of =
         |number: usize| position(&bytes, format!("key {number:02}").as_bytes()) / PAGE_BYTES;
     let page = page_of(50);
     let lost: Vec<usize> = (0..100).filter(|number| page_of(*number) == page).collect();
     bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
-    folder.write(DB, &bytes);
+    test_dir.write(DB, &bytes);
     let before = lost[0];
     let after = 100 - lost[0] - lost.len();
     let until = 1 + before;
@@ -289,14 +289,14 @@ fn the_rows_on_both_sides_of_a_damaged_page_are_counted() {
         "key: the first {before} rows (up to revision {until}) and the last {after} rows (from revision {since})"
     );
     for command in COMMANDS {
-        assert!(folder.refuses(command, &keys).contains("meta: all 1 rows"));
+        assert!(test_dir.fails_with(command, &keys).contains("meta: all 1 rows"));
     }
 }
 
 #[test]
-fn no_damage_makes_a_command_crash() {
-    let folder = TestDir::new("noise");
-    let intact = folder.read("backup.db");
+fn no_corruption_makes_a_command_crash() {
+    let test_dir = TestDir::new("noise");
+    let intact = test_dir.read("backup.db");
     let mut random = fastrand::Rng::with_seed(1);
     for round in 0..60 {
         let mut bytes = intact.clone();
@@ -306,66 +306,68 @@ fn no_damage_makes_a_command_crash() {
             bytes[random.usize(..intact.len() / PAGE_BYTES) * PAGE_BYTES + random.usize(..span)] =
                 random.u8(..);
         }
-        folder.write(DB, &bytes);
+        test_dir.write(DB, &bytes);
         for command in COMMANDS {
-            let (code, text) = folder.run(command);
+            let (code, text) = test_dir.run(command);
             assert!(matches!(code, Some(0 | 1)), "round {round}: {command}: {code:?} {text}");
         }
-        let _ = fs::remove_dir_all(folder.0.join("new"));
+        let _ = fs::remove_dir_all(test_dir.0.join("new"));
     }
 }
 
 #[test]
 fn a_failed_restore_can_be_repeated() {
-    let folder = TestDir::new("again");
+    let test_dir = TestDir::new("again");
     let restore = "snapshot restore backup.db --data-dir new --wal-dir log";
-    folder
-        .refuses(&format!("{restore} --mark-compacted --bump-revision {}", u64::MAX), "too large");
-    folder.refuses(&format!("{restore} --wal-dir backup.db/log"), "mkdir");
-    folder.succeeds(restore);
+    test_dir.fails_with(
+        &format!("{restore} --mark-compacted --bump-revision {}", u64::MAX),
+        "too large",
+    );
+    test_dir.fails_with(&format!("{restore} --wal-dir backup.db/log"), "mkdir");
+    test_dir.succeeds(restore);
 }
 
 #[test]
 fn a_bump_starts_at_the_compact_revision_if_no_row_has_it() {
-    let folder = TestDir::new("bump");
+    let test_dir = TestDir::new("bump");
     let mark = mvcc::Rev::first_of(500).to_key().to_vec();
-    folder
+    test_dir
         .change(DB, |backend| backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, mark.into()));
-    folder.succeeds(&format!("{} --bump-revision 10 --mark-compacted", COMMANDS[2]));
-    assert!(folder.succeeds("hashkv new/member/snap/db").contains(", 510, 510"));
+    test_dir.succeeds(&format!("{} --bump-revision 10 --mark-compacted", COMMANDS[2]));
+    assert!(test_dir.succeeds("hashkv new/member/snap/db").contains(", 510, 510"));
 }
 
 #[test]
-fn newer_entries_in_the_log_prevent_a_migration() {
-    let folder = TestDir::new("entries");
+fn newer_entries_in_the_wal_prevent_a_migration() {
+    let test_dir = TestDir::new("entries");
     let downgrade_version_test = Some(DowngradeVersionTestRequest { ver: "3.7.0".to_owned() });
-    folder.append_to_wal(&InternalRaftRequest { downgrade_version_test, ..Default::default() });
-    folder.refuses(COMMANDS[4], "WAL contains newer entries");
-    folder.succeeds(&format!("{} --force", COMMANDS[4]));
-    assert!(folder.succeeds(COMMANDS[0]).contains(", 3.6.0"));
+    test_dir.append_to_wal(&InternalRaftRequest { downgrade_version_test, ..Default::default() });
+    test_dir.fails_with(COMMANDS[4], "WAL contains newer entries");
+    test_dir.succeeds(&format!("{} --force", COMMANDS[4]));
+    assert!(test_dir.succeeds(COMMANDS[0]).contains(", 3.6.0"));
 }
 
 #[test]
 fn a_defragmentation_keeps_the_owner_of_the_database() {
-    let folder = TestDir::new("owner");
-    if chown(folder.0.join(DB), Some(1234), Some(5678)).is_err() {
+    let test_dir = TestDir::new("owner");
+    if chown(test_dir.0.join(DB), Some(1234), Some(5678)).is_err() {
         return testkit::skip("only root can give a file to another user");
     }
-    folder.succeeds(COMMANDS[3]);
-    let file = fs::metadata(folder.0.join(DB)).expect("the database");
+    test_dir.succeeds(COMMANDS[3]);
+    let file = fs::metadata(test_dir.0.join(DB)).expect("the database");
     assert_eq!((file.uid(), file.gid(), file.mode() & 0o777), (1234, 5678, 0o600));
 }
 
 #[test]
 fn a_restore_warns_of_writes_that_only_the_wal_has() {
-    let folder = TestDir::new("unapplied");
+    let test_dir = TestDir::new("unapplied");
     let warns = |file: &str, target: &str| {
         let line = format!("snapshot restore {file} --skip-hash-check --data-dir {target}");
-        folder.succeeds(&line).contains("later writes, which are not restored")
+        test_dir.succeeds(&line).contains("later writes, which are not restored")
     };
     assert!(!warns(DB, "complete"));
     let put = api::etcdserverpb::PutRequest { key: "late".into(), ..Default::default() };
-    folder.append_to_wal(&InternalRaftRequest { put: Some(put), ..Default::default() });
+    test_dir.append_to_wal(&InternalRaftRequest { put: Some(put), ..Default::default() });
     assert!(warns(DB, "behind"));
     assert!(!warns("backup.db", "other"));
 }

@@ -23,7 +23,7 @@ pub(crate) fn run(input: &Input, _: Out<'_>) -> Result {
     session.store = session.store.with_work_dir(options.work_dir.clone());
     let result = session.runtime.block_on(async {
         let mut stop = Stop::new()?;
-        Box::pin(backup::follow(&session.store, &options, stop.wait())).await.map_err(explain)
+        Box::pin(backup::follow(&session.store, &options, stop.wait())).await.map_err(with_advice)
     });
     // A thread may still be checking a snapshot, or waiting for a disk that hangs.
     session.runtime.shutdown_background();
@@ -31,14 +31,15 @@ pub(crate) fn run(input: &Input, _: Out<'_>) -> Result {
 }
 
 fn options(input: &Input) -> Result<FollowOptions> {
-    let given_age = |flag| input.changed(flag).then(|| age(input, flag)).transpose();
+    let optional_age =
+        |flag| if input.changed(flag) { age(input, flag).map(Some) } else { Ok(None) };
     let base_interval = age(input, "base-interval")?;
     if base_interval.is_zero() {
         return Err(invalid("base-interval", "it must be greater than 0"));
     }
     // A backup process that does not start backs up nothing, so it rejects only what cannot be
     // meant as days.
-    let retention = input.changed("keep").then(|| retention(input, DAY)).transpose()?;
+    let retention = if input.changed("keep") { Some(retention(input, DAY)?) } else { None };
     if retention.is_none() && input.changed("keep-daily") {
         return Err(invalid("keep-daily", "it needs --keep"));
     }
@@ -59,11 +60,11 @@ fn options(input: &Input) -> Result<FollowOptions> {
         probe_interval: interval(input, "probe-interval")?,
         base_interval,
         idle_interval: age(input, "idle-interval")?,
-        hash_interval: Some(age(input, "hash-interval")?).filter(|it| !it.is_zero()),
+        hash_interval: Some(age(input, "hash-interval")?).filter(|period| !period.is_zero()),
         retention,
         // Merging deletes objects, which the credentials of a backup process without retention need
         // not allow.
-        merge_after: given_age("merge-after")?.or(retention.map(|_| MERGE_AFTER)),
+        merge_after: optional_age("merge-after")?.or(retention.map(|_| MERGE_AFTER)),
         metrics_addresses: urls.iter().map(|url| metrics_address(url)).collect::<Result<_>>()?,
         endpoints: endpoints(input).into_iter().map(endpoint).collect(),
         work_dir: work_dir(input),
@@ -80,7 +81,7 @@ fn metrics_address(url: &str) -> Result<String> {
 }
 
 /// Adds the cause and the next step to errors returned by the cluster.
-fn explain(error: Error) -> Failure {
+fn with_advice(error: Error) -> Failure {
     let advice = match &error {
         Error::Cluster(error) if error.is(EtcdError::UserEmpty) => {
             "The cluster has authentication enabled, and the follower has no credentials. Start it again with --user or \
@@ -128,22 +129,27 @@ fn connection(input: &Input) -> Result<impl Fn(Vec<String>) -> Config> {
     tls.as_ref().map(Tls::check).transpose()?;
     let user = input.text("user");
     let password = input.text("password");
-    let login = match user.split_once(':') {
+    let credentials = match user.split_once(':') {
         _ if user.is_empty() => None,
         _ if !password.is_empty() => Some((user, password)),
         Some((name, password)) => Some((name.to_owned(), password.to_owned())),
         None => Some((user, stdio::prompt::ask("Password: ")?)),
     };
     Ok(move |endpoints| {
-        let config = Config::new(endpoints)
+        let mut config = Config::new(endpoints)
             .dial_timeout(timeout)
             .timeout(timeout)
             .keep_alive(ping_time, ping_timeout)
             // Timestamps are imprecise while the backup process is disconnected, so it reconnects
             // sooner than other clients.
             .reconnect_wait(Duration::from_millis(50), Duration::from_millis(500));
-        let config = tls.iter().cloned().fold(config, Config::tls);
-        login.iter().fold(config, |config, (name, password)| config.user(name, password))
+        if let Some(tls) = &tls {
+            config = config.tls(tls.clone());
+        }
+        if let Some((name, password)) = &credentials {
+            config = config.user(name, password);
+        }
+        config
     })
 }
 

@@ -30,9 +30,9 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let target = session.resolve(&catalog, at)?;
     let restore = session.wait(PrefixRestore::prepare(&session.store, &target, &options))?;
     let report = |difference: &Difference| write_difference(&session, out, difference);
-    let (compared, counts) = if input.bool("apply") {
+    let (previewed_revision, counts) = if input.bool("apply") {
         let applied = session.runtime.block_on(restore.apply(previewed, report));
-        (None, applied.map_err(|error| explain(&session, &restore, &error))?)
+        (None, applied.map_err(|error| with_no_space_causes(&session, &restore, &error))?)
     } else {
         let (revision, counts) = session.wait(restore.preview(report))?;
         (Some(revision), counts)
@@ -44,11 +44,15 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             &[("keys", counts.skipped.into())],
         );
     }
-    write_summary(&session, out, (target.timeline.id.number, target.revision), compared, counts)
+    write_summary(&session, out, &target, previewed_revision, counts)
 }
 
 /// Extends an out-of-space error with what is full, and on which member.
-fn explain(session: &Session<'_>, restore: &PrefixRestore<'_>, error: &backup::Error) -> Failure {
+fn with_no_space_causes(
+    session: &Session<'_>,
+    restore: &PrefixRestore<'_>,
+    error: &backup::Error,
+) -> Failure {
     let mut failure = Failure::from(error);
     if matches!(error, backup::Error::NoSpace(_)) {
         for cause in session.runtime.block_on(doctor::no_space_causes(restore.client())) {
@@ -85,7 +89,7 @@ fn previewed(input: &Input) -> Result<Option<i64>> {
 fn write_difference(
     session: &Session<'_>,
     out: Out<'_>,
-    Difference { action, live, wanted, .. }: &Difference,
+    Difference { action, live, desired, .. }: &Difference,
 ) -> io::Result<()> {
     let input = session.input;
     let action = match action {
@@ -95,32 +99,35 @@ fn write_difference(
         Action::Skip => "SKIP",
     };
     if session.is_json {
-        let [from, to] = [live, wanted].map(|kv| kv.as_ref().map(|kv| kv_json(input, kv)));
+        let [from, to] = [live, desired].map(|kv| kv.as_ref().map(|kv| kv_json(input, kv)));
         return writeln!(out, "{}", json!({ "action": action, "from": from, "to": to }));
     }
-    let mut sides = Vec::from_iter(live.iter().chain(wanted).map(|kv| kv_text(input, kv)));
+    let mut sides = Vec::from_iter(live.iter().chain(desired).map(|kv| kv_text(input, kv)));
     sides.dedup();
     writeln!(out, "{action} {}", sides.join(" -> "))
 }
 
-/// `compared` is the cluster's revision after a preview, and `None` after the keys were written.
+/// `previewed_revision` is the cluster's revision after a preview, and `None` after the keys were
+/// written.
 fn write_summary(
     session: &Session<'_>,
     out: Out<'_>,
-    (timeline, revision): (u64, i64),
-    compared: Option<i64>,
+    target: &backup::Target<'_>,
+    previewed_revision: Option<i64>,
     counts: Counts,
 ) -> Result {
+    let timeline = target.timeline.id.number;
+    let revision = target.revision;
     let Counts { put, changed, deleted, skipped } = counts;
-    let flags = compared.map(|compared| {
-        format!("--timeline {timeline} --at {revision} --previewed-revision {compared} --apply")
+    let flags = previewed_revision.map(|previewed_revision| {
+        format!("--timeline {timeline} --at {revision} --previewed-revision {previewed_revision} --apply")
     });
     if session.is_json {
         let summary = json!({
-            "applied": compared.is_none(),
+            "applied": previewed_revision.is_none(),
             "timeline": timeline,
             "revision": revision,
-            "previewed_revision": compared,
+            "previewed_revision": previewed_revision,
             "apply_flags": flags,
             "put": put,
             "changed": changed,

@@ -17,19 +17,19 @@ use platform::{Disk, OsDisk};
 use serde_json::json;
 use stdio::stop::Stop;
 
-use super::{Session, warn_of_abandoned};
-use crate::command::restore::refuse_newer_release;
+use super::{Session, warn_if_diverged};
+use crate::command::restore::reject_newer_release;
 use crate::command::{Out, path_flag};
 use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::progress;
 
-const RESTORE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore STORE --data-dir NEW-DIR` makes a new data directory, \
+const RESTORE_ADVICE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore STORE --data-dir NEW-DIR` makes a new data directory, \
     without the writes that the backup lacks.";
 /// The quarantine directory for the replaced database, shared with self-healing.
-const ASIDE: &str = "member/damaged/snap";
+const QUARANTINE_DIR: &str = "member/damaged/snap";
 /// How many records a compaction removes in one commit.
-const COMPACTION_ROWS: usize = 10_000;
+const COMPACTION_BATCH_LIMIT: usize = 10_000;
 
 /// The files of the member.
 struct Member {
@@ -64,7 +64,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         (_, true) => writeln!(
             out,
             "Rebuilt the database from the backup and the log. Start the member. The old file, if there was one, is now \
-             {dir}/{ASIDE}/db; delete it when you have checked the data."
+             {dir}/{QUARANTINE_DIR}/db; delete it when you have checked the data."
         ),
     }?;
     Ok(())
@@ -80,62 +80,69 @@ struct Repaired {
 
 fn repair(session: &Session<'_>, member: &Member) -> Result<Repaired> {
     let catalog = session.catalog()?;
-    warn_of_abandoned(&catalog);
+    warn_if_diverged(&catalog);
     let target =
         session.wait(backup::resolve(&session.store, &catalog, Point::Latest, Duration::ZERO))?;
-    let theirs = target.timeline.id.cluster;
-    let own = member.ids.cluster_id;
-    if theirs != own {
-        let message = format!("the backup is of the cluster {theirs:x}, and the member of {own:x}");
+    let backup_cluster_id = target.timeline.id.cluster;
+    let member_cluster_id = member.ids.cluster_id;
+    if backup_cluster_id != member_cluster_id {
+        let message = format!(
+            "the backup is of the cluster {backup_cluster_id:x}, and the member of {member_cluster_id:x}"
+        );
         return Err(Failure::new(message).with_advice(
             "Check the store, --data-dir and --wal-dir, or choose a timeline with --timeline.",
         ));
     }
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
-    let mut draft_of = |target: &Target<'_>| {
-        let draft = TempDatabase::in_place_of_any(&member.data_dir)?;
-        session.wait_or_stop(&mut stop, backup::rebuild(&session.store, target, &draft.0))?;
-        let database = Database::open(&draft.0, LockTimeout::of(session.input))?;
-        refuse_newer_release(&database.backend.reader())?;
-        Ok::<_, Failure>((database, draft))
+    let mut rebuild_temp_db = |target: &Target<'_>| {
+        let temp_db = TempDatabase::replacing_stale(&member.data_dir)?;
+        session.wait_or_stop(&mut stop, backup::rebuild(&session.store, target, &temp_db.0))?;
+        let database = Database::open(&temp_db.0, LockTimeout::of(session.input))?;
+        reject_newer_release(&database.backend.reader())?;
+        Ok::<_, Failure>((database, temp_db))
     };
     let mut pages = 0;
     if let Some(file) = member.file.as_ref().filter(|file| file.is_sealed()) {
-        let (mut donor, _draft) = draft_of(&target)?;
-        pages = progress::step("mending pages", || repair_pages(file, &mut donor))?;
+        let (mut source, _temp_db) = rebuild_temp_db(&target)?;
+        pages = progress::step("mending pages", || repair_pages(file, &mut source))?;
         if member.is_intact() {
             return Ok(Repaired { pages, is_rebuilt: false });
         }
     }
-    let (base, draft) = draft_of(&target.newest_base())?;
+    let (base, temp_db) = rebuild_temp_db(&target.newest_base())?;
     let rebuilt = progress::step("applying the log to a base", || replay::catch_up(base, member));
-    let _locked = rebuilt.map_err(|failure| failure.with_advice(RESTORE))?;
-    member.install(&draft)?;
+    let _locked = rebuilt.map_err(|failure| failure.with_advice(RESTORE_ADVICE))?;
+    member.install(&temp_db)?;
     Ok(Repaired { pages, is_rebuilt: true })
 }
 
-/// Repairs the pages that the donor has records for. The donor is compacted in the same steps as
+/// Repairs the pages that `source` has records for. It is compacted in the same steps as
 /// the member, since only identical records reproduce a page's checksum.
-fn repair_pages(file: &ReadTx, donor: &mut Database) -> Result<usize> {
-    let mut mender = Mender::new(file.clone());
-    let damaged = mender.holes().len();
-    let (mut store, _) = Store::restore(&mut donor.backend)?;
-    let mark = |key| Some(Rev::from_key(file.get(Bucket::Meta.name(), key).ok()??)?.0.main);
-    for revision in [None, mark(mvcc::FINISHED_COMPACT_KEY), mark(mvcc::SCHEDULED_COMPACT_KEY)] {
-        if revision.is_some_and(|revision| store.compact(&mut donor.backend, revision).is_ok()) {
-            while store.compaction_step(&mut donor.backend, COMPACTION_ROWS)?
+fn repair_pages(file: &ReadTx, source: &mut Database) -> Result<usize> {
+    let mut repairer = Mender::new(file.clone());
+    let corrupted_pages = repairer.holes().len();
+    let (mut store, _) = Store::restore(&mut source.backend)?;
+    let stored_revision =
+        |key| Some(Rev::from_key(file.get(Bucket::Meta.name(), key).ok()??)?.0.main);
+    for revision in [
+        None,
+        stored_revision(mvcc::FINISHED_COMPACT_KEY),
+        stored_revision(mvcc::SCHEDULED_COMPACT_KEY),
+    ] {
+        if revision.is_some_and(|revision| store.compact(&mut source.backend, revision).is_ok()) {
+            while store.compaction_step(&mut source.backend, COMPACTION_BATCH_LIMIT)?
                 != CompactionProgress::Idle
             {
-                donor.commit()?;
+                source.commit()?;
             }
         }
-        let rows = donor.backend.reader();
-        mender.mend(|question| Some(rows.rows_for(&question)))?;
-        if mender.holes().is_empty() {
+        let rows = source.backend.reader();
+        repairer.mend(|request| Some(rows.rows_for(&request)))?;
+        if repairer.holes().is_empty() {
             break;
         }
     }
-    Ok(damaged - mender.holes().len())
+    Ok(corrupted_pages - repairer.holes().len())
 }
 
 impl Member {
@@ -146,7 +153,7 @@ impl Member {
         if data_dir.is_file() || !wal::exists(&OsDisk, &wal_dir)? {
             let advice = "Check --data-dir, and pass --wal-dir if the member has that flag. A lost log cannot be repaired.";
             let failure = Failure::new(format!("there is no log in {}", wal_dir.display()));
-            return Err(failure.with_advice(advice).with_advice(RESTORE));
+            return Err(failure.with_advice(advice).with_advice(RESTORE_ADVICE));
         }
         let file =
             database::open_for_repair(&database::db_path(&data_dir), LockTimeout::of(input))?;
@@ -155,7 +162,8 @@ impl Member {
             Ok((wal::open_for_read(&OsDisk, &wal_dir, &snapshot)?.metadata, snapshot.index))
         });
         let (ids, snapshot_index) = read.map_err(|error| {
-            Failure::new(format!("a backup cannot repair the log: {error}")).with_advice(RESTORE)
+            Failure::new(format!("a backup cannot repair the log: {error}"))
+                .with_advice(RESTORE_ADVICE)
         })?;
         Ok(Self { data_dir, wal_dir, ids, snapshot_index, file })
     }
@@ -168,7 +176,7 @@ impl Member {
                 database::snap_dir(&self.data_dir).join(name).exists()
             };
             (index >= self.snapshot_index || has_snapshot())
-                && crate::damage::find(file, bolt::Scope::Buckets).is_empty()
+                && crate::corruption::find(file, bolt::Scope::Buckets).is_empty()
         })
     }
 
@@ -178,32 +186,35 @@ impl Member {
     }
 
     /// Replaces the database with the rebuilt one, and quarantines the old file.
-    fn install(&self, draft: &TempDatabase) -> Result {
+    fn install(&self, temp_db: &TempDatabase) -> Result {
         let path = database::db_path(&self.data_dir);
         let dir = database::snap_dir(&self.data_dir);
-        let owned = fs::metadata(&dir).map_err(Failure::disk("stat", &dir))?;
-        let keep_owner =
-            |path: &Path| platform::keep_owner(path, &owned).map_err(Failure::disk("chown", path));
-        keep_owner(&draft.0)?;
+        let dir_metadata = fs::metadata(&dir).map_err(Failure::disk("stat", &dir))?;
+        let keep_owner = |path: &Path| {
+            platform::keep_owner(path, &dir_metadata).map_err(Failure::disk("chown", path))
+        };
+        keep_owner(&temp_db.0)?;
         if path.exists() {
-            let aside = self.data_dir.join(ASIDE);
-            OsDisk.create_dir_all(&aside, 0o700).map_err(Failure::disk("mkdir", &aside))?;
-            aside.ancestors().take(2).try_for_each(keep_owner)?;
-            fs::rename(&path, aside.join("db")).map_err(Failure::disk("rename", &path))?;
+            let quarantine_dir = self.data_dir.join(QUARANTINE_DIR);
+            OsDisk
+                .create_dir_all(&quarantine_dir, 0o700)
+                .map_err(Failure::disk("mkdir", &quarantine_dir))?;
+            quarantine_dir.ancestors().take(2).try_for_each(keep_owner)?;
+            fs::rename(&path, quarantine_dir.join("db")).map_err(Failure::disk("rename", &path))?;
         }
-        fs::rename(&draft.0, &path).map_err(Failure::disk("rename", &draft.0))?;
+        fs::rename(&temp_db.0, &path).map_err(Failure::disk("rename", &temp_db.0))?;
         OsDisk.sync_dir(&dir).map_err(Failure::disk("sync", &dir))
     }
 }
 
 impl TempDatabase {
-    fn in_place_of_any(data_dir: &Path) -> Result<Self> {
+    fn replacing_stale(data_dir: &Path) -> Result<Self> {
         let dir = database::snap_dir(data_dir);
         OsDisk.create_dir_all(&dir, 0o700).map_err(Failure::disk("mkdir", &dir))?;
         // A member also removes a file of this name at startup.
-        let draft = || Self(dir.join("db.tmp.repair"));
-        drop(draft());
-        Ok(draft())
+        let temp_db = || Self(dir.join("db.tmp.repair"));
+        drop(temp_db());
+        Ok(temp_db())
     }
 }
 

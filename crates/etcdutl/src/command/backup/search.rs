@@ -50,11 +50,11 @@ fn write_history(
     from: Point,
     to: Point,
 ) -> Result {
-    let time = |point, open| if let Point::Time(time) = point { time } else { open };
-    let number = |point, open| match point {
+    let time = |point, unbounded| if let Point::Time(time) = point { time } else { unbounded };
+    let number = |point, unbounded| match point {
         Point::Latest => timeline.end().revision,
         Point::Revision(revision) => revision,
-        Point::Now | Point::Time(_) => open,
+        Point::Now | Point::Time(_) => unbounded,
     };
     let since = time(from, Nanos::MIN);
     let until = time(to, Nanos::MAX);
@@ -71,7 +71,10 @@ fn write_history(
     let filter = filter(session.input);
     let mut revisions = Revisions::new(&session.store, timeline, first..=last);
     while let Some(batch) = session.runtime.block_on(revisions.next()).map_err(suggest_from)? {
-        for revision in batch.iter().filter(|it| it.latest >= since && it.earliest <= until) {
+        for revision in batch
+            .iter()
+            .filter(|candidate| candidate.latest >= since && candidate.earliest <= until)
+        {
             for change in revision.changes.iter().filter(|change| filter.matches(&change.kv.key)) {
                 writeln!(out, "{}", change_line(session, timeline, revision, change))?;
             }
@@ -82,7 +85,7 @@ fn write_history(
 
 fn suggest_from(error: Error) -> Failure {
     match error {
-        Error::Key(_) | Error::Missing(_) | Error::Damaged(..) => Failure::from(error).with_advice(
+        Error::Key(_) | Error::Missing(_) | Error::Corrupted(..) => Failure::from(error).with_advice(
             "To search only later revisions, pass --from. `etcdutl backup list STORE` shows the revision and the keys of each base.",
         ),
         error => error.into(),
@@ -110,8 +113,9 @@ fn change_line(
         });
         return line.to_string();
     }
-    let what = if change.is_delete { gotext::quote(&kv.key) } else { kv_text(session.input, kv) };
-    format!("{number} {earliest} {latest} {kind} {what}")
+    let details =
+        if change.is_delete { gotext::quote(&kv.key) } else { kv_text(session.input, kv) };
+    format!("{number} {earliest} {latest} {kind} {details}")
 }
 
 pub(crate) fn get(input: &Input, out: Out<'_>) -> Result {
@@ -144,7 +148,10 @@ pub(crate) fn diff(input: &Input, out: Out<'_>) -> Result {
     for key in BTreeSet::from_iter(from.keys().chain(to.keys())) {
         let old = from.get(key);
         let new = to.get(key);
-        if old.zip(new).is_some_and(|(old, new)| old.value == new.value && old.lease == new.lease) {
+        if let (Some(old), Some(new)) = (old, new)
+            && old.value == new.value
+            && old.lease == new.lease
+        {
             continue;
         }
         if session.is_json {

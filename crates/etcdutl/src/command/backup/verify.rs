@@ -6,13 +6,13 @@ use backup::{Catalog, Error, Point, Restored, format_time};
 use cobra::Input;
 use serde_json::json;
 
-use super::upkeep::fail_for_problems;
+use super::maintenance::fail_for_problems;
 use super::{Session, invalid, point, work_dir};
 use crate::command::Out;
 use crate::failure::{Failure, Result};
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
-    let at = input.bool("restore").then(|| point(input, "at")).transpose()?;
+    let at = if input.bool("restore") { Some(point(input, "at")?) } else { None };
     if at.is_none() && input.changed("at") {
         return Err(invalid("at", "it needs --restore"));
     }
@@ -32,24 +32,24 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
         let verified =
             session.wait(backup::verify(&session.store, timeline, &work_dir(session.input)))?;
         problems.extend(verified.problems);
-        bases += verified.sealed_bases;
-        segments += verified.sealed_segments;
+        bases += verified.undecrypted_bases;
+        segments += verified.undecrypted_segments;
     }
-    let (disputes, losses): (Vec<_>, Vec<_>) =
-        problems.into_iter().partition(|it| matches!(it, Error::Disputed(_)));
-    let disputes = String::from_iter(disputes.iter().map(|problem| format!("\n  {problem}")));
-    let lost = fail_for_problems(catalog, &losses);
-    if !disputes.is_empty() {
-        let failure = Failure::new(format!("the backup has data from a damaged member:{disputes}")).with_advice(
+    let (mismatches, losses): (Vec<_>, Vec<_>) =
+        problems.into_iter().partition(|error| matches!(error, Error::Inconsistent(_)));
+    let mismatches = String::from_iter(mismatches.iter().map(|problem| format!("\n  {problem}")));
+    let loss_result = fail_for_problems(catalog, &losses);
+    if !mismatches.is_empty() {
+        let failure = Failure::new(format!("the backup has data from a damaged member:{mismatches}")).with_advice(
             "Find the member with `etcdctl endpoint hashkv --cluster`, and replace it. Check a point with \
              `etcdutl backup verify STORE --restore --at POINT` before you rely on it.",
         );
-        return Err(lost
-            .err()
-            .into_iter()
-            .fold(failure, |all, lost| all.with_advice(&lost.message)));
+        return Err(match loss_result {
+            Ok(()) => failure,
+            Err(loss) => failure.with_advice(&loss.message),
+        });
     }
-    lost?;
+    loss_result?;
     check_identity(session, catalog)?;
     let revision = session
         .wait(backup::resolve(&session.store, catalog, Point::Latest, Duration::ZERO))?
@@ -72,12 +72,14 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
 /// A key that cannot decrypt the latest base snapshot would fail when a restore is needed.
 fn check_identity(session: &Session<'_>, catalog: &Catalog) -> Result {
     let newest = catalog.timelines.iter().flat_map(|timeline| &timeline.bases).next_back();
-    let sealed = newest.filter(|base| !session.store.encryption().can_read(&base.recipients));
+    let undecryptable =
+        newest.filter(|base| !session.store.encryption().can_read(&base.recipients));
     if !session.input.changed("identity") {
         return Ok(());
     }
-    let Some(base) = sealed else { return Ok(()) };
-    let keys = Vec::from_iter(base.recipients.iter().map(|it| format!("{}...", it.escape_debug())));
+    let Some(base) = undecryptable else { return Ok(()) };
+    let keys =
+        Vec::from_iter(base.recipients.iter().map(|label| format!("{}...", label.escape_debug())));
     let problem = format!(
         "no key in --identity fits the newest base, which is encrypted to {}",
         keys.join(" ")
@@ -96,8 +98,8 @@ fn restore(session: &Session<'_>, catalog: &Catalog, at: Point, out: Out<'_>) ->
     let base = format_time(base);
     let last_compared = matched.last().map(|hash| hash.revision);
     if session.is_json {
-        let hashes = Vec::from_iter(matched.iter().map(|it| {
-            json!({ "revision": it.revision, "compact_revision": it.compact_revision, "hash": it.hash, "members": it.members })
+        let hashes = Vec::from_iter(matched.iter().map(|recorded| {
+            json!({ "revision": recorded.revision, "compact_revision": recorded.compact_revision, "hash": recorded.hash, "members": recorded.members })
         }));
         let result = json!({ "timeline": timeline, "revision": revision, "base": base, "matched_hashes": hashes });
         return Ok(writeln!(out, "{result}")?);

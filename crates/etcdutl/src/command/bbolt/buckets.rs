@@ -7,7 +7,7 @@ use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use super::encoding::Encoding;
 use super::open;
 use crate::command::Out;
-use crate::damage::explain;
+use crate::corruption::explain;
 use crate::failure::{Failure, Result};
 use crate::rows::{self, Direction};
 

@@ -8,7 +8,7 @@ use cobra::Input;
 
 use crate::command::Out;
 use crate::failure::{Failure, Result};
-use crate::{damage, snapshot_file};
+use crate::{corruption, snapshot_file};
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let file = super::open(input)?;
@@ -20,15 +20,15 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             return Err(Failure::new(format!("page ID ({page}) out of range [2, {page_count})")));
         }
     };
-    let damages = damage::find(&file, scope);
-    if damages.is_empty() {
-        snapshot_file::warn_of_wrong_hash(super::source(input)?);
+    let errors = corruption::find(&file, scope);
+    if errors.is_empty() {
+        snapshot_file::warn_if_hash_mismatch(super::source(input)?);
         return Ok(writeln!(out, "OK")?);
     }
-    for damage in &damages {
-        writeln!(out, "page {}: {}", damage.page, damage.what)?;
+    for error in &errors {
+        writeln!(out, "page {}: {}", error.page, error.what)?;
     }
-    writeln!(out, "{} errors found", damages.len())?;
+    writeln!(out, "{} errors found", errors.len())?;
     Err(Failure::new("the database is damaged").with_advice(
         "Use a backup or the database of another member. If there is none, `etcdutl verify FILE` prints the commands that keep the most rows.",
     ))

@@ -11,7 +11,7 @@ use platform::OsDisk;
 use super::output_file::OutputFile;
 use crate::command::{Out, limit_flag};
 use crate::failure::{Failure, Result};
-use crate::{damage, database, log, progress, salvage, snapshot_file};
+use crate::{corruption, database, log, progress, salvage, snapshot_file};
 
 /// bbolt's tool fills the pages of the copy completely.
 const FILL_PERCENT: f64 = 1.0;
@@ -25,17 +25,17 @@ const LOSES_ROWS: &str = "A copy would not have all rows. `etcdutl bbolt surgery
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let source = super::open(input)?;
     // The copy has no hash, so nothing would reveal the mismatch later.
-    snapshot_file::warn_of_wrong_hash(super::source(input)?);
+    snapshot_file::warn_if_hash_mismatch(super::source(input)?);
     let output = OutputFile::create(input)?;
-    if let Some(damage) = damage::find(&source, Scope::Buckets).first() {
+    if let Some(error) = corruption::find(&source, Scope::Buckets).first() {
         let file = super::open_raw(input)?;
         let salvage = salvage::plan_for_any(&file);
         if !salvage.is_lossless() {
-            return Err(Failure::from(damage).with_advice(LOSES_ROWS));
+            return Err(Failure::from(error).with_advice(LOSES_ROWS));
         }
         log::warn(
             "the file is damaged, but all its rows were found",
-            &[("error", damage.to_string().into())],
+            &[("error", error.to_string().into())],
         );
         write(&output, source.page_size(), |copy| salvage.write(copy, FILL_PERCENT))?;
     } else {
@@ -44,7 +44,9 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             bolt::compact_with_fill(&source, copy, tx_bytes_max, FILL_PERCENT)
         })?;
     }
-    let size = |path| fs::metadata(path).map(|it| it.len()).map_err(Failure::disk("stat", path));
+    let size = |path| {
+        fs::metadata(path).map(|metadata| metadata.len()).map_err(Failure::disk("stat", path))
+    };
     let before = size(source.path())?;
     let after = size(&output.partial)?;
     if input.bool("no-sync") {
@@ -80,16 +82,17 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
     // The copy takes the place of a member's database, and that member is rarely the user who runs
     // this.
     let source = super::source(input)?;
-    let kept = fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial, &old));
-    snapshot_file::warn_of_wrong_hash(source);
-    database::warn_of_lost_owner(kept, "the copy");
+    let chown_result =
+        fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial, &old));
+    snapshot_file::warn_if_hash_mismatch(source);
+    database::warn_if_chown_failed(chown_result, "the copy");
     output.publish_durably()?;
-    let verdict = if salvage.is_lossless() {
+    let summary = if salvage.is_lossless() {
         "None is lost."
     } else {
         "The lines above name what may be lost."
     };
-    Ok(writeln!(out, "The copy has {rows} rows. {verdict}")?)
+    Ok(writeln!(out, "The copy has {rows} rows. {summary}")?)
 }
 
 fn write<T>(

@@ -38,26 +38,32 @@ pub(super) fn warn(input: &Input, source: &RawFile, copy: &Path) {
     }
 }
 
+/// Consecutive records that the copy lacks.
+struct MissingRun<'a> {
+    first: &'a [u8],
+    last: &'a [u8],
+    count: u64,
+}
+
 fn missing_runs(bucket: &SalvagedBucket<'_>, copy: Option<&bolt::ReadTx>) -> Vec<String> {
     let path = bucket.path();
     let root = copy.and_then(|copy| copy.root().ok());
     let copied = path.iter().fold(root, |outer, name| outer?.bucket(name).ok()?);
-    // The first key, the last key and the length of each run.
-    let mut runs: Vec<(&[u8], &[u8], u64)> = Vec::new();
+    let mut runs: Vec<MissingRun<'_>> = Vec::new();
     let mut follows_missing = false;
     for (key, _) in bucket.rows() {
         let is_missing = copied.is_none_or(|copied| !matches!(copied.get(key), Ok(Some(_))));
         match runs.last_mut() {
             _ if !is_missing => {}
-            Some((_, last, count)) if follows_missing && *last < key => {
+            Some(MissingRun { last, count, .. }) if follows_missing && *last < key => {
                 *last = key;
                 *count += 1;
             }
-            _ => runs.push((key, key, 1)),
+            _ => runs.push(MissingRun { first: key, last: key, count: 1 }),
         }
         follows_missing = is_missing;
     }
-    let describe = |(first, last, count)| {
+    let describe = |MissingRun { first, last, count }| {
         let [first, last] = [first, last].map(|key| salvage::key_name(path, key));
         format!("lacks {count} {}, from {first} to {last}", salvage::rows_name(path))
     };

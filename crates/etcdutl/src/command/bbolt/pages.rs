@@ -129,7 +129,7 @@ pub(crate) fn item(input: &Input, out: Out<'_>) -> Result {
     let page = file.page(id)?;
     let kind = page.header.kind();
     let count = page.header.count;
-    let expected = |what| Failure::new(format!("leafPageElement: expected {what}"));
+    let expected = |details| Failure::new(format!("leafPageElement: expected {details}"));
     if kind != PageKind::Leaf {
         return Err(expected(format!("page type of 'leaf', but got '{kind}'")));
     }
@@ -156,16 +156,17 @@ pub(crate) fn dump(input: &Input, out: Out<'_>) -> Result {
 /// Writes a hex dump, with a star for each run of repeated lines. The last line is always written.
 fn write_hex(page: &[u8], offset: u64, out: Out<'_>) -> Result {
     let (lines, _) = page.as_chunks::<HEX_LINE_BYTES>();
-    let is_repeated = |at: usize| at > 0 && at + 1 < lines.len() && lines[at] == lines[at - 1];
-    for (at, line) in lines.iter().enumerate() {
-        let address = offset + (at * HEX_LINE_BYTES) as u64;
-        if !is_repeated(at) {
+    let is_repeated =
+        |index: usize| index > 0 && index + 1 < lines.len() && lines[index] == lines[index - 1];
+    for (index, line) in lines.iter().enumerate() {
+        let address = offset + (index * HEX_LINE_BYTES) as u64;
+        if !is_repeated(index) {
             write!(out, "{address:07x}")?;
             for [high, low] in line.as_chunks().0 {
                 write!(out, " {high:02x}{low:02x}")?;
             }
             writeln!(out)?;
-        } else if !is_repeated(at - 1) {
+        } else if !is_repeated(index - 1) {
             writeln!(out, "{address:07x} *")?;
         }
     }
@@ -173,8 +174,8 @@ fn write_hex(page: &[u8], offset: u64, out: Out<'_>) -> Result {
 }
 
 fn write_separated(ids: &[u64], out: Out<'_>, write: impl Fn(u64, Out<'_>) -> Result) -> Result {
-    for (at, id) in ids.iter().enumerate() {
-        if at > 0 {
+    for (index, id) in ids.iter().enumerate() {
+        if index > 0 {
             writeln!(out, "{SEPARATOR}")?;
         }
         write(*id, out)?;
@@ -184,9 +185,9 @@ fn write_separated(ids: &[u64], out: Out<'_>, write: impl Fn(u64, Out<'_>) -> Re
 
 /// The arguments after the file.
 fn numbers(input: &Input) -> Result<Vec<u64>> {
-    input.args[1..].iter().map(|word| number(word)).collect()
+    input.args[1..].iter().map(|arg| number(arg)).collect()
 }
 
-fn number(word: &[u8]) -> Result<u64> {
-    Ok(gotext::parse_uint(&String::from_utf8_lossy(word), 10)?)
+fn number(arg: &[u8]) -> Result<u64> {
+    Ok(gotext::parse_uint(&String::from_utf8_lossy(arg), 10)?)
 }

@@ -7,7 +7,7 @@ use gotext::json::{self, Style};
 use super::open;
 use crate::command::Out;
 use crate::failure::Result;
-use crate::{damage, progress};
+use crate::{corruption, progress};
 
 pub(crate) fn info(input: &Input, out: Out<'_>) -> Result {
     Ok(writeln!(out, "Page Size: {}", open(input)?.page_size())?)
@@ -33,20 +33,20 @@ pub(crate) fn stats(input: &Input, out: Out<'_>) -> Result {
     writeln!(out, "Page size utilization")?;
     for (kind, counts) in kinds {
         let allocated = (counts.pages + counts.overflow) * u64::from(file.page_size());
-        let used = share(counts.used_bytes, allocated);
+        let used = with_percentage(counts.used_bytes, allocated);
         writeln!(out, "\tBytes allocated for physical {kind} pages: {allocated}")?;
         writeln!(out, "\tBytes actually used for {kind} data: {used}")?;
     }
     writeln!(out, "Bucket statistics")?;
     writeln!(out, "\tTotal number of buckets: {buckets}")?;
-    writeln!(out, "\tTotal number on inlined buckets: {}", share(inline.pages, buckets))?;
-    let used = share(inline.used_bytes, leaves.used_bytes);
+    writeln!(out, "\tTotal number on inlined buckets: {}", with_percentage(inline.pages, buckets))?;
+    let used = with_percentage(inline.used_bytes, leaves.used_bytes);
     Ok(writeln!(out, "\tBytes used for inlined buckets: {used}")?)
 }
 
 /// A number with its percentage, which has the precision of bbolt's.
-fn share(part: u64, whole: u64) -> String {
-    let percent = if whole == 0 { 0.0 } else { part as f32 * 100.0 / whole as f32 };
+fn with_percentage(part: u64, total: u64) -> String {
+    let percent = if total == 0 { 0.0 } else { part as f32 * 100.0 / total as f32 };
     format!("{part} ({}%)", percent as u64)
 }
 
@@ -80,5 +80,5 @@ fn json_string(name: &[u8]) -> String {
 }
 
 fn measure(file: &ReadTx) -> Result<BucketStats<'_>> {
-    progress::step("counting the pages", || bolt::stats(file)).map_err(damage::explain)
+    progress::step("counting the pages", || bolt::stats(file)).map_err(corruption::explain)
 }

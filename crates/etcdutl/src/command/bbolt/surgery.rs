@@ -14,12 +14,12 @@ use super::output_file::write_patched;
 use super::{open, open_raw};
 use crate::command::{Out, advice};
 use crate::failure::{Failure, Result};
-use crate::{damage, progress};
+use crate::{corruption, progress};
 
 const ABANDON_ADVICE: &str =
     "Please consider executing `etcdutl bbolt surgery freelist abandon ...`";
 
-const UNSEALED: &str = "WARNING: The copy has no checksums, so any damage that is left in it now counts as data. \
+const NO_CHECKSUMS_WARNING: &str = "WARNING: The copy has no checksums, so any damage that is left in it now counts as data. \
     `etcdutl verify FILE` lists that damage.";
 
 pub(crate) fn revert_meta_page(input: &Input, out: Out<'_>) -> Result {
@@ -41,7 +41,7 @@ pub(crate) fn copy_page(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
     let patch = surgery::copy_page(&file, from, to)
         .map_err(Failure::context("copy-page command failed"))?;
-    write_unsealed(input, &file, patch, out)?;
+    write_without_checksums(input, &file, patch, out)?;
     if file.has_freelist() {
         writeln!(out, "WARNING: the free list might have changed.\n{ABANDON_ADVICE}")?;
     }
@@ -63,7 +63,7 @@ pub(crate) fn clear_page(input: &Input, out: Out<'_>) -> Result {
 
 fn is_corrupted_tree_page(input: &Input, id: u64) -> bool {
     let Ok(tree) = open(input) else { return false };
-    damage::find(&tree, Scope::Buckets).iter().any(|damage| damage.page == id)
+    corruption::find(&tree, Scope::Buckets).iter().any(|error| error.page == id)
 }
 
 pub(crate) fn clear_page_elements(input: &Input, out: Out<'_>) -> Result {
@@ -114,7 +114,7 @@ fn row_range(start: i64, end: i64, count: i64) -> Result<Range<usize>> {
 }
 
 fn write_cleared(input: &Input, file: &RawFile, cleared: Cleared, out: Out<'_>) -> Result {
-    write_unsealed(input, file, cleared.patch, out)?;
+    write_without_checksums(input, file, cleared.patch, out)?;
     if cleared.abandons_pages {
         writeln!(
             out,
@@ -126,13 +126,13 @@ fn write_cleared(input: &Input, file: &RawFile, cleared: Cleared, out: Out<'_>) 
 
 /// Writes a copy with a changed page. That no longer matches its checksum, so the copy has no
 /// checksums.
-fn write_unsealed(input: &Input, file: &RawFile, patch: Patch, out: Out<'_>) -> Result {
+fn write_without_checksums(input: &Input, file: &RawFile, patch: Patch, out: Out<'_>) -> Result {
     let mut patches = surgery::unseal(file)?;
-    let was_sealed = !patches.is_empty();
+    let had_checksums = !patches.is_empty();
     patches.push(patch);
     write_patched(input, file, &patches)?;
-    if was_sealed {
-        writeln!(out, "{}", advice::complete(input, UNSEALED))?;
+    if had_checksums {
+        writeln!(out, "{}", advice::complete(input, NO_CHECKSUMS_WARNING))?;
     }
     Ok(())
 }
@@ -140,7 +140,7 @@ fn write_unsealed(input: &Input, file: &RawFile, patch: Patch, out: Out<'_>) -> 
 pub(crate) fn unseal(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
     write_patched(input, &file, &surgery::unseal(&file)?)?;
-    Ok(writeln!(out, "{}", advice::complete(input, UNSEALED))?)
+    Ok(writeln!(out, "{}", advice::complete(input, NO_CHECKSUMS_WARNING))?)
 }
 
 pub(crate) fn abandon_freelist(input: &Input, out: Out<'_>) -> Result {
@@ -165,6 +165,6 @@ pub(crate) fn rebuild_freelist(input: &Input, out: Out<'_>) -> Result {
         ));
     }
     let patches = progress::step("finding the free pages", || surgery::rebuild_freelist(&tree));
-    write_patched(input, &file, &patches.map_err(damage::explain)?)?;
+    write_patched(input, &file, &patches.map_err(corruption::explain)?)?;
     Ok(writeln!(out, "The freelist was successfully rebuilt.")?)
 }

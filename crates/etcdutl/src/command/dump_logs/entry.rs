@@ -28,7 +28,7 @@ impl Filter {
     }
 
     pub(super) fn accepts(&self, entry: &Entry) -> bool {
-        self.0.iter().any(|wanted| wanted.matches(entry))
+        self.0.iter().any(|entry_type| entry_type.matches(entry))
     }
 }
 

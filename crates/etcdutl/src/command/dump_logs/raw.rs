@@ -21,21 +21,21 @@ const SEGMENT_BYTES_MAX: u64 = 4 << 30;
 /// Writes all records, except for those with an index before `start`.
 pub(super) fn write_segments(paths: &[PathBuf], start: u64, out: Out<'_>) -> Result {
     let mut crc = None;
-    let mut damaged = 0;
+    let mut corrupted_records = 0;
     for path in paths {
         let segment = read(path)?;
         let mut scanner = Scanner::new(&segment, crc);
-        for Finding { offset, record, damage } in &mut scanner {
-            let mut damage = damage.map(|reason| reason.to_string());
+        for Finding { offset, record, damage: corruption } in &mut scanner {
+            let mut corruption = corruption.map(|reason| reason.to_string());
             match record.map(format) {
                 Some(Ok((index, line))) if index.is_none_or(|index| index >= start) => {
                     writeln!(out, "{line}")?
                 }
-                Some(Err(failure)) => damage = damage.or(Some(failure.message)),
+                Some(Err(failure)) => corruption = corruption.or(Some(failure.message)),
                 _ => {}
             }
-            if let Some(reason) = damage {
-                damaged += 1;
+            if let Some(reason) = corruption {
+                corrupted_records += 1;
                 // On a terminal, the warning then appears at its place among the records.
                 out.flush()?;
                 let file = path.to_string_lossy().into();
@@ -47,8 +47,8 @@ pub(super) fn write_segments(paths: &[PathBuf], start: u64, out: Out<'_>) -> Res
         }
         crc = scanner.crc();
     }
-    if damaged > 0 {
-        return Err(Failure::new(format!("damaged records in the log: {damaged}")).with_advice(
+    if corrupted_records > 0 {
+        return Err(Failure::new(format!("damaged records in the log: {corrupted_records}")).with_advice(
             "A member repairs an incomplete last record by itself. After other damage, replace the member.",
         ));
     }

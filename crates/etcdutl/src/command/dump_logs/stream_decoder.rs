@@ -18,9 +18,9 @@ const LINE_BYTES_MAX: u64 = 256 << 20;
 /// Writes each entry with the program's response. `command` is split at spaces, and no shell reads
 /// it.
 pub(super) fn write_entries(command: &str, entries: &[&Entry], out: Out<'_>) -> Result {
-    let mut words = command.split(' ');
-    let mut program = Command::new(words.next().unwrap_or_default());
-    let mut child = program.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut args = command.split(' ');
+    let mut decoder = Command::new(args.next().unwrap_or_default());
+    let mut child = decoder.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let (mut stdin, stdout) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
     thread::scope(|scope| {
         // A separate thread writes, because the program may respond before it has read a whole

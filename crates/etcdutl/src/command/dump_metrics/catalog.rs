@@ -22,8 +22,8 @@ struct Family<'a> {
     series: Vec<String>,
 }
 
-pub(super) fn write(page: &str, out: Out<'_>) -> Result {
-    let mut families = parse(page);
+pub(super) fn write(exposition: &str, out: Out<'_>) -> Result {
+    let mut families = parse(exposition);
     if families.is_empty() {
         return Err(Failure::new("the page has no metrics")
             .with_advice("A member serves them at the path /metrics."));
@@ -39,11 +39,11 @@ pub(super) fn write(page: &str, out: Out<'_>) -> Result {
     Ok(())
 }
 
-fn parse(page: &str) -> Vec<Family<'_>> {
+fn parse(exposition: &str) -> Vec<Family<'_>> {
     let mut families = Vec::new();
     // As in the upstream tool, a series ends at its first space, and the end of the response
     // becomes an empty line after its last family.
-    for line in text::lines(page) {
+    for line in text::lines(exposition) {
         match (line, families.last_mut()) {
             (Line::Help { name, text }, _) => {
                 families.push(Family { name, help: text, ..Family::default() });

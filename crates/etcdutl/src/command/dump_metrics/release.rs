@@ -18,28 +18,28 @@ pub(super) fn installed() -> PathBuf {
 /// Unpacks an official release into `dir`, and returns its server. curl downloads it, so the
 /// machine's proxies apply.
 pub(super) fn download(version: &str, dir: &Path) -> Result<PathBuf> {
-    let is_plain = version.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c));
-    if !version.starts_with('v') || !is_plain {
+    let has_valid_chars = version.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c));
+    if !version.starts_with('v') || !has_valid_chars {
         return Err(Failure::new(format!(
             "--download-ver takes a release such as v3.6.8, not {version:?}"
         )));
     }
     let (system, architecture) = platform::go_target();
     // The `tar` of macOS also unpacks this format.
-    let ending = if system == "darwin" { "zip" } else { "tar.gz" };
-    let url = format!("{RELEASES}/{version}/etcd-{version}-{system}-{architecture}.{ending}");
-    let archive = format!("etcd.{ending}");
+    let extension = if system == "darwin" { "zip" } else { "tar.gz" };
+    let url = format!("{RELEASES}/{version}/etcd-{version}-{system}-{architecture}.{extension}");
+    let archive = format!("etcd.{extension}");
     run(dir, "curl", &["-fsSL", "--proto", "=https", "--speed-time", "60", "-o", &archive, &url])
         .and_then(|()| run(dir, "tar", &["xf", &archive, "--strip-components=1"]))
         .map_err(Failure::context(&format!("failed to download {url}")))?;
     Ok(dir.join("etcd"))
 }
 
-fn run(dir: &Path, program: &str, args: &[&str]) -> Result {
-    let status = Command::new(program)
+fn run(dir: &Path, binary: &str, args: &[&str]) -> Result {
+    let status = Command::new(binary)
         .current_dir(dir)
         .args(args)
         .status()
-        .map_err(Failure::context(program))?;
-    if status.success() { Ok(()) } else { Err(Failure::new(format!("{program}: {status}"))) }
+        .map_err(Failure::context(binary))?;
+    if status.success() { Ok(()) } else { Err(Failure::new(format!("{binary}: {status}"))) }
 }

@@ -76,11 +76,11 @@ impl SampleCluster {
     }
 
     /// Scrapes the first member's metrics.
-    pub(super) async fn metrics_page(&mut self) -> Result<String> {
+    pub(super) async fn scrape(&mut self) -> Result<String> {
         let [[_, client, _], _] = MEMBERS;
         let socket = self.dir.join(client);
         let result = tokio::select! {
-            page = timeout(TIMEOUT, use_and_fetch(&socket)) => page.unwrap_or_else(|late| Err(late.into())),
+            exposition = timeout(TIMEOUT, exercise_and_scrape(&socket)) => exposition.unwrap_or_else(|elapsed| Err(elapsed.into())),
             failure = self.first_exit() => Err(failure),
         };
         result.map_err(|Failure { message, .. }| {
@@ -91,7 +91,9 @@ impl SampleCluster {
 
     async fn first_exit(&mut self) -> Failure {
         loop {
-            if let Some(status) = self.members.iter_mut().find_map(|it| it.try_wait().ok()?) {
+            if let Some(status) =
+                self.members.iter_mut().find_map(|member| member.try_wait().ok()?)
+            {
                 return Failure::new(format!("a member has ended with {status}"));
             }
             sleep(POLL_INTERVAL).await;
@@ -99,18 +101,18 @@ impl SampleCluster {
     }
 }
 
-async fn use_and_fetch(socket: &Path) -> Result<String> {
+async fn exercise_and_scrape(socket: &Path) -> Result<String> {
     let client = Client::connect(Config::new([format!("unix://{}", socket.display())])).await?;
     // The read comes first, because the client retries it until there is a leader.
     client.get(TEST_KEY).await?;
     client.put(TEST_KEY, "").await?;
     client.delete(TEST_KEY).await?;
     let _watcher = client.watch(TEST_KEY).await?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
-        let page = fetch::from_socket(socket).await?;
-        if page.contains(ROUND_TRIP_TIME) || begun.elapsed() > PROBE_WAIT {
-            return Ok(page);
+        let exposition = fetch::from_socket(socket).await?;
+        if exposition.contains(ROUND_TRIP_TIME) || started_at.elapsed() > PROBE_WAIT {
+            return Ok(exposition);
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -7,7 +7,7 @@ use std::path::{self, Path, PathBuf};
 use cobra::Input;
 use platform::{CreateMode, Disk, OsDisk};
 
-use super::set_aside::{SEPARATE_LOG, SetAside};
+use super::set_aside::{SEPARATE_WAL_ADVICE, SetAside};
 use crate::command::{path_flag, quoted};
 use crate::database::LockTimeout;
 use crate::failure::{Failure, Result};
@@ -20,7 +20,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// The directories in which file systems and file servers show their snapshots.
 const SNAPSHOT_DIRS: [&str; 4] = [".snapshot", ".snapshots", ".zfs", "#snapshot"];
 
-/// The data directory and the WAL directory. Unless [`Destination::keep`] is called, dropping it
+/// The data directory and the WAL directory. Unless [`Destination::commit`] is called, dropping it
 /// removes the files of the restore.
 ///
 /// DIFF(etcd): after a failure the upstream tool leaves its files, and then rejects the next
@@ -35,7 +35,7 @@ pub(super) struct Destination {
     /// is never removed.
     existing_wal_dir: Option<File>,
     /// Whether this process created the WAL segments in that directory.
-    has_begun_log: bool,
+    has_started_wal: bool,
     /// With `--set-aside`, `data_dir` is a directory within this one until the restore is complete.
     set_aside: Option<SetAside>,
 }
@@ -43,18 +43,21 @@ pub(super) struct Destination {
 impl Destination {
     /// Reads the flags, and rejects directories that may have data.
     pub(super) fn of(input: &Input) -> Result<Self> {
-        let given = |flag| path_flag(input, flag).map(Path::to_owned);
+        let flag_path = |flag| path_flag(input, flag).map(Path::to_owned);
         let data_dir =
-            given("data-dir").unwrap_or_else(|| format!("{}.etcd", input.text("name")).into());
-        if input.bool("set-aside") && given("wal-dir").is_some() {
+            flag_path("data-dir").unwrap_or_else(|| format!("{}.etcd", input.text("name")).into());
+        if input.bool("set-aside") && flag_path("wal-dir").is_some() {
             return Err(Failure::arguments("--set-aside cannot be used with --wal-dir")
-                .with_advice(SEPARATE_LOG));
+                .with_advice(SEPARATE_WAL_ADVICE));
         }
-        let sets_aside = input.bool("set-aside") && SetAside::applies_to(&data_dir);
-        let set_aside =
-            sets_aside.then(|| SetAside::begin(&data_dir, LockTimeout::of(input))).transpose()?;
+        let should_set_aside = input.bool("set-aside") && SetAside::applies_to(&data_dir);
+        let set_aside = if should_set_aside {
+            Some(SetAside::create(&data_dir, LockTimeout::of(input))?)
+        } else {
+            None
+        };
         let data_dir = set_aside.as_ref().map_or(data_dir, SetAside::new_dir);
-        let wal_dir = given("wal-dir").unwrap_or_else(|| database::wal_dir(&data_dir));
+        let wal_dir = flag_path("wal-dir").unwrap_or_else(|| database::wal_dir(&data_dir));
         if has_data(&data_dir, &wal_dir) {
             let message = format!("data-dir {} not empty or could not be read", quoted(&data_dir));
             return Err(Failure::new(message));
@@ -65,7 +68,7 @@ impl Destination {
             wal_dir,
             created,
             existing_wal_dir: None,
-            has_begun_log: false,
+            has_started_wal: false,
             set_aside,
         };
         destination.check_wal_dir()?;
@@ -84,13 +87,13 @@ impl Destination {
     pub(super) fn create(&mut self) -> Result {
         let member = self.data_dir.join("member");
         // `member` exists if the WAL volume is mounted inside it.
-        let mut dirs = Vec::from_iter((!member.is_dir()).then_some(member));
+        let mut dirs = if member.is_dir() { Vec::new() } else { vec![member] };
         dirs.push(database::snap_dir(&self.data_dir));
         if self.wal_dir.is_dir() {
             let dir = platform::open_folder(&self.wal_dir)
                 .map_err(Failure::disk("open", &self.wal_dir))?;
             // Windows and some network file systems cannot lock a directory. The check in
-            // `begin_log` remains there.
+            // `start_wal` remains there.
             if matches!(dir.try_lock(), Err(TryLockError::WouldBlock)) {
                 return Err(self.wal_dir_exists().with_advice("Another restore is writing to it."));
             }
@@ -113,16 +116,16 @@ impl Destination {
     }
 
     /// Checks that no other process has written a WAL while the database was restored.
-    pub(super) fn begin_log(&mut self) -> Result {
+    pub(super) fn start_wal(&mut self) -> Result {
         self.check_wal_dir()?;
-        self.has_begun_log = true;
+        self.has_started_wal = true;
         Ok(())
     }
 
     /// Marks the restore as complete, and puts it in its place.
-    pub(super) fn keep(mut self) -> Result {
+    pub(super) fn commit(mut self) -> Result {
         self.created.clear();
-        self.has_begun_log = false;
+        self.has_started_wal = false;
         self.set_aside.take().map_or(Ok(()), SetAside::swap)
     }
 }
@@ -130,9 +133,13 @@ impl Destination {
 impl Drop for Destination {
     fn drop(&mut self) {
         // Errors are ignored: the one that has ended the restore is more useful.
-        if self.has_begun_log && self.existing_wal_dir.is_some() {
+        if self.has_started_wal && self.existing_wal_dir.is_some() {
             for entry in fs::read_dir(&self.wal_dir).into_iter().flatten().flatten() {
-                if entry.path().extension().is_some_and(|end| end == "wal" || end == "tmp") {
+                if entry
+                    .path()
+                    .extension()
+                    .is_some_and(|extension| extension == "wal" || extension == "tmp")
+                {
                     let _ = fs::remove_file(entry.path());
                 }
             }
@@ -183,7 +190,7 @@ fn belongs_to_volume(entry: &DirEntry) -> bool {
     let name = entry.file_name();
     let has_files = || fs::read_dir(entry.path()).is_ok_and(|mut files| files.next().is_some());
     is_directory(entry)
-        && (SNAPSHOT_DIRS.iter().any(|known| name == *known)
+        && (SNAPSHOT_DIRS.iter().any(|snapshot_dir| name == *snapshot_dir)
             || name == LOST_AND_FOUND && !has_files())
 }
 

@@ -20,7 +20,7 @@ use crate::log;
 const MEMBER: &str = "member";
 const PREFIX: &str = "set-aside-";
 /// How to restore a member with a dedicated WAL directory.
-pub(super) const SEPARATE_LOG: &str = "If the member runs with --wal-dir, move the contents of that folder and of the data \
+pub(super) const SEPARATE_WAL_ADVICE: &str = "If the member runs with --wal-dir, move the contents of that folder and of the data \
     directory away, and restore with --wal-dir instead of --set-aside.";
 
 /// The directory `set-aside-N`. Dropping it removes the directory if nothing was set aside.
@@ -48,7 +48,7 @@ impl SetAside {
 
     /// Creates `set-aside-N` with the lowest free number. Fails if a member runs on the data
     /// directory, or has its WAL elsewhere.
-    pub(super) fn begin(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
+    pub(super) fn create(data_dir: &Path, timeout: LockTimeout) -> Result<Self> {
         let wal_dir = database::wal_dir(data_dir);
         if database::db_path(data_dir).exists() && !wal_dir.exists() {
             let dir = quoted(&wal_dir);
@@ -57,7 +57,9 @@ impl SetAside {
             );
             let advice =
                 format!("If its log is lost, create the empty folder {dir}, and try again.");
-            return Err(Failure::new(problem).with_advice(SEPARATE_LOG).with_advice(&advice));
+            return Err(Failure::new(problem)
+                .with_advice(SEPARATE_WAL_ADVICE)
+                .with_advice(&advice));
         }
         let lock = database::lock(&database::db_path(data_dir), timeout)?;
         let mut number = 1_u64;
@@ -78,8 +80,8 @@ impl SetAside {
 
     /// Moves the old data aside, and the restore to its place.
     pub(super) fn swap(self) -> Result {
-        let place = self.data_dir.join(MEMBER);
-        if place.symlink_metadata().is_ok() {
+        let member_dir = self.data_dir.join(MEMBER);
+        if member_dir.symlink_metadata().is_ok() {
             rename(&self.data_dir, &self.dir)?;
             let fields = [("data-dir", self.dir.to_string_lossy().into())];
             log::info("set the old data aside; delete it when it is no longer needed", &fields);
@@ -92,7 +94,9 @@ impl SetAside {
 fn rename(from: &Path, to: &Path) -> Result {
     let source = from.join(MEMBER);
     fs::rename(&source, to.join(MEMBER)).map_err(Failure::disk("rename", &source))?;
-    [to, from].into_iter().try_for_each(|it| OsDisk.sync_dir(it).map_err(Failure::disk("sync", it)))
+    [to, from]
+        .into_iter()
+        .try_for_each(|dir| OsDisk.sync_dir(dir).map_err(Failure::disk("sync", dir)))
 }
 
 impl Drop for SetAside {

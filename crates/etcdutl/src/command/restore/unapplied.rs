@@ -30,7 +30,9 @@ fn count(path: &Path, file: &bolt::ReadTx) -> Option<usize> {
     let path = path.canonicalize().ok()?;
     let data_dir = path.ancestors().find(|dir| database::db_path(dir) == path)?;
     let applied = ConsistentIndex::of_file(file).ok()?.index;
-    let (log, _) = wal::read_until_damage(&OsDisk, &database::wal_dir(data_dir), applied).ok()?;
-    let is_request = |it: &&Entry| it.entry_type == EntryType::Normal && !it.data.is_empty();
-    Some(log.entries.iter().filter(is_request).count())
+    let (replay, _) =
+        wal::read_until_damage(&OsDisk, &database::wal_dir(data_dir), applied).ok()?;
+    let is_request =
+        |entry: &&Entry| entry.entry_type == EntryType::Normal && !entry.data.is_empty();
+    Some(replay.entries.iter().filter(is_request).count())
 }

@@ -17,7 +17,7 @@ const OTHER_REPAIRS: &str = "If the other members have --self-heal, start this o
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
 /// The advice for a file outside a data directory, which no member runs on.
 pub(super) const OTHER_COPY: &str = "Use another copy of this file, or save a new snapshot if the cluster still runs. If the file comes from a member's data directory, verify that directory, too.";
-const IDENTITY: &str = "Unless you only want to read the keys, add the member's --name, --initial-cluster and --initial-advertise-peer-urls to the restore.";
+const IDENTITY_ADVICE: &str = "Unless you only want to read the keys, add the member's --name, --initial-cluster and --initial-advertise-peer-urls to the restore.";
 const REVISION_GOES_BACK: &str = "The last revisions may be given out again, so restart all clients that watch keys or keep a cache.";
 const AFTERWARDS: &str =
     "See \"Save the only copy\" in docs/tasks/checksums.md for what to do afterwards.";
@@ -30,9 +30,9 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
         return format!("No row of this file can be kept.\n{other_repairs}");
     }
     let data_dir = data_dir(db);
-    let beside = data_dir.map_or(db.to_owned(), |data_dir| data_dir.join("db"));
-    let [copy, old, restored] =
-        [".salvaged", ".damaged", ".restored"].map(|end| shell::path(&unused(&beside, end)));
+    let base_path = data_dir.map_or(db.to_owned(), |data_dir| data_dir.join("db"));
+    let [copy, old, restored] = [".salvaged", ".damaged", ".restored"]
+        .map(|suffix| shell::path(&unused_path(&base_path, suffix)));
     let file = shell::path(db);
     let mut lines = match is_lossless {
         true => vec!["These commands repair it, and lose no row:".to_owned()],
@@ -41,14 +41,15 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
             "If this is the only copy, these commands keep the most. They lose what the lines above name:".to_owned(),
         ],
     };
-    let unlock = if crate::salvage::locks_out(salvage) { " --disable-auth" } else { "" };
-    lines.push(format!("  etcdutl bbolt surgery salvage {file} --output {copy}{unlock}"));
-    let named_log = path_flag(input, "wal-dir");
-    let wal_dir = |data_dir| named_log.map_or_else(|| database::wal_dir(data_dir), Path::to_owned);
+    let auth_flag = if crate::salvage::lacks_root_user(salvage) { " --disable-auth" } else { "" };
+    lines.push(format!("  etcdutl bbolt surgery salvage {file} --output {copy}{auth_flag}"));
+    let wal_dir_flag = path_flag(input, "wal-dir");
+    let wal_dir =
+        |data_dir| wal_dir_flag.map_or_else(|| database::wal_dir(data_dir), Path::to_owned);
     if let Some(data_dir) =
-        data_dir.filter(|it| fits_log(salvage, &database::snap_dir(it), &wal_dir(it)))
+        data_dir.filter(|dir| can_replay_wal(salvage, &database::snap_dir(dir), &wal_dir(dir)))
     {
-        let wal_dir = named_log.map(|path| format!(" --wal-dir {}", shell::path(path)));
+        let wal_dir = wal_dir_flag.map(|path| format!(" --wal-dir {}", shell::path(path)));
         lines.push(format!("  ln {file} {old} && mv {copy} {file}"));
         lines.push(format!(
             "  etcdutl verify {}{}",
@@ -59,26 +60,33 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
             "Then start the member. Its log adds the writes that the file had not received yet."
                 .to_owned(),
         );
-        let has_lost_end =
-            salvage.losses().any(|it| it.bucket == [Bucket::Key.name()] && it.between[1].is_none());
-        lines.extend(has_lost_end.then(|| REVISION_GOES_BACK.to_owned()));
+        let has_lost_end = salvage
+            .losses()
+            .any(|loss| loss.bucket == [Bucket::Key.name()] && loss.between[1].is_none());
+        if has_lost_end {
+            lines.push(REVISION_GOES_BACK.to_owned());
+        }
     } else {
         let bump = if is_lossless { "" } else { " --bump-revision 1000000000 --mark-compacted" };
         lines.push(format!(
             "  etcdutl snapshot restore {copy} --skip-hash-check --data-dir {restored}{bump}"
         ));
-        lines.push(IDENTITY.to_owned());
-        lines.extend(data_dir.map(|_| {
-            "The new cluster lacks the writes that only this member's log has.".to_owned()
-        }));
+        lines.push(IDENTITY_ADVICE.to_owned());
+        if data_dir.is_some() {
+            lines.push(
+                "The new cluster lacks the writes that only this member's log has.".to_owned(),
+            );
+        }
     }
-    lines.extend((!is_lossless).then(|| AFTERWARDS.to_owned()));
+    if !is_lossless {
+        lines.push(AFTERWARDS.to_owned());
+    }
     lines.join("\n")
 }
 
 fn other_repairs(input: &Input, db: &Path) -> String {
     let Some(data_dir) = data_dir(db) else { return OTHER_COPY.to_owned() };
-    let wal_dir = path_flag(input, "wal-dir").map(|it| format!("--wal-dir={}", shell::path(it)));
+    let wal_dir = path_flag(input, "wal-dir").map(|dir| format!("--wal-dir={}", shell::path(dir)));
     shell::Placeholders::default()
         .with("[--wal-dir=WAL-DIR]", wal_dir.unwrap_or_default())
         .with("DATA-DIR", shell::path(data_dir))
@@ -97,19 +105,19 @@ pub(super) fn reshape(db: &Path) -> String {
             "No row is lost. This etcdutl reshapes these pages when it restores the file. For etcd's own etcdutl, make a copy, and \
              restore that with --skip-hash-check:\n  etcdutl bbolt compact {} --output {}",
             shell::path(db),
-            shell::path(&unused(db, ".reshaped"))
+            shell::path(&unused_path(db, ".reshaped"))
         ),
     }
 }
 
 /// Whether the member's WAL can be replayed onto the salvaged file. The file must still have the
 /// membership and the consistent index, and the WAL must have all later entries.
-fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
+fn can_replay_wal(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
     let needed =
         [Bucket::Meta, Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved].map(Bucket::name);
-    let spares_needed =
+    let is_outside_needed =
         |loss: &Loss| loss.bucket.first().is_some_and(|name| !needed.contains(&&name[..]));
-    if salvage.state == State::Unknown || !salvage.losses().all(spares_needed) {
+    if salvage.state == State::Unknown || !salvage.losses().all(is_outside_needed) {
         return false;
     }
     // A WAL in a directory that was not named cannot be checked.
@@ -120,8 +128,10 @@ fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
         let options = bolt::Options { map_bytes: 0, alloc_bytes: 0, ..bolt::Options::default() };
         let mut tables = bolt::Db::open(MemDisk::new(), Path::new("db"), options)?;
         let mut tx = tables.begin_write()?;
-        for bucket in
-            salvage.buckets().iter().filter(|it| needed.iter().any(|name| it.path() == [*name]))
+        for bucket in salvage
+            .buckets()
+            .iter()
+            .filter(|salvaged| needed.iter().any(|name| salvaged.path() == [*name]))
         {
             let mut copy = tx.create_bucket_if_missing(&bucket.path()[0])?;
             bucket.rows().try_for_each(|(key, value)| copy.put(key, value))?;
@@ -130,7 +140,7 @@ fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
         Ok(tables.begin_read())
     };
     let directory = Directory { disk: &OsDisk, snap_dir, wal_dir };
-    let stops_start = |finding: &Finding| {
+    let prevents_start = |finding: &Finding| {
         matches!(
             finding,
             Finding::Log(_)
@@ -139,7 +149,7 @@ fn fits_log(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
                 | Finding::DatabaseBehind { .. }
         )
     };
-    tables().is_ok_and(|tables| !check_directory(&directory, &tables).iter().any(stops_start))
+    tables().is_ok_and(|tables| !check_directory(&directory, &tables).iter().any(prevents_start))
 }
 
 /// The data directory that has this database.
@@ -153,14 +163,16 @@ pub(super) fn data_dir(db: &Path) -> Option<&Path> {
 }
 
 /// A name that begins with `path` and `suffix`, and that no file has, not even a partial copy.
-fn unused(path: &Path, suffix: &str) -> PathBuf {
+fn unused_path(path: &Path, suffix: &str) -> PathBuf {
     let with = |end: &str| {
         let mut name = path.to_owned();
         name.as_mut_os_string().push(format!("{suffix}{end}"));
         name
     };
     let is_free = |end: &String| {
-        [with(end), with(&format!("{end}.part"))].iter().all(|it| it.symlink_metadata().is_err())
+        [with(end), with(&format!("{end}.part"))]
+            .iter()
+            .all(|candidate| candidate.symlink_metadata().is_err())
     };
     let mut ends = [String::new()].into_iter().chain((2_u64..).map(|number| format!(".{number}")));
     with(&ends.find(is_free).unwrap_or_default())

@@ -16,16 +16,16 @@ const ADVICE: &str = "No file was changed. If this is a backup, use another one.
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
 const KEEP_DATABASE: &str = "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check: `etcdutl snapshot restore FILE --skip-hash-check --data-dir NEW-DIR --bump-revision 1000000000 --mark-compacted`. Add the member's --name, --initial-cluster and --initial-advertise-peer-urls. It lacks the writes that only the log has.";
 const REPLAY: &str = "No file was changed. The WAL has these entries. Start quorate on the directory, which replays them. After that, etcd can use it, too.";
-const OWN_DATABASE: &str = "Check --wal-dir, or put the member's own database back.";
+const FOREIGN_DATABASE: &str = "Check --wal-dir, or put the member's own database back.";
 const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start without a .snap file. Let one of them run on the directory until it has saved a snapshot: --snapshot-count 1 makes that happen at the next writes.";
 
 /// What was found in the contents of the files.
 #[derive(Debug)]
 pub(super) struct Contents {
-    in_rows: Vec<Finding>,
-    in_directory: Vec<Finding>,
+    row_findings: Vec<Finding>,
+    directory_findings: Vec<Finding>,
     /// Why the WAL of a member was not checked.
-    unchecked_log: Option<String>,
+    wal_skip_reason: Option<String>,
 }
 
 /// Checks the records of `file`, whose pages are intact, and the WAL if the command line names a
@@ -33,74 +33,76 @@ pub(super) struct Contents {
 pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
     let argument = path(&input.args[0]);
     let snap_dir = file.path().parent().unwrap_or(argument);
-    let named = path_flag(input, "wal-dir");
-    let usual = argument.is_dir().then(|| database::wal_dir(argument));
-    let mut in_directory = Vec::new();
-    let mut unchecked_log = None;
-    match named.or(usual.as_deref()) {
+    let wal_dir_flag = path_flag(input, "wal-dir");
+    let default_wal_dir = argument.is_dir().then(|| database::wal_dir(argument));
+    let mut directory_findings = Vec::new();
+    let mut wal_skip_reason = None;
+    match wal_dir_flag.or(default_wal_dir.as_deref()) {
         Some(wal_dir) if wal::exists(&OsDisk, wal_dir)? => {
             let directory = Directory { disk: &OsDisk, snap_dir, wal_dir };
-            in_directory = progress::step("checking the log", || {
+            directory_findings = progress::step("checking the log", || {
                 invariants::check_directory(&directory, file)
             });
         }
-        Some(wal_dir) if named.is_some() => {
+        Some(wal_dir) if wal_dir_flag.is_some() => {
             let failure = Failure::new(format!("{} has no log", wal_dir.display()));
             return Err(
                 failure.with_advice("Give --wal-dir the folder with the member's .wal files.")
             );
         }
         Some(wal_dir) => {
-            unchecked_log =
+            wal_skip_reason =
                 Some(format!("{} has none. If it is elsewhere, use --wal-dir", wal_dir.display()));
         }
         None if argument.ends_with(database::db_path(Path::new(""))) => {
-            unchecked_log = Some("name the data directory to check it, too".to_owned());
+            wal_skip_reason = Some("name the data directory to check it, too".to_owned());
         }
         None => {}
     }
-    let in_rows = progress::step("checking the rows", || invariants::check_rows(file));
-    Ok(Contents { in_rows, in_directory, unchecked_log })
+    let row_findings = progress::step("checking the rows", || invariants::check_rows(file));
+    Ok(Contents { row_findings, directory_findings, wal_skip_reason })
 }
 
 impl Contents {
     pub(super) fn has_intact_records(&self) -> bool {
-        self.in_rows.is_empty()
+        self.row_findings.is_empty()
     }
 
     pub(super) fn print(&self, out: Out<'_>) -> Result {
-        for finding in self.in_rows.iter().chain(&self.in_directory) {
+        for finding in self.row_findings.iter().chain(&self.directory_findings) {
             writeln!(out, "{finding}.")?;
         }
-        if let Some(why) = &self.unchecked_log {
-            writeln!(out, "The log was not checked: {why}.")?;
+        if let Some(reason) = &self.wal_skip_reason {
+            writeln!(out, "The log was not checked: {reason}.")?;
         }
         Ok(())
     }
 
     /// Fails with advice if there are any findings.
     pub(super) fn fail_on_findings(&self, input: &Input) -> Result {
-        if self.in_rows.is_empty() && self.in_directory.is_empty() {
+        if self.row_findings.is_empty() && self.directory_findings.is_empty() {
             return Ok(());
         }
         let argument = path(&input.args[0]).display();
         let failure = Failure::new(format!(
             "etcd cannot use {argument}, although the pages of the database are sound"
         ));
-        if self.in_directory.is_empty() && data_dir(&db_path(input)).is_none() {
+        if self.directory_findings.is_empty() && data_dir(&db_path(input)).is_none() {
             return Err(failure.with_advice(OTHER_COPY));
         }
-        let is_missing_file = matches!(self.in_directory[..], [Finding::NoSnapshotFile(_)]);
-        if self.in_rows.is_empty() && is_missing_file {
+        let is_missing_file = matches!(self.directory_findings[..], [Finding::NoSnapshotFile(_)]);
+        if self.row_findings.is_empty() && is_missing_file {
             return Err(failure.with_advice(NEW_SNAPSHOT));
         }
-        if self.in_rows.is_empty() && matches!(self.in_directory[..], [Finding::NeedsReplay(_)]) {
+        if self.row_findings.is_empty()
+            && matches!(self.directory_findings[..], [Finding::NeedsReplay(_)])
+        {
             return Err(failure.with_advice(REPLAY));
         }
-        if matches!(self.in_directory.last(), Some(Finding::Foreign(_))) {
-            return Err(failure.with_advice(OWN_DATABASE).with_advice(ADVICE));
+        if matches!(self.directory_findings.last(), Some(Finding::Foreign(_))) {
+            return Err(failure.with_advice(FOREIGN_DATABASE).with_advice(ADVICE));
         }
         let failure = failure.with_advice(ADVICE);
-        Err(if self.in_rows.is_empty() { failure.with_advice(KEEP_DATABASE) } else { failure })
+        Err(if self.row_findings.is_empty() { failure.with_advice(KEEP_DATABASE) } else { failure })
     }
 }

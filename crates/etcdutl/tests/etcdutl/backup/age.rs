@@ -7,7 +7,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use testkit::eventually;
 
-use super::follower::{pages, replace_cluster, wait_for_metric};
+use super::follow::{metrics_listener, replace_cluster, wait_for_metric};
 use super::mock_s3::{Fault, MockS3};
 use super::support::Setup;
 
@@ -42,13 +42,15 @@ impl Aged {
         setup.follow("", "stored a base").stop();
         let key =
             s3.state().objects.keys().find(|key| key.contains("/base-")).cloned().expect("a base");
-        let (folder, numbers) = key[PREFIX.len()..].split_once("/base-").expect("a name");
-        let numbers = Vec::from_iter(numbers.split('-').map(|it| it.parse().expect("a number")));
+        let (test_dir, numbers) = key[PREFIX.len()..].split_once("/base-").expect("a name");
+        let numbers =
+            Vec::from_iter(numbers.split('-').map(|digits| digits.parse().expect("a number")));
         let mark = Mark { revision: numbers[0], reached: numbers[1], until: numbers[2] };
         let write = |name: &str, message: Vec<u8>| {
             let mut bytes = [&b"etcdbak1"[..], &message].concat();
-            bytes.extend(Sha256::digest([format!("{folder}/{name}").as_bytes(), &bytes].concat()));
-            let key = format!("{PREFIX}{folder}/{name}");
+            bytes
+                .extend(Sha256::digest([format!("{test_dir}/{name}").as_bytes(), &bytes].concat()));
+            let key = format!("{PREFIX}{test_dir}/{name}");
             s3.state().objects.insert(key.clone(), bytes);
             key
         };
@@ -74,24 +76,24 @@ impl Aged {
 }
 
 #[test]
-fn the_follower_touches_no_more_of_an_old_bucket_than_of_a_young_one() {
+fn the_backup_process_touches_no_more_of_an_old_bucket_than_of_a_young_one() {
     let [young, old] = [60, 1095].map(|days| {
         let Aged { setup, s3, old_keys, head_key } = Aged::new(days, 10_000);
-        let (listen, address) = pages(&setup);
-        let follower =
+        let (listen, address) = metrics_listener(&setup);
+        let backup_process =
             setup.follow(&format!("--keep 9999d --merge-after 9999d {listen}"), "following");
         setup.put("k", "new");
         setup.call(async |client| client.role_add("new").await);
-        follower.logs("stored a base");
+        backup_process.logs("stored a base");
         wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
-        follower.stop();
+        backup_process.stop();
         assert!(s3.state().objects[&head_key].len() < 1000);
         let touched = s3.state().touched.intersection(&old_keys).count();
         // The head no longer lists this base.
         let lost = old_keys.first().expect("a base");
         s3.state().objects.remove(lost);
         if days < 100 {
-            setup.refuses("list", &lost[PREFIX.len()..]);
+            setup.fails_with("list", &lost[PREFIX.len()..]);
         }
         touched
     });
@@ -104,33 +106,38 @@ fn a_long_prune_holds_up_no_revision_and_no_base() {
     for bump in [10_000, 1_000_000_000_002] {
         let Aged { setup, s3, old_keys, .. } = Aged::new(40, bump);
         s3.state().fault = Fault::Holds("DELETE");
-        let follower = setup.follow("--keep 7d", "following");
-        eventually("a deletion", || (s3.state().held > 0).then_some(()));
+        let backup_process = setup.follow("--keep 7d", "following");
+        eventually("a deletion", || (s3.state().blocked > 0).then_some(()));
         setup.record(bump + 2..=bump + 2);
         setup.call(async |client| client.role_add("new").await);
-        follower.logs("stored a base");
+        backup_process.logs("stored a base");
         s3.release();
-        follower.logs("pruned the timeline");
+        backup_process.logs("pruned the timeline");
         assert_eq!(s3.state().objects.keys().filter(|key| old_keys.contains(*key)).count(), 3 * 7);
         setup.succeeds("list");
     }
 }
 
 #[test]
-fn a_slow_base_outlives_the_sessions_of_the_follower() {
+fn a_slow_base_outlives_the_sessions_of_the_backup_process() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
     s3.state().fault = Fault::Holds("/part-000000000001-");
-    let follower = setup.follow("", "taking a base");
-    eventually("an upload", || (s3.state().held > 0).then_some(()));
+    let backup_process = setup.follow("", "taking a base");
+    eventually("an upload", || (s3.state().blocked > 0).then_some(()));
     for sessions in 2..=3 {
         setup.serve("data");
-        let count = || follower.log().matches("following the cluster").count();
+        let count = || backup_process.log().matches("following the cluster").count();
         eventually("a session", || (count() >= sessions).then_some(()));
     }
     s3.release();
     setup.record(2..=2);
-    assert_eq!(follower.log().matches("taking a base").count(), 1, "{}", follower.log());
+    assert_eq!(
+        backup_process.log().matches("taking a base").count(),
+        1,
+        "{}",
+        backup_process.log()
+    );
     setup.succeeds("verify --timeline 1");
 }
 
@@ -139,7 +146,7 @@ fn a_takeover_with_the_same_retention_prunes_at_once() {
     let setup = Setup::new();
     let _first = setup.follow("--keep 7d", "stored a base");
     setup.record(2..=3);
-    let (listen, address) = pages(&setup);
+    let (listen, address) = metrics_listener(&setup);
     let _second = setup.follow(&format!("--keep 7d {listen}"), "with the same retention");
     wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
 }
@@ -148,20 +155,20 @@ fn a_takeover_with_the_same_retention_prunes_at_once() {
 fn a_snapshot_that_is_ahead_of_the_segments_does_not_outlive_its_session() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
-    let follower = setup.follow("", "stored a base");
+    let backup_process = setup.follow("", "stored a base");
     // While the segment of revision 2 is held, the backup process does not read revision 3.
     s3.state().fault = Fault::Holds("/segment-000000000002-");
     setup.put("k", "2");
-    eventually("a segment", || (s3.state().held > 0).then_some(()));
+    eventually("a segment", || (s3.state().blocked > 0).then_some(()));
     setup.put("k", "3");
     setup.call(async |client| client.role_add("new").await);
     let has_part = || s3.state().objects.keys().any(|key| key.contains("/part-000000000003-"));
     eventually("a part", || has_part().then_some(()));
     // Another cluster ends the session, which then writes its segment again.
     replace_cluster(&mut setup);
-    eventually("the end of the session", || (s3.state().held > 1).then_some(()));
+    eventually("the end of the session", || (s3.state().blocked > 1).then_some(()));
     setup.serve("data");
     s3.release();
-    follower.logs("dropping a snapshot");
-    follower.logs("stored a base\t{\"revision\": 3");
+    backup_process.logs("dropping a snapshot");
+    backup_process.logs("stored a base\t{\"revision\": 3");
 }

@@ -10,13 +10,13 @@ use super::mock_s3::{Fault, MockS3};
 use super::support::{Setup, wait_for};
 
 #[test]
-fn a_lost_piece_is_reported_and_other_points_stay_restorable() {
+fn a_lost_object_is_reported_and_other_points_stay_restorable() {
     let setup = Setup::new();
     drop(setup.record_two_bases());
     // This completes the head. Stopping the first backup process might write its last segment
     // twice.
     setup.follow("", "following").stop();
-    for (kind, revision, lost, kept) in [
+    for (kind, revision, lost, retained) in [
         ("segment", 2, Some(2), 5),
         ("segment", 5, Some(5), 4),
         ("part", 1, Some(2), 3),
@@ -27,15 +27,15 @@ fn a_lost_piece_is_reported_and_other_points_stay_restorable() {
         let path = setup.object(kind, revision);
         let intact = fs::read(&path).expect("read");
         let check = |problem| {
-            setup.refuses("verify", problem);
+            setup.fails_with("verify", problem);
             lost.into_iter()
-                .for_each(|lost| setup.refuses(&format!("restore --at {lost}"), "Error"));
-            setup.has(kept);
+                .for_each(|lost| setup.fails_with(&format!("restore --at {lost}"), "Error"));
+            setup.has(retained);
         };
         fs::write(&path, &intact[1..]).expect("write");
         check("is damaged");
         if (kind, revision) == ("part", 3) {
-            setup.refuses("prune --keep 0s", "nothing was removed");
+            setup.fails_with("prune --keep 0s", "nothing was removed");
         }
         fs::remove_file(&path).expect("remove");
         check("missing from the store");
@@ -43,16 +43,16 @@ fn a_lost_piece_is_reported_and_other_points_stay_restorable() {
     }
     setup.succeeds("verify");
     fs::remove_file(setup.object("segment", 5)).expect("remove");
-    setup.refuses("restore", "revisions 5 to 5");
+    setup.fails_with("restore", "revisions 5 to 5");
     setup.follow("", "revisions 5 to 5").logs("stored a base");
     assert_eq!(setup.succeeds("get"), "\"k\" \"5\"\n");
 }
 
 #[test]
-fn the_follower_waits_for_a_store_that_is_full_unreachable_or_slow() {
+fn the_backup_process_waits_for_a_store_that_is_full_unreachable_or_slow() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
-    let follower = setup.follow("--store-timeout 4s", "stored a base");
+    let backup_process = setup.follow("--store-timeout 4s", "stored a base");
     for (revision, fault, message) in [
         (2, Fault::Full, "QuotaExceeded"),
         (3, Fault::Unreachable, "error sending request"),
@@ -60,7 +60,7 @@ fn the_follower_waits_for_a_store_that_is_full_unreachable_or_slow() {
     ] {
         s3.state().fault = fault;
         setup.put("k", &revision.to_string());
-        follower.logs(message);
+        backup_process.logs(message);
         s3.state().fault = Fault::None;
         setup.wait_stored(revision);
     }
@@ -68,7 +68,7 @@ fn the_follower_waits_for_a_store_that_is_full_unreachable_or_slow() {
     setup.succeeds("verify");
     assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 4);
     s3.state().fault = Fault::Unreachable;
-    setup.refuses("restore", "Check that the store is reachable");
+    setup.fails_with("restore", "Check that the store is reachable");
 }
 
 #[test]
@@ -84,10 +84,10 @@ fn a_signal_leaves_no_copy_of_the_data() {
         ("restore --data-dir work", Signal::TERM),
         ("verify --restore --work-dir work", Signal::KILL),
     ] {
-        s3.state().held_reads = 0;
+        s3.state().blocked_reads = 0;
         let mut child = setup.command(line).spawn().expect("etcdutl");
         // The segments are read after the base is written.
-        wait_for("true", || (s3.state().held_reads > 0).to_string());
+        wait_for("true", || (s3.state().blocked_reads > 0).to_string());
         process::signal(&child, signal).expect("a signal");
         assert!(!child.wait().expect("an end").success());
         assert_eq!(work.read_dir().expect("a folder").count(), 0, "{line}");
@@ -98,13 +98,13 @@ fn a_signal_leaves_no_copy_of_the_data() {
 fn a_prune_may_be_interrupted_and_works_on_a_full_store() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
-    let _follower = setup.record_two_bases();
+    let _backup_process = setup.record_two_bases();
     assert!(setup.succeeds("prune --keep 7d").starts_with("Removed 0 objects"));
     assert!(setup.succeeds("prune --keep 0s --dry-run").starts_with("Would remove 4 objects"));
     setup.has(2);
     for _ in 0..3 {
         s3.state().fault = Fault::DeletesLeft(1);
-        setup.refuses("prune --keep 0s", "AccessDenied");
+        setup.fails_with("prune --keep 0s", "AccessDenied");
         setup.succeeds("verify");
         setup.has(4);
     }
@@ -112,19 +112,19 @@ fn a_prune_may_be_interrupted_and_works_on_a_full_store() {
     setup.succeeds("prune --keep 0s");
     setup.record(6..=6);
     (3..=6).for_each(|revision| setup.has(revision));
-    setup.refuses("restore --at 2", "not in the backup");
+    setup.fails_with("restore --at 2", "not in the backup");
 }
 
 #[test]
-fn bad_settings_are_refused_before_any_request() {
+fn bad_settings_are_rejected_before_any_request() {
     let mut setup = Setup::new();
-    setup.refuses("list", "No such file");
+    setup.fails_with("list", "No such file");
     let s3 = MockS3::attach(&mut setup);
-    setup.refuses("list --s3-endpoint http://127.0.0.1:99999", "is not a URL");
+    setup.fails_with("list --s3-endpoint http://127.0.0.1:99999", "is not a URL");
     setup.variables.push(("AWS_ACCESS_KEY_ID", "id\r".to_owned()));
-    setup.refuses("list", "AWS_ACCESS_KEY_ID has a space, a line break");
+    setup.fails_with("list", "AWS_ACCESS_KEY_ID has a space, a line break");
     setup.variables.retain(|(name, _)| !name.contains("ACCESS_KEY"));
-    setup.refuses("list", "no credentials");
+    setup.fails_with("list", "no credentials");
     assert_eq!(s3.state().requests, 0);
 }
 
@@ -135,10 +135,10 @@ fn a_snapshot_that_fails_verification_is_not_stored() {
     setup.put("k", &value);
     let faulty = corrupting_proxy(setup.endpoint.clone());
     setup.follow(&format!("--endpoints {faulty}"), "its SHA-256 does not match").stop();
-    setup.refuses("verify", "no base yet");
-    let follower =
+    setup.fails_with("verify", "no base yet");
+    let backup_process =
         setup.follow(&format!("--endpoints {faulty},{}", setup.endpoint), "stored a base");
-    follower.logs("the snapshot failed verification");
+    backup_process.logs("the snapshot failed verification");
     assert!(setup.succeeds("get k").contains(&value));
 }
 

@@ -15,13 +15,13 @@ fn only_restoring_needs_the_key_and_errors_name_it() {
         .expect("write");
     let flags = format!("--recipient {first} --recipients-file recipients");
     setup.put(SECRET, SECRET);
-    let follower = setup.follow(&flags, "stored a base");
+    let backup_process = setup.follow(&flags, "stored a base");
     setup.put(SECRET, SECRET);
     setup.wait_stored(3);
-    follower.stop();
-    let follower = setup.follow(&flags, "following");
+    backup_process.stop();
+    let backup_process = setup.follow(&flags, "following");
     setup.record(4..=6);
-    follower.stop();
+    backup_process.stop();
     assert!(setup.succeeds("prune --keep 0s --merge-after 0").contains("Merged 3 segments into 1"));
     setup.succeeds("verify");
     assert!(setup.succeeds("list").contains(&first[..16]));
@@ -35,14 +35,14 @@ fn only_restoring_needs_the_key_and_errors_name_it() {
             "\"k\" \"4\"\n"
         );
     }
-    setup.refuses("restore", &first[..16]);
-    setup.refuses("history", "no private key was given");
-    setup.refuses("restore --identity wrong", &format!("belongs to {}", &wrong[..16]));
-    setup.refuses("restore --identity recipients", "this is a public key");
-    setup.refuses("restore --identity lost", "no such file");
-    setup.refuses("follow --recipients-file first", "this is a private key");
-    setup.refuses("follow --recipient=", "it is empty");
-    setup.refuses(&format!("follow --recipient {}", &first[..60]), "mistyped");
+    setup.fails_with("restore", &first[..16]);
+    setup.fails_with("history", "no private key was given");
+    setup.fails_with("restore --identity wrong", &format!("belongs to {}", &wrong[..16]));
+    setup.fails_with("restore --identity recipients", "this is a public key");
+    setup.fails_with("restore --identity lost", "no such file");
+    setup.fails_with("follow --recipients-file first", "this is a private key");
+    setup.fails_with("follow --recipient=", "it is empty");
+    setup.fails_with(&format!("follow --recipient {}", &first[..60]), "mistyped");
     setup.succeeds("verify --identity first");
 
     let owner = fs::read(setup.dir.join("store/owner")).expect("read");
@@ -51,27 +51,27 @@ fn only_restoring_needs_the_key_and_errors_name_it() {
     setup.follow("", "would write plain text");
     assert_eq!(fs::read(setup.dir.join("store/owner")).expect("read"), owner);
     fs::write(&setup.files("part")[0], "other bytes").expect("write");
-    setup.refuses("verify", "is damaged");
+    setup.fails_with("verify", "is damaged");
 }
 
 #[test]
 fn after_a_change_of_keys_each_key_restores_its_own_points() {
     let setup = Setup::new();
     let [old, new] = ["old", "new"].map(|file| setup.make_key(file));
-    let follower = setup.follow(&format!("--recipient {old}"), "stored a base");
+    let backup_process = setup.follow(&format!("--recipient {old}"), "stored a base");
     setup.record(2..=3);
-    follower.stop();
-    let follower = setup.follow(&format!("--recipient {new}"), "the recipients have changed");
-    follower.logs("stored a base");
+    backup_process.stop();
+    let backup_process = setup.follow(&format!("--recipient {new}"), "the recipients have changed");
+    backup_process.logs("stored a base");
     setup.record(4..=6);
-    follower.stop();
+    backup_process.stop();
     setup.succeeds("prune --keep 7d --merge-after 0");
     for (revision, key) in [(2, "old"), (3, "old"), (3, "new"), (5, "new")] {
         let value = setup.succeeds(&format!("get k --timeline 1 --at {revision} --identity {key}"));
         assert_eq!(value, format!("\"k\" \"{revision}\"\n"));
     }
-    setup.refuses("restore --at 2 --identity new", &old[..16]);
-    setup.refuses("restore --identity old", &format!("encrypted to {}", &new[..16]));
+    setup.fails_with("restore --at 2 --identity new", &old[..16]);
+    setup.fails_with("restore --identity old", &format!("encrypted to {}", &new[..16]));
     assert_eq!(setup.succeeds("history --identity old --identity new").lines().count(), 5);
 }
 
@@ -79,9 +79,9 @@ fn after_a_change_of_keys_each_key_restores_its_own_points() {
 fn a_restored_cluster_is_noticed_without_the_private_key() {
     let mut setup = Setup::new();
     let flags = format!("--recipient {}", setup.make_key("key"));
-    let follower = setup.follow(&flags, "stored a base");
+    let backup_process = setup.follow(&flags, "stored a base");
     setup.record(2..=3);
-    follower.stop();
+    backup_process.stop();
     setup.succeeds("restore --at 2 --data-dir diverged --identity key");
     setup.serve("diverged");
     setup.put("k", "x");
@@ -102,12 +102,13 @@ fn a_store_of_the_first_format_is_read_and_continued() {
 
     setup.succeeds("restore --data-dir new");
     setup.serve("new");
-    let follower = setup.follow("--base-interval 5000w", "following");
+    let backup_process = setup.follow("--base-interval 5000w", "following");
     setup.record(8..=9);
-    follower.stop();
-    let follower = setup.follow(&format!("--recipient {}", setup.make_key("key")), "stored a base");
+    backup_process.stop();
+    let backup_process =
+        setup.follow(&format!("--recipient {}", setup.make_key("key")), "stored a base");
     setup.record(10..=10);
-    follower.stop();
+    backup_process.stop();
     let history = setup.succeeds("history --timeline 1 --identity key");
     assert_eq!(history.lines().count(), 8);
     assert!(setup.succeeds("prune --keep 5000w --merge-after 0").contains("Merged"));
@@ -128,16 +129,19 @@ fn values_of_kubernetes_take_at_most_half_of_their_plain_size() {
             pod.len() as u64
         };
         let in_base: u64 = (2..=20).map(&mut put).sum();
-        let follower = setup.follow(if is_encrypted { &flags } else { "" }, "stored a base");
+        let backup_process = setup.follow(if is_encrypted { &flags } else { "" }, "stored a base");
         // One value in each segment is the worst case.
         let in_segments: u64 =
             (21..=25).map(|revision| (put(revision), setup.wait_stored(revision)).0).sum();
-        follower.stop();
+        backup_process.stop();
         // The format `etcdbak1` takes more than the values.
-        for (kind, plain) in [("part", in_base), ("segment", in_segments)] {
+        for (kind, uncompressed) in [("part", in_base), ("segment", in_segments)] {
             let stored: u64 =
                 setup.files(kind).iter().map(|file| file.metadata().expect("a file").len()).sum();
-            assert!(plain / 5 < stored && stored <= plain / 2, "{kind}: {stored} of {plain}");
+            assert!(
+                uncompressed / 5 < stored && stored <= uncompressed / 2,
+                "{kind}: {stored} of {uncompressed}"
+            );
         }
     }
 }

@@ -10,7 +10,7 @@ use std::{fs, thread};
 use testkit::etcd::embedded::{self, Cluster};
 use testkit::{copy_dir, eventually};
 
-use super::support::{Follower, Setup, wait_for};
+use super::support::{BackupProcess, Setup, wait_for};
 
 /// Starts three members. The RPCs of the setup go to the last of them.
 fn start_cluster(setup: &mut Setup) -> Cluster {
@@ -30,7 +30,7 @@ fn flag(cluster: &Cluster, count: usize) -> String {
 }
 
 /// Changes a value in the file of the first member, at a time when it has no checksums.
-fn damage(cluster: &mut Cluster) {
+fn corrupt(cluster: &mut Cluster) {
     let path = cluster.data(0).join("member/snap/db");
     wait_for("GOOD-VALUE", || {
         String::from_utf8_lossy(&fs::read(&path).expect("read")).into_owned()
@@ -61,10 +61,10 @@ fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
     let result = (listener.local_addr().expect("an address").to_string(), Arc::clone(&switch));
     let forward = |mut from: TcpStream, mut to: TcpStream, is_frozen: Arc<AtomicBool>| {
         let mut buffer = [0; 4096];
-        let mut is_silent = false;
+        let mut is_unresponsive = false;
         while let Ok(length @ 1..) = from.read(&mut buffer) {
-            is_silent |= buffer[..length].windows(7).any(|text| text == b"SILENCE");
-            if !is_silent && !is_frozen.load(Ordering::Relaxed) {
+            is_unresponsive |= buffer[..length].windows(7).any(|text| text == b"SILENCE");
+            if !is_unresponsive && !is_frozen.load(Ordering::Relaxed) {
                 to.write_all(&buffer[..length])?;
             }
         }
@@ -86,17 +86,17 @@ fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
 }
 
 #[test]
-fn the_follower_leaves_a_member_that_is_connected_but_does_not_serve() {
+fn the_backup_process_leaves_a_member_that_is_connected_but_does_not_serve() {
     let setup = Setup::new();
     let [(first, first_is_frozen), (second, second_is_frozen)] =
         [(); 2].map(|()| balancer(std::slice::from_ref(&setup.endpoint)));
     // Keepalive must not be what ends the connection.
     let flags = format!("--endpoints {first},{second} --command-timeout 1s --keepalive-time 1h");
-    let follower = setup.follow(&flags, "stored a base");
+    let backup_process = setup.follow(&flags, "stored a base");
     first_is_frozen.store(true, Ordering::Relaxed);
     setup.record(2..=2);
     setup.call(async |client| client.role_add("new").await);
-    follower.logs("stored a base\t{\"revision\": 2");
+    backup_process.logs("stored a base\t{\"revision\": 2");
     first_is_frozen.store(false, Ordering::Relaxed);
     second_is_frozen.store(true, Ordering::Relaxed);
     setup.record(3..=3);
@@ -104,11 +104,11 @@ fn the_follower_leaves_a_member_that_is_connected_but_does_not_serve() {
 }
 
 #[test]
-fn the_follower_leaves_a_member_that_answers_probes_but_sends_no_revisions() {
+fn the_backup_process_leaves_a_member_that_responds_to_probes_but_sends_no_revisions() {
     let setup = Setup::new();
     let (first, _) = balancer(std::slice::from_ref(&setup.endpoint));
     let flags = format!("--endpoints {first},{} --keepalive-time 1h", setup.endpoint);
-    let _follower = setup.follow(&flags, "stored a base");
+    let _backup_process = setup.follow(&flags, "stored a base");
     setup.put("k", "SILENCE");
     setup.wait_stored(2);
 }
@@ -124,35 +124,36 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     setup.store = "spared";
     setup.follow(&all, "stored a base").stop();
     setup.store = "store";
-    let follower = setup.follow(&all, "stored a base");
+    let backup_process = setup.follow(&all, "stored a base");
     setup.put("k", "GOOD-VALUE");
     setup.put("last", "");
     setup.wait_stored(3);
-    follower.stop();
-    damage(&mut cluster);
+    backup_process.stop();
+    corrupt(&mut cluster);
 
     // With no other member to query, the base is stored. The segments contradict it.
     setup.follow(&format!("{} --base-interval 1ms", flag(&cluster, 1)), "stored a base").stop();
-    setup.refuses("verify", "and the segments have different changes in revision 2");
+    setup.fails_with("verify", "and the segments have different changes in revision 2");
     assert_eq!(setup.succeeds("get k"), good);
 
     setup.store = "spared";
-    let follower = follow_with_known_corruption(&setup, &all);
+    let backup_process = follow_with_known_corruption(&setup, &all);
     setup.wait_stored(3);
-    follower.stop();
+    backup_process.stop();
     assert_eq!(setup.succeeds("get k"), good);
 
     // The backlog comes from the corrupted member, and the hash from the majority.
     setup.store = "backlog";
-    let follower = setup.follow(&format!("{} --hash-interval 0", flag(&cluster, 1)), "following");
+    let backup_process =
+        setup.follow(&format!("{} --hash-interval 0", flag(&cluster, 1)), "following");
     setup.wait_stored(3);
-    follower.stop();
+    backup_process.stop();
     // The backup process records no hash at shutdown if a member is slow.
     wait_for("does not have the hash", || {
         setup.follow(&all, "following").stop();
         setup.run("verify --restore").2
     });
-    setup.refuses("verify --restore", "does not have the hash");
+    setup.fails_with("verify --restore", "does not have the hash");
 
     let balanced = format!("--endpoints {}", balancer(&addresses(&cluster, 3)).0);
     for (store, flags) in [("direct", &all), ("balanced", &balanced)] {
@@ -163,21 +164,21 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
 
     setup.store = "tie";
     setup.follow(&flag(&cluster, 2), "stored a base").logs("since the timeline has no other");
-    setup.refuses("verify", "was contradicted by members");
+    setup.fails_with("verify", "was contradicted by members");
 }
 
 /// Starts a backup process that has compared all members. If it skipped a slow member, it is
 /// terminated and its writes are undone.
-fn follow_with_known_corruption(setup: &Setup, flags: &str) -> Follower {
+fn follow_with_known_corruption(setup: &Setup, flags: &str) -> BackupProcess {
     let store = setup.dir.join(setup.store);
     let copy = setup.dir.join("store-before");
     copy_dir(&store, &copy);
     eventually("a follower compares all members", || {
-        let follower = setup.follow(flags, "following");
-        if follower.log().split("following").next()?.contains("the members' data differs") {
-            return Some(follower);
+        let backup_process = setup.follow(flags, "following");
+        if backup_process.log().split("following").next()?.contains("the members' data differs") {
+            return Some(backup_process);
         }
-        drop(follower);
+        drop(backup_process);
         fs::remove_dir_all(&store).expect("the store");
         copy_dir(&copy, &store);
         None

@@ -26,10 +26,10 @@ pub(crate) enum Fault {
     IgnoresDeletes,
     /// Sends only half of each object with this in its name, and announces that length.
     CutShort(&'static str),
-    /// Never responds to a read of a segment, and counts those in [`State::held_reads`].
+    /// Never responds to a read of a segment, and counts those in [`State::blocked_reads`].
     HoldsSegments,
     /// Delays the requests with this in their first line until [`MockS3::release`], and counts them
-    /// in [`State::held`].
+    /// in [`State::blocked`].
     Holds(&'static str),
 }
 
@@ -37,12 +37,12 @@ pub(crate) enum Fault {
 pub(crate) struct State {
     pub(crate) fault: Fault,
     pub(crate) requests: usize,
-    pub(crate) held_reads: usize,
+    pub(crate) blocked_reads: usize,
     /// As with Object Lock, writes need a checksum and make versions.
     pub(crate) is_locked: bool,
     /// As with R2, only the response to a write names a version.
     pub(crate) names_false_versions: bool,
-    pub(crate) held: usize,
+    pub(crate) blocked: usize,
     /// The keys that were listed or requested.
     pub(crate) touched: BTreeSet<String>,
     pub(crate) objects: BTreeMap<String, Vec<u8>>,
@@ -100,7 +100,7 @@ impl MockS3 {
                 return Ok(());
             };
             if matches!(fault, Fault::Holds(text) if line.contains(text)) {
-                self.state().held += 1;
+                self.state().blocked += 1;
                 drop(self.released.wait_while(self.state(), |state| state.fault == fault));
             }
             let is_locked = self.state().is_locked;
@@ -108,7 +108,7 @@ impl MockS3 {
             let (status, mut body) = if is_locked && line.starts_with("PUT") && !has_checksum {
                 (400, b"InvalidRequest".into())
             } else {
-                self.state().answer(line, body)
+                self.state().respond(line, body)
             };
             if matches!(fault, Fault::CutShort(name) if line.starts_with("GET") && line.contains(name))
             {
@@ -124,7 +124,7 @@ impl MockS3 {
                 && line.starts_with("GET")
                 && line.contains("/segment-")
             {
-                self.state().held_reads += 1;
+                self.state().blocked_reads += 1;
                 continue;
             }
             let head = format!(
@@ -137,17 +137,20 @@ impl MockS3 {
 }
 
 impl State {
-    fn answer(&mut self, line: &str, body: Vec<u8>) -> (u16, Vec<u8>) {
+    fn respond(&mut self, line: &str, body: Vec<u8>) -> (u16, Vec<u8>) {
         self.requests += 1;
-        let words: Vec<&str> = line.split(' ').collect();
-        if let Some((_, query)) = words[1].split_once('?') {
+        let args: Vec<&str> = line.split(' ').collect();
+        if let Some((_, query)) = args[1].split_once('?') {
             return (200, self.list(&query.replace("%2F", "/")).into());
         }
-        let Some(key) = words[1].strip_prefix("/bucket/") else { return (404, Vec::new()) };
+        let Some(key) = args[1].strip_prefix("/bucket/") else { return (404, Vec::new()) };
         self.touched.insert(key.to_owned());
-        match (words[0], self.fault) {
+        match (args[0], self.fault) {
             ("GET", _) => {
-                return self.objects.get(key).map_or((404, Vec::new()), |it| (200, it.clone()));
+                return self
+                    .objects
+                    .get(key)
+                    .map_or((404, Vec::new()), |value| (200, value.clone()));
             }
             ("PUT", Fault::Full) => return (403, b"QuotaExceeded".into()),
             ("PUT", Fault::Expired) => {
@@ -163,7 +166,7 @@ impl State {
             (_, fault) => {
                 self.objects.remove(key);
                 self.fault = match fault {
-                    Fault::DeletesLeft(left) => Fault::DeletesLeft(left - 1),
+                    Fault::DeletesLeft(remaining) => Fault::DeletesLeft(remaining - 1),
                     _ => Fault::None,
                 };
             }
@@ -172,7 +175,7 @@ impl State {
     }
 
     fn list(&mut self, query: &str) -> String {
-        let parameter = |name| query.split('&').find_map(|it| it.strip_prefix(name));
+        let parameter = |name| query.split('&').find_map(|value| value.strip_prefix(name));
         let prefix = parameter("prefix=").unwrap_or_default();
         let after =
             parameter("continuation-token=").or(parameter("start-after=")).unwrap_or_default();
@@ -181,7 +184,8 @@ impl State {
         );
         let mut token = String::new();
         if parameter("delimiter=").is_none() {
-            let limit = parameter("max-keys=").map_or(1000, |it| it.parse().expect("a number"));
+            let limit =
+                parameter("max-keys=").map_or(1000, |value| value.parse().expect("a number"));
             if page.len() > limit {
                 page.truncate(limit);
                 token =
@@ -191,7 +195,7 @@ impl State {
         }
         let entries = page.into_iter().filter_map(|(key, body)| {
             Some(match key.strip_prefix(prefix)?.split_once('/') {
-                Some((folder, _)) => format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>"),
+                Some((test_dir, _)) => format!("<CommonPrefixes><Prefix>{prefix}{test_dir}/</Prefix></CommonPrefixes>"),
                 None => format!(
                     "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2000-01-01T00:00:00Z</LastModified></Contents>",
                     body.len()

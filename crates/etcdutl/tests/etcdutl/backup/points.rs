@@ -30,14 +30,14 @@ fn the_output_of_date_names_the_same_time_in_each_zone() {
 #[test]
 fn now_is_the_newest_revision_and_the_future_is_called_that() {
     let setup = Setup::new();
-    let follower = setup.follow("", "stored a base");
+    let backup_process = setup.follow("", "stored a base");
     setup.record(2..=3);
-    follower.stop();
+    backup_process.stop();
     assert_eq!(setup.succeeds("get --at now"), "\"k\" \"3\"\n");
     assert_eq!(setup.succeeds("diff --from 2 --to now").lines().count(), 2);
     assert_eq!(setup.succeeds("history --to now").lines().count(), 2);
-    setup.refuses("restore --at now --tolerance 0", "revision 3 or later");
-    setup.refuses("restore --at @9000000000 --tolerance 100000d", "is in the future: it is now");
+    setup.fails_with("restore --at now --tolerance 0", "revision 3 or later");
+    setup.fails_with("restore --at @9000000000 --tolerance 100000d", "is in the future: it is now");
     let (code, out, log) = setup.run("history --to @9000000000");
     assert!(code == Some(0) && out.lines().count() == 2 && log.contains("in the future"), "{log}");
 }

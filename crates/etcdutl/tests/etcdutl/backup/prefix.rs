@@ -68,8 +68,8 @@ fn a_preview_writes_nothing_and_its_flags_apply_exactly_that() {
     let lines: Vec<Value> = json.lines().map(|line| line.parse().expect("JSON")).collect();
     assert_eq!(lines[1]["to"]["key"], "YXBwL/8A");
     assert_eq!((&lines[2]["deleted"], &lines[2]["previewed_revision"]), (&0.into(), &10.into()));
-    setup.refuses(&format!("{RESTORE} --apply"), "would delete 1 keys");
-    setup.refuses(&format!("{RESTORE} --apply --previewed-revision 99"), "future revision");
+    setup.fails_with(&format!("{RESTORE} --apply"), "would delete 1 keys");
+    setup.fails_with(&format!("{RESTORE} --apply --previewed-revision 99"), "future revision");
     assert_eq!(live(&setup, "a"), before);
 
     let apply = previewed(&setup, RESTORE);
@@ -91,9 +91,9 @@ fn a_change_after_the_preview_stops_the_restore_before_it_writes() {
     setup.put("app/b", "newer");
     setup.put("app/d", "newer");
     let revision = setup.call(async |client| client.delete("app/c").await).header.expect("header");
-    setup.refuses(&apply, r#"among them "app/b", "app/c", "app/d". Nothing was written"#);
+    setup.fails_with(&apply, r#"among them "app/b", "app/c", "app/d". Nothing was written"#);
     setup.call(async |client| client.compact(revision.revision, true).await);
-    setup.refuses(&apply, "Make a new preview");
+    setup.fails_with(&apply, "Make a new preview");
     assert_eq!(live(&setup, "app/"), ["app/a=bad", "app/b=newer", "app/d=newer"]);
 }
 
@@ -124,14 +124,14 @@ fn a_restore_that_does_not_fit_names_the_quota_and_can_be_finished() {
     let mut setup = deleted_keys();
     let apply = format!("{RESTORE} --apply");
     restart_with_rule(&mut setup, "app/ keys=100");
-    setup.refuses(&apply, "stopped after 128 of 300 keys");
-    setup.refuses(&apply, "points to the quota of a prefix");
+    setup.fails_with(&apply, "stopped after 128 of 300 keys");
+    setup.fails_with(&apply, "points to the quota of a prefix");
     restart_with_rule(&mut setup, "app/ keys=300");
     assert!(setup.succeeds(&apply).contains("172 put"));
 
     setup.call(async |client| client.delete("app/000").await);
     setup.serve_with("data", |config| server::Config { quota_backend_bytes: 1, ..config });
-    setup.refuses(&apply, "The alarm NOSPACE is raised");
+    setup.fails_with(&apply, "The alarm NOSPACE is raised");
 }
 
 /// Notifies the test that the marked request has arrived, and takes its decision. It is used once.
@@ -139,11 +139,11 @@ type Gate = Mutex<Option<(Sender<()>, Receiver<bool>)>>;
 
 fn relay(mut client: TcpStream, mut server: TcpStream, gate: &Gate) -> io::Result<()> {
     const MARK: &[u8] = b"value-200.";
-    let mut answers = server.try_clone()?;
+    let mut responses = server.try_clone()?;
     let mut to_client = client.try_clone()?;
     thread::spawn(move || {
-        let _ = io::copy(&mut answers, &mut to_client);
-        io::copy(&mut answers, &mut io::sink())
+        let _ = io::copy(&mut responses, &mut to_client);
+        io::copy(&mut responses, &mut io::sink())
     });
     let mut buffer = vec![0; 1 << 16];
     let mut seen = Vec::new();
@@ -205,7 +205,7 @@ fn a_concurrent_change_is_kept_and_another_run_finishes() {
 }
 
 #[test]
-fn a_lost_answer_writes_no_key_twice() {
+fn a_lost_response_writes_no_key_twice() {
     let setup = deleted_keys();
     let (is_done, log) = intercepted(&setup, &previewed(&setup, RESTORE), || true);
     assert!(is_done && log.contains("has no result") && log.contains("300 put"), "{log}");
@@ -233,9 +233,9 @@ fn a_key_whose_lease_has_ended_becomes_permanent_only_on_request() {
         let put = |key, lease| Put::new(key, "").lease(lease);
         client.txn().then(put("app/alive", 1)).then(put("app/ended", 2)).await
     });
-    let follower = setup.follow("", "following");
+    let backup_process = setup.follow("", "following");
     setup.wait_stored(2);
-    follower.stop();
+    backup_process.stop();
     setup.call(async |client| client.lease_revoke(2).await.and(client.delete("app/alive").await));
     let leases = || {
         let kvs = setup.call(async |client| client.get("app/").prefix().await).kvs;
@@ -254,9 +254,9 @@ fn another_cluster_needs_a_flag_and_its_limits_are_respected() {
     let expected = live(&setup, "app/");
     let other = |config| server::Config { initial_cluster_token: "other".into(), ..config };
     setup.serve_with("small", |config| server::Config { max_request_bytes: 5000, ..other(config) });
-    setup.refuses(RESTORE, "--allow-other-cluster");
+    setup.fails_with(RESTORE, "--allow-other-cluster");
     let apply = previewed(&setup, &format!("{RESTORE} --allow-other-cluster"));
-    setup.refuses(&apply, "\"app/20\" is too large");
+    setup.fails_with(&apply, "\"app/20\" is too large");
     setup.serve_with("small", |config| server::Config {
         max_request_bytes: 20_000,
         max_txn_ops: 5,
@@ -266,7 +266,7 @@ fn another_cluster_needs_a_flag_and_its_limits_are_respected() {
     assert_eq!(live(&setup, "app/"), expected);
 
     setup.serve_with("full", |config| server::Config { quota_backend_bytes: 100_000, ..config });
-    setup.refuses(&format!("{RESTORE} --apply"), "alarm disarm");
+    setup.fails_with(&format!("{RESTORE} --apply"), "alarm disarm");
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn rights_on_the_prefix_suffice_and_the_empty_prefix_needs_a_flag() {
         }
         client.auth_enable().await
     });
-    setup.refuses("restore-prefix ap --at latest --user app:secret", "Pass a --user that may");
+    setup.fails_with("restore-prefix ap --at latest --user app:secret", "Pass a --user that may");
     setup.succeeds(&previewed(&setup, &format!("{RESTORE} --user app:secret")));
     assert_eq!(live(&setup, ""), ["app/a=old", "other="]);
     for (flag, is_done) in [("", false), ("--allow-empty-prefix", true)] {

@@ -30,10 +30,10 @@ fn stopped(compact_revision: Option<i64>) -> (Setup, (u32, Vec<String>)) {
     let mut setup = Setup::new();
     setup.serve_with("data", |config| server::Config { snapshot_count: 5, ..config });
     write(&setup, "own", 0..20);
-    let follower = setup.follow("", "stored a base");
+    let backup_process = setup.follow("", "stored a base");
     write(&setup, "own", 20..40);
     setup.wait_stored(41);
-    follower.stop();
+    backup_process.stop();
     write(&setup, "own", 40..60);
     setup.call(async |client| client.role_add("late").await);
     if let Some(revision) = compact_revision {
@@ -58,7 +58,7 @@ fn change_pages(setup: &Setup, change: impl Fn(&mut [u8])) {
 fn flip_value(setup: &Setup, number: usize) {
     let value = value("own", number);
     change_pages(setup, |page| {
-        if let Some(at) = page.windows(value.len()).position(|it| it == value.as_bytes()) {
+        if let Some(at) = page.windows(value.len()).position(|window| window == value.as_bytes()) {
             page[at] ^= 1;
         }
     });
@@ -73,21 +73,21 @@ fn zero_branches(setup: &Setup) {
 }
 
 #[test]
-fn pages_are_mended_also_after_a_compaction() {
+fn pages_are_repaired_also_after_a_compaction() {
     for compact_revision in [None, Some(36)] {
         let (mut setup, before) = stopped(compact_revision);
         assert!(setup.succeeds(REPAIR).starts_with("Found no damage"));
-        let sound = fs::read(database(&setup)).expect("read");
+        let intact = fs::read(database(&setup)).expect("read");
         [10, 30].into_iter().for_each(|number| flip_value(&setup, number));
         assert_eq!(setup.succeeds(REPAIR), "Mended pages: 2. Start the member.\n");
-        assert_eq!(fs::read(database(&setup)).expect("read").len(), sound.len());
+        assert_eq!(fs::read(database(&setup)).expect("read").len(), intact.len());
         setup.serve("data");
         assert_eq!(state(&setup), before);
     }
 }
 
 #[test]
-fn what_the_backup_lacks_comes_from_the_log() {
+fn what_the_backup_lacks_comes_from_the_wal() {
     let losses: [fn(&Setup); 4] = [
         |setup| flip_value(setup, 50),
         zero_branches,
@@ -97,16 +97,16 @@ fn what_the_backup_lacks_comes_from_the_log() {
     for lose in losses {
         let (mut setup, before) = stopped(Some(30));
         lose(&setup);
-        let damaged = fs::read(database(&setup)).ok();
+        let corrupted = fs::read(database(&setup)).ok();
         assert!(setup.succeeds(REPAIR).starts_with("Rebuilt the database"));
-        assert!(fs::read(setup.dir.join("data/member/damaged/snap/db")).ok() == damaged);
+        assert!(fs::read(setup.dir.join("data/member/damaged/snap/db")).ok() == corrupted);
         setup.serve("data");
         assert_eq!(state(&setup), before);
     }
 }
 
 #[test]
-fn the_log_continues_a_base_that_was_emptied_and_compacted() {
+fn the_wal_continues_a_base_that_was_emptied_and_compacted() {
     let mut setup = Setup::new();
     setup.serve_with("data", |config| server::Config { snapshot_count: 5, ..config });
     setup.call(async |client| {
@@ -134,15 +134,15 @@ fn a_backup_of_another_history_changes_nothing() {
     setup.serve("data");
     write(&setup, "other", 0..25);
     write(&setup, "own", 25..60);
-    setup.refuses(&format!("{REPAIR} --timeout 10ms"), "Stop the member first");
+    setup.fails_with(&format!("{REPAIR} --timeout 10ms"), "Stop the member first");
     setup.stop();
     flip_value(&setup, 50);
     for reason in ["different histories", "nothing shows"] {
-        let damaged = fs::read(database(&setup)).expect("read");
-        setup.refuses(REPAIR, reason);
-        assert!(fs::read(database(&setup)).expect("read") == damaged);
+        let corrupted = fs::read(database(&setup)).expect("read");
+        setup.fails_with(REPAIR, reason);
+        assert!(fs::read(database(&setup)).expect("read") == corrupted);
         assert!(!database(&setup).with_extension("tmp.repair").exists());
         zero_branches(&setup);
     }
-    setup.refuses("repair --data-dir elsewhere", "there is no log");
+    setup.fails_with("repair --data-dir elsewhere", "there is no log");
 }

@@ -1,4 +1,4 @@
-//! Keys, copies of stores, and direct access to a store, for the tests of formats and upkeep.
+//! Keys, copies of stores, and direct access to a store, for the tests of formats and maintenance.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -116,8 +116,8 @@ impl Setup {
 
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdutl"));
-        let mut words = line.split_whitespace();
-        command.arg("backup").args(words.next()).arg(self.store).args(words);
+        let mut args = line.split_whitespace();
+        command.arg("backup").args(args.next()).arg(self.store).args(args);
         command.current_dir(&self.dir).env_clear().envs(self.variables.clone());
         command
     }
@@ -137,7 +137,7 @@ impl Setup {
     }
 
     #[track_caller]
-    pub(crate) fn refuses(&self, line: &str, reason: &str) {
+    pub(crate) fn fails_with(&self, line: &str, reason: &str) {
         let (code, _, log) = self.run(line);
         assert!(matches!(code, Some(1 | 128)) && log.contains(reason), "{line}: {code:?} {log}");
         assert!(!self.dir.join("default.etcd/member").exists(), "{line} has left a member");
@@ -145,14 +145,14 @@ impl Setup {
 
     /// Starts a backup process, and waits for a line in its log.
     #[track_caller]
-    pub(crate) fn follow(&self, flags: &str, expected: &str) -> Follower {
+    pub(crate) fn follow(&self, flags: &str, expected: &str) -> BackupProcess {
         let log = self.dir.join(format!("follower-{}.log", next_number()));
         let mut command =
             self.command(&format!("follow --flush-interval 30ms --probe-interval 20ms {flags}"));
         command.env("ETCDCTL_ENDPOINTS", &self.endpoint).stderr(File::create(&log).expect("a log"));
-        let follower = Follower { child: must(KillOnDrop::spawn(&mut command)), log };
-        follower.logs(expected);
-        follower
+        let backup_process = BackupProcess { child: must(KillOnDrop::spawn(&mut command)), log };
+        backup_process.logs(expected);
+        backup_process
     }
 
     /// Waits until the newest timeline can restore a revision.
@@ -180,19 +180,19 @@ impl Setup {
     }
 
     /// Makes bases at the revisions 1 and 3, and segments for 2 to 5.
-    pub(crate) fn record_two_bases(&self) -> Follower {
-        let follower = self.follow("", "stored a base");
+    pub(crate) fn record_two_bases(&self) -> BackupProcess {
+        let backup_process = self.follow("", "stored a base");
         self.record(2..=3);
         self.call(async |client| client.role_add("new").await);
-        follower.logs("stored a base\t{\"revision\": 3");
+        backup_process.logs("stored a base\t{\"revision\": 3");
         self.record(4..=5);
-        follower
+        backup_process
     }
 
     /// The file of the object of a kind that begins at a revision.
     pub(crate) fn object(&self, kind: &str, revision: i64) -> PathBuf {
         let list =
-            |dir: PathBuf| dir.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+            |dir: PathBuf| dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
         let mut files = list(self.dir.join("store")).flat_map(list);
         files
             .find(|file| file.to_string_lossy().contains(&format!("/{kind}-{revision:012}")))
@@ -207,12 +207,12 @@ impl Drop for Setup {
 }
 
 /// A running backup process. It is killed when it is dropped.
-pub(crate) struct Follower {
+pub(crate) struct BackupProcess {
     child: KillOnDrop,
     log: PathBuf,
 }
 
-impl Follower {
+impl BackupProcess {
     #[track_caller]
     pub(crate) fn logs(&self, expected: &str) {
         wait_for(expected, || self.log());

@@ -5,19 +5,20 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::support::Setup;
 
-fn setup_with(folders: &[&str]) -> Setup {
+fn setup_with(dirs: &[&str]) -> Setup {
     let setup = Setup::new();
     setup.put("k", "2");
     setup.follow("", "stored a base").stop();
-    for folder in folders {
-        fs::create_dir_all(setup.dir.join(folder)).expect("a folder");
+    for test_dir in dirs {
+        fs::create_dir_all(setup.dir.join(test_dir)).expect("a folder");
     }
     setup
 }
 
-fn names(setup: &Setup, folder: &str) -> Vec<String> {
-    let entries = setup.dir.join(folder).read_dir().expect("a folder").flatten();
-    let mut names = Vec::from_iter(entries.map(|it| it.file_name().to_string_lossy().into_owned()));
+fn names(setup: &Setup, test_dir: &str) -> Vec<String> {
+    let entries = setup.dir.join(test_dir).read_dir().expect("a folder").flatten();
+    let mut names =
+        Vec::from_iter(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()));
     names.sort();
     names
 }
@@ -35,35 +36,38 @@ fn a_member_starts_on_a_new_volume() {
 }
 
 #[test]
-fn the_log_may_have_a_volume_that_a_failure_leaves_as_it_was() {
+fn the_wal_may_have_a_volume_that_a_failure_leaves_as_it_was() {
     let setup = setup_with(&[]);
     for (data, log) in [("a", "log"), ("b", "b/log"), ("c", "c/member/wal")] {
-        for folder in [data, log] {
-            fs::create_dir_all(setup.dir.join(folder).join("lost+found")).expect("a folder");
+        for test_dir in [data, log] {
+            fs::create_dir_all(setup.dir.join(test_dir).join("lost+found")).expect("a folder");
         }
         let before = (names(&setup, data), names(&setup, log));
         let restore = format!("restore --data-dir {data} --wal-dir {log}");
         let failing = format!("{restore} --mark-compacted --bump-revision {}", u64::MAX);
-        setup.refuses(&failing, "too large");
+        setup.fails_with(&failing, "too large");
         assert_eq!((names(&setup, data), names(&setup, log)), before);
         setup.succeeds(&restore);
         let written = names(&setup, log);
         assert!(written[0].ends_with(".wal") && written.contains(&"lost+found".into()));
-        setup.refuses(&format!("restore --wal-dir {log}"), "exists");
+        setup.fails_with(&format!("restore --wal-dir {log}"), "exists");
         assert_eq!(names(&setup, log), written);
     }
 }
 
 #[test]
-fn what_may_be_data_is_refused() {
+fn what_may_be_data_is_rejected() {
     let setup = setup_with(&["a/lost+found/#12", "b/lost+found", "b/member", "c/.git", "d", "e"]);
     fs::write(setup.dir.join("d/lost+found"), "a file").expect("a file");
-    for folder in ["a", "b", "c", "d"] {
-        let before = names(&setup, folder);
-        setup.refuses(&format!("restore --data-dir {folder}"), "not empty or could not be read");
-        setup.refuses(&format!("restore --wal-dir {folder}"), "exists");
-        assert_eq!(names(&setup, folder), before);
+    for test_dir in ["a", "b", "c", "d"] {
+        let before = names(&setup, test_dir);
+        setup.fails_with(
+            &format!("restore --data-dir {test_dir}"),
+            "not empty or could not be read",
+        );
+        setup.fails_with(&format!("restore --wal-dir {test_dir}"), "exists");
+        assert_eq!(names(&setup, test_dir), before);
     }
-    setup.refuses("restore --data-dir e --wal-dir e", "exists");
+    setup.fails_with("restore --data-dir e --wal-dir e", "exists");
     assert!(names(&setup, "e").is_empty());
 }

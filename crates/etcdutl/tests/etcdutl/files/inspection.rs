@@ -45,10 +45,10 @@ fn commands(page: usize) -> [String; COMMANDS.len()] {
 
 /// A directory whose database has no outdated pages, and the bytes of that database.
 fn dir_with_database(name: &str) -> (TestDir, Vec<u8>) {
-    let folder = TestDir::new(name);
-    let bytes = folder.read("backup.db");
-    folder.write(DB, &bytes);
-    (folder, bytes)
+    let test_dir = TestDir::new(name);
+    let bytes = test_dir.read("backup.db");
+    test_dir.write(DB, &bytes);
+    (test_dir, bytes)
 }
 
 fn branch_page(bytes: &[u8]) -> usize {
@@ -56,24 +56,24 @@ fn branch_page(bytes: &[u8]) -> usize {
 }
 
 #[test]
-fn files_in_use_and_foreign_files_are_refused() {
-    let (folder, _) = dir_with_database("inspect-in-use");
-    let member = folder.open(DB);
+fn files_in_use_and_foreign_files_are_rejected() {
+    let (test_dir, _) = dir_with_database("inspect-in-use");
+    let member = test_dir.open(DB);
     for command in commands(4) {
-        folder.refuses(&format!("{command} --timeout 1ns"), "the database is in use");
+        test_dir.fails_with(&format!("{command} --timeout 1ns"), "the database is in use");
     }
     drop(member);
     for bytes in [&[][..], &[b'x'; 3 * PAGE_BYTES]] {
-        folder.write(DB, bytes);
+        test_dir.write(DB, bytes);
         for command in commands(4) {
-            folder.refuses(&command, "not a database");
+            test_dir.fails_with(&command, "not a database");
         }
     }
 }
 
 #[test]
-fn no_damage_makes_a_command_crash_or_change_its_input() {
-    let (folder, intact) = dir_with_database("inspect-noise");
+fn no_corruption_makes_a_command_crash_or_change_its_input() {
+    let (test_dir, intact) = dir_with_database("inspect-noise");
     let mut random = fastrand::Rng::with_seed(2);
     for round in 0..30 {
         let mut bytes = intact.clone();
@@ -88,81 +88,84 @@ fn no_damage_makes_a_command_crash_or_change_its_input() {
             3 => bytes[start + random.usize(8..14)] = random.u8(..17),
             _ => (0..4).for_each(|_| bytes[start + random.usize(16..80)] = random.u8(..)),
         }
-        folder.write(DB, &bytes);
+        test_dir.write(DB, &bytes);
         for command in commands(page) {
-            let (code, text) = folder.run(&command);
-            let has_output = fs::remove_file(folder.0.join("out")).is_ok();
+            let (code, text) = test_dir.run(&command);
+            let has_output = fs::remove_file(test_dir.0.join("out")).is_ok();
             let is_clean = code == Some(0) || (code == Some(1) && !has_output);
             assert!(is_clean, "round {round}: {command}: {code:?} {text}");
         }
-        assert!(folder.read(DB) == bytes && !folder.0.join("out.part").exists(), "round {round}");
+        assert!(
+            test_dir.read(DB) == bytes && !test_dir.0.join("out.part").exists(),
+            "round {round}"
+        );
     }
 }
 
 #[test]
 fn a_destroyed_page_is_cleared_and_the_other_keys_are_restored() {
-    let (folder, mut bytes) = dir_with_database("inspect-repair");
+    let (test_dir, mut bytes) = dir_with_database("inspect-repair");
     let page = position(&bytes, b"key 50") / PAGE_BYTES;
     let lost = bytes[page * PAGE_BYTES + 10];
     bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
-    folder.write(DB, &bytes);
-    folder.refuses(&format!("bbolt check {DB}"), &format!("page {page}: "));
-    folder.refuses(&format!("bbolt pages {DB}"), &format!("\n{page:<8} unknown<00>"));
-    folder.refuses(&format!("bbolt compact {DB} -o packed"), "bbolt surgery");
-    let text =
-        folder.succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output cleared"));
+    test_dir.write(DB, &bytes);
+    test_dir.fails_with(&format!("bbolt check {DB}"), &format!("page {page}: "));
+    test_dir.fails_with(&format!("bbolt pages {DB}"), &format!("\n{page:<8} unknown<00>"));
+    test_dir.fails_with(&format!("bbolt compact {DB} -o packed"), "bbolt surgery");
+    let text = test_dir
+        .succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output cleared"));
     assert!(text.contains("may lack rows of the bucket \"key\" between revision "), "{text}");
-    folder.succeeds("bbolt compact cleared -o packed");
-    folder.succeeds("snapshot restore packed --skip-hash-check --data-dir new");
-    let status = folder.succeeds("snapshot status new/member/snap/db");
+    test_dir.succeeds("bbolt compact cleared -o packed");
+    test_dir.succeeds("snapshot restore packed --skip-hash-check --data-dir new");
+    let status = test_dir.succeeds("snapshot status new/member/snap/db");
     assert!(status.contains(&format!(", 101, {}, ", 100 - lost)), "{status}");
 }
 
 #[test]
 fn a_cleared_branch_leaves_a_valid_database() {
-    let (folder, bytes) = dir_with_database("inspect-branch");
+    let (test_dir, bytes) = dir_with_database("inspect-branch");
     let page = branch_page(&bytes);
     let text =
-        folder.succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output out"));
+        test_dir.succeeds(&format!("bbolt surgery clear-page {DB} --pageId {page} --output out"));
     assert!(
         text.contains("lacks 100 rows of the bucket \"key\", from revision 2 to revision 101"),
         "{text}"
     );
     // The copy still ends with the hash of the snapshot that it was made from.
-    let text = folder.succeeds("bbolt check out");
+    let text = test_dir.succeeds("bbolt check out");
     assert!(text.starts_with("OK\n") && text.contains("snapshot is wrong"), "{text}");
-    assert_eq!(folder.succeeds("bbolt keys out key"), "");
+    assert_eq!(test_dir.succeeds("bbolt keys out key"), "");
 }
 
 #[test]
 fn keys_are_found_without_meta_pages_and_before_a_cut() {
-    let (folder, mut bytes) = dir_with_database("inspect-scan");
+    let (test_dir, mut bytes) = dir_with_database("inspect-scan");
     bytes[..2 * PAGE_BYTES].fill(0);
     bytes.truncate(position(&bytes, b"key 50").next_multiple_of(PAGE_BYTES) + 7);
     // The free leaf of the new database now claims the next pages as its overflow.
     bytes[3 * PAGE_BYTES + 12] = 2;
-    folder.write(DB, &bytes);
-    let text = folder.succeeds("dump-db scan-keys data 0");
+    test_dir.write(DB, &bytes);
+    let text = test_dir.succeeds("dump-db scan-keys data 0");
     assert!((0..=50).all(|number| text.contains(&format!("[key \"key {number:02}\""))), "{text}");
 }
 
 #[test]
-fn a_damaged_meta_page_is_neither_used_nor_made_valid() {
-    let (folder, mut bytes) = dir_with_database("inspect-meta");
+fn a_corrupted_meta_page_is_neither_used_nor_made_valid() {
+    let (test_dir, mut bytes) = dir_with_database("inspect-meta");
     bytes[PAGE_BYTES + 32] ^= 1;
-    folder.write(DB, &bytes);
-    folder.refuses(&format!("bbolt surgery revert-meta-page {DB} --output out"), "is damaged");
-    folder.succeeds(&format!("bbolt surgery freelist abandon {DB} --output out"));
-    assert!(folder.succeeds("bbolt surgery meta validate out").contains("page 1 isn't valid"));
+    test_dir.write(DB, &bytes);
+    test_dir.fails_with(&format!("bbolt surgery revert-meta-page {DB} --output out"), "is damaged");
+    test_dir.succeeds(&format!("bbolt surgery freelist abandon {DB} --output out"));
+    assert!(test_dir.succeeds("bbolt surgery meta validate out").contains("page 1 isn't valid"));
 }
 
 #[test]
 fn a_copy_replaces_no_file_and_is_as_private_as_its_source() {
-    let (folder, _) = dir_with_database("inspect-output");
+    let (test_dir, _) = dir_with_database("inspect-output");
     for command in commands(4).iter().filter_map(|line| line.strip_suffix(" out")) {
-        folder.refuses(&format!("{command} {DB}"), "already exists");
-        folder.succeeds(&format!("{command} out"));
-        let out = folder.0.join("out");
+        test_dir.fails_with(&format!("{command} {DB}"), "already exists");
+        test_dir.succeeds(&format!("{command} out"));
+        let out = test_dir.0.join("out");
         assert_eq!(fs::metadata(&out).expect("the copy").mode() & 0o777, 0o600);
         fs::remove_file(out).expect("remove");
     }
@@ -170,26 +173,27 @@ fn a_copy_replaces_no_file_and_is_as_private_as_its_source() {
 
 #[test]
 fn a_full_disk_fails_a_dump() {
-    let (folder, _) = dir_with_database("inspect-full");
+    let (test_dir, _) = dir_with_database("inspect-full");
     let full = File::options().write(true).open("/dev/full").expect("a full device");
-    let output = folder.command("dump-db list-bucket data").stdout(full).output().expect("etcdutl");
+    let output =
+        test_dir.command("dump-db list-bucket data").stdout(full).output().expect("etcdutl");
     assert_eq!(output.status.code(), Some(1));
 }
 
 #[test]
 fn nested_buckets_are_read_at_another_page_size() {
-    let folder = TestDir::new("inspect-nested");
+    let test_dir = TestDir::new("inspect-nested");
     let options = bolt::Options { page_size: 1024, alloc_bytes: 0, ..bolt::Options::default() };
-    let mut db = bolt::Db::open(OsDisk, &folder.0.join("nested"), options).expect("a database");
+    let mut db = bolt::Db::open(OsDisk, &test_dir.0.join("nested"), options).expect("a database");
     let mut tx = db.begin_write().expect("begin");
     let mut outer = tx.create_bucket_if_missing(b"outer").expect("a bucket");
     outer.create_bucket_if_missing(b"inner").expect("a bucket").put(b"a", b"b").expect("put");
     tx.create_bucket_if_missing(b"\xff").expect("a bucket");
     tx.commit().expect("commit");
     drop(db);
-    assert_eq!(folder.succeeds("bbolt get nested outer inner a"), "b\n");
-    assert!(folder.succeeds("bbolt inspect nested").contains(r#""name": "\ufffd""#));
-    let stats = folder.succeeds("bbolt stats nested outer");
+    assert_eq!(test_dir.succeeds("bbolt get nested outer inner a"), "b\n");
+    assert!(test_dir.succeeds("bbolt inspect nested").contains(r#""name": "\ufffd""#));
+    let stats = test_dir.succeeds("bbolt stats nested outer");
     for line in ["B+tree: 2\n", "physical leaf pages: 1024\n", "inlined buckets: 1 (50%)\n"] {
         assert!(stats.contains(line), "{stats}");
     }

@@ -7,7 +7,7 @@ use std::{env, fs, thread};
 
 use super::TestDir;
 
-const PAGE: &str = r#"# HELP grpc_server_handled_total All "calls".
+const EXPOSITION: &str = r#"# HELP grpc_server_handled_total All "calls".
 # TYPE grpc_server_handled_total counter
 grpc_server_handled_total{grpc_code="OK",grpc_method="Put"} 1
 grpc_server_handled_total{grpc_code="Aborted",grpc_method="Put"} 0
@@ -45,32 +45,36 @@ fn command_for(status: &'static str, body: &'static str) -> String {
 }
 
 #[test]
-fn a_page_becomes_a_catalog_and_other_answers_are_refused() {
-    let folder = TestDir::new("metrics");
-    assert_eq!(folder.succeeds(&command_for("200 OK", PAGE)), CATALOG.replace("codes:", "codes: "));
-    folder.refuses(&command_for("200 OK", "<html>"), "no metrics");
-    folder.refuses(&command_for("404 Not Found", ""), "404");
+fn a_scrape_becomes_a_catalog_and_other_responses_are_rejected() {
+    let test_dir = TestDir::new("metrics");
+    assert_eq!(
+        test_dir.succeeds(&command_for("200 OK", EXPOSITION)),
+        CATALOG.replace("codes:", "codes: ")
+    );
+    test_dir.fails_with(&command_for("200 OK", "<html>"), "no metrics");
+    test_dir.fails_with(&command_for("404 Not Found", ""), "404");
 }
 
 #[test]
 fn a_downloaded_server_that_fails_is_reported_and_removed() {
-    let folder = TestDir::new("download");
+    let test_dir = TestDir::new("download");
     // This fake curl produces an archive whose server exits immediately, and shows whether it
     // inherited a member's environment variables.
     let curl = r#"#!/bin/sh
         mkdir release && printf '#!/bin/sh\nexit ${ETCD_WAL_DIR:-7}\n' > release/etcd
         chmod +x release/etcd && tar czf etcd.tar.gz release"#;
-    folder.write("script", curl.as_bytes());
+    test_dir.write("script", curl.as_bytes());
     // A file that this process has written can be busy, while another test's child still has it
     // open.
-    let install = Command::new("install").current_dir(&folder.0).args(["script", "curl"]).status();
+    let install =
+        Command::new("install").current_dir(&test_dir.0).args(["script", "curl"]).status();
     assert!(install.expect("install").success());
-    let temporary = folder.0.join("temporary");
+    let temporary = test_dir.0.join("temporary");
     fs::create_dir(&temporary).expect("a folder");
-    let path = format!("{}:{}", folder.0.display(), env::var("PATH").expect("PATH"));
+    let path = format!("{}:{}", test_dir.0.display(), env::var("PATH").expect("PATH"));
     for (version, reason) in [("v3.6.8", "ended with exit status: 7"), ("v3/..", "takes a release")]
     {
-        let mut command = folder.command(&format!("dump-metrics -download-ver {version}"));
+        let mut command = test_dir.command(&format!("dump-metrics -download-ver {version}"));
         command.env("PATH", &path).env("TMPDIR", &temporary).env("ETCD_WAL_DIR", "8");
         let output = command.output().expect("etcdutl");
         assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");

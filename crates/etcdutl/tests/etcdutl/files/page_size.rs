@@ -7,10 +7,10 @@ use super::TestDir;
 #[test]
 fn every_copy_keeps_the_page_size() {
     const RESTORED: &str = "new/member/snap/db";
-    let folder = TestDir::new("page-size");
+    let test_dir = TestDir::new("page-size");
     let options = bolt::Options { page_size: 64 << 10, alloc_bytes: 0, ..bolt::Options::default() };
-    let source = bolt::open_read_only(&OsDisk, &folder.0.join("backup.db")).expect("a database");
-    let mut large = bolt::Db::open(OsDisk, &folder.0.join("large"), options).expect("a database");
+    let source = bolt::open_read_only(&OsDisk, &test_dir.0.join("backup.db")).expect("a database");
+    let mut large = bolt::Db::open(OsDisk, &test_dir.0.join("large"), options).expect("a database");
     bolt::compact(&source, &mut large, 1 << 20).expect("a copy");
     drop(large);
     for (line, copy) in [
@@ -21,7 +21,11 @@ fn every_copy_keeps_the_page_size() {
         ("bbolt surgery salvage large --output salvaged", "salvaged"),
         ("bbolt surgery revert-meta-page large --output reverted", "reverted"),
     ] {
-        folder.succeeds(line);
-        assert_eq!(folder.succeeds(&format!("bbolt info {copy}")), "Page Size: 65536\n", "{line}");
+        test_dir.succeeds(line);
+        assert_eq!(
+            test_dir.succeeds(&format!("bbolt info {copy}")),
+            "Page Size: 65536\n",
+            "{line}"
+        );
     }
 }

@@ -12,7 +12,7 @@ use cluster::Version;
 use platform::OsDisk;
 use prost::Message as _;
 
-use super::verify::sealed;
+use super::verify::with_checksums;
 use super::{DB, PAGE_BYTES, TestDir, position};
 
 impl TestDir {
@@ -80,16 +80,16 @@ impl TestDir {
 
 #[test]
 fn with_checksums_a_flipped_bit_in_any_page_loses_nothing() {
-    let folder = sealed("repair-flips");
-    let intact = folder.pages(DB);
-    let hash = folder.succeeds("dump-db hash data");
+    let test_dir = with_checksums("repair-flips");
+    let intact = test_dir.pages(DB);
+    let hash = test_dir.succeeds("dump-db hash data");
     let mut repairs = 0;
     for page in 0..intact.len() / PAGE_BYTES {
         let mut bytes = intact.clone();
         bytes[page * PAGE_BYTES + 20 + page * 37 % 500] ^= 1 << (page % 8);
-        folder.write(DB, &bytes);
-        let (advice, said) = folder.follow_advice("data");
-        assert_eq!(folder.succeeds("dump-db hash data"), hash, "page {page}: {advice}");
+        test_dir.write(DB, &bytes);
+        let (advice, said) = test_dir.follow_advice("data");
+        assert_eq!(test_dir.succeeds("dump-db hash data"), hash, "page {page}: {advice}");
         if !said.is_empty() {
             assert!(
                 advice.contains("lose no row") && said.contains("None is lost"),
@@ -99,16 +99,16 @@ fn with_checksums_a_flipped_bit_in_any_page_loses_nothing() {
         }
     }
     assert!(repairs >= 11, "both meta pages, the list of buckets, a branch and its leaves");
-    assert!(folder.0.join("data/db.damaged.11").exists(), "each damaged file is kept");
+    assert!(test_dir.0.join("data/db.damaged.11").exists(), "each damaged file is kept");
 }
 
 #[test]
 fn without_checksums_a_wrong_revision_or_name_of_a_bucket_loses_no_row() {
-    let folder = TestDir::new("repair-unsealed");
-    let intact = folder.pages("backup.db");
-    let rows = folder.rows("backup.db");
+    let test_dir = TestDir::new("repair-unsealed");
+    let intact = test_dir.pages("backup.db");
+    let rows = test_dir.rows("backup.db");
     let row = position(&intact, b"key 50") - 19;
-    let list = folder.list_of_buckets("backup.db") * PAGE_BYTES;
+    let list = test_dir.list_of_buckets("backup.db") * PAGE_BYTES;
     let name = list + position(&intact[list..], b"key");
     // The high and the low end of the revision in a record's key, its separator, the revision in
     // its value, and a bucket's name.
@@ -116,23 +116,23 @@ fn without_checksums_a_wrong_revision_or_name_of_a_bucket_loses_no_row() {
         let mut bytes = intact.clone();
         bytes[at] ^= 0x10;
         let file = format!("-the $(snapshot)'s {number}");
-        folder.write(&file, &bytes);
-        let (advice, _) = folder.follow_advice(&format!("./{file}"));
-        assert!(folder.rows(&format!("{file}.salvaged")) == rows, "byte {at}: {advice}");
-        assert!(folder.0.join(format!("{file}.restored/member/wal")).exists());
+        test_dir.write(&file, &bytes);
+        let (advice, _) = test_dir.follow_advice(&format!("./{file}"));
+        assert!(test_dir.rows(&format!("{file}.salvaged")) == rows, "byte {at}: {advice}");
+        assert!(test_dir.0.join(format!("{file}.restored/member/wal")).exists());
     }
 }
 
 #[test]
 fn a_destroyed_leaf_is_named_by_each_step() {
-    let folder = sealed("repair-leaf");
-    let mut bytes = folder.pages(DB);
-    let before = folder.rows(DB);
+    let test_dir = with_checksums("repair-leaf");
+    let mut bytes = test_dir.pages(DB);
+    let before = test_dir.rows(DB);
     let page = position(&bytes, b"key 50") / PAGE_BYTES;
     bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
-    folder.write(DB, &bytes);
-    let (advice, said) = folder.follow_advice("data");
-    let after = folder.rows(DB);
+    test_dir.write(DB, &bytes);
+    let (advice, said) = test_dir.follow_advice("data");
+    let after = test_dir.rows(DB);
     // The records' revisions start at 2.
     let first_lost = before.iter().zip(&after).take_while(|(left, right)| left == right).count();
     let next = first_lost + before.len() - after.len();
@@ -148,33 +148,35 @@ fn a_destroyed_leaf_is_named_by_each_step() {
 
 #[test]
 fn a_destroyed_branch_or_list_of_buckets_loses_no_key() {
-    let folder = sealed("repair-inner");
-    let intact = folder.pages(DB);
-    let rows = folder.rows(DB);
-    let list = folder.list_of_buckets(DB);
+    let test_dir = with_checksums("repair-inner");
+    let intact = test_dir.pages(DB);
+    let rows = test_dir.rows(DB);
+    let list = test_dir.list_of_buckets(DB);
     let branches = (0..intact.len() / PAGE_BYTES).filter(|page| intact[page * PAGE_BYTES + 8] == 1);
     for destroyed in [branches.collect(), vec![list], vec![0, 1]] {
         let mut bytes = intact.clone();
         destroyed.iter().for_each(|page| bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0));
-        folder.write(DB, &bytes);
-        let (advice, _) = folder.follow_advice("data");
-        assert!(folder.rows(&folder.take_repaired()) == rows, "{advice}");
+        test_dir.write(DB, &bytes);
+        let (advice, _) = test_dir.follow_advice("data");
+        assert!(test_dir.rows(&test_dir.take_repaired()) == rows, "{advice}");
     }
 }
 
 #[test]
 fn no_copy_leaves_an_unfinished_state_in_its_older_meta_page() {
-    let folder = TestDir::new("repair-metas");
-    folder.succeeds("snapshot restore backup.db --data-dir new --bump-revision 9 --mark-compacted");
-    folder.succeeds("defrag --data-dir data");
-    folder.succeeds("bbolt compact backup.db --tx-max-size 1000 -o packed");
-    folder.succeeds("bbolt surgery salvage backup.db --output salvaged");
+    let test_dir = TestDir::new("repair-metas");
+    test_dir
+        .succeeds("snapshot restore backup.db --data-dir new --bump-revision 9 --mark-compacted");
+    test_dir.succeeds("defrag --data-dir data");
+    test_dir.succeeds("bbolt compact backup.db --tx-max-size 1000 -o packed");
+    test_dir.succeeds("bbolt surgery salvage backup.db --output salvaged");
     for file in [DB, "new/member/snap/db", "packed", "salvaged"] {
-        let hash = |file: &str| folder.succeeds(&format!("dump-db hash {file}")).replace(file, "");
+        let hash =
+            |file: &str| test_dir.succeeds(&format!("dump-db hash {file}")).replace(file, "");
         for page in [0, 1] {
-            let mut bytes = folder.pages(file);
+            let mut bytes = test_dir.pages(file);
             bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
-            folder.write("one-meta", &bytes);
+            test_dir.write("one-meta", &bytes);
             assert_eq!(hash("one-meta"), hash(file), "{file} without page {page}");
         }
     }
@@ -182,10 +184,10 @@ fn no_copy_leaves_an_unfinished_state_in_its_older_meta_page() {
 
 #[test]
 fn the_unfinished_state_of_another_tools_copy_is_not_taken_for_the_previous_one() {
-    let folder = TestDir::new("repair-half");
-    let rows = folder.rows(DB);
+    let test_dir = TestDir::new("repair-half");
+    let rows = test_dir.rows(DB);
     let options = bolt::Options { alloc_bytes: 0, ..bolt::Options::default() };
-    let mut copy = bolt::Db::open(OsDisk, &folder.0.join("copy"), options).expect("a database");
+    let mut copy = bolt::Db::open(OsDisk, &test_dir.0.join("copy"), options).expect("a database");
     for (part, buckets) in [(&rows[..50], &[Bucket::Key][..]), (&rows[50..], &Bucket::ALL)] {
         let mut tx = copy.begin_write().expect("a transaction");
         for bucket in buckets {
@@ -197,71 +199,71 @@ fn the_unfinished_state_of_another_tools_copy_is_not_taken_for_the_previous_one(
     }
     let newest = copy.begin_read().txid() as usize % 2;
     drop(copy);
-    for page in [newest, folder.list_of_buckets("copy")] {
-        let mut bytes = folder.pages("copy");
+    for page in [newest, test_dir.list_of_buckets("copy")] {
+        let mut bytes = test_dir.pages("copy");
         bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
-        folder.write(DB, &bytes);
-        let (advice, _) = folder.follow_advice("data");
+        test_dir.write(DB, &bytes);
+        let (advice, _) = test_dir.follow_advice("data");
         assert!(advice.contains("snapshot restore"), "{advice}");
-        assert!(folder.rows(&folder.take_repaired()) == rows, "{advice}");
+        assert!(test_dir.rows(&test_dir.take_repaired()) == rows, "{advice}");
     }
 }
 
 #[test]
-fn a_state_that_the_log_cannot_continue_is_restored_instead() {
-    let folder = TestDir::new("repair-log");
-    folder.change(DB, |backend| backend.set_consistent_index(7, 1));
-    folder.change(DB, |backend| backend.set_consistent_index(1, 1));
-    let mut bytes = folder.pages(DB);
-    bytes[folder.list_of_buckets(DB) * PAGE_BYTES..][..PAGE_BYTES].fill(0);
-    folder.write(DB, &bytes);
-    folder.follow_advice("data");
-    folder.succeeds("verify data/db.restored");
+fn a_state_that_the_wal_cannot_continue_is_restored_instead() {
+    let test_dir = TestDir::new("repair-log");
+    test_dir.change(DB, |backend| backend.set_consistent_index(7, 1));
+    test_dir.change(DB, |backend| backend.set_consistent_index(1, 1));
+    let mut bytes = test_dir.pages(DB);
+    bytes[test_dir.list_of_buckets(DB) * PAGE_BYTES..][..PAGE_BYTES].fill(0);
+    test_dir.write(DB, &bytes);
+    test_dir.follow_advice("data");
+    test_dir.succeeds("verify data/db.restored");
 }
 
 #[test]
 fn authentication_is_turned_off_only_on_request_and_if_root_is_lost() {
-    let folder = TestDir::new("repair-root");
-    folder.change(DB, |backend| {
+    let test_dir = TestDir::new("repair-root");
+    test_dir.change(DB, |backend| {
         backend.put(Bucket::Auth, b"authEnabled", vec![1].into());
         let user =
             User { name: "root".into(), password: vec![b'p'; 2000].into(), ..User::default() };
         backend.put(Bucket::AuthUsers, b"root", user.encode_to_vec().into());
     });
-    let intact = folder.pages(DB);
+    let intact = test_dir.pages(DB);
     let is_enabled = |file: &str| {
-        folder.succeeds(&format!("bbolt get {file} auth authEnabled --format hex")) == "01\n"
+        test_dir.succeeds(&format!("bbolt get {file} auth authEnabled --format hex")) == "01\n"
     };
     for (part, stays_enabled) in [(&b"key 50"[..], true), (b"pppp", false)] {
         let mut bytes = intact.clone();
         bytes[position(&intact, part) / PAGE_BYTES * PAGE_BYTES..][..PAGE_BYTES].fill(0);
-        folder.write(DB, &bytes);
+        test_dir.write(DB, &bytes);
         let copy = format!("copy-{stays_enabled}");
-        let said = folder.succeeds(&format!("bbolt surgery salvage {DB} --output {copy}"));
+        let said = test_dir.succeeds(&format!("bbolt surgery salvage {DB} --output {copy}"));
         assert!(
             is_enabled(&copy) && said.contains("The user root is lost") != stays_enabled,
             "{said}"
         );
-        folder.follow_advice("data");
+        test_dir.follow_advice("data");
         assert_eq!(is_enabled(DB), stays_enabled);
     }
 }
 
 #[test]
 fn compacted_keys_that_may_come_back_are_listed() {
-    let folder = TestDir::new("repair-back");
-    let rows = folder.rows(DB);
-    folder.change(DB, |backend| {
+    let test_dir = TestDir::new("repair-back");
+    let rows = test_dir.rows(DB);
+    test_dir.change(DB, |backend| {
         rows[..40].iter().for_each(|(key, _)| backend.delete(Bucket::Key, key));
         backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, rows[50].0.clone().into());
     });
-    let mut bytes = folder.pages(DB);
+    let mut bytes = test_dir.pages(DB);
     bytes.chunks_mut(PAGE_BYTES).filter(|page| page[8] == 1).for_each(|page| page.fill(0));
-    folder.write(DB, &bytes);
-    let (advice, _) = folder.follow_advice("data");
-    let kept = folder.rows(DB);
-    assert!(kept.ends_with(&rows[40..]) && kept.len() > 60, "{advice}");
-    for (number, row) in rows.iter().enumerate().filter(|(_, row)| kept.contains(row)) {
+    test_dir.write(DB, &bytes);
+    let (advice, _) = test_dir.follow_advice("data");
+    let retained = test_dir.rows(DB);
+    assert!(retained.ends_with(&rows[40..]) && retained.len() > 60, "{advice}");
+    for (number, row) in rows.iter().enumerate().filter(|(_, row)| retained.contains(row)) {
         assert_eq!(
             advice.contains(&format!("of \"key {number:02}\"")),
             *row <= rows[50],
@@ -272,69 +274,73 @@ fn compacted_keys_that_may_come_back_are_listed() {
 
 #[test]
 fn clearing_the_list_of_buckets_names_all_rows_and_leaves_nothing_to_salvage() {
-    let folder = TestDir::new("repair-empty");
-    let list = folder.list_of_buckets("backup.db");
-    let text = folder
+    let test_dir = TestDir::new("repair-empty");
+    let list = test_dir.list_of_buckets("backup.db");
+    let text = test_dir
         .succeeds(&format!("bbolt surgery clear-page backup.db --pageId {list} --output out"));
     assert!(text.contains("lacks 100 rows of the bucket \"key\""), "{text}");
     assert!(
         text.contains("rows of the bucket \"meta\"") && text.contains("not complete"),
         "{text}"
     );
-    let mut bytes = folder.pages("backup.db");
+    let mut bytes = test_dir.pages("backup.db");
     bytes[2 * PAGE_BYTES..].fill(0);
-    folder.write(DB, &bytes);
-    folder.refuses("verify data", "No row of this file can be kept");
-    folder.refuses(&format!("bbolt surgery salvage {DB} --output none"), "no row that can be kept");
-    assert!(!folder.0.join("none").exists());
+    test_dir.write(DB, &bytes);
+    test_dir.fails_with("verify data", "No row of this file can be kept");
+    test_dir.fails_with(
+        &format!("bbolt surgery salvage {DB} --output none"),
+        "no row that can be kept",
+    );
+    assert!(!test_dir.0.join("none").exists());
 }
 
 #[test]
 fn compact_passes_a_wrong_key_in_a_branch() {
-    let folder = TestDir::new("repair-compact");
-    let mut bytes = folder.pages("backup.db");
-    let branch = first_branch(&folder.raw("backup.db")) as usize * PAGE_BYTES;
+    let test_dir = TestDir::new("repair-compact");
+    let mut bytes = test_dir.pages("backup.db");
+    let branch = first_branch(&test_dir.raw("backup.db")) as usize * PAGE_BYTES;
     let key = branch + position(&bytes[branch..], b"_") - 6;
     bytes[key + 17] ^= 8;
-    folder.write("wrong", &bytes);
-    assert!(folder.succeeds("bbolt compact wrong -o out").contains("all its rows were found"));
-    assert!(folder.rows("out") == folder.rows("backup.db"));
+    test_dir.write("wrong", &bytes);
+    assert!(test_dir.succeeds("bbolt compact wrong -o out").contains("all its rows were found"));
+    assert!(test_dir.rows("out") == test_dir.rows("backup.db"));
 }
 
 #[test]
 fn the_version_of_a_later_release_is_not_repaired_away() {
-    let folder = TestDir::new("repair-newer");
-    folder
+    let test_dir = TestDir::new("repair-newer");
+    test_dir
         .change(DB, |backend| cluster::save_storage_version(Some(Version::new(3, 99, 0)), backend));
-    assert!(!folder.refuses("verify data", "storageVersion").contains("salvage"));
-    folder.succeeds(&format!("bbolt surgery salvage {DB} --output copy"));
-    assert_eq!(folder.succeeds("bbolt get copy meta storageVersion"), "3.99.0\n");
+    assert!(!test_dir.fails_with("verify data", "storageVersion").contains("salvage"));
+    test_dir.succeeds(&format!("bbolt surgery salvage {DB} --output copy"));
+    assert_eq!(test_dir.succeeds("bbolt get copy meta storageVersion"), "3.99.0\n");
 }
 
 fn first_branch(file: &RawFile) -> u64 {
-    let is_branch = |id: &u64| file.header(*id).is_ok_and(|it| it.kind() == PageKind::Branch);
+    let is_branch =
+        |id: &u64| file.header(*id).is_ok_and(|header| header.kind() == PageKind::Branch);
     (2..file.page_count()).find(is_branch).expect("a branch")
 }
 
 #[test]
-fn misshapen_pages_are_reported_and_no_command_passes_them_on() {
-    let folder = TestDir::new("repair-shape");
-    let branch = first_branch(&folder.raw(DB));
+fn malformed_pages_are_reported_and_no_command_passes_them_on() {
+    let test_dir = TestDir::new("repair-shape");
+    let branch = first_branch(&test_dir.raw(DB));
     let cut = format!("--pageId {branch} --from-index 1 --to-index -1");
-    folder.succeeds(&format!("bbolt surgery clear-page-elements {DB} {cut} --output narrow"));
-    let hash = folder.succeeds("hashkv narrow");
-    let restored = folder.succeeds("snapshot restore narrow --skip-hash-check --data-dir new");
+    test_dir.succeeds(&format!("bbolt surgery clear-page-elements {DB} {cut} --output narrow"));
+    let hash = test_dir.succeeds("hashkv narrow");
+    let restored = test_dir.succeeds("snapshot restore narrow --skip-hash-check --data-dir new");
     assert!(restored.contains("reshaped pages"), "{restored}");
-    fs::copy(folder.0.join("narrow"), folder.0.join(DB)).expect("a copy");
+    fs::copy(test_dir.0.join("narrow"), test_dir.0.join(DB)).expect("a copy");
     for argument in ["data", "narrow"] {
-        let (advice, _) = folder.follow_advice(argument);
+        let (advice, _) = test_dir.follow_advice(argument);
         assert!(
             advice.contains(&format!("page {branch}: the branch has a single child")),
             "{advice}"
         );
     }
     for file in ["new/member/snap/db", DB, "narrow.reshaped"] {
-        folder.succeeds(&format!("verify {file}"));
-        assert_eq!(folder.succeeds(&format!("hashkv {file}")), hash);
+        test_dir.succeeds(&format!("verify {file}"));
+        assert_eq!(test_dir.succeeds(&format!("hashkv {file}")), hash);
     }
 }

@@ -7,81 +7,82 @@ use super::{DB, TestDir};
 
 const RESTORE: &str = "snapshot restore backup.db --set-aside --data-dir data";
 
-fn names(folder: &TestDir, path: &str) -> Vec<String> {
-    let entries = folder.0.join(path).read_dir().expect("a folder").flatten();
-    let mut names = Vec::from_iter(entries.map(|it| it.file_name().to_string_lossy().into_owned()));
+fn names(test_dir: &TestDir, path: &str) -> Vec<String> {
+    let entries = test_dir.0.join(path).read_dir().expect("a folder").flatten();
+    let mut names =
+        Vec::from_iter(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()));
     names.sort();
     names
 }
 
 #[test]
 fn each_restore_keeps_the_data_before_it() {
-    let folder = TestDir::new("set-aside");
-    let first = folder.read(DB);
+    let test_dir = TestDir::new("set-aside");
+    let first = test_dir.read(DB);
     // The database that is set aside may be the source.
-    folder.succeeds(&format!(
+    test_dir.succeeds(&format!(
         "snapshot restore {DB} --skip-hash-check --set-aside --data-dir data --bump-revision 1000 --mark-compacted"
     ));
     assert!(
-        folder.succeeds(&format!("snapshot status {DB} -w json")).contains("\"revision\":1101")
+        test_dir.succeeds(&format!("snapshot status {DB} -w json")).contains("\"revision\":1101")
     );
-    let damages = [&b""[..], b"damaged", &[0; 1 << 16]];
-    for (number, damage) in (2..).zip(damages) {
-        folder.write(DB, damage);
-        folder.succeeds(RESTORE);
-        assert!(folder.read(&format!("data/set-aside-{number}/member/snap/db")) == damage);
+    let corruptions = [&b""[..], b"damaged", &[0; 1 << 16]];
+    for (number, corrupt) in (2..).zip(corruptions) {
+        test_dir.write(DB, corrupt);
+        test_dir.succeeds(RESTORE);
+        assert!(test_dir.read(&format!("data/set-aside-{number}/member/snap/db")) == corrupt);
     }
-    assert!(folder.read("data/set-aside-1/member/snap/db") == first);
-    assert_eq!(names(&folder, "data").len(), 5);
-    assert_eq!(names(&folder, "data/set-aside-1"), ["member"]);
+    assert!(test_dir.read("data/set-aside-1/member/snap/db") == first);
+    assert_eq!(names(&test_dir, "data").len(), 5);
+    assert_eq!(names(&test_dir, "data/set-aside-1"), ["member"]);
     for member in ["data/member", "data/set-aside-1/member"] {
-        assert_eq!(names(&folder, member), ["snap", "wal"]);
+        assert_eq!(names(&test_dir, member), ["snap", "wal"]);
     }
 }
 
 #[test]
 fn nothing_is_set_aside_without_old_data() {
-    let folder = TestDir::new("set-aside-nothing");
-    fs::create_dir(folder.0.join("empty")).expect("a folder");
+    let test_dir = TestDir::new("set-aside-nothing");
+    fs::create_dir(test_dir.0.join("empty")).expect("a folder");
     for data_dir in ["empty", "missing"] {
-        folder.succeeds(&format!("snapshot restore backup.db --set-aside --data-dir {data_dir}"));
-        assert_eq!(names(&folder, data_dir), ["member"]);
+        test_dir.succeeds(&format!("snapshot restore backup.db --set-aside --data-dir {data_dir}"));
+        assert_eq!(names(&test_dir, data_dir), ["member"]);
     }
     // This is what a crash between the two renames leaves.
-    fs::create_dir(folder.0.join("data/set-aside-1")).expect("a folder");
-    fs::rename(folder.0.join("data/member"), folder.0.join("data/set-aside-1/member"))
+    fs::create_dir(test_dir.0.join("data/set-aside-1")).expect("a folder");
+    fs::rename(test_dir.0.join("data/member"), test_dir.0.join("data/set-aside-1/member"))
         .expect("moved");
-    folder.succeeds(RESTORE);
-    assert_eq!(names(&folder, "data"), ["member", "set-aside-1"]);
+    test_dir.succeeds(RESTORE);
+    assert_eq!(names(&test_dir, "data"), ["member", "set-aside-1"]);
 }
 
 #[test]
 fn a_failure_leaves_the_old_data_in_its_place() {
-    let folder = TestDir::new("set-aside-failure");
-    let refuses = |line: &str, reason| {
-        folder.refuses(line, reason);
-        assert_eq!(names(&folder, "data"), ["member"], "{line}");
+    let test_dir = TestDir::new("set-aside-failure");
+    let fails_with = |line: &str, reason| {
+        test_dir.fails_with(line, reason);
+        assert_eq!(names(&test_dir, "data"), ["member"], "{line}");
     };
-    refuses(&RESTORE.replace("backup.db", "missing.db"), "no such file");
-    refuses(&format!("{RESTORE} --mark-compacted --bump-revision {}", u64::MAX), "too large");
-    refuses(&format!("{RESTORE} --wal-dir log"), "cannot be used with --wal-dir");
+    fails_with(&RESTORE.replace("backup.db", "missing.db"), "no such file");
+    fails_with(&format!("{RESTORE} --mark-compacted --bump-revision {}", u64::MAX), "too large");
+    fails_with(&format!("{RESTORE} --wal-dir log"), "cannot be used with --wal-dir");
     for mistaken in ["data/member", "data/.."] {
-        refuses(
+        fails_with(
             &format!("snapshot restore backup.db --set-aside --data-dir {mistaken}"),
             "not empty",
         );
     }
-    let _member = folder.open(DB);
-    refuses(&format!("{RESTORE} --timeout 1ms"), "the database is in use");
+    let _member = test_dir.open(DB);
+    fails_with(&format!("{RESTORE} --timeout 1ms"), "the database is in use");
 }
 
 #[test]
-fn a_member_whose_log_may_be_elsewhere_is_not_set_aside() {
-    let folder = TestDir::new("set-aside-log");
-    let log = folder.0.join("data/member/wal");
-    fs::rename(&log, folder.0.join("log")).expect("moved");
-    folder.refuses(RESTORE, "may replay an old log");
-    assert_eq!(names(&folder, "data"), ["member"]);
+fn a_member_whose_wal_may_be_elsewhere_is_not_set_aside() {
+    let test_dir = TestDir::new("set-aside-log");
+    let log = test_dir.0.join("data/member/wal");
+    fs::rename(&log, test_dir.0.join("log")).expect("moved");
+    test_dir.fails_with(RESTORE, "may replay an old log");
+    assert_eq!(names(&test_dir, "data"), ["member"]);
     fs::create_dir(log).expect("a folder");
-    folder.succeeds(RESTORE);
+    test_dir.succeeds(RESTORE);
 }

@@ -12,6 +12,6 @@ fn stdout(argument: &str) -> String {
 fn the_flag_adds_our_version_to_the_lines_that_scripts_read() {
     let etcds = "etcdutl version: 3.7.5\nAPI version: 3.7\n";
     assert_eq!(stdout("version"), etcds);
-    let own = env!("CARGO_PKG_VERSION");
-    assert_eq!(stdout("--version"), format!("{etcds}quorate version: {own}\n"));
+    let crate_version = env!("CARGO_PKG_VERSION");
+    assert_eq!(stdout("--version"), format!("{etcds}quorate version: {crate_version}\n"));
 }

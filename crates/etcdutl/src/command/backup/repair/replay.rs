@@ -22,22 +22,30 @@ use crate::failure::{Failure, Result};
 /// Replays the WAL up to its commit index. The result keeps the database locked.
 pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDisk>> {
     let Database { mut backend, mut committer } = base;
-    let at = backend.consistent_index();
-    let read =
-        |before| wal::read_until_damage(&OsDisk, &member.wal_dir, at.index.saturating_sub(before));
-    let log = [SEARCHED_ENTRIES, 1].into_iter().find_map(|before| match read(before) {
-        Ok((log, None))
-            if log.entries.iter().any(|it| (it.index, it.term) == (at.index, at.term)) =>
+    let consistent_index = backend.consistent_index();
+    let read = |look_back| {
+        wal::read_until_damage(
+            &OsDisk,
+            &member.wal_dir,
+            consistent_index.index.saturating_sub(look_back),
+        )
+    };
+    let replay = [SEARCHED_ENTRIES, 1].into_iter().find_map(|look_back| match read(look_back) {
+        Ok((replay, None))
+            if replay.entries.iter().any(|logged| {
+                (logged.index, logged.term) == (consistent_index.index, consistent_index.term)
+            }) =>
         {
-            Some(log)
+            Some(replay)
         }
         _ => None,
     });
-    let log = log.ok_or_else(|| {
+    let replay = replay.ok_or_else(|| {
         Failure::new("the backup lacks the rows of a damaged page, and the member's log does not reach back to its newest base")
     })?;
-    let (earlier, later) =
-        log.entries.split_at(log.entries.partition_point(|it| it.index <= at.index));
+    let (earlier, later) = replay
+        .entries
+        .split_at(replay.entries.partition_point(|logged| logged.index <= consistent_index.index));
     let base_revision = mvcc::stored_revision(&backend.reader())?;
     let is_linked = has_last_write(&backend.reader(), earlier)
         || fits_compacted_base(&backend.reader(), earlier)?;
@@ -46,7 +54,7 @@ pub(super) fn catch_up(base: Database, member: &Member) -> Result<Committer<OsDi
     let mut cluster = Cluster::restore(&backend)?;
     cluster.set_ids(member.ids.node_id, member.ids.cluster_id);
     let options = Options { member_id: member.ids.node_id, ..Options::default() };
-    let committed = later.partition_point(|entry| entry.index <= log.hard_state.commit);
+    let committed = later.partition_point(|entry| entry.index <= replay.hard_state.commit);
     let applier = apply_entries(backend, &mut committer, cluster, options, &later[..committed])?;
     let newest_common = compare(member, &applier.backend().reader())?;
     if !is_linked && newest_common <= base_revision {
@@ -74,20 +82,20 @@ fn fits_compacted_base(base: &Reader, entries: &[Entry]) -> Result<bool> {
 /// Compares the records that the member can still read with the rebuilt ones. Returns the newest
 /// revision that both have.
 fn compare(member: &Member, rebuilt: &Reader) -> Result<i64> {
-    let Some(own) = member.rows() else { return Ok(0) };
+    let Some(member_rows) = member.rows() else { return Ok(0) };
     let compacted = mvcc::stored_compact_revision(rebuilt)?.unwrap_or(0);
-    let reached = mvcc::stored_revision(rebuilt)?;
-    let holes =
-        own.snapshot().holes().into_iter().filter(|hole| hole.bucket == [Bucket::Key.name()]);
+    let rebuilt_revision = mvcc::stored_revision(rebuilt)?;
+    let gaps =
+        member_rows.snapshot().holes().into_iter().filter(|gap| gap.bucket == [Bucket::Key.name()]);
     let mut newest = 0;
     let mut differing = None;
-    for from in [Vec::new()].into_iter().chain(holes.filter_map(|hole| hole.to)) {
-        // Each scan ends at the next hole.
-        let _ = own.scan(Bucket::Key, &from, &[], 0, |key, value| {
+    for from in [Vec::new()].into_iter().chain(gaps.filter_map(|gap| gap.to)) {
+        // Each scan ends at the next corrupted page.
+        let _ = member_rows.scan(Bucket::Key, &from, &[], 0, |key, value| {
             let revision = Rev::from_key(key).map_or(0, |(rev, _)| rev.main);
             match rebuilt.get(Bucket::Key, key) {
                 Ok(Some(row)) if row == value => newest = revision,
-                Ok(None) if revision <= compacted || revision > reached => {}
+                Ok(None) if revision <= compacted || revision > rebuilt_revision => {}
                 _ => differing = Some(revision),
             }
             if differing.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

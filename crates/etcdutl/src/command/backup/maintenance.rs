@@ -11,7 +11,7 @@ use crate::command::Out;
 use crate::failure::{Failure, Result};
 
 pub(crate) fn list(input: &Input, out: Out<'_>) -> Result {
-    let max_age = input.changed("max-age").then(|| age(input, "max-age")).transpose()?;
+    let max_age = if input.changed("max-age") { Some(age(input, "max-age")?) } else { None };
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
     for timeline in &catalog.timelines {
@@ -56,25 +56,31 @@ fn write_timeline(out: Out<'_>, timeline: &Timeline) -> Result {
         let reach = timeline.reach(base);
         let revisions = format!("{} to {}", base.mark.revision, reach.revision);
         let [from, to] = [base.mark.reached, reach.until.max(base.mark.reached)].map(format_time);
-        let keys =
-            Vec::from_iter(base.recipients.iter().map(|it| format!("{}...", it.escape_debug())));
+        let keys = Vec::from_iter(
+            base.recipients.iter().map(|label| format!("{}...", label.escape_debug())),
+        );
         let keys = if keys.is_empty() { "not encrypted".to_owned() } else { keys.join(" ") };
-        let cells = [gotext::size(base.bytes), revisions, from, to].into_iter();
-        Vec::from_iter(cells.chain(is_encrypted.then_some(keys)))
+        let mut cells = vec![gotext::size(base.bytes), revisions, from, to];
+        if is_encrypted {
+            cells.push(keys);
+        }
+        cells
     };
     let rows = Vec::from_iter(timeline.bases.iter().map(row));
     if rows.is_empty() {
         return Ok(writeln!(out, "It has no complete base, so it cannot be restored.")?);
     }
     let mut header = vec!["base", "restores revisions", "from", "to"];
-    header.extend(is_encrypted.then_some("encrypted to"));
+    if is_encrypted {
+        header.push("encrypted to");
+    }
     Ok(write!(out, "{}", gotext::table(&header, &rows))?)
 }
 
 fn check_age(catalog: &Catalog, max_age: Duration) -> Result {
     // A timeline with a lost object has failed the command already, so each base reaches the end.
     let restorable = catalog.timelines.iter().filter(|timeline| !timeline.bases.is_empty());
-    let ends = restorable.map(Timeline::presumed_until);
+    let ends = restorable.map(Timeline::idle_until);
     let problem = match ends.max() {
         Some(end) if Duration::from_nanos(backup::now().abs_diff(end)) <= max_age => return Ok(()),
         Some(end) => format!("the backup ends at {}", format_time(end)),
@@ -89,7 +95,7 @@ pub(super) fn fail_for_problems(catalog: &Catalog, more: &[Error]) -> Result {
     if lines.is_empty() {
         return Ok(());
     }
-    let newest = match catalog.timelines.last().filter(|it| it.can_restore_end(more)) {
+    let newest = match catalog.timelines.last().filter(|last| last.can_restore_end(more)) {
         Some(timeline) => format!(
             "The newest point, revision {} of timeline {}, needs none of these pieces and can be restored.",
             timeline.end().revision,
@@ -115,7 +121,7 @@ pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
         dropped.map_err(|_| invalid("drop-timeline", "it must be the number of a timeline"))?;
     let session = Session::open(input)?;
     let dry_run = input.bool("dry-run");
-    let Pruned { objects, bytes, timelines, spared } =
+    let Pruned { objects, bytes, timelines, diverged } =
         session.wait(backup::prune(&session.store, &dropped, retention, backup::now(), dry_run))?;
     if !session.is_json {
         let verb = if dry_run { "Would remove" } else { "Removed" };
@@ -129,7 +135,7 @@ pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
                 "Timeline {number} does not go completely, since --keep or --keep-daily still needs it."
             )?;
         }
-        for (number, revision) in &spared {
+        for backup::DivergedTimeline { number, last_revision: revision } in &diverged {
             writeln!(
                 out,
                 "Timeline {number} stays, up to revision {revision}: the next one does not continue its history, so the \
@@ -140,16 +146,16 @@ pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
     let before = backup::now().saturating_sub(merge_after);
     let Merged { removed, written } =
         session.wait(backup::merge(&session.store, None, before, dry_run))?;
-    let keeps_versions = session.store.keeps_versions();
+    let is_versioned = session.store.is_versioned();
     if session.is_json {
         let result = json!({
             "objects": objects,
             "bytes": bytes,
             "removed_timelines": timelines,
-            "spared_timelines": Vec::from_iter(spared.iter().map(|it| it.0)),
+            "spared_timelines": Vec::from_iter(diverged.iter().map(|timeline| timeline.number)),
             "merged_segments": removed,
             "written_segments": written,
-            "keeps_versions": keeps_versions,
+            "keeps_versions": is_versioned,
         });
         return Ok(writeln!(out, "{result}")?);
     }
@@ -157,7 +163,7 @@ pub(crate) fn prune(input: &Input, out: Out<'_>) -> Result {
         let verb = if dry_run { "Would merge" } else { "Merged" };
         writeln!(out, "{verb} {removed} segments into {}.", written.max(1))?;
     }
-    if keeps_versions {
+    if is_versioned {
         writeln!(
             out,
             "The bucket keeps versions, so no space is freed until a lifecycle rule expires them."

@@ -28,8 +28,8 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// The DNS timeout for a listen address.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause after a failure to accept, such as a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a failure to accept, such as a lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Serves the HTTP endpoints until the result is dropped.
 pub(super) async fn serve(addresses: &[String], status: &Arc<Status>) -> Result<JoinSet<()>> {
@@ -37,7 +37,7 @@ pub(super) async fn serve(addresses: &[String], status: &Arc<Status>) -> Result<
     for address in addresses {
         let listener = bind(address).await.map_err(|error| {
             let error = gotext::os_error(&error);
-            Error::Refused(format!(
+            Error::Rejected(format!(
                 "cannot listen on {address}: {error}. Choose another address with --listen-metrics-urls"
             ))
         })?;
@@ -53,24 +53,25 @@ async fn bind(address: &str) -> std::io::Result<TcpListener> {
 
 async fn accept(listener: TcpListener, status: Arc<Status>) {
     let mut tasks = JoinSet::new();
-    let mut open = VecDeque::<AbortHandle>::new();
+    let mut connections = VecDeque::<AbortHandle>::new();
     loop {
         let Ok((socket, _)) = listener.accept().await else {
-            sleep(ACCEPT_PAUSE).await;
+            sleep(ACCEPT_BACKOFF).await;
             continue;
         };
         while tasks.try_join_next().is_some() {}
-        open.retain(|task| !task.is_finished());
-        if open.len() >= CONNECTIONS_MAX {
-            open.pop_front().iter().for_each(AbortHandle::abort);
+        connections.retain(|task| !task.is_finished());
+        if connections.len() >= CONNECTIONS_MAX {
+            connections.pop_front().iter().for_each(AbortHandle::abort);
         }
-        open.push_back(tasks.spawn(respond(socket, Arc::clone(&status))));
+        connections.push_back(tasks.spawn(respond(socket, Arc::clone(&status))));
         tokio::task::yield_now().await;
     }
 }
 
 async fn respond(socket: TcpStream, status: Arc<Status>) {
-    let service = service_fn(|request| ready(Ok::<_, Infallible>(page(&request, &status))));
+    let service =
+        service_fn(|request| ready(Ok::<_, Infallible>(handle_request(&request, &status))));
     let mut builder = http1::Builder::new();
     builder.keep_alive(false).max_buf_size(HEAD_BYTES_MAX).header_read_timeout(None);
     // A failed connection concerns only its client.
@@ -78,18 +79,19 @@ async fn respond(socket: TcpStream, status: Arc<Status>) {
         timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(socket), service)).await;
 }
 
-fn page<B>(request: &Request<B>, status: &Status) -> Response<String> {
-    let (code, kind, body) = match request.uri().path() {
+fn handle_request<B>(request: &Request<B>, status: &Status) -> Response<String> {
+    let (code, content_type, body) = match request.uri().path() {
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) => {
             (StatusCode::METHOD_NOT_ALLOWED, "text/plain", "Use GET.\n".to_owned())
         }
         "/metrics" => (StatusCode::OK, prometheus::TEXT_FORMAT, status.render()),
         "/health" => {
-            let problem = status.problem();
-            let health = problem.is_none().to_string();
-            let code = problem.as_ref().map_or(StatusCode::OK, |_| StatusCode::SERVICE_UNAVAILABLE);
-            let body =
-                serde_json::json!({ "health": health, "reason": problem.unwrap_or_default() });
+            let unhealthy_reason = status.unhealthy_reason();
+            let health = unhealthy_reason.is_none().to_string();
+            let code = unhealthy_reason
+                .as_ref()
+                .map_or(StatusCode::OK, |_| StatusCode::SERVICE_UNAVAILABLE);
+            let body = serde_json::json!({ "health": health, "reason": unhealthy_reason.unwrap_or_default() });
             (code, "application/json", body.to_string())
         }
         _ => (
@@ -98,5 +100,9 @@ fn page<B>(request: &Request<B>, status: &Status) -> Response<String> {
             "The pages are /metrics and /health.\n".to_owned(),
         ),
     };
-    Response::builder().status(code).header(CONTENT_TYPE, kind).body(body).expect("a valid header")
+    Response::builder()
+        .status(code)
+        .header(CONTENT_TYPE, content_type)
+        .body(body)
+        .expect("a valid header")
 }

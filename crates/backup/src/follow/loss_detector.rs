@@ -18,67 +18,68 @@ const FLUSHES_MAX: u32 = 360;
 
 #[derive(Default)]
 pub(super) struct LossDetector {
-    last: Option<Round>,
+    last: Option<LastCheck>,
 }
 
 #[derive(Clone, Copy)]
-struct Round {
-    ended: Instant,
+struct LastCheck {
+    finished_at: Instant,
     /// The newest stored revision at its start.
     revision: i64,
 }
 
 impl LossDetector {
-    /// Runs a check if one is due, and returns what is lost. `stored` is the newest revision that
-    /// was written.
+    /// Runs a check if one is due, and returns what is lost. `stored_revision` is the newest
+    /// revision that was written.
     pub(super) async fn find_loss(
         &mut self,
         context: Context<'_>,
-        past: &SessionHistory,
+        history: &SessionHistory,
         id: TimelineId,
         base: &Base,
-        stored: i64,
+        stored_revision: i64,
     ) -> Option<String> {
         let Context { options, writer, .. } = context;
-        let is_due = self.last.is_none_or(|Round { ended, revision }| {
+        let is_due = self.last.is_none_or(|LastCheck { finished_at, revision }| {
             let min = options.flush_interval.saturating_mul(FLUSHES_MIN);
             let max = options.flush_interval.saturating_mul(FLUSHES_MAX);
-            let pause = if revision == stored { options.idle_interval } else { Duration::ZERO };
-            ended.elapsed() >= pause.clamp(min, max)
+            let interval =
+                if revision == stored_revision { options.idle_interval } else { Duration::ZERO };
+            finished_at.elapsed() >= interval.clamp(min, max)
         });
-        let mut found = Ok(None);
+        let mut loss = Ok(None);
         if is_due {
-            found = Box::pin(inspect(writer.store, id, base, stored)).await;
-            self.last = Some(Round { ended: Instant::now(), revision: stored });
+            loss = Box::pin(check_listing(writer.store, id, base, stored_revision)).await;
+            self.last = Some(LastCheck { finished_at: Instant::now(), revision: stored_revision });
         }
-        if matches!(found, Ok(None)) {
-            found = Box::pin(check_parts(context, past, id, base)).await;
+        if matches!(loss, Ok(None)) {
+            loss = Box::pin(check_parts(context, history, id, base)).await;
         }
-        found.unwrap_or_else(|error| {
+        loss.unwrap_or_else(|error| {
             warn!(%error, "cannot check that the newest revision is restorable; trying again later");
             None
         })
     }
 }
 
-async fn inspect(
+async fn check_listing(
     store: &Store,
     id: TimelineId,
     base: &Base,
-    stored: i64,
+    stored_revision: i64,
 ) -> Result<Option<String>> {
-    let listed = Timeline::load_recent(store, id).await?;
-    let described = listed.described.iter().copied();
-    let has_newer = listed.expected_bases().chain(described).any(|mark| mark > base.mark);
-    if has_newer || !listed.bases.contains(base) {
+    let timeline = Timeline::load_recent(store, id).await?;
+    let with_metadata = timeline.with_metadata.iter().copied();
+    let has_newer = timeline.expected_bases().chain(with_metadata).any(|mark| mark > base.mark);
+    if has_newer || !timeline.bases.contains(base) {
         return Ok(Some("the newest base is incomplete".to_owned()));
     }
-    if listed.is_rejected(base) {
+    if timeline.is_rejected(base) {
         return Ok(Some("`backup verify` has found wrong data in the newest base".to_owned()));
     }
-    let reach = listed.reach(base).revision;
-    if reach < stored {
-        return Ok(Some(format!("the segment after revision {reach} is lost")));
+    let restorable_to = timeline.reach(base).revision;
+    if restorable_to < stored_revision {
+        return Ok(Some(format!("the segment after revision {restorable_to} is lost")));
     }
     Ok(None)
 }
@@ -88,12 +89,12 @@ async fn inspect(
 /// the next one. A new session resumes the check.
 async fn check_parts(
     Context { options, writer, .. }: Context<'_>,
-    past: &SessionHistory,
+    history: &SessionHistory,
     id: TimelineId,
     base: &Base,
 ) -> Result<Option<String>> {
-    let begun = Instant::now();
-    let first = match past.checked_part.get() {
+    let started_at = Instant::now();
+    let first = match history.checked_part.get() {
         Some(Name::Part(mark, index)) if mark == base.mark => index + 1,
         _ => 0,
     };
@@ -102,8 +103,8 @@ async fn check_parts(
             Err(error) if error.is_loss() => return Ok(Some(error.to_string())),
             checked => checked?,
         }
-        past.checked_part.set(Some(part));
-        if begun.elapsed() >= options.flush_interval {
+        history.checked_part.set(Some(part));
+        if started_at.elapsed() >= options.flush_interval {
             break;
         }
     }

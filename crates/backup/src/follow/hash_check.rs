@@ -13,25 +13,25 @@ use tracing::warn;
 
 use super::Context;
 use super::clock::Probe;
+use super::member_hashes::{HashRound, MemberHashes};
 use super::members::Member;
 use super::recorder::Stored;
 use super::start::SessionHistory;
 use super::status::Failure;
-use super::votes::{Ballot, Votes};
 use crate::hash::RecordedHash;
 use crate::time::between;
 use crate::{ClusterHash, Error, Result};
 
 /// The interval between checks, as a multiple of the last check's duration, so that a large
 /// database is hashed less often.
-const PAUSE_PER_COST: u32 = 1000;
+const INTERVAL_FACTOR: u32 = 1000;
 /// The same multiple after a check in which no member returned a hash, such as during an election.
-const RETRY_PER_COST: u32 = 10;
+const RETRY_INTERVAL_FACTOR: u32 = 10;
 /// The maximum number of hashes in the head. Earlier recovery points rely on the hashes of their
 /// base snapshots.
 const HASHES_MAX: usize = 12;
 /// Apart from the newest, the hashes in the head are at least this far apart.
-const SPACING: Duration = Duration::from_secs(2 * 3600);
+const HASH_SPACING_MIN: Duration = Duration::from_secs(2 * 3600);
 /// How long a hash check may delay the start or the stop of a session.
 const DELAY_MAX: Duration = Duration::from_secs(3);
 
@@ -43,7 +43,7 @@ pub(super) struct HashChecker<'a> {
     revision: i64,
     stored: watch::Receiver<Stored>,
     hashes: watch::Sender<Vec<RecordedHash>>,
-    past: &'a SessionHistory,
+    history: &'a SessionHistory,
 }
 
 impl<'a> HashChecker<'a> {
@@ -52,30 +52,35 @@ impl<'a> HashChecker<'a> {
         source: Probe,
         stored: watch::Receiver<Stored>,
         hashes: watch::Sender<Vec<RecordedHash>>,
-        past: &'a SessionHistory,
+        history: &'a SessionHistory,
     ) -> Self {
         let revision = hashes.borrow().last().map_or(0, |hash| hash.revision);
-        Self { context, source, revision, stored, hashes, past }
+        Self { context, source, revision, stored, hashes, history }
     }
 
     pub(super) async fn run(&mut self) -> Result<Infallible> {
         let options = self.context.options;
-        let Some(pause_max) = options.hash_interval else { return std::future::pending().await };
-        let pause_min = options.flush_interval.saturating_mul(2);
+        let Some(interval_max) = options.hash_interval else { return std::future::pending().await };
+        let interval_min = options.flush_interval.saturating_mul(2);
         // A new source member is checked soon, but a new session never postpones a scheduled check.
-        let soon = Instant::now() + pause_min.min(pause_max);
-        let mut due = self.past.hash_check_due.get().map_or(soon, |due| due.min(soon));
+        let first_check_at = Instant::now() + interval_min.min(interval_max);
+        let mut next_check_at = self
+            .history
+            .hash_check_due
+            .get()
+            .map_or(first_check_at, |next_check_at| next_check_at.min(first_check_at));
         loop {
-            self.past.hash_check_due.set(Some(due));
-            sleep_until(due).await;
+            self.history.hash_check_due.set(Some(next_check_at));
+            sleep_until(next_check_at).await;
             let changed = self.stored.wait_for(|stored| stored.revision > self.revision);
             changed.await.map(drop).expect("the recorder outlives this loop");
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let previous = self.revision;
             let hash = self.compare(i64::MAX).await?;
-            let factor = if self.revision == previous { RETRY_PER_COST } else { PAUSE_PER_COST };
-            let pause = pause_min.max(begun.elapsed().saturating_mul(factor));
-            due = Instant::now() + pause.min(pause_max);
+            let factor =
+                if self.revision == previous { RETRY_INTERVAL_FACTOR } else { INTERVAL_FACTOR };
+            let interval = interval_min.max(started_at.elapsed().saturating_mul(factor));
+            next_check_at = Instant::now() + interval.min(interval_max);
             if let Some(hash) = hash {
                 // Until the revision is stored, a restored cluster could reuse its number for
                 // different changes.
@@ -89,7 +94,7 @@ impl<'a> HashChecker<'a> {
     /// Records the hash of the last stored revision, if that takes little time.
     pub(super) async fn finish(&mut self) {
         let revision = self.stored.borrow().revision;
-        let is_recorded = self.hashes.borrow().last().is_some_and(|it| it.revision >= revision);
+        let is_recorded = self.hashes.borrow().last().is_some_and(|last| last.revision >= revision);
         if is_recorded || self.context.options.hash_interval.is_none() {
             return;
         }
@@ -103,17 +108,17 @@ impl<'a> HashChecker<'a> {
     /// Returns the hash of the majority. Fails if the source of the segments contradicts it.
     async fn compare(&mut self, revision_max: i64) -> Result<Option<ClusterHash>> {
         let options = self.context.options;
-        let choose = |members: &[Member]| common_revision(members).min(revision_max);
-        let ballot = Ballot::hold(options, self.source.cluster, choose, 0).await;
+        let select_revision = |members: &[Member]| common_revision(members).min(revision_max);
+        let round = HashRound::run(options, self.source.cluster, select_revision, 0).await;
         // The probes report an outage.
-        let Ok(Ballot { members, votes, .. }) = ballot else { return Ok(None) };
-        if !votes.tally().is_empty() {
-            self.revision = choose(&members);
+        let Ok(HashRound { members, member_hashes, .. }) = round else { return Ok(None) };
+        if !member_hashes.distinct().is_empty() {
+            self.revision = select_revision(&members);
         }
-        let (majority, dissenters) = check_votes(self.context, &votes);
-        if dissenters.contains(&self.source.member) {
-            self.past.needs_base.set(Some("segments came from a damaged member"));
-            return Err(Error::Disputed(format!(
+        let (majority, mismatched_members) = check_member_hashes(self.context, &member_hashes);
+        if mismatched_members.contains(&self.source.member) {
+            self.history.needs_base.set(Some("segments came from a damaged member"));
+            return Err(Error::Inconsistent(format!(
                 "the segments came from member {:x}, whose data differs from the majority's. Check them with `backup verify`",
                 self.source.member
             )));
@@ -122,13 +127,13 @@ impl<'a> HashChecker<'a> {
     }
 
     async fn record(&self, hash: ClusterHash) {
-        let hash = match RecordedHash::seal(self.context.writer.store, hash).await {
+        let hash = match RecordedHash::pack(self.context.writer.store, hash).await {
             Ok(hash) => hash,
             Err(error) => return warn!(%error, "cannot record a hash"),
         };
         self.hashes.send_modify(|hashes| {
             if let [.., earlier, last] = &hashes[..]
-                && between(earlier.time, last.time) < SPACING
+                && between(earlier.time, last.time) < HASH_SPACING_MIN
             {
                 hashes.pop();
             }
@@ -140,17 +145,19 @@ impl<'a> HashChecker<'a> {
 
 /// The members that a quick hash check finds to differ from the majority. A session would read its
 /// backlog from their backends.
-pub(super) async fn dissenters(context: Context<'_>, members: &[Member]) -> Vec<u64> {
+pub(super) async fn mismatched_members(context: Context<'_>, members: &[Member]) -> Vec<u64> {
     if members.len() < 3 || context.options.hash_interval.is_none() {
         return Vec::new();
     }
     // The members are queried sequentially, so their RTTs add up. A probe has measured each.
-    let distances = members.iter().map(|it| between(it.probe.mark.until, it.probe.mark.reached));
-    let limit = DELAY_MAX + distances.sum::<Duration>();
-    let votes = timeout(limit, Votes::collect(members, common_revision(members), 0)).await;
-    let Ok(votes) = votes else { return Vec::new() };
-    let (_, dissenters) = check_votes(context, &votes);
-    dissenters
+    let rtts =
+        members.iter().map(|member| between(member.probe.mark.until, member.probe.mark.reached));
+    let limit = DELAY_MAX + rtts.sum::<Duration>();
+    let member_hashes =
+        timeout(limit, MemberHashes::collect(members, common_revision(members), 0)).await;
+    let Ok(member_hashes) = member_hashes else { return Vec::new() };
+    let (_, mismatched_members) = check_member_hashes(context, &member_hashes);
+    mismatched_members
 }
 
 /// A revision that all these members have applied.
@@ -159,15 +166,22 @@ fn common_revision(members: &[Member]) -> i64 {
 }
 
 /// Returns the hash of the majority and the members that contradict it. Reports any disagreement.
-fn check_votes(context: Context<'_>, votes: &Votes) -> (Option<ClusterHash>, Vec<u64>) {
-    if let Some(hash) = votes.tally().first().filter(|hash| !votes.against(hash).is_empty()) {
-        context.status.count(Failure::Dispute);
+fn check_member_hashes(
+    context: Context<'_>,
+    member_hashes: &MemberHashes,
+) -> (Option<ClusterHash>, Vec<u64>) {
+    if let Some(hash) = member_hashes
+        .distinct()
+        .first()
+        .filter(|hash| !member_hashes.members_contradicting(hash).is_empty())
+    {
+        context.status.count(Failure::HashMismatch);
         warn!(
             revision = hash.revision,
-            hashes = votes.describe(),
+            hashes = member_hashes.describe(),
             "the members' data differs. Replace the member that is damaged"
         );
     }
-    let majority = votes.majority();
-    (majority, majority.map_or(Vec::new(), |hash| votes.against(&hash)))
+    let majority = member_hashes.majority();
+    (majority, majority.map_or(Vec::new(), |hash| member_hashes.members_contradicting(&hash)))
 }

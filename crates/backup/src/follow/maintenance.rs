@@ -29,41 +29,43 @@ const RUNS_PER_AGE: u32 = 4;
 
 pub(super) async fn run(context: Context<'_>) -> Infallible {
     tokio::select! {
-        never = Box::pin(keep_pruning(context)) => never,
-        never = Box::pin(keep_merging(context)) => never,
+        never = Box::pin(prune_loop(context)) => never,
+        never = Box::pin(merge_loop(context)) => never,
     }
 }
 
-/// Waits until `due`, and until the process has a healthy timeline. Sets `due` for the next run.
+/// Waits until `next_run_at`, and until the process has a healthy timeline. Sets `next_run_at` for
+/// the next run.
 async fn next_run(
     Context { options, writer, status }: Context<'_>,
-    due: &mut Instant,
+    next_run_at: &mut Instant,
 ) -> TimelineId {
-    let ages = options.retention.map(|it| it.everything).into_iter().chain(options.merge_after);
+    let ages =
+        options.retention.map(|retention| retention.window).into_iter().chain(options.merge_after);
     let period = ages.map(|age| age / RUNS_PER_AGE).fold(PERIOD_MAX, Duration::min);
-    sleep_until(*due).await;
+    sleep_until(*next_run_at).await;
     loop {
         // The recorder reports store failures and loss of ownership.
         if let Some(id) = status.healthy_timeline()
             && writer.check_owner().await.is_ok()
         {
-            *due = Instant::now() + period.max(options.flush_interval);
+            *next_run_at = Instant::now() + period.max(options.flush_interval);
             return id;
         }
         sleep(options.flush_interval).await;
     }
 }
 
-async fn keep_pruning(context: Context<'_>) -> Infallible {
+async fn prune_loop(context: Context<'_>) -> Infallible {
     let Context { options, writer, status } = context;
     let Some(retention) = options.retention else { return std::future::pending().await };
     let clock = SteadyClock::start();
-    let mut due = Instant::now();
+    let mut next_run_at = Instant::now();
     let mut last_pruned = None;
     loop {
-        let id = next_run(context, &mut due).await;
-        if let Some(end) = writer.probation_end() {
-            due = end;
+        let id = next_run(context, &mut next_run_at).await;
+        if let Some(end) = writer.pruning_suspended_until() {
+            next_run_at = end;
             continue;
         }
         let is_first = last_pruned.replace(id) != Some(id);
@@ -72,10 +74,10 @@ async fn keep_pruning(context: Context<'_>) -> Infallible {
                 "retention keeps the earlier timelines. Once you know that the cluster has its data, remove them with `backup prune`"
             );
         }
-        let mut thinned_to = writer.upkeep(id).thinned_to;
+        let mut thinned_to = writer.maintenance(id).thinned_to;
         match Box::pin(expire(writer.store, id, retention, clock.now(), &mut thinned_to)).await {
             Ok(pruned) => {
-                writer.record_upkeep(id, |upkeep| upkeep.thinned_to = thinned_to);
+                writer.update_maintenance(id, |state| state.thinned_to = thinned_to);
                 status.record_prune(&pruned);
                 if pruned.objects > 0 {
                     let size = gotext::size(pruned.bytes);
@@ -90,11 +92,11 @@ async fn keep_pruning(context: Context<'_>) -> Infallible {
     }
 }
 
-async fn keep_merging(context: Context<'_>) -> Infallible {
+async fn merge_loop(context: Context<'_>) -> Infallible {
     let Some(age) = context.options.merge_after else { return std::future::pending().await };
-    let mut due = Instant::now();
+    let mut next_run_at = Instant::now();
     loop {
-        let id = next_run(context, &mut due).await;
+        let id = next_run(context, &mut next_run_at).await;
         if let Err(error) = Box::pin(merge(context, id, age)).await {
             context.status.count(Failure::Merge);
             warn!(%error, "merging has failed; the backup goes on");
@@ -106,11 +108,11 @@ async fn merge(Context { writer, .. }: Context<'_>, id: TimelineId, age: Duratio
     let head = Timeline::load_head(writer.store, id).await?;
     let before = before(now(), age);
     let mut total = Merged::default();
-    let mut from = writer.upkeep(id).merged_to;
+    let mut from = writer.maintenance(id).merged_to;
     let mut has_more = true;
     while has_more {
         has_more = merge_next(writer.store, &head, &mut from, before, false, &mut total).await?;
-        writer.record_upkeep(id, |upkeep| upkeep.merged_to = from);
+        writer.update_maintenance(id, |state| state.merged_to = from);
     }
     if total.removed > 0 {
         info!(removed = total.removed, written = total.written, "merged segments");

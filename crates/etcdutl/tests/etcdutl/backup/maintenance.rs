@@ -12,9 +12,9 @@ use super::support::Setup;
 #[test]
 fn readers_that_listed_before_a_merge_still_succeed() {
     let setup = Setup::new();
-    let follower = setup.follow("", "stored a base");
+    let backup_process = setup.follow("", "stored a base");
     setup.record(2..=12);
-    follower.stop();
+    backup_process.stop();
     setup.with_store(async |store| {
         let catalog = Catalog::load(store, None).await?;
         let timeline = &catalog.timelines[0];
@@ -37,7 +37,7 @@ fn readers_that_listed_before_a_merge_still_succeed() {
     setup.succeeds("prune --keep 7d --merge-after 0");
     assert!(setup.files("segment").len() <= 3);
     setup.succeeds("verify");
-    let _follower = setup.follow("", "following");
+    let _backup_process = setup.follow("", "following");
     setup.record(13..=13);
     assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 12);
 }
@@ -46,12 +46,12 @@ fn readers_that_listed_before_a_merge_still_succeed() {
 fn a_merge_may_be_interrupted_at_each_deletion() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
-    let _follower = setup.follow("", "stored a base");
+    let _backup_process = setup.follow("", "stored a base");
     setup.record(2..=5);
     let history = setup.succeeds("history");
-    for left in [0, 1, 1] {
-        s3.state().fault = Fault::DeletesLeft(left);
-        setup.refuses("prune --keep 7d --merge-after 0", "cannot delete");
+    for remaining in [0, 1, 1] {
+        s3.state().fault = Fault::DeletesLeft(remaining);
+        setup.fails_with("prune --keep 7d --merge-after 0", "cannot delete");
         setup.succeeds("verify");
         assert_eq!(setup.succeeds("history"), history);
     }
@@ -61,16 +61,16 @@ fn a_merge_may_be_interrupted_at_each_deletion() {
 }
 
 #[test]
-fn a_merge_leaves_a_damaged_segment_alone() {
+fn a_merge_leaves_a_corrupted_segment_alone() {
     let setup = Setup::new();
-    let _follower = setup.follow("", "stored a base");
+    let _backup_process = setup.follow("", "stored a base");
     setup.record(2..=7);
-    let damaged = setup.object("segment", 4);
-    let intact = fs::read(&damaged).expect("read");
-    fs::write(&damaged, &intact[1..]).expect("write");
+    let corrupted = setup.object("segment", 4);
+    let intact = fs::read(&corrupted).expect("read");
+    fs::write(&corrupted, &intact[1..]).expect("write");
     assert!(setup.succeeds("prune --keep 7d --merge-after 0").contains("Merged 4 segments into 2"));
     setup.has(3);
-    fs::write(&damaged, intact).expect("write");
+    fs::write(&corrupted, intact).expect("write");
     setup.has(7);
 }
 
@@ -78,14 +78,14 @@ fn a_merge_leaves_a_damaged_segment_alone() {
 fn two_prunes_at_once_leave_an_intact_store() {
     for is_slow_one_late in [false, true] {
         let setup = Setup::new();
-        let follower = setup.record_two_bases();
+        let backup_process = setup.record_two_bases();
         setup.call(async |client| client.role_add("third").await);
-        follower.logs("stored a base\t{\"revision\": 5");
+        backup_process.logs("stored a base\t{\"revision\": 5");
         setup.record(6..=6);
-        follower.stop();
+        backup_process.stop();
         setup.with_store(async |store| {
             let catalog = Catalog::load(store, None).await?;
-            let retention = Retention { everything: Duration::ZERO, daily: Duration::ZERO };
+            let retention = Retention { window: Duration::ZERO, daily: Duration::ZERO };
             let prune = |base: usize| {
                 backup::prune(
                     store,
@@ -116,7 +116,7 @@ fn a_prune_keeps_the_newest_base_of_each_cluster() {
     let setup = Setup::new();
     setup.copy_fixture("two-clusters");
     setup.with_store(async |store| {
-        let retention = Retention { everything: Duration::ZERO, daily: Duration::ZERO };
+        let retention = Retention { window: Duration::ZERO, daily: Duration::ZERO };
         backup::prune(store, &[], retention, i64::MAX, false).await
     });
     assert_eq!(setup.succeeds("get --timeline 1"), "\"k\" \"production\"\n");
@@ -130,7 +130,7 @@ fn a_prune_does_not_rely_on_a_rejected_base() {
     let marker = setup.object("base", 3).to_string_lossy().replace("/base-", "/rejected-");
     fs::write(marker, "").expect("write");
     assert!(setup.succeeds("prune --keep 0s").starts_with("Removed 0 objects"));
-    setup.refuses("list", "wrong data");
+    setup.fails_with("list", "wrong data");
     assert!(setup.run("get").2.contains("read a base\t{\"revision\": 1"));
 }
 
@@ -141,14 +141,17 @@ fn a_read_that_is_cut_short_is_not_taken_for_a_loss() {
     setup.record_two_bases().stop();
     for kind in ["/head", "/base-", "/part-", "/segment-"] {
         s3.state().fault = Fault::CutShort(kind);
-        setup.refuses("verify", "the answer was cut short");
+        setup.fails_with("verify", "the answer was cut short");
         let keep = if kind == "/segment-" { "7d" } else { "0s" };
-        setup.refuses(&format!("prune --keep {keep} --merge-after 0"), "the answer was cut short");
+        setup.fails_with(
+            &format!("prune --keep {keep} --merge-after 0"),
+            "the answer was cut short",
+        );
     }
-    let follower = setup.follow("", "the answer was cut short");
+    let backup_process = setup.follow("", "the answer was cut short");
     s3.state().fault = Fault::None;
-    drop(follower);
-    let _follower = setup.follow("", "following");
+    drop(backup_process);
+    let _backup_process = setup.follow("", "following");
     setup.record(6..=6);
     assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 5);
     setup.has(2);
@@ -159,11 +162,11 @@ fn a_locked_or_versioned_bucket_is_named_and_loses_nothing() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
     s3.state().is_locked = true;
-    let follower = setup.record_two_bases();
-    follower.logs("the bucket keeps versions");
+    let backup_process = setup.record_two_bases();
+    backup_process.logs("the bucket keeps versions");
     for fault in [Fault::DeletesLeft(0), Fault::IgnoresDeletes] {
         s3.state().fault = fault;
-        setup.refuses("prune --keep 0s", "The store may be locked");
+        setup.fails_with("prune --keep 0s", "The store may be locked");
         setup.succeeds("verify");
         setup.has(2);
         assert_eq!(setup.succeeds("history").lines().count(), 4);
@@ -174,10 +177,10 @@ fn a_locked_or_versioned_bucket_is_named_and_loses_nothing() {
 }
 
 #[test]
-fn a_store_that_may_mean_another_place_is_refused() {
+fn a_store_that_may_mean_another_location_is_rejected() {
     let mut setup = Setup::new();
-    setup.refuses("follow --s3-endpoint http://127.0.0.1:1", "flags for S3 are given");
-    setup.refuses("follow --s3-role-credentials", "flags for S3 are given");
+    setup.fails_with("follow --s3-endpoint http://127.0.0.1:1", "flags for S3 are given");
+    setup.fails_with("follow --s3-role-credentials", "flags for S3 are given");
     let s3 = MockS3::attach(&mut setup);
     for store in [
         "s3:/bucket/x",
@@ -188,11 +191,11 @@ fn a_store_that_may_mean_another_place_is_refused() {
         "s3:///bucket",
     ] {
         setup.store = store;
-        setup.refuses("follow", "cannot open the store");
+        setup.fails_with("follow", "cannot open the store");
     }
     setup.store = "s3://one/bucket";
     setup.variables.push(("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true".to_owned()));
-    setup.refuses("follow", "IP address");
+    setup.fails_with("follow", "IP address");
     assert_eq!(s3.state().requests, 0);
     assert_eq!(setup.dir.read_dir().expect("a folder").count(), 1);
 }

@@ -44,28 +44,28 @@ pub(crate) fn open(file: &File) -> Result<ReadTx> {
 /// Opens the database in a scratch file, and checks its pages.
 pub(crate) fn open_checked(file: &File) -> Result<ReadTx> {
     let database = open(file)?;
-    let mut note_read = releaser(&database);
+    let mut record_read = page_releaser(&database);
     let page_bytes = database.page_size() as usize;
-    let problems = bolt::check_with(&database, Scope::File, move || note_read(page_bytes));
-    problems.first().map_or(Ok(database), |damage| Err(invalid(damage)))
+    let problems = bolt::check_with(&database, Scope::File, move || record_read(page_bytes));
+    problems.first().map_or(Ok(database), |corruption| Err(invalid(corruption)))
 }
 
 /// Calls `visit` with each record of the key bucket, in the order of revisions.
 pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(Row<'_>) -> Result) -> Result {
     let mut rows =
         database.cursor(Bucket::Key.name())?.ok_or_else(|| invalid("no bucket of keys"))?;
-    let mut note_read = releaser(database);
+    let mut record_read = page_releaser(database);
     while let Some(row) = rows.next()? {
         let (rev, is_delete) =
             Rev::from_key(row.key).ok_or_else(|| invalid("a malformed revision"))?;
         visit(Row { rev, is_delete, key: row.key, value: row.value })?;
-        note_read(row.key.len() + row.value.len());
+        record_read(row.key.len() + row.value.len());
     }
     Ok(())
 }
 
 /// Returns a function that counts bytes, and releases the pages after each window.
-fn releaser(database: &ReadTx) -> impl FnMut(usize) {
+fn page_releaser(database: &ReadTx) -> impl FnMut(usize) {
     let mut total = 0;
     move |bytes| {
         total += bytes;
@@ -86,7 +86,7 @@ mod tests {
     fn resident_kb(address: usize) -> usize {
         let holds = |line: &str| {
             let (start, end) = line.split(' ').next()?.split_once('-')?;
-            let [start, end] = [start, end].map(|it| usize::from_str_radix(it, 16).ok());
+            let [start, end] = [start, end].map(|hex| usize::from_str_radix(hex, 16).ok());
             Some((start?..end?).contains(&address))
         };
         let maps = std::fs::read_to_string("/proc/self/smaps").expect("the maps");

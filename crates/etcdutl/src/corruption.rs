@@ -1,4 +1,4 @@
-//! Finds corruption in a database, and tells the operator which data can still be read.
+//! Finds corruption in a database, and reports which data can still be read.
 //!
 //! DIFF(etcd): the upstream tool lists corrupted pages in `snapshot status`, and panics or copies
 //! the corruption in other commands.
@@ -32,18 +32,18 @@ pub(crate) fn find(file: &ReadTx, scope: Scope) -> Vec<bolt::Damage> {
 
 /// Fails unless every record of every bucket can be read.
 pub(crate) fn check_buckets(file: &ReadTx) -> Result {
-    find(file, Scope::Buckets).first().map_or(Ok(()), |damage| Err(explain(damage)))
+    find(file, Scope::Buckets).first().map_or(Ok(()), |error| Err(explain(error)))
 }
 
 /// Fails if a page is corrupted. The message then says what is left of each bucket.
 pub(crate) fn check(file: &ReadTx) -> Result {
-    let damages = bolt::check(file);
-    if damages.is_empty() {
+    let errors = bolt::check(file);
+    if errors.is_empty() {
         return Ok(());
     }
     let mut lines =
-        vec![format!("snapshot file integrity check failed. {} errors found.", damages.len())];
-    lines.extend(damages.iter().take(LISTED_MAX).map(ToString::to_string));
+        vec![format!("snapshot file integrity check failed. {} errors found.", errors.len())];
+    lines.extend(errors.iter().take(LISTED_MAX).map(ToString::to_string));
     lines.push("What can still be read, by bucket:".to_owned());
     for bucket in Bucket::ALL {
         lines.push(format!("  {}: {}", bucket.name().escape_ascii(), describe(file, bucket)));
@@ -64,10 +64,13 @@ fn describe(file: &ReadTx, bucket: Bucket) -> String {
         return format!("all {} rows", front.rows);
     }
     let back = Readable::from_one_end(rows, Direction::Backward);
-    let revision = |words: &str, part: &Readable<'_>| match part.last_key.and_then(Rev::from_key) {
-        Some((rev, _)) if bucket == Bucket::Key => format!(" ({words} revision {})", rev.main),
-        _ => String::new(),
-    };
+    let revision =
+        |preposition: &str, part: &Readable<'_>| match part.last_key.and_then(Rev::from_key) {
+            Some((rev, _)) if bucket == Bucket::Key => {
+                format!(" ({preposition} revision {})", rev.main)
+            }
+            _ => String::new(),
+        };
     let until = revision("up to", &front);
     let since = revision("from", &back);
     format!("the first {} rows{until} and the last {} rows{since}", front.rows, back.rows)
@@ -84,12 +87,12 @@ struct Readable<'a> {
 
 impl<'a> Readable<'a> {
     fn from_one_end(bucket: bolt::Bucket<'a>, direction: Direction) -> Self {
-        let mut found = Self::default();
+        let mut readable = Self::default();
         for row in rows::of(bucket, direction) {
-            let Ok(row) = row else { return found };
-            found.rows += 1;
-            found.last_key = Some(row.key);
+            let Ok(row) = row else { return readable };
+            readable.rows += 1;
+            readable.last_key = Some(row.key);
         }
-        Self { is_complete: true, ..found }
+        Self { is_complete: true, ..readable }
     }
 }

@@ -5,9 +5,9 @@ use std::fs::File;
 
 use tracing::warn;
 
-use super::votes::Ballot;
+use super::member_hashes::HashRound;
 use super::{FollowOptions, snapshot};
-use crate::{ClusterHash, Result, hash, resident};
+use crate::{ClusterHash, Result, hash, local_db};
 
 pub(super) enum SnapshotCheck {
     /// More members match the snapshot's hash than contradict it.
@@ -23,22 +23,22 @@ pub(super) enum SnapshotCheck {
 }
 
 /// Checks the snapshot in a file, which is at `revision`.
-pub(super) async fn of(
+pub(super) async fn check(
     options: &FollowOptions,
     cluster: u64,
     file: &File,
     revision: i64,
 ) -> Result<SnapshotCheck> {
-    let compact = hash::compact_revision(&resident::open(file)?)?;
-    // A member that responds to the survey's probe has applied the revision.
-    let Ballot { members, voters, votes } =
-        Ballot::hold(options, cluster, |_| revision, compact).await?;
-    let tally = votes.tally();
+    let compact_revision = hash::compact_revision(&local_db::open(file)?)?;
+    // A member that responds to a probe has applied the revision.
+    let HashRound { members, voters, member_hashes } =
+        HashRound::run(options, cluster, |_| revision, compact_revision).await?;
+    let distinct_hashes = member_hashes.distinct();
     let work_dir = options.work_dir.clone();
     let compare = move |file: &File| {
-        let database = resident::open(file)?;
+        let database = local_db::open(file)?;
         let compared =
-            tally.into_iter().map(|hash| Ok((hash, hash.matches(&database, &work_dir)?)));
+            distinct_hashes.into_iter().map(|hash| Ok((hash, hash.matches(&database, &work_dir)?)));
         compared.collect::<Result<Vec<_>>>()
     };
     let compared = snapshot::on_thread(file, compare).await?;
@@ -49,9 +49,9 @@ pub(super) async fn of(
     let differing: u32 = hashes_where(false).map(|hash| hash.members).sum();
     if differing > 0 && differing >= agreeing {
         let is_tie = hashes_where(false).all(|hash| hash.members <= agreeing.max(1));
-        return Ok(SnapshotCheck::Contradicted { hashes: votes.describe(), is_tie });
+        return Ok(SnapshotCheck::Contradicted { hashes: member_hashes.describe(), is_tie });
     }
-    let has_others = members.iter().any(|it| it.probe.member != members[0].probe.member);
+    let has_others = members.iter().any(|member| member.probe.member != members[0].probe.member);
     Ok(match hashes_where(true).next() {
         Some(hash) if agreeing > 1 || !has_others => {
             if agreeing == 1 && voters > 1 {

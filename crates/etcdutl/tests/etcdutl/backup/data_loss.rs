@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use backup::Retention;
 
-use super::follower::{page, pages};
+use super::follow::{http_get, metrics_listener};
 use super::support::{Setup, wait_for};
 
 #[test]
 fn the_timeline_before_another_history_stays_until_it_is_dropped() {
     for changes in [0, 3] {
         let mut setup = Setup::new();
-        let follower = setup.follow("", "stored a base");
+        let backup_process = setup.follow("", "stored a base");
         setup.record(2..=3);
-        follower.stop();
+        backup_process.stop();
         setup.serve("emptied");
         (0..changes).for_each(|_| setup.put("other", "history"));
         setup.follow("", "stored a base").stop();
@@ -30,7 +30,7 @@ fn the_timeline_before_another_history_stays_until_it_is_dropped() {
         assert_eq!(setup.succeeds("get --timeline 1"), "\"k\" \"3\"\n");
         let log = setup.run("restore --data-dir new").2;
         assert!(log.contains("ends at revision 3") && log.contains("--timeline 1"), "{log}");
-        setup.refuses("prune --keep 0s --drop-timeline 3", "nothing was removed");
+        setup.fails_with("prune --keep 0s --drop-timeline 3", "nothing was removed");
         let preview = setup.succeeds("prune --keep 0s --drop-timeline 1 --dry-run");
         assert!(preview.contains("Would remove all of timeline 1"), "{preview}");
         setup.succeeds("prune --keep 0s --drop-timeline 1");
@@ -39,32 +39,32 @@ fn the_timeline_before_another_history_stays_until_it_is_dropped() {
 }
 
 #[test]
-fn a_running_follower_replaces_what_the_newest_point_has_lost() {
+fn a_running_backup_process_replaces_what_the_newest_point_has_lost() {
     let setup = Setup::new();
-    let (listen, address) = pages(&setup);
+    let (listen, address) = metrics_listener(&setup);
     let flags = format!("--flush-interval 5ms --idle-interval 0 --work-dir work {listen}");
     let work = setup.dir.join("work");
     fs::create_dir(&work).expect("a folder");
-    let follower = setup.follow(&flags, "stored a base");
+    let backup_process = setup.follow(&flags, "stored a base");
     setup.record(2..=3);
     // Without its work directory, the backup process cannot take a base snapshot.
     fs::remove_dir(&work).expect("remove");
     fs::write(setup.object("segment", 2), "").expect("write");
-    setup.refuses("list --max-age 1d", "The newest point cannot be restored");
-    wait_for("a new base is needed", || page(&address, "/health"));
+    setup.fails_with("list --max-age 1d", "The newest point cannot be restored");
+    wait_for("a new base is needed", || http_get(&address, "/health"));
     fs::create_dir(&work).expect("a folder");
-    follower.logs("stored a base\t{\"revision\": 3");
-    wait_for("HTTP/1.1 200", || page(&address, "/health"));
-    setup.refuses("verify", "needs none of these pieces");
+    backup_process.logs("stored a base\t{\"revision\": 3");
+    wait_for("HTTP/1.1 200", || http_get(&address, "/health"));
+    setup.fails_with("verify", "needs none of these pieces");
     fs::remove_file(setup.object("part", 3)).expect("remove");
-    follower.logs("the newest base is incomplete");
+    backup_process.logs("the newest base is incomplete");
     wait_for("\"k\" \"3\"", || setup.run("get").1);
     setup.succeeds("prune --keep 0s");
     setup.succeeds("verify");
 }
 
 #[test]
-fn a_starting_follower_replaces_a_damaged_or_incomplete_base() {
+fn a_starting_backup_process_replaces_a_corrupted_or_incomplete_base() {
     for is_removed in [false, true] {
         let setup = Setup::new();
         setup.record_two_bases().stop();
@@ -74,7 +74,7 @@ fn a_starting_follower_replaces_a_damaged_or_incomplete_base() {
             fs::remove_file(part).expect("remove");
         }
         setup.follow("", "stored a base\t{\"revision\": 5").stop();
-        setup.refuses("verify", "revision 5 of timeline 1, needs none");
+        setup.fails_with("verify", "revision 5 of timeline 1, needs none");
     }
 }
 
@@ -82,16 +82,19 @@ fn a_starting_follower_replaces_a_damaged_or_incomplete_base() {
 fn other_keys_are_named_and_fail_the_verification() {
     let setup = Setup::new();
     let [old, new] = ["old", "new"].map(|file| setup.make_key(file));
-    let follower = setup.follow(&format!("--recipient {old}"), "stored a base");
+    let backup_process = setup.follow(&format!("--recipient {old}"), "stored a base");
     setup.record(2..=2);
-    follower.stop();
-    setup.refuses("verify --identity new", "fits the newest base");
+    backup_process.stop();
+    setup.fails_with("verify --identity new", "fits the newest base");
     let log = setup.follow(&format!("--recipient {new}"), "stored a base").log();
     let first = log.lines().next().expect("a line");
     assert!(first.contains("/store\"") && first.contains(&new[..16]), "{log}");
-    assert!(log.lines().any(|it| it.contains(&old[..16]) && it.contains(&new[..16])), "{log}");
+    assert!(
+        log.lines().any(|log_line| log_line.contains(&old[..16]) && log_line.contains(&new[..16])),
+        "{log}"
+    );
     setup.succeeds("verify --identity new");
-    setup.refuses("history --identity new", "pass --from");
+    setup.fails_with("history --identity new", "pass --from");
 }
 
 #[test]
@@ -99,7 +102,7 @@ fn misplaced_stores_and_unix_times_get_advice() {
     let mut setup = Setup::new();
     setup.variables.push(("AWS_ENDPOINT_URL", format!("http://{}", setup.endpoint)));
     setup.follow("", "although an endpoint for S3 is set").logs("stored a base");
-    setup.refuses(&format!("get --at {}", backup::now() / 1_000_000_000), "write @");
+    setup.fails_with(&format!("get --at {}", backup::now() / 1_000_000_000), "write @");
     for (store, reason) in [
         ("~/backups", "expanded the ~"),
         ("store/a/b", "inside the store"),
@@ -110,11 +113,11 @@ fn misplaced_stores_and_unix_times_get_advice() {
         setup.follow("", reason);
     }
     setup.store = "data";
-    setup.refuses("list", "/data\". Check the name");
+    setup.fails_with("list", "/data\". Check the name");
 }
 
 #[test]
-fn a_follower_that_takes_over_does_not_prune_at_once() {
+fn a_backup_process_that_takes_over_does_not_prune_at_once() {
     let setup = Setup::new();
     let _first = setup.record_two_bases();
     let second = setup.follow("--keep 0s --merge-after 0s", "removes nothing for an hour");
@@ -128,9 +131,9 @@ fn the_timeline_before_a_restore_that_raises_the_revision_stays() {
     // The smallest amount puts the restore right behind the end of the backup.
     for bump in [3, 1_000_000_000] {
         let mut setup = Setup::new();
-        let follower = setup.follow("", "stored a base");
+        let backup_process = setup.follow("", "stored a base");
         setup.record(2..=5);
-        follower.stop();
+        backup_process.stop();
         setup.succeeds(&format!(
             "restore --at 3 --data-dir new --bump-revision {bump} --mark-compacted"
         ));
@@ -145,12 +148,12 @@ fn the_timeline_before_a_restore_that_raises_the_revision_stays() {
 fn a_compaction_of_only_stored_revisions_is_no_gap() {
     for compacted in [2, 3, 4] {
         let setup = Setup::new();
-        let follower = setup.follow("", "stored a base");
+        let backup_process = setup.follow("", "stored a base");
         setup.record(2..=3);
-        follower.stop();
+        backup_process.stop();
         (4..=5).for_each(|revision| setup.put("k", &revision.to_string()));
         setup.call(async |client| client.compact(compacted, true).await);
-        let _follower = setup.follow("", "following");
+        let _backup_process = setup.follow("", "following");
         setup.record(6..=6);
         assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 5);
         setup.has(4);
@@ -163,9 +166,9 @@ fn a_base_that_is_overdue_follows_the_first_change() {
     setup.copy_fixture("etcdbak1");
     setup.succeeds("restore --data-dir new");
     setup.serve("new");
-    let follower = setup.follow("--keep 0s", "Retention removes nothing for an hour");
+    let backup_process = setup.follow("--keep 0s", "Retention removes nothing for an hour");
     setup.record(8..=9);
-    follower.logs("the base interval has passed");
+    backup_process.logs("the base interval has passed");
     setup.has(2);
 }
 
@@ -174,12 +177,12 @@ fn a_wrong_clock_or_unit_removes_no_history() {
     let setup = Setup::new();
     setup.record_two_bases().stop();
     for flags in ["--keep 7d --keep-daily 6m", "--keep 1m --keep-daily 6m"] {
-        setup.refuses(&format!("prune {flags}"), "m means minutes");
+        setup.fails_with(&format!("prune {flags}"), "m means minutes");
         setup.follow(flags, "Error: invalid --keep-daily");
     }
-    setup.refuses("prune --keep 7d --keep-daily 6d", "shorter than --keep");
+    setup.fails_with("prune --keep 7d --keep-daily 6d", "shorter than --keep");
     let pruned = setup.with_store(async |store| {
-        let retention = Retention { everything: Duration::from_secs(3600), daily: Duration::ZERO };
+        let retention = Retention { window: Duration::from_secs(3600), daily: Duration::ZERO };
         backup::prune(store, &[], retention, i64::MAX, false).await
     });
     assert_eq!(pruned.objects, 0);

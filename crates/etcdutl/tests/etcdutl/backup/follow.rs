@@ -11,12 +11,12 @@ use super::mock_s3::{Fault, MockS3};
 use super::support::{Setup, wait_for};
 
 /// The flag that enables the backup process's HTTP endpoints, and their address.
-pub(crate) fn pages(setup: &Setup) -> (String, String) {
+pub(crate) fn metrics_listener(setup: &Setup) -> (String, String) {
     let address = setup.host.address(12483);
     (format!("--listen-metrics-urls http://{address}"), address)
 }
 
-pub(crate) fn page(address: &str, path: &str) -> String {
+pub(crate) fn http_get(address: &str, path: &str) -> String {
     let mut socket = TcpStream::connect(address).expect("a connection");
     socket.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).expect("write");
     let mut text = String::new();
@@ -25,7 +25,7 @@ pub(crate) fn page(address: &str, path: &str) -> String {
 }
 
 fn metric(address: &str, name: &str) -> f64 {
-    let text = page(address, "/metrics");
+    let text = http_get(address, "/metrics");
     let prefix = format!("etcd_backup_{name} ");
     text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).expect(name)
 }
@@ -42,7 +42,7 @@ pub(crate) fn replace_cluster(setup: &mut Setup) {
 }
 
 #[test]
-fn a_follower_that_cannot_do_the_job_leaves_the_store_alone() {
+fn a_backup_process_that_cannot_do_the_job_leaves_the_store_alone() {
     let setup = Setup::new();
     let mut other = Setup::new();
     setup.call(async |client| {
@@ -54,7 +54,7 @@ fn a_follower_that_cannot_do_the_job_leaves_the_store_alone() {
         client.user_grant_role("reader", "reader").await?;
         client.auth_enable().await
     });
-    let (listen, _) = pages(&setup);
+    let (listen, _) = metrics_listener(&setup);
     let first = setup.follow(&format!("--user root:secret {listen}"), "stored a base");
     setup.record(2..=2);
     let owner = || fs::read(setup.dir.join("store/owner")).expect("an owner");
@@ -81,18 +81,18 @@ fn a_follower_that_cannot_do_the_job_leaves_the_store_alone() {
 #[test]
 fn another_cluster_is_followed_only_with_the_flag_that_names_it() {
     let mut setup = Setup::new();
-    let (listen, address) = pages(&setup);
-    let follower = setup.follow(&listen, "stored a base");
+    let (listen, address) = metrics_listener(&setup);
+    let backup_process = setup.follow(&listen, "stored a base");
     setup.record(2..=2);
     replace_cluster(&mut setup);
     let id = setup.call(async |client| client.get("k").await).header.expect("a header").cluster_id;
-    follower.logs(&format!("--accept-cluster-id {id:x}"));
-    assert!(page(&address, "/health").starts_with("HTTP/1.1 503"));
+    backup_process.logs(&format!("--accept-cluster-id {id:x}"));
+    assert!(http_get(&address, "/health").starts_with("HTTP/1.1 503"));
     assert!(metric(&address, "failures_total{kind=\"other_cluster\"}") > 0.0);
     setup.serve("data");
     setup.record(3..=3);
     assert!(!setup.succeeds("list").contains("Timeline 2"));
-    follower.stop();
+    backup_process.stop();
     replace_cluster(&mut setup);
     setup.follow("--accept-cluster-id 1", "Error: the store holds the backup of cluster");
     setup
@@ -103,15 +103,16 @@ fn another_cluster_is_followed_only_with_the_flag_that_names_it() {
 #[test]
 fn retention_prunes_and_merges_but_spares_the_timeline_before_an_emptied_cluster() {
     let mut setup = Setup::new();
-    let (listen, address) = pages(&setup);
-    let follower = setup.follow(&format!("--keep 0s --merge-after 0s {listen}"), "stored a base");
+    let (listen, address) = metrics_listener(&setup);
+    let backup_process =
+        setup.follow(&format!("--keep 0s --merge-after 0s {listen}"), "stored a base");
     setup.record(2..=5);
-    follower.logs("merged segments");
+    backup_process.logs("merged segments");
     setup.call(async |client| client.role_add("new").await);
-    follower.logs("pruned the timeline");
-    setup.refuses("restore --at 2", "not in the backup");
+    backup_process.logs("pruned the timeline");
+    setup.fails_with("restore --at 2", "not in the backup");
     setup.serve("empty");
-    follower.logs("retention keeps the earlier timelines");
+    backup_process.logs("retention keeps the earlier timelines");
     let before = metric(&address, "retention_timestamp_seconds");
     wait_for_metric(&address, "retention_timestamp_seconds", before + 0.001);
     setup.has(5);
@@ -121,52 +122,55 @@ fn retention_prunes_and_merges_but_spares_the_timeline_before_an_emptied_cluster
 fn health_follows_the_store_and_failed_retention_does_not_stop_the_backup() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
-    let (listen, address) = pages(&setup);
+    let (listen, address) = metrics_listener(&setup);
     s3.state().fault = Fault::DeletesLeft(0);
-    let follower =
+    let backup_process =
         setup.follow(&format!("--keep 0s --base-interval 50ms {listen}"), "stored a base");
     setup.record(2..=2);
-    follower.logs("retention has failed");
+    backup_process.logs("retention has failed");
     setup.record(3..=3);
-    let _silent =
+    let _idle =
         Vec::from_iter((0..40).map(|_| TcpStream::connect(&address).expect("a connection")));
-    wait_for("\"health\":\"true\"", || page(&address, "/health"));
-    assert!(page(&address, "/other").starts_with("HTTP/1.1 404"));
+    wait_for("\"health\":\"true\"", || http_get(&address, "/health"));
+    assert!(http_get(&address, "/other").starts_with("HTTP/1.1 404"));
     s3.state().fault = Fault::Unreachable;
     setup.put("k", "4");
-    wait_for("the store may lack the changes", || page(&address, "/health"));
+    wait_for("the store may lack the changes", || http_get(&address, "/health"));
     assert_eq!(
         [metric(&address, "stored_revision"), metric(&address, "cluster_revision")],
         [3.0, 4.0]
     );
     s3.state().fault = Fault::None;
-    wait_for("HTTP/1.1 200", || page(&address, "/health"));
+    wait_for("HTTP/1.1 200", || http_get(&address, "/health"));
 }
 
 #[test]
-fn a_refusal_of_the_store_is_shown_without_the_token_that_it_repeats() {
+fn a_rejection_of_the_store_is_shown_without_the_token_that_it_repeats() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
-    let (listen, address) = pages(&setup);
+    let (listen, address) = metrics_listener(&setup);
     s3.state().names_false_versions = true;
-    let follower = setup.follow(&listen, "stored a base");
+    let backup_process = setup.follow(&listen, "stored a base");
     s3.state().fault = Fault::Expired;
     setup.put("k", "v");
-    wait_for("ExpiredToken", || page(&address, "/health"));
-    follower.logs("ExpiredToken");
-    let shown = follower.log() + &page(&address, "/health");
-    assert!(!shown.contains("of the session") && !shown.contains("keeps versions"), "{shown}");
+    wait_for("ExpiredToken", || http_get(&address, "/health"));
+    backup_process.logs("ExpiredToken");
+    let printed = backup_process.log() + &http_get(&address, "/health");
+    assert!(
+        !printed.contains("of the session") && !printed.contains("keeps versions"),
+        "{printed}"
+    );
 }
 
 #[test]
-fn an_idle_follower_writes_little_and_readers_still_tell_whether_it_runs() {
+fn an_idle_backup_process_writes_little_and_readers_still_detect_whether_it_runs() {
     let setup = Setup::new();
-    let (listen, address) = pages(&setup);
+    let (listen, address) = metrics_listener(&setup);
     let flags = format!("--flush-interval 2ms --base-interval 10ms {listen}");
     setup.put("k", "2");
-    let follower = setup.follow(&flags, "stored a base");
+    let backup_process = setup.follow(&flags, "stored a base");
     let written = metric(&address, "written_objects_total");
-    let begun = backup::now();
+    let started_at = backup::now();
     // The newest recorded time, and the time that `--at` can name.
     let recorded = || {
         let list: serde_json::Value =
@@ -175,15 +179,15 @@ fn an_idle_follower_writes_little_and_readers_still_tell_whether_it_runs() {
         list["bases"][0]["last_time"].as_str().expect("a time").to_owned()
     };
     // The backup process runs for a thousand flush intervals.
-    wait_for("true", || (recorded() > backup::format_time(begun + 2_000_000_000)).to_string());
+    wait_for("true", || (recorded() > backup::format_time(started_at + 2_000_000_000)).to_string());
     let writes = metric(&address, "written_objects_total") - written;
     assert!(writes < 25.0, "{writes} writes");
     let get = format!("get k --tolerance 0 --at {}", backup::format_time(backup::now()));
     wait_for("\"k\" \"2\"", || setup.run(&get).1);
     wait_for("Some(0)", || format!("{:?}", setup.run("list --max-age 100ms").0));
-    drop(follower);
+    drop(backup_process);
     let after_kill = backup::format_time(backup::now());
-    setup.refuses(&format!("get k --tolerance 0 --at {after_kill}"), "revision 2 or later");
+    setup.fails_with(&format!("get k --tolerance 0 --at {after_kill}"), "revision 2 or later");
     wait_for("the backup ends at", || setup.run("list --max-age 100ms").2);
 }
 
@@ -197,17 +201,19 @@ fn a_restore_is_compared_with_the_hashes_across_compactions() {
         let result = setup.succeeds(&format!("verify --restore --at {at} -w json"));
         let result: serde_json::Value = serde_json::from_str(&result).expect("JSON");
         let hashes = result["matched_hashes"].as_array().expect("hashes").iter();
-        Vec::from_iter(hashes.map(|it| format!("{}/{}", it["revision"], it["compact_revision"])))
-            .join(" ")
+        Vec::from_iter(hashes.map(|hash_json| {
+            format!("{}/{}", hash_json["revision"], hash_json["compact_revision"])
+        }))
+        .join(" ")
     };
     for key in ["kept", "gone", "k", "k"] {
         setup.put(key, "old");
     }
     compact(&setup, 5);
-    let follower = setup.follow("--hash-interval 0", "\"confirmed_by\": 1");
+    let backup_process = setup.follow("--hash-interval 0", "\"confirmed_by\": 1");
     setup.call(async |client| client.delete("gone").await);
     setup.record(7..=9);
-    follower.stop();
+    backup_process.stop();
     assert!(
         setup
             .succeeds("verify --restore")
@@ -228,33 +234,34 @@ fn a_restore_is_compared_with_the_hashes_across_compactions() {
     setup.follow("", "\"confirmed_by\": 1").stop();
     assert_eq!(compared(&setup, 109), "109/109");
     setup.succeeds("verify");
-    setup.refuses("verify --at 5", "it needs --restore");
+    setup.fails_with("verify --at 5", "it needs --restore");
 }
 
 #[test]
-fn hashes_need_the_key_and_a_follower_with_other_keys_does_not_take_over() {
+fn hashes_need_the_key_and_a_backup_process_with_other_keys_does_not_take_over() {
     let setup = Setup::new();
     let [right, wrong] = ["right", "wrong"].map(|file| setup.make_key(file));
-    let follower = setup.follow(&format!("--recipient {right}"), "stored a base");
+    let backup_process = setup.follow(&format!("--recipient {right}"), "stored a base");
     setup.follow(&format!("--recipient {wrong}"), "with other recipients");
     setup.follow("", "would write plain text");
     setup.record(2..=2);
-    follower.stop();
+    backup_process.stop();
     assert!(setup.succeeds("verify").contains("only the checksums were checked"));
     assert!(!setup.succeeds("verify --identity right").contains("only the checksums"));
-    setup.refuses("verify --restore", "no private key was given");
+    setup.fails_with("verify --restore", "no private key was given");
     let compared = setup.succeeds("verify --restore --identity right");
     assert!(compared.contains("At revision 2, the data has the hash"), "{compared}");
 }
 
 #[test]
-fn a_follower_is_protected_before_its_first_flush() {
+fn a_backup_process_is_protected_before_its_first_flush() {
     let setup = Setup::new();
     let [right, wrong] = ["right", "wrong"].map(|file| setup.make_key(file));
     // The first backup process begins the timeline, and the second continues it.
     for at_work in ["stored a base", "following the cluster"] {
-        let follower = setup.follow(&format!("--recipient {right} --flush-interval 1h"), at_work);
+        let backup_process =
+            setup.follow(&format!("--recipient {right} --flush-interval 1h"), at_work);
         setup.follow(&format!("--recipient {wrong}"), "with other recipients");
-        follower.stop();
+        backup_process.stop();
     }
 }
