@@ -18,17 +18,17 @@ pub(crate) async fn example(client: &Client) -> client::Result<()> {
     // The seat is reserved for a minute, and only if no other client was faster.
     let lease = client.lease_grant(60).await?;
     let unchanged = Compare::mod_revision(seat.key.clone(), Comparison::Equal, seat.mod_revision);
-    let answer = client
+    let response = client
         .txn()
         .when(unchanged)
         .then(Put::new(seat.key.clone(), "Ada").lease(lease.id))
         .otherwise(Get::new(seat.key.clone()))
         .await?;
-    println!("{:?} is {}", seat.key, if answer.succeeded { "taken" } else { "gone" });
+    println!("{:?} is {}", seat.key, if response.succeeded { "taken" } else { "gone" });
 
     client.lease_revoke(lease.id).await?;
-    let left = client.get("seats/").prefix().count_only().await?.count;
-    println!("{left} seats without an owner");
+    let remaining = client.get("seats/").prefix().count_only().await?.count;
+    println!("{remaining} seats without an owner");
     Ok(())
 }
 

@@ -21,8 +21,8 @@ pub(crate) async fn example(client: &Client) -> client::Result<()> {
     // write.
     if let Some((key, revision)) = election.lead() {
         let leads = Compare::create_revision(key.clone(), Comparison::Equal, revision);
-        let answer = client.txn().when(leads).then(Put::new("reports/last", "today")).await?;
-        println!("{}", if answer.succeeded { "written" } else { "another one leads" });
+        let response = client.txn().when(leads).then(Put::new("reports/last", "today")).await?;
+        println!("{}", if response.succeeded { "written" } else { "another one leads" });
     }
 
     election.proclaim("10.0.0.1:9090").await?;

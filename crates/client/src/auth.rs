@@ -114,8 +114,8 @@ impl Client {
     ) -> Result<bool> {
         let caller = self.caller();
         let progress = Progress::default();
-        let login = caller.change_user(name.into(), password.into());
-        caller.within(self.options(), &progress, login).await
+        let authenticate = caller.change_user(name.into(), password.into());
+        caller.run_with_timeout(self.options(), &progress, authenticate).await
     }
 
     /// Adds a user.

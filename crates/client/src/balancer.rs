@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::channel::{Channel, ConnectionOptions};
-use crate::config::ReconnectWait;
+use crate::config::ReconnectBackoff;
 use crate::connect_error::{ConnectError, Unconnected};
 use crate::endpoint::{Scheme, Target};
 use crate::error::Result;
@@ -17,10 +17,10 @@ use crate::jitter::jitter;
 use crate::security::{Connector, Security};
 
 /// The multiplier of the exponential backoff (grpc-go's value).
-const WAIT_GROWTH: f64 = 1.6;
+const BACKOFF_MULTIPLIER: f64 = 1.6;
 
 /// The jitter of the backoff, as a fraction (grpc-go's value).
-const WAIT_JITTER: f64 = 0.2;
+const BACKOFF_JITTER: f64 = 0.2;
 
 /// The endpoints of a client, with their connections.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Balancer {
     shared: Arc<Shared>,
     options: ConnectionOptions,
     security: Security,
-    wait: ReconnectWait,
+    backoff: ReconnectBackoff,
 }
 
 /// The state that the connection tasks write and RPCs read. Both run on any thread, so it is behind
@@ -45,7 +45,7 @@ struct Connectivity {
     /// How many connections were made so far.
     connections: u64,
     /// Every endpoint has failed with a permanent error.
-    is_refused: bool,
+    has_permanent_error: bool,
 }
 
 #[derive(Debug, Default)]
@@ -62,13 +62,13 @@ struct Slot {
     endpoint: String,
     channel: Option<Channel>,
     /// Whether the last connection attempt failed with a permanent error.
-    is_refused: bool,
-    keeper: JoinHandle<()>,
+    has_permanent_error: bool,
+    reconnect_task: JoinHandle<()>,
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.keeper.abort();
+        self.reconnect_task.abort();
     }
 }
 
@@ -81,10 +81,10 @@ impl Balancer {
         endpoints: &[String],
         options: ConnectionOptions,
         security: Security,
-        wait: ReconnectWait,
+        backoff: ReconnectBackoff,
     ) -> Result<Self> {
         let shared = Shared { table: Mutex::default(), connectivity: watch::Sender::default() };
-        let balancer = Self { shared: Arc::new(shared), options, security, wait };
+        let balancer = Self { shared: Arc::new(shared), options, security, backoff };
         balancer.set_endpoints(endpoints)?;
         Ok(balancer)
     }
@@ -111,19 +111,19 @@ impl Balancer {
         let mut table = self.shared.table();
         let mut old = std::mem::take(&mut table.slots);
         for (endpoint, route) in endpoints.iter().zip(routes) {
-            let kept = old.iter().position(|slot| slot.endpoint == *endpoint);
-            let slot = match kept {
+            let existing = old.iter().position(|slot| slot.endpoint == *endpoint);
+            let slot = match existing {
                 Some(index) => old.swap_remove(index),
                 None => Slot {
                     endpoint: endpoint.clone(),
                     channel: None,
-                    is_refused: false,
-                    keeper: tokio::spawn(keep_connected(
+                    has_permanent_error: false,
+                    reconnect_task: tokio::spawn(keep_connected(
                         Arc::downgrade(&self.shared),
                         endpoint.clone(),
                         route,
                         self.options,
-                        self.wait,
+                        self.backoff,
                     )),
                 },
             };
@@ -151,7 +151,7 @@ impl Balancer {
         if table.next_channel().is_some() {
             return None;
         }
-        Some(table.why_unconnected())
+        Some(table.unconnected_reason())
     }
 
     /// Whether any endpoint was ever connected.
@@ -163,12 +163,13 @@ impl Balancer {
     /// the reason. Never returns if an endpoint was connected before that.
     pub(crate) async fn never_connected(&self, timeout: Duration) -> Unconnected {
         let mut connectivity = self.shared.connectivity.subscribe();
-        let first = connectivity.wait_for(|now| now.connections > 0 || now.is_refused);
-        let first = dial::timeout_awake(timeout, first).await;
-        if first.is_ok_and(|now| now.is_ok_and(|now| now.connections > 0)) {
+        let first_outcome =
+            connectivity.wait_for(|state| state.connections > 0 || state.has_permanent_error);
+        let first_outcome = dial::timeout_awake(timeout, first_outcome).await;
+        if first_outcome.is_ok_and(|state| state.is_ok_and(|state| state.connections > 0)) {
             std::future::pending::<()>().await;
         }
-        self.shared.table().why_unconnected()
+        self.shared.table().unconnected_reason()
     }
 }
 
@@ -179,7 +180,7 @@ impl Shared {
 }
 
 impl Table {
-    fn why_unconnected(&self) -> Unconnected {
+    fn unconnected_reason(&self) -> Unconnected {
         if let Some(error) = &self.last_error {
             return Unconnected::Failed(error.clone());
         }
@@ -191,11 +192,11 @@ impl Table {
         let count = self.slots.len();
         let start = self.next;
         let usable = |slot: &Slot| slot.channel.clone().filter(|channel| !channel.is_closed());
-        let found = (0..count).map(|offset| (start + offset) % count).find_map(|index| {
+        let next_usable = (0..count).map(|offset| (start + offset) % count).find_map(|index| {
             let channel = usable(self.slots.get(index)?)?;
             Some((index, channel))
         });
-        let (index, channel) = found?;
+        let (index, channel) = next_usable?;
         self.next = index + 1;
         Some(channel)
     }
@@ -203,7 +204,7 @@ impl Table {
     fn set(&mut self, endpoint: &str, channel: Option<Channel>) {
         if let Some(slot) = self.slots.iter_mut().find(|slot| slot.endpoint == endpoint) {
             slot.channel = channel;
-            slot.is_refused = false;
+            slot.has_permanent_error = false;
         }
     }
 
@@ -211,10 +212,10 @@ impl Table {
     /// errors.
     fn on_connect_failure(&mut self, endpoint: &str, failure: ConnectError) -> bool {
         if let Some(slot) = self.slots.iter_mut().find(|slot| slot.endpoint == endpoint) {
-            slot.is_refused = failure.is_permanent();
+            slot.has_permanent_error = failure.is_permanent();
         }
         self.last_error = Some(failure);
-        self.slots.iter().all(|slot| slot.is_refused)
+        self.slots.iter().all(|slot| slot.has_permanent_error)
     }
 }
 
@@ -225,18 +226,21 @@ async fn keep_connected(
     endpoint: String,
     (target, tls): (Target, Option<Connector>),
     options: ConnectionOptions,
-    reconnect_wait: ReconnectWait,
+    bounds: ReconnectBackoff,
 ) {
-    let mut wait = reconnect_wait.first;
+    let mut backoff = bounds.first;
     loop {
         let result = Channel::connect(&target, tls.as_ref(), options).await;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         match result {
             Ok(channel) => {
                 let Some(balancer) = shared.upgrade() else { return };
                 balancer.table().set(&endpoint, Some(channel.clone()));
-                balancer.connectivity.send_modify(|now| {
-                    *now = Connectivity { connections: now.connections + 1, is_refused: false };
+                balancer.connectivity.send_modify(|state| {
+                    *state = Connectivity {
+                        connections: state.connections + 1,
+                        has_permanent_error: false,
+                    };
                 });
                 drop(balancer);
                 channel.wait_closed().await;
@@ -247,19 +251,20 @@ async fn keep_connected(
             Err(failure) => {
                 debug!(endpoint, reason = failure.to_string(), "connection failed");
                 let Some(balancer) = shared.upgrade() else { return };
-                let is_refused = balancer.table().on_connect_failure(&endpoint, failure);
-                balancer.connectivity.send_if_modified(|now| {
-                    std::mem::replace(&mut now.is_refused, is_refused) != is_refused
+                let has_permanent_error = balancer.table().on_connect_failure(&endpoint, failure);
+                balancer.connectivity.send_if_modified(|state| {
+                    std::mem::replace(&mut state.has_permanent_error, has_permanent_error)
+                        != has_permanent_error
                 });
             }
         }
         // Reconnect at once if the connection lasted. If it was closed right after it was made,
         // that counts as a failure.
-        if begun.elapsed() >= reconnect_wait.first {
-            wait = reconnect_wait.first;
+        if started_at.elapsed() >= bounds.first {
+            backoff = bounds.first;
             continue;
         }
-        tokio::time::sleep(jitter(wait, WAIT_JITTER)).await;
-        wait = wait.mul_f64(WAIT_GROWTH).min(reconnect_wait.max);
+        tokio::time::sleep(jitter(backoff, BACKOFF_JITTER)).await;
+        backoff = backoff.mul_f64(BACKOFF_MULTIPLIER).min(bounds.max);
     }
 }

@@ -18,8 +18,8 @@ use crate::config::Config;
 use crate::connect_error::{ConnectError, Unconnected};
 use crate::endpoint::Scheme;
 use crate::error::{Error, Result};
+use crate::identity::Identity;
 use crate::jitter::jitter;
-use crate::login::Identity;
 use crate::message::{RequestMessage, ResponseMessage};
 use crate::relay;
 use crate::secret::Secret;
@@ -42,7 +42,7 @@ enum Effect {
     /// The result is the same, however often the RPC is made.
     Idempotent,
     /// The RPC is not idempotent: each attempt takes effect again.
-    Repeated,
+    NonIdempotent,
 }
 
 impl Method {
@@ -58,7 +58,7 @@ impl Method {
 
     /// A method that must take effect at most once.
     pub(crate) const fn once(path: &'static str) -> Self {
-        Self { path, effect: Effect::Repeated }
+        Self { path, effect: Effect::NonIdempotent }
     }
 
     /// Whether the RPC is retried after this failure although a server may have begun to process
@@ -70,7 +70,7 @@ impl Method {
             matches!(code, Code::Unavailable | Code::Canceled | Code::DeadlineExceeded);
         // DIFF(etcd): a write that the server aborted is not retried, since it may have taken
         // effect.
-        self.effect != Effect::Repeated && is_temporary
+        self.effect != Effect::NonIdempotent && is_temporary
     }
 }
 
@@ -80,55 +80,55 @@ impl Method {
 pub(crate) struct Progress {
     /// The RPC changes something in the cluster.
     has_effect: bool,
-    known: Mutex<Known>,
+    state: Mutex<ProgressState>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct ProgressState {
     /// How the last attempt failed.
     failure: Option<String>,
     /// The status of that attempt.
     status: Option<Status>,
     /// An attempt failed, but may have taken effect.
-    may_have_happened: bool,
+    may_have_taken_effect: bool,
     /// A request is in flight.
-    is_waiting: bool,
+    is_in_flight: bool,
 }
 
 impl Progress {
     fn of(method: Method) -> Self {
-        Self { has_effect: method.effect != Effect::None, known: Mutex::default() }
+        Self { has_effect: method.effect != Effect::None, state: Mutex::default() }
     }
 
     /// The progress of a write that a background task continues after the caller's timeout.
-    pub(crate) fn of_task() -> Self {
-        let known = Known { is_waiting: true, ..Known::default() };
-        Self { has_effect: true, known: Mutex::new(known) }
+    pub(crate) fn for_background_task() -> Self {
+        let state = ProgressState { is_in_flight: true, ..ProgressState::default() };
+        Self { has_effect: true, state: Mutex::new(state) }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, ProgressState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn on_request_sent(&self) {
-        self.known().is_waiting = true;
+        self.state().is_in_flight = true;
     }
 
     /// Records why an attempt has failed.
     pub(crate) fn on_failure(&self, error: &Error) {
-        let mut known = self.known();
-        known.is_waiting = false;
-        known.failure = Some(error.to_string());
-        known.may_have_happened |= self.has_effect && error.may_have_taken_effect();
+        let mut state = self.state();
+        state.is_in_flight = false;
+        state.failure = Some(error.to_string());
+        state.may_have_taken_effect |= self.has_effect && error.may_have_taken_effect();
     }
 
     /// The error of an RPC that timed out. `connection` is the reason why no endpoint is connected,
     /// if none is.
     fn timed_out(&self, connection: Option<String>) -> Error {
-        let known = std::mem::take(&mut *self.known());
-        let reason = connection.or(known.failure);
-        let is_open = known.may_have_happened || self.has_effect && known.is_waiting;
-        Error::timed_out(reason, is_open)
+        let state = std::mem::take(&mut *self.state());
+        let reason = connection.or(state.failure);
+        let is_indeterminate = state.may_have_taken_effect || self.has_effect && state.is_in_flight;
+        Error::timed_out(reason, is_indeterminate)
     }
 }
 
@@ -184,7 +184,7 @@ impl Caller {
     }
 
     /// Returns a caller with the same settings and identity for a single endpoint.
-    pub(crate) fn alone(&self, endpoint: &str) -> Result<Self> {
+    pub(crate) fn for_endpoint(&self, endpoint: &str) -> Result<Self> {
         self.for_endpoints(&[endpoint.to_owned()])
     }
 
@@ -239,7 +239,12 @@ impl Caller {
         request: Q,
     ) -> Result<A> {
         let progress = Progress::of(method);
-        self.within(options, &progress, self.attempts(options, &progress, method, request)).await
+        self.run_with_timeout(
+            options,
+            &progress,
+            self.send_with_retries(options, &progress, method, request),
+        )
+        .await
     }
 
     /// As [`Self::unary`], but a server's status is returned as it was sent. The client's own
@@ -252,21 +257,19 @@ impl Caller {
         request: Q,
     ) -> Result<A, Status> {
         let progress = Progress::of(method);
-        let attempts = self.attempts(options, &progress, method, request);
-        self.within(options, &progress, attempts).await.map_err(|error| {
+        let attempts = self.send_with_retries(options, &progress, method, request);
+        self.run_with_timeout(options, &progress, attempts).await.map_err(|error| {
             let status = relay::status(error);
-            progress
-                .known()
-                .status
-                .take()
-                .filter(|sent| sent.message == status.message)
-                .unwrap_or(status)
+            match progress.state().status.take() {
+                Some(original) if original.message == status.message => original,
+                _ => status,
+            }
         })
     }
 
     /// Runs `work`, but not longer than the options allow. Without a timeout in them, only
     /// [`Config::first_connection_timeout`] can end it.
-    pub(crate) async fn within<T>(
+    pub(crate) async fn run_with_timeout<T>(
         &self,
         options: &CallOptions,
         progress: &Progress,
@@ -276,17 +279,17 @@ impl Caller {
             (Some(timeout), _) => {
                 let result = tokio::time::timeout(timeout, work).await;
                 result.unwrap_or_else(|_| {
-                    let why = self.balancer.unconnected();
-                    self.set_connect_error(why.as_ref().and_then(Unconnected::failure));
-                    Err(progress.timed_out(why.map(|why| why.to_string())))
+                    let reason = self.balancer.unconnected();
+                    self.set_connect_error(reason.as_ref().and_then(Unconnected::failure));
+                    Err(progress.timed_out(reason.map(|reason| reason.to_string())))
                 })
             }
             (None, Some(timeout)) if !self.balancer.was_connected() => tokio::select! {
                 biased;
                 result = work => result,
-                why = self.balancer.never_connected(timeout) => {
-                    self.set_connect_error(why.failure());
-                    Err(Error::unreachable(&why))
+                reason = self.balancer.never_connected(timeout) => {
+                    self.set_connect_error(reason.failure());
+                    Err(Error::unreachable(&reason))
                 }
             },
             (None, _) => work.await,
@@ -295,7 +298,7 @@ impl Caller {
 
     /// Sends the request until there is a response, or a failure after which it must not be sent
     /// again.
-    async fn attempts<Q: RequestMessage, A: ResponseMessage>(
+    async fn send_with_retries<Q: RequestMessage, A: ResponseMessage>(
         &self,
         options: &CallOptions,
         progress: &Progress,
@@ -309,7 +312,8 @@ impl Caller {
                 Ok(response) => return Ok(response),
                 Err(failure) => {
                     attempts += 1;
-                    self.recover(options, method, attempts, &metadata, progress, failure).await?;
+                    self.prepare_retry(options, method, attempts, &metadata, progress, failure)
+                        .await?;
                 }
             }
         }
@@ -320,7 +324,7 @@ impl Caller {
     ///
     /// # Errors
     /// If the RPC must not be retried, or authentication fails.
-    async fn recover(
+    async fn prepare_retry(
         &self,
         options: &CallOptions,
         method: Method,
@@ -330,13 +334,16 @@ impl Caller {
         failure: Failure,
     ) -> Result<()> {
         let code = failure.status.code;
-        progress.known().status = Some(failure.status.clone());
+        progress.state().status = Some(failure.status.clone());
         let error = Error::from(failure);
         progress.on_failure(&error);
         // Only its owner can refresh a relayed token, so the error is passed back to it.
-        let is_own_token = options.token.is_none();
-        if is_own_token && attempts < self.config.attempts_max && self.wants_login(&error) {
-            self.log_in(metadata.token.as_ref()).await?;
+        let is_local_token = options.token.is_none();
+        if is_local_token
+            && attempts < self.config.attempts_max
+            && self.should_refresh_token(&error)
+        {
+            self.refresh_token(metadata.token.as_ref()).await?;
             if attempts == 1 {
                 return Ok(());
             }
@@ -345,7 +352,7 @@ impl Caller {
         } else if !self.may_retry(method, attempts, code, &error) {
             return Err(error);
         }
-        self.wait(attempts).await;
+        self.back_off(attempts).await;
         Ok(())
     }
 
@@ -390,7 +397,7 @@ impl Caller {
         path: &'static str,
         requests: mpsc::UnboundedReceiver<Q>,
     ) -> Result<ResponseStream<A>> {
-        self.log_in_for_stream().await?;
+        self.refresh_token_for_stream().await?;
         Ok(self.open(path, &self.metadata(options), requests).await?)
     }
 
@@ -427,7 +434,8 @@ impl Caller {
                 Ok(responses) => return Ok(responses),
                 Err(failure) => {
                     attempts += 1;
-                    self.recover(options, method, attempts, &metadata, progress, failure).await?;
+                    self.prepare_retry(options, method, attempts, &metadata, progress, failure)
+                        .await?;
                 }
             }
         }
@@ -435,10 +443,10 @@ impl Caller {
 
     /// Backs off if this attempt was the last of a round. A round has as many attempts as there are
     /// endpoints in a quorum.
-    pub(crate) async fn wait(&self, attempt: u32) {
+    pub(crate) async fn back_off(&self, attempt: u32) {
         let quorum = u32::try_from(self.balancer.len() / 2 + 1).unwrap_or(u32::MAX);
         if attempt.is_multiple_of(quorum) {
-            tokio::time::sleep(jitter(self.config.retry_wait, JITTER)).await;
+            tokio::time::sleep(jitter(self.config.retry_backoff, JITTER)).await;
         }
     }
 
@@ -448,8 +456,8 @@ impl Caller {
     }
 
     /// Whether the RPC may succeed with a new token.
-    pub(crate) fn wants_login(&self, error: &Error) -> bool {
-        self.identity.wants_login(error)
+    pub(crate) fn should_refresh_token(&self, error: &Error) -> bool {
+        self.identity.should_refresh_token(error)
     }
 
     /// The identity of the client, with its current token.

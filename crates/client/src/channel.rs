@@ -115,7 +115,7 @@ impl State {
     }
 
     /// Registers the waker of an RPC that waits for a response.
-    fn wake_later(&mut self, call: CallId, context: &Context<'_>) {
+    fn register_waker(&mut self, call: CallId, context: &Context<'_>) {
         match self.call_wakers.get_mut(&call) {
             Some(waker) => waker.clone_from(context.waker()),
             None => {
@@ -151,8 +151,10 @@ impl Channel {
         tls: Option<&Connector>,
         options: ConnectionOptions,
     ) -> Result<Self, ConnectError> {
-        if let Target::Nowhere(_, why) = target {
-            return Err(ConnectFailure::temporary(ConnectErrorKind::InvalidAddress, why).at(target));
+        if let Target::Invalid(_, reason) = target {
+            return Err(
+                ConnectFailure::temporary(ConnectErrorKind::InvalidAddress, reason).at(target)
+            );
         }
         dial::timeout_awake(options.connect_timeout, Box::pin(driver::open(target, tls, options)))
             .await
@@ -213,18 +215,18 @@ impl Channel {
         let mut call = self.start(path, metadata, Kind::Streaming, |_, _| {}).await?;
         let pump = tokio::spawn(pump(Arc::clone(&self.handle.0), call.id, messages));
         call.pump = Some(pump.abort_handle());
-        call.wait_begun().await?;
+        call.wait_for_headers().await?;
         Ok(ResponseStream { call, types: PhantomData })
     }
 
-    /// Starts an RPC, and sends what `first` queues. Waits while the server's limit on concurrent
-    /// streams is reached.
+    /// Starts an RPC, and sends what `queue_initial` queues. Waits while the server's limit on
+    /// concurrent streams is reached.
     async fn start(
         &self,
         path: &'static str,
         metadata: &Metadata,
         kind: Kind,
-        first: impl Fn(&mut Connection, CallId),
+        queue_initial: impl Fn(&mut Connection, CallId),
     ) -> Result<Call, Failure> {
         let fields = Fields::new(metadata)?;
         let length_max = self.options.receive_bytes_max;
@@ -233,7 +235,7 @@ impl Channel {
                 let mut state = self.handle.0.state();
                 match state.connection.start(path, fields.list(), kind, length_max) {
                     Ok(id) => {
-                        first(&mut state.connection, id);
+                        queue_initial(&mut state.connection, id);
                         state.wake_task();
                         break id;
                     }
@@ -289,13 +291,13 @@ impl Call {
     ///
     /// # Errors
     /// If the response is only a status that is not OK.
-    async fn wait_begun(&mut self) -> Result<(), Failure> {
+    async fn wait_for_headers(&mut self) -> Result<(), Failure> {
         poll_fn(|context| {
             let mut state = self.handle.0.state();
             if state.connection.has_begun(self.id) {
                 return Poll::Ready(());
             }
-            state.wake_later(self.id, context);
+            state.register_waker(self.id, context);
             Poll::Pending
         })
         .await;
@@ -330,7 +332,7 @@ impl Call {
                 Poll::Ready(if end.status.code == Code::Ok { Ok(None) } else { Err(end.into()) })
             }
             Next::Pending => {
-                state.wake_later(self.id, context);
+                state.register_waker(self.id, context);
                 Poll::Pending
             }
         }

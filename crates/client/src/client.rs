@@ -23,7 +23,7 @@ use crate::watch;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The oldest release that [`Config::reject_old_cluster`] accepts.
-const OLDEST: (u64, u64) = (3, 6);
+const VERSION_MIN: (u64, u64) = (3, 6);
 
 /// A client of a cluster. Clones share connections, which are closed when all clones, and the
 /// watchers and other streams made from them, are gone.
@@ -34,8 +34,8 @@ const OLDEST: (u64, u64) = (3, 6);
 ///
 /// let client = Client::connect(Config::new(["http://127.0.0.1:2379"])).await?;
 /// client.put("greeting", "hello").await?;
-/// let answer = client.get("greeting").await?;
-/// assert_eq!(answer.kvs[0].value, "hello");
+/// let response = client.get("greeting").await?;
+/// assert_eq!(response.kvs[0].value, "hello");
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ pub struct Client {
     prefix: Bytes,
     /// The highest revision that was read so far; `None` unless the handle was made by
     /// [`Client::with_ordering`].
-    order: Option<Arc<AtomicI64>>,
+    highest_revision: Option<Arc<AtomicI64>>,
 }
 
 #[derive(Debug)]
@@ -100,12 +100,14 @@ impl Client {
             watches: Arc::default(),
             options,
             prefix: Bytes::new(),
-            order: None,
+            highest_revision: None,
         };
-        let first =
+        let dial_options =
             CallOptions { timeout: config.dial_timeout, require_leader: false, token: None };
         let caller = client.caller();
-        caller.within(&first, &Progress::default(), caller.log_in(None)).await?;
+        caller
+            .run_with_timeout(&dial_options, &Progress::default(), caller.refresh_token(None))
+            .await?;
         if config.reject_old_cluster {
             client.check_versions(config.dial_timeout).await?;
         }
@@ -160,7 +162,7 @@ impl Client {
     /// reads, since the members that serve them may lag behind.
     #[must_use]
     pub fn with_ordering(&self) -> Self {
-        Self { order: Some(Arc::default()), ..self.clone() }
+        Self { highest_revision: Some(Arc::default()), ..self.clone() }
     }
 
     /// Returns a client with the same settings and credentials that sends all calls to `endpoint`,
@@ -170,7 +172,7 @@ impl Client {
     /// If the endpoint can never be used.
     pub fn with_endpoint(&self, endpoint: &str) -> Result<Self> {
         let shared = Shared {
-            caller: Arc::new(self.caller().alone(endpoint)?),
+            caller: Arc::new(self.caller().for_endpoint(endpoint)?),
             keep_alives: KeepAlives::default(),
             unread_bytes: Arc::default(),
             pending_changes: PendingChanges::default(),
@@ -232,7 +234,9 @@ impl Client {
     /// The errors of [`Client::member_list`]; another error if an endpoint can't be used.
     pub async fn sync(&self) -> Result<()> {
         let members = self.member_list().await?.members;
-        let started = members.into_iter().filter(|it| !it.name.is_empty() && !it.is_learner);
+        let started = members
+            .into_iter()
+            .filter(|candidate| !candidate.name.is_empty() && !candidate.is_learner);
         let urls = started.flat_map(|member| member.client_urls);
         // A client that uses TLS keeps using it, even if members advertise `http://` URLs.
         let is_secure =
@@ -254,8 +258,9 @@ impl Client {
             let mut numbers = version.split('.').map(|number| number.parse::<u64>().ok());
             let major = numbers.next().flatten();
             let minor = numbers.next().flatten();
-            if major.zip(minor).is_none_or(|version| version < OLDEST) {
-                return Err(Error::OldCluster);
+            match (major, minor) {
+                (Some(major), Some(minor)) if (major, minor) >= VERSION_MIN => {}
+                _ => return Err(Error::OldCluster),
             }
         }
         Ok(())
@@ -309,8 +314,8 @@ impl Client {
 
     /// Returns the command channel of the watch stream that this handle uses.
     pub(crate) fn watch_stream(&self) -> mpsc::UnboundedSender<watch::Command> {
-        let [plain, with_leader] = &*self.watches;
-        let stream = if self.options.require_leader { with_leader } else { plain };
+        let [default_stream, with_leader] = &*self.watches;
+        let stream = if self.options.require_leader { with_leader } else { default_stream };
         stream.commands(&self.shared.caller, self.options.require_leader)
     }
 
@@ -324,15 +329,20 @@ impl Client {
     }
 
     /// The highest revision that was read so far; `None` if the handle does not order its reads.
-    pub(crate) fn order(&self) -> Option<&AtomicI64> {
-        self.order.as_deref()
+    pub(crate) fn highest_revision(&self) -> Option<&AtomicI64> {
+        self.highest_revision.as_deref()
     }
 
     /// Records the revision of a response. Returns whether the response may be returned: it must
-    /// not be older than `asked`, the highest revision that was known when the request was sent.
-    pub(crate) fn is_in_order(order: &AtomicI64, asked: i64, revision: i64) -> bool {
-        order.fetch_max(revision, Ordering::Relaxed);
-        revision >= asked
+    /// not be older than `min_revision`, the highest revision that was known when the request was
+    /// sent.
+    pub(crate) fn is_in_order(
+        highest_revision: &AtomicI64,
+        min_revision: i64,
+        revision: i64,
+    ) -> bool {
+        highest_revision.fetch_max(revision, Ordering::Relaxed);
+        revision >= min_revision
     }
 }
 
@@ -343,7 +353,8 @@ async fn auto_sync(shared: Weak<Shared>, interval: Duration) {
         let options =
             CallOptions { timeout: Some(SYNC_TIMEOUT), require_leader: false, token: None };
         let watches = Arc::default();
-        let client = Client { shared, watches, options, prefix: Bytes::new(), order: None };
+        let client =
+            Client { shared, watches, options, prefix: Bytes::new(), highest_revision: None };
         if let Err(error) = client.sync().await {
             info!(%error, "Auto sync endpoints failed.");
         }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::error::{Error, Result};
-use crate::login::Credentials;
+use crate::identity::Credentials;
 use crate::security::Tls;
 
 /// The default limit for requests, in bytes: the 1.5 MiB that a server accepts by default, plus the
@@ -21,26 +21,26 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const ATTEMPTS_MAX: u32 = 100;
 
 /// The default backoff between two rounds of attempts.
-const RETRY_WAIT: Duration = Duration::from_millis(25);
+const RETRY_BACKOFF: Duration = Duration::from_millis(25);
 
 /// The default bounds of the reconnect backoff.
 ///
 /// DIFF(etcd): grpc-go waits for one second to two minutes.
-const RECONNECT_WAIT: ReconnectWait =
-    ReconnectWait { first: Duration::from_millis(100), max: Duration::from_secs(5) };
+const RECONNECT_BACKOFF: ReconnectBackoff =
+    ReconnectBackoff { first: Duration::from_millis(100), max: Duration::from_secs(5) };
 
 /// The settings of HTTP/2 keep-alive pings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeepAlive {
-    /// How long the server may be silent before the ping.
+    /// How long the server may send nothing before the ping.
     pub(crate) time: Duration,
-    /// How long the server may be silent after the ping.
+    /// How long the server may send nothing after the ping.
     pub(crate) timeout: Duration,
 }
 
 /// The initial and maximum delay of the exponential reconnect backoff.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReconnectWait {
+pub(crate) struct ReconnectBackoff {
     pub(crate) first: Duration,
     pub(crate) max: Duration,
 }
@@ -71,8 +71,8 @@ pub struct Config {
     pub(crate) auto_sync_interval: Option<Duration>,
     pub(crate) reject_old_cluster: bool,
     pub(crate) attempts_max: u32,
-    pub(crate) retry_wait: Duration,
-    pub(crate) reconnect_wait: ReconnectWait,
+    pub(crate) retry_backoff: Duration,
+    pub(crate) reconnect_wait: ReconnectBackoff,
 }
 
 impl Config {
@@ -97,8 +97,8 @@ impl Config {
             auto_sync_interval: None,
             reject_old_cluster: false,
             attempts_max: ATTEMPTS_MAX,
-            retry_wait: RETRY_WAIT,
-            reconnect_wait: RECONNECT_WAIT,
+            retry_backoff: RETRY_BACKOFF,
+            reconnect_wait: RECONNECT_BACKOFF,
         }
     }
 
@@ -147,8 +147,8 @@ impl Config {
         self
     }
 
-    /// Sends a ping when a server has been silent for `time`, and closes the connection if the
-    /// server stays silent for another `timeout`. Servers disconnect clients that ping too often
+    /// Sends a ping when a server has sent nothing for `time`, and closes the connection if the
+    /// server sends nothing for another `timeout`. Servers disconnect clients that ping too often
     /// (etcd: more often than every five seconds).
     #[must_use]
     pub fn keep_alive(mut self, time: Duration, timeout: Duration) -> Self {
@@ -234,14 +234,14 @@ impl Config {
     #[must_use]
     pub fn retries(mut self, attempts_max: u32, wait: Duration) -> Self {
         self.attempts_max = attempts_max.max(1);
-        self.retry_wait = wait;
+        self.retry_backoff = wait;
         self
     }
 
     /// Sets the initial and maximum backoff for reconnecting to a failed endpoint.
     #[must_use]
     pub fn reconnect_wait(mut self, first: Duration, max: Duration) -> Self {
-        self.reconnect_wait = ReconnectWait { first, max };
+        self.reconnect_wait = ReconnectBackoff { first, max };
         self
     }
 

@@ -91,7 +91,7 @@ impl ConnectFailure {
     }
 
     /// Classifies an error of a connection that may use TLS.
-    pub(crate) fn of_stream(kind: ConnectErrorKind, error: &io::Error) -> Self {
+    pub(crate) fn from_io_error(kind: ConnectErrorKind, error: &io::Error) -> Self {
         Self {
             kind,
             cause: error.to_string(),
@@ -117,7 +117,7 @@ impl ConnectError {
     /// The endpoint's `host:port`, or the path of its Unix socket.
     #[must_use]
     pub fn address(&self) -> &str {
-        let (Target::Tcp(address) | Target::Unix(address) | Target::Nowhere(address, _)) =
+        let (Target::Tcp(address) | Target::Unix(address) | Target::Invalid(address, _)) =
             &self.target;
         address
     }
@@ -205,7 +205,7 @@ impl fmt::Display for ConnectError {
             (ConnectErrorKind::InvalidAddress, address) => {
                 write!(f, "address {address}: {failure}")
             }
-            _ => write!(f, "{}: {failure}", self.target.shown()),
+            _ => write!(f, "{}: {failure}", self.target.display_address()),
         }
     }
 }

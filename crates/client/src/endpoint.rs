@@ -12,7 +12,7 @@ pub(crate) enum Target {
     Unix(String),
     /// An address that can't be connected to, and the reason. As in clientv3, this is an error only
     /// when the client tries to connect, since other endpoints may work.
-    Nowhere(String, &'static str),
+    Invalid(String, &'static str),
 }
 
 /// What an endpoint says about TLS.
@@ -57,14 +57,14 @@ impl Target {
         let rest = match endpoint.split_once("://") {
             Some((_, rest)) if Scheme::of(endpoint) != Scheme::Any => rest,
             None => endpoint,
-            _ => return Ok(Self::Nowhere(endpoint.to_owned(), "too many colons in address")),
+            _ => return Ok(Self::Invalid(endpoint.to_owned(), "too many colons in address")),
         };
         let address = rest.split('/').next().unwrap_or_default();
         Ok(match address.rsplit_once(':') {
-            _ if address.is_empty() => Self::Nowhere(String::new(), "missing address"),
-            None => Self::Nowhere(address.to_owned(), "missing port in address"),
+            _ if address.is_empty() => Self::Invalid(String::new(), "missing address"),
+            None => Self::Invalid(address.to_owned(), "missing port in address"),
             Some((_, port)) if port.parse::<u16>().is_err() => {
-                Self::Nowhere(address.to_owned(), "unknown port")
+                Self::Invalid(address.to_owned(), "unknown port")
             }
             // Without a host, the address is on this machine.
             Some(("", port)) => Self::Tcp(format!("localhost:{port}")),
@@ -75,9 +75,9 @@ impl Target {
     }
 
     /// The address as it is shown in errors.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn display_address(&self) -> String {
         match self {
-            Self::Tcp(address) | Self::Nowhere(address, _) => address.clone(),
+            Self::Tcp(address) | Self::Invalid(address, _) => address.clone(),
             Self::Unix(path) => format!("unix {path}"),
         }
     }
@@ -93,7 +93,7 @@ impl Target {
     /// The `:authority` of requests.
     pub(crate) fn authority(&self) -> &str {
         match self {
-            Self::Tcp(address) | Self::Nowhere(address, _) => address,
+            Self::Tcp(address) | Self::Invalid(address, _) => address,
             Self::Unix(path) => {
                 let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
                 let is_authority = !name.is_empty() && name.bytes().all(may_be_in_authority);

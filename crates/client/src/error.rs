@@ -13,7 +13,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The end of the reason in an [`Error::DeadlineExceeded`] if the call may have taken effect.
 /// [`Error::may_have_taken_effect`] looks for it.
-const IS_OPEN: &str = "; the call may have taken effect";
+const INDETERMINATE_SUFFIX: &str = "; the call may have taken effect";
 
 /// Why a call failed. The messages are those of etcd.
 ///
@@ -23,7 +23,7 @@ const IS_OPEN: &str = "; the call may have taken effect";
 #[non_exhaustive]
 pub enum Error {
     /// The server responded with one of etcd's own errors.
-    #[error("{}", in_go(*.0))]
+    #[error("{}", clientv3_message(*.0))]
     Etcd(api::Error),
     /// The call ended with another status, from the transport or from a server that isn't etcd.
     #[error("{0}")]
@@ -157,7 +157,7 @@ impl Error {
     #[must_use]
     pub fn is(&self, error: api::Error) -> bool {
         match self {
-            Self::Etcd(own) => *own == error,
+            Self::Etcd(actual) => *actual == error,
             Self::Compacted { .. } => error == api::Error::Compacted,
             _ => false,
         }
@@ -213,25 +213,25 @@ impl Error {
                     | Code::DataLoss
             ),
             Self::DeadlineExceeded { connection } => {
-                connection.as_deref().is_none_or(|reason| reason.ends_with(IS_OPEN))
+                connection.as_deref().is_none_or(|reason| reason.ends_with(INDETERMINATE_SUFFIX))
             }
             Self::Unexpected(_) | Self::KeepAliveHalted | Self::Http(_) => true,
             _ => false,
         }
     }
 
-    /// The error of a call that timed out, for this reason. `is_open` says whether the call may
-    /// have taken effect.
-    pub(crate) fn timed_out(reason: Option<String>, is_open: bool) -> Self {
-        let end = if is_open { IS_OPEN } else { "" };
-        Self::DeadlineExceeded { connection: reason.map(|reason| reason + end) }
+    /// The error of a call that timed out, for this reason. `is_indeterminate` says whether the
+    /// call may have taken effect.
+    pub(crate) fn timed_out(reason: Option<String>, is_indeterminate: bool) -> Self {
+        let suffix = if is_indeterminate { INDETERMINATE_SUFFIX } else { "" };
+        Self::DeadlineExceeded { connection: reason.map(|reason| reason + suffix) }
     }
 
     /// The error of a call while no endpoint was ever connected. The advice is part of the field,
     /// since a `main` that returns an error prints its fields.
-    pub(crate) fn unreachable(why: &Unconnected) -> Self {
-        let advice = why.failure().map_or(GENERAL_ADVICE, ConnectError::advice);
-        Self::Unreachable { reason: format!("{why}. {advice}") }
+    pub(crate) fn unreachable(reason: &Unconnected) -> Self {
+        let advice = reason.failure().map_or(GENERAL_ADVICE, ConnectError::advice);
+        Self::Unreachable { reason: format!("{reason}. {advice}") }
     }
 
     /// Converts the error of a preliminary step, such as authentication, into that of the call that
@@ -265,7 +265,7 @@ fn after_colon(reason: Option<&str>) -> String {
 
 /// The message that clientv3 has for an error. It does not know some of the server's errors, and
 /// shows them as gRPC statuses.
-fn in_go(error: api::Error) -> String {
+fn clientv3_message(error: api::Error) -> String {
     use api::Error as E;
     match error {
         E::InvalidClientApiVersion

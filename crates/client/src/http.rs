@@ -63,7 +63,7 @@ impl Client {
     ) -> Result<HttpResponse> {
         // Boxed, since a TLS handshake and authentication would make the future of every caller
         // large.
-        let work = Box::pin(self.http_with_login(endpoint, path, json_body));
+        let work = Box::pin(self.http_with_auth(endpoint, path, json_body));
         match self.options().timeout {
             Some(limit) => timeout(limit, work).await.map_err(|_| {
                 self.caller().set_connect_error(None);
@@ -73,7 +73,7 @@ impl Client {
         }
     }
 
-    async fn http_with_login(
+    async fn http_with_auth(
         &self,
         endpoint: &str,
         path: &str,
@@ -84,22 +84,22 @@ impl Client {
         let tls = caller.security().http_connector(Scheme::of(endpoint))?;
         let current_token = || self.options().token.clone().or_else(|| caller.identity().token());
         let mut token = current_token();
-        let mut is_repeated = false;
+        let mut is_retry = false;
         loop {
             let request = request(&target, path, json_body, token.as_ref())?;
             let socket = connect(&target, tls.as_ref(), caller.connect_timeout()).await;
             let socket = socket.inspect_err(|error| caller.set_connect_error(Some(error)));
             let response = send(socket, request).await?;
-            if response.status != StatusCode::UNAUTHORIZED.as_u16() || is_repeated {
+            if response.status != StatusCode::UNAUTHORIZED.as_u16() || is_retry {
                 return Ok(response);
             }
-            caller.log_in(token.as_ref()).await?;
+            caller.refresh_token(token.as_ref()).await?;
             let new_token = current_token();
             if new_token == token {
                 return Ok(response);
             }
             token = new_token;
-            is_repeated = true;
+            is_retry = true;
         }
     }
 }
@@ -115,7 +115,7 @@ impl Client {
 /// Those of [`Client::http`], and [`Error::Tls`] if `tls` is needed and can't be used.
 pub async fn http_get(endpoint: &str, path: &str, tls: &Tls) -> Result<HttpResponse> {
     let target = Target::parse(endpoint)?;
-    let tls = (Scheme::of(endpoint) == Scheme::Tls).then(|| tls.http_connector()).transpose()?;
+    let tls = if Scheme::of(endpoint) == Scheme::Tls { Some(tls.http_connector()?) } else { None };
     let request = request(&target, path, None, None)?;
     let socket = connect(&target, tls.as_ref(), CONNECT_TIMEOUT).await;
     Box::pin(send(socket, request)).await
@@ -136,7 +136,8 @@ fn request(
     json_body: Option<&str>,
     token: Option<&Secret>,
 ) -> Result<Request<Full<Bytes>>> {
-    let invalid = |why: &str| Error::Config(format!("invalid HTTP request for {path:?}: {why}"));
+    let invalid =
+        |reason: &str| Error::Config(format!("invalid HTTP request for {path:?}: {reason}"));
     if !path.starts_with('/') {
         return Err(invalid("the path must begin with a slash"));
     }

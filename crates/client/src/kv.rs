@@ -36,7 +36,7 @@ const COMPACT: Method = Method::once("/etcdserverpb.KV/Compact");
 const ORDER_ROUNDS: usize = 5;
 
 /// The wait between two of these attempts.
-const ORDER_WAIT: Duration = Duration::from_millis(5);
+const ORDER_BACKOFF: Duration = Duration::from_millis(5);
 
 impl Client {
     /// Reads a key, or with the options of [`Get`] a range of keys.
@@ -126,8 +126,10 @@ impl Client {
     /// already returned. A write is never retried. Its response is older only if the cluster was
     /// restored or replaced.
     async fn send_in_order(&self, op: Op) -> Result<OpResponse> {
-        let Some(order) = self.order() else { return Ok(self.send(op).await?.0) };
-        let asked = order.load(Ordering::Relaxed);
+        let Some(highest_revision) = self.highest_revision() else {
+            return Ok(self.send(op).await?.0);
+        };
+        let min_revision = highest_revision.load(Ordering::Relaxed);
         let is_write = match &op {
             Op::Get(_) => false,
             Op::Put(_) | Op::Delete(_) => true,
@@ -135,10 +137,10 @@ impl Client {
         };
         for _ in 0..ORDER_ROUNDS * self.endpoints().len().max(1) {
             let (response, revision) = self.send(op.clone()).await?;
-            if Self::is_in_order(order, asked, revision) || is_write {
+            if Self::is_in_order(highest_revision, min_revision, revision) || is_write {
                 return Ok(response);
             }
-            tokio::time::sleep(ORDER_WAIT).await;
+            tokio::time::sleep(ORDER_BACKOFF).await;
         }
         Err(Error::NoGreaterRevision)
     }
@@ -163,21 +165,21 @@ impl Client {
         Ok(response)
     }
 
-    /// Waits until no key that `is_meant` selects is pending. Returns a handle whose timeout is
+    /// Waits until no key that `matches` selects is pending. Returns a handle whose timeout is
     /// what remains of this one's.
-    pub(crate) async fn after_pending_changes(
+    pub(crate) async fn wait_for_pending_changes(
         &self,
-        is_meant: impl Fn(&Bytes) -> bool,
+        matches: impl Fn(&Bytes) -> bool,
     ) -> Result<Self> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let progress = Progress::default();
         let settled = async {
-            self.pending_changes().wait(is_meant).await;
+            self.pending_changes().wait(matches).await;
             Ok(())
         };
-        self.caller().within(self.options(), &progress, settled).await?;
+        self.caller().run_with_timeout(self.options(), &progress, settled).await?;
         Ok(match self.options().timeout {
-            Some(timeout) => self.with_timeout(timeout.saturating_sub(begun.elapsed())),
+            Some(timeout) => self.with_timeout(timeout.saturating_sub(started_at.elapsed())),
             None => self.clone(),
         })
     }
@@ -188,7 +190,7 @@ impl Kv for Client {
         let prefix = self.prefix();
         namespace::add_to_op(&prefix, &mut op)?;
         let mut response = if self.pending_changes().has(|key| op.touches(key)) {
-            let client = self.after_pending_changes(|key| op.touches(key)).await?;
+            let client = self.wait_for_pending_changes(|key| op.touches(key)).await?;
             client.send_in_order(op).await?
         } else {
             self.send_in_order(op).await?
@@ -217,7 +219,7 @@ impl Get<Client> {
         let options = client.options();
         let progress = Progress::default();
         let opening = caller.server_streaming(options, &progress, RANGE_STREAM, request);
-        let responses = caller.within(options, &progress, opening).await?;
+        let responses = caller.run_with_timeout(options, &progress, opening).await?;
         Ok(RangeStream { responses, prefix })
     }
 }

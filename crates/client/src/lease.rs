@@ -39,7 +39,7 @@ const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// The backoff before a broken stream is opened again, and before an unanswered request is retried
 /// (as in clientv3).
-const RETRY_WAIT: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// How many keep-alive responses are buffered for the owner of a lease. Further ones are dropped.
 const RESPONSES_MAX: usize = 16;
@@ -81,9 +81,9 @@ impl Client {
     /// # async fn example(client: client::Client) -> client::Result<()> {
     /// let lease = client.lease_grant(10).await?;
     /// client.put("alive", "yes").lease(lease.id).await?;
-    /// let mut renewals = client.lease_keep_alive(lease.id);
-    /// while let Some(renewal) = renewals.next().await {
-    ///     println!("{} seconds more", renewal?.ttl);
+    /// let mut keep_alive = client.lease_keep_alive(lease.id);
+    /// while let Some(response) = keep_alive.next().await {
+    ///     println!("{} seconds more", response?.ttl);
     /// }
     /// # Ok(()) }
     /// ```
@@ -153,7 +153,7 @@ impl Client {
             // This can't fail: the receiver still exists.
             let _ = stopped.send(Error::KeepAliveHalted);
         }
-        LeaseKeepAlive { id, responses, end, deadline, is_over: false }
+        LeaseKeepAlive { id, responses, end, deadline, has_ended: false }
     }
 
     /// Renews a lease once.
@@ -165,7 +165,7 @@ impl Client {
     pub async fn lease_keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
         let progress = Progress::default();
         let work = self.keep_alive_attempts(id, &progress);
-        let response = self.caller().within(self.options(), &progress, work).await?;
+        let response = self.caller().run_with_timeout(self.options(), &progress, work).await?;
         if response.ttl <= 0 {
             return Err(api::Error::LeaseNotFound.into());
         }
@@ -186,12 +186,12 @@ impl Client {
             progress.on_failure(&error);
             // Each stream is opened with the current token. If a new one is rejected, too,
             // re-authenticating does not help.
-            let may_log_in = self.caller().wants_login(&error) && !token_is_new;
-            token_is_new |= may_log_in;
-            if !error.is_transient() && !may_log_in {
+            let may_refresh_token = self.caller().should_refresh_token(&error) && !token_is_new;
+            token_is_new |= may_refresh_token;
+            if !error.is_transient() && !may_refresh_token {
                 return Err(error);
             }
-            tokio::time::sleep(RETRY_WAIT / 10).await;
+            tokio::time::sleep(RETRY_BACKOFF / 10).await;
         }
     }
 
@@ -215,7 +215,7 @@ pub struct LeaseKeepAlive {
     responses: mpsc::Receiver<LeaseKeepAliveResponse>,
     end: mpsc::UnboundedReceiver<Error>,
     deadline: Deadline,
-    is_over: bool,
+    has_ended: bool,
 }
 
 impl LeaseKeepAlive {
@@ -244,14 +244,14 @@ impl Stream for LeaseKeepAlive {
     type Item = Result<LeaseKeepAliveResponse>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.is_over {
+        if self.has_ended {
             return Poll::Ready(None);
         }
         if let Some(response) = ready!(self.responses.poll_recv(context)) {
             return Poll::Ready(Some(Ok(response)));
         }
         let error = ready!(self.end.poll_recv(context)).unwrap_or(Error::KeepAliveHalted);
-        self.is_over = true;
+        self.has_ended = true;
         Poll::Ready(Some(Err(error)))
     }
 }

@@ -15,7 +15,7 @@
 //! let leasing = Leasing::new(&client, "leases/");
 //! leasing.put("config", "1").await?;
 //! for _ in 0..1000 {
-//!     // The first of them asks the cluster.
+//!     // The first of them queries the cluster.
 //!     leasing.get("config").await?;
 //! }
 //! leasing.close().await?;
@@ -46,7 +46,7 @@ use crate::op::{
     Compare, Comparison, Delete, Get, GetResponse, Kv, NO_END, Op, OpResponse, Put, Txn,
     TxnResponse,
 };
-use cache::{Cache, Held};
+use cache::{Cache, LockedKey};
 
 /// The value that a writer gives the lease of a key to ask its holder to release it.
 const REVOKE: &str = "REVOKE";
@@ -65,12 +65,12 @@ type SessionState = Option<Result<Session>>;
 struct Inner {
     keys: Arc<Keys>,
     session: watch::Receiver<SessionState>,
-    keeper: AbortHandle,
+    session_task: AbortHandle,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.keeper.abort();
+        self.session_task.abort();
         self.keys.is_abandoned.store(true, Ordering::Relaxed);
     }
 }
@@ -95,8 +95,8 @@ impl Leasing {
         let (cache, is_abandoned) = Default::default();
         let keys = Arc::new(Keys { client, prefix, cache, is_abandoned });
         let (sender, session) = watch::channel(None);
-        let keeper = tokio::spawn(keep_session(Arc::clone(&keys), sender)).abort_handle();
-        Self(Arc::new(Inner { keys, session, keeper }))
+        let session_task = tokio::spawn(keep_session(Arc::clone(&keys), sender)).abort_handle();
+        Self(Arc::new(Inner { keys, session, session_task }))
     }
 
     /// Reads a key. Reads of ranges and of earlier revisions are always sent to the cluster.
@@ -134,7 +134,7 @@ impl Leasing {
     /// # Errors
     /// If the request fails. The leases then expire by themselves.
     pub async fn close(self) -> Result<()> {
-        self.0.keeper.abort();
+        self.0.session_task.abort();
         self.0.keys.cache.clear();
         let session = self.0.session.borrow().clone();
         match session {
@@ -147,8 +147,8 @@ impl Leasing {
     /// one.
     async fn session(&self) -> Result<Session> {
         let mut session = self.0.session.clone();
-        let found = session.wait_for(Option::is_some).await;
-        found.ok().and_then(|session| session.clone()).unwrap_or(Err(Error::SessionExpired))
+        let state = session.wait_for(Option::is_some).await;
+        state.ok().and_then(|session| session.clone()).unwrap_or(Err(Error::SessionExpired))
     }
 
     async fn read(&self, get: Get) -> Result<GetResponse> {
@@ -162,8 +162,8 @@ impl Leasing {
             return keys.fetch(get).await;
         };
         let fetch = || keys.fetch(Get::new(request.key.clone()));
-        if let Some(answer) = keys.cache.get(request, fetch).await {
-            return answer;
+        if let Some(response) = keys.cache.get(request, fetch).await {
+            return response;
         }
         if request.serializable || !keys.cache.may_acquire(&request.key) {
             return keys.fetch(get).await;
@@ -187,9 +187,9 @@ impl Kv for Leasing {
             Op::Txn(txn) => return Ok(OpResponse::Txn(self.write(txn.request).await?)),
             Op::Put(_) | Op::Delete(_) => Txn::new().then(op),
         };
-        let answer = self.write(txn.request).await?;
-        let header = answer.header;
-        match answer.responses.into_iter().next().and_then(|op| op.response) {
+        let response = self.write(txn.request).await?;
+        let header = response.header;
+        match response.responses.into_iter().next().and_then(|op| op.response) {
             Some(Response::ResponsePut(mut put)) => {
                 put.header = header;
                 Ok(OpResponse::Put(put))
@@ -216,25 +216,25 @@ async fn keep_session(keys: Arc<Keys>, sender: watch::Sender<SessionState>) {
             }
             Err(error) => {
                 debug!(%error, "no session for leases on keys");
-                sender.send_replace(is_refusal(&error).then_some(Err(error)));
-                tokio::time::sleep(cache::RETRY_WAIT).await;
+                sender.send_replace(if is_access_denied(&error) { Some(Err(error)) } else { None });
+                tokio::time::sleep(cache::RETRY_BACKOFF).await;
             }
         }
     }
 }
 
 /// Whether the cluster denies this client access, so that a write must not wait for a session.
-fn is_refusal(error: &Error) -> bool {
+fn is_access_denied(error: &Error) -> bool {
     use api::Error as E;
     [E::UserEmpty, E::PermissionDenied, E::InvalidAuthToken, E::AuthFailed]
         .into_iter()
-        .any(|refusal| error.is(refusal))
+        .any(|denial| error.is(denial))
 }
 
 impl Keys {
     /// Backs off before a failed lease request is retried. Returns `false` if no retry is needed.
     async fn wait_for_retry(&self) -> bool {
-        tokio::time::sleep(cache::RETRY_WAIT).await;
+        tokio::time::sleep(cache::RETRY_BACKOFF).await;
         !self.is_abandoned.load(Ordering::Relaxed)
     }
 
@@ -271,8 +271,8 @@ impl Keys {
             .then(Put::new(lease_key.clone(), "").lease(lease))
             .otherwise(get())
             .otherwise(Get::new(lease_key));
-        let answer: TxnResponse = match txn.await {
-            Ok(answer) => answer,
+        let response: TxnResponse = match txn.await {
+            Ok(response) => response,
             Err(error) => {
                 if error.may_have_taken_effect() {
                     // The lease may exist, and writers would wait for it.
@@ -281,21 +281,21 @@ impl Keys {
                 return Err(error);
             }
         };
-        let header = answer.header.unwrap_or_default();
-        let mut ranges = answer.responses.into_iter().map(|op| match op.response {
+        let header = response.header.unwrap_or_default();
+        let mut ranges = response.responses.into_iter().map(|op| match op.response {
             Some(Response::ResponseRange(range)) => range,
             _ => GetResponse::default(),
         });
-        let mut found = ranges.next().unwrap_or_default();
+        let mut full_response = ranges.next().unwrap_or_default();
         let holder = ranges.next().and_then(|range| range.kvs.into_iter().next());
-        let is_ours = |holder: KeyValue| holder.lease == lease && holder.value.is_empty();
-        found.header = Some(header);
-        let shown = cache::select(&found, &request);
-        if answer.succeeded || holder.is_some_and(is_ours) {
-            self.cache.add(key.clone(), found, header.revision);
+        let is_our_lease = |holder: KeyValue| holder.lease == lease && holder.value.is_empty();
+        full_response.header = Some(header);
+        let filtered = cache::eval_get(&full_response, &request);
+        if response.succeeded || holder.is_some_and(is_our_lease) {
+            self.cache.add(key.clone(), full_response, header.revision);
             tokio::spawn(monitor(self, key, Some(header.revision)));
         }
-        Ok(shown)
+        Ok(filtered)
     }
 
     /// Sends a transaction on the condition that no other client has a lease on the keys that it
@@ -309,10 +309,10 @@ impl Keys {
         collect_writes(&request.failure, &mut writes);
         loop {
             // No read may be served from the cache while the cluster changes these keys.
-            let held = self.cache.hold(&writes).await;
+            let locked = self.cache.lock_keys(&writes).await;
             let mut txn = self.client.txn();
             for (key, range_end) in &writes {
-                txn = txn.when(self.unleased(key, range_end, &held));
+                txn = txn.when(self.no_other_lease(key, range_end, &locked));
                 let (start, end) = self.lease_range(key, range_end);
                 txn = txn.otherwise(if end.is_empty() {
                     Get::new(start)
@@ -320,26 +320,26 @@ impl Keys {
                     Get::new(start).range(end)
                 });
             }
-            let user = Op::Txn(Txn { request: request.clone(), client: () });
-            let answer = txn.then(user).await?;
-            if !answer.succeeded {
-                self.cache.forget(held);
-                self.revoke_all(answer).await?;
+            let user_txn = Op::Txn(Txn { request: request.clone(), client: () });
+            let response = txn.then(user_txn).await?;
+            if !response.succeeded {
+                self.cache.forget(locked);
+                self.revoke_all(response).await?;
                 continue;
             }
             let Some(ResponseOp { response: Some(Response::ResponseTxn(mut inner)) }) =
-                answer.responses.into_iter().next()
+                response.responses.into_iter().next()
             else {
                 return Err(Error::Unexpected("the answer to another operation"));
             };
-            inner.header = answer.header;
+            inner.header = response.header;
             return Ok(inner);
         }
     }
 
     /// Asks the holders of all leases that have prevented a write to release them.
-    async fn revoke_all(&self, refused: TxnResponse) -> Result<()> {
-        for op in refused.responses {
+    async fn revoke_all(&self, failed_txn: TxnResponse) -> Result<()> {
+        for op in failed_txn.responses {
             let Some(Response::ResponseRange(range)) = op.response else { continue };
             for holder in range.kvs {
                 self.revoke(&holder).await?;
@@ -349,29 +349,30 @@ impl Keys {
     }
 
     /// The condition that there are no leases on these keys, except the given ones of this client.
-    fn unleased(&self, key: &Bytes, range_end: &Bytes, held: &[Held]) -> Compare {
+    fn no_other_lease(&self, key: &Bytes, range_end: &Bytes, locked: &[LockedKey]) -> Compare {
         let (start, end) = self.lease_range(key, range_end);
-        let known = if end.is_empty() {
-            held.iter().find(|held| held.key == *key).map_or(0, |held| held.revision)
+        let lease_revision = if end.is_empty() {
+            locked.iter().find(|locked| locked.key == *key).map_or(0, |locked| locked.revision)
         } else {
             // A single revision is compared with all leases in the range. So the condition is a
             // range without leases.
             0
         };
-        let condition = Compare::create_revision(start, Comparison::Less, known.saturating_add(1));
+        let condition =
+            Compare::create_revision(start, Comparison::Less, lease_revision.saturating_add(1));
         if end.is_empty() { condition } else { condition.range(end) }
     }
 
     /// Asks the holder of a lease to release it, and waits until it has.
     async fn revoke(&self, holder: &KeyValue) -> Result<()> {
-        let same =
+        let is_same_lease =
             Compare::create_revision(holder.key.clone(), Comparison::Equal, holder.create_revision);
-        let fetch = Put::new(holder.key.clone(), REVOKE).ignore_lease();
-        let answer = self.client.txn().when(same).then(fetch).await?;
-        if !answer.succeeded {
+        let put_revoke = Put::new(holder.key.clone(), REVOKE).ignore_lease();
+        let txn_response = self.client.txn().when(is_same_lease).then(put_revoke).await?;
+        if !txn_response.succeeded {
             return Ok(());
         }
-        let since = answer.header.map_or(0, |header| header.revision).saturating_add(1);
+        let since = txn_response.header.map_or(0, |header| header.revision).saturating_add(1);
         let mut watcher = self.client.watch(holder.key.clone()).start_revision(since).await?;
         while let Some(response) = watcher.next().await {
             let events = match response {
@@ -407,22 +408,23 @@ impl Keys {
 }
 
 /// Watches a lease of this client, and releases it when a writer requests it. Ends when the lease
-/// is gone. `known` is a revision at which the lease existed.
-async fn monitor(keys: Arc<Keys>, key: Bytes, mut known: Option<i64>) {
+/// is gone. `lease_revision` is a revision at which the lease existed.
+async fn monitor(keys: Arc<Keys>, key: Bytes, mut lease_revision: Option<i64>) {
     let lease_key = keys.lease_key(&key);
     loop {
-        if let Some(revision) = known {
+        if let Some(revision) = lease_revision {
             let watch = keys.client.watch(lease_key.clone());
             if let Ok(mut watcher) = watch.start_revision(revision.saturating_add(1)).await {
                 while let Some(Ok(response)) = watcher.next().await {
                     for event in response.events {
                         let mod_revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-                        let is_asked = event.kv.as_ref().is_some_and(|kv| kv.value == REVOKE);
+                        let is_revoke_request =
+                            event.kv.as_ref().is_some_and(|kv| kv.value == REVOKE);
                         if event.r#type() == EventType::Delete {
                             keys.cache.evict_older(&key, mod_revision);
                             return;
                         }
-                        if is_asked {
+                        if is_revoke_request {
                             return keys.rescind(&key, mod_revision).await;
                         }
                     }
@@ -433,11 +435,12 @@ async fn monitor(keys: Arc<Keys>, key: Bytes, mut known: Option<i64>) {
         // again.
         keys.cache.evict_older(&key, i64::MAX);
         match keys.client.get(lease_key.clone()).await {
-            Ok(answer) => {
-                let revision = answer.header.map_or(0, |header: ResponseHeader| header.revision);
-                match answer.kvs.first() {
+            Ok(get_response) => {
+                let revision =
+                    get_response.header.map_or(0, |header: ResponseHeader| header.revision);
+                match get_response.kvs.first() {
                     Some(kv) if kv.value == REVOKE => return keys.rescind(&key, revision).await,
-                    Some(_) => known = Some(revision),
+                    Some(_) => lease_revision = Some(revision),
                     None => return,
                 }
             }

@@ -28,8 +28,8 @@
 //!
 //!     // Write a key only if it does not exist yet.
 //!     let is_new = Compare::create_revision("search/shards", Comparison::Equal, 0);
-//!     let answer = client.txn().when(is_new).then(Put::new("search/shards", "12")).await?;
-//!     println!("{}", if answer.succeeded { "written" } else { "it was there already" });
+//!     let response = client.txn().when(is_new).then(Put::new("search/shards", "12")).await?;
+//!     println!("{}", if response.succeeded { "written" } else { "it was there already" });
 //!
 //!     // This key exists as long as the session, which renews its lease in the background.
 //!     let session = client.session().ttl(10).await?;
@@ -61,13 +61,13 @@
 //! | read, write and delete keys | [`Client::get`], [`Client::put`], [`Client::delete`], [`Client::txn`] |
 //! | follow changes | [`Client::watch`] |
 //! | let keys expire | [`Client::lease_grant`], or a [`Session`](concurrency::Session), which renews its lease by itself |
-//! | coordinate programs | [`concurrency`]: locks, elections, barriers, queues, transactions that are functions |
+//! | coordinate processes | [`concurrency`]: locks, elections, barriers, queues, transactions that are functions |
 //! | find the servers of a service | [`naming`] |
 //! | read the same keys very often | [`leasing`], a cache that is never out of date |
 //! | copy keys to another place | [`mirror`] |
 //! | manage users, members and databases | [`auth`], [`cluster`], [`maintenance`], [`Client::snapshot_save`] |
-//! | read a member's HTTP pages, such as `/metrics` | [`Client::http`] |
-//! | encrypt connections, and log in | [`Tls`], [`Config::user`] |
+//! | read a member's HTTP endpoints, such as `/metrics` | [`Client::http`] |
+//! | encrypt connections, and authenticate | [`Tls`], [`Config::user`] |
 //!
 //! # Failures
 //!
@@ -122,11 +122,11 @@ mod connect_error;
 mod endpoint;
 mod error;
 mod http;
+mod identity;
 mod jitter;
 mod kv;
 pub mod lease;
 pub mod leasing;
-mod login;
 pub mod maintenance;
 mod message;
 pub mod mirror;

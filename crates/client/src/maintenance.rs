@@ -147,6 +147,6 @@ impl Client {
         method: Method,
         request: Q,
     ) -> Result<A> {
-        self.caller().alone(endpoint)?.unary(self.options(), method, request).await
+        self.caller().for_endpoint(endpoint)?.unary(self.options(), method, request).await
     }
 }

@@ -6,8 +6,8 @@
 //!
 //! let mut syncer = Syncer::new(&client, "app/");
 //! let mut base = syncer.sync_base().await?;
-//! while let Some(part) = base.next().await? {
-//!     println!("{} keys", part.kvs.len());
+//! while let Some(batch) = base.next().await? {
+//!     println!("{} keys", batch.kvs.len());
 //! }
 //! let mut updates = syncer.sync_updates().await?;
 //! while let Some(update) = updates.next().await {
@@ -26,11 +26,11 @@ use futures_core::Stream;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Get, GetResponse, prefix_end};
-use crate::step::Step;
+use crate::step::StepTask;
 use crate::watch::Watcher;
 
 /// The batch size of the initial sync, in keys (as in clientv3).
-const PART_KEYS: i64 = 1000;
+const BATCH_LIMIT: i64 = 1000;
 
 /// Reads the keys with a prefix as of one revision, and then follows their changes since.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ impl Syncer {
             self.revision = response.header.map_or(0, |header| header.revision);
         }
         let next = Some(self.prefix.clone());
-        Ok(BaseStream { syncer: self.clone(), next, reading: Step::default() })
+        Ok(BaseStream { syncer: self.clone(), next, reading: StepTask::default() })
     }
 
     /// Watches the changes since the revision of the initial sync.
@@ -102,7 +102,7 @@ pub struct BaseStream {
     syncer: Syncer,
     /// Where the next chunk begins.
     next: Option<Bytes>,
-    reading: Step<GetResponse>,
+    reading: StepTask<GetResponse>,
 }
 
 /// The former name of [`BaseStream`].
@@ -129,12 +129,13 @@ impl Stream for BaseStream {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Self { syncer, next, reading } = self.get_mut();
         let Some(from) = next else { return Poll::Ready(None) };
-        let read =
-            || syncer.range(from.clone()).limit(PART_KEYS).revision(syncer.revision).into_future();
-        let part = ready!(reading.poll(context, read))?;
+        let read = || {
+            syncer.range(from.clone()).limit(BATCH_LIMIT).revision(syncer.revision).into_future()
+        };
+        let batch = ready!(reading.poll(context, read))?;
         let after = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
-        let last = if part.more { part.kvs.last() } else { None };
+        let last = if batch.more { batch.kvs.last() } else { None };
         *next = last.map(|kv| after(&kv.key));
-        Poll::Ready(Some(Ok(part)))
+        Poll::Ready(Some(Ok(batch)))
     }
 }

@@ -31,7 +31,7 @@ use tracing::warn;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Delete, Put, Txn};
-use crate::step::Step;
+use crate::step::StepTask;
 use crate::watch::{Event, KeyValue, Watcher};
 
 /// An endpoint of a service.
@@ -184,9 +184,9 @@ impl Manager {
     /// # Errors
     /// If a request fails.
     pub async fn watch(&self) -> Result<EndpointWatcher> {
-        let known = BTreeSet::new();
-        let state = State::watching(&known, self.clone().start().await?);
-        Ok(EndpointWatcher { manager: self.clone(), known, state })
+        let reported_keys = BTreeSet::new();
+        let state = State::watching(&reported_keys, self.clone().start().await?);
+        Ok(EndpointWatcher { manager: self.clone(), reported_keys, state })
     }
 
     /// Reads the endpoints that exist, and starts to watch for changes.
@@ -211,7 +211,7 @@ struct Start {
 pub struct EndpointWatcher {
     manager: Manager,
     /// The keys of the endpoints that were reported and not removed since.
-    known: BTreeSet<String>,
+    reported_keys: BTreeSet<String>,
     state: State,
 }
 
@@ -225,18 +225,18 @@ enum State {
         watcher: Watcher,
     },
     /// A compaction has ended the watch, so it reads the endpoints again.
-    Restarting(Step<Start>),
+    Restarting(StepTask<Start>),
     /// It has reported an error, which is its last item.
     Failed,
 }
 
 impl State {
-    /// Begins to follow a new watch. The initial updates lead from the `known` endpoints to those
-    /// at its start.
-    fn watching(known: &BTreeSet<String>, Start { existing, watcher }: Start) -> Self {
-        let gone = known.iter().filter(|key| !existing.contains_key(*key));
+    /// Begins to follow a new watch. The initial updates lead from the endpoints in
+    /// `reported_keys` to those at its start.
+    fn watching(reported_keys: &BTreeSet<String>, Start { existing, watcher }: Start) -> Self {
+        let removed = reported_keys.iter().filter(|key| !existing.contains_key(*key));
         let mut initial_updates: Vec<Update> =
-            gone.map(|key| Update::Delete { key: key.clone() }).collect();
+            removed.map(|key| Update::Delete { key: key.clone() }).collect();
         for (key, endpoint) in existing {
             initial_updates.push(Update::Add { key, endpoint, lease: 0 });
         }
@@ -276,7 +276,7 @@ impl EndpointWatcher {
                 State::Watching { watcher, .. } => {
                     let response = match ready!(Pin::new(watcher).poll_next(context)) {
                         Some(Err(Error::Compacted { .. })) => {
-                            self.state = State::Restarting(Step::default());
+                            self.state = State::Restarting(StepTask::default());
                             continue;
                         }
                         Some(response) => response?,
@@ -289,7 +289,7 @@ impl EndpointWatcher {
                 }
                 State::Restarting(step) => {
                     let start = ready!(step.poll(context, || self.manager.clone().start()))?;
-                    self.state = State::watching(&self.known, start);
+                    self.state = State::watching(&self.reported_keys, start);
                 }
                 State::Failed => return Poll::Ready(None),
             }
@@ -300,8 +300,8 @@ impl EndpointWatcher {
     fn record_reported(&mut self, updates: &[Update]) {
         for update in updates {
             match update {
-                Update::Add { key, .. } => self.known.insert(key.clone()),
-                Update::Delete { key } => self.known.remove(key),
+                Update::Add { key, .. } => self.reported_keys.insert(key.clone()),
+                Update::Delete { key } => self.reported_keys.remove(key),
             };
         }
     }

@@ -92,10 +92,10 @@ pub enum OpResponse {
 /// # async fn example(client: client::Client) -> client::Result<()> {
 /// use client::{Get, OpResponse};
 ///
-/// let answer = client.txn().then(Get::new("a")).then(Get::new("b")).await?;
-/// for response in answer.responses {
-///     if let OpResponse::Get(found) = response.try_into()? {
-///         println!("{:?}", found.kvs);
+/// let response = client.txn().then(Get::new("a")).then(Get::new("b")).await?;
+/// for op in response.responses {
+///     if let OpResponse::Get(get) = op.try_into()? {
+///         println!("{:?}", get.kvs);
 ///     }
 /// }
 /// # Ok(()) }

@@ -49,16 +49,16 @@ impl PendingChanges {
         PendingKey { pending_changes: self.clone(), number }
     }
 
-    /// Whether any key that `is_meant` selects is pending.
-    pub(crate) fn has(&self, is_meant: impl Fn(&Bytes) -> bool) -> bool {
-        self.0.borrow().values().any(is_meant)
+    /// Whether any key that `matches` selects is pending.
+    pub(crate) fn has(&self, matches: impl Fn(&Bytes) -> bool) -> bool {
+        self.0.borrow().values().any(matches)
     }
 
-    /// Waits until no key that `is_meant` selects is pending.
-    pub(crate) async fn wait(&self, is_meant: impl Fn(&Bytes) -> bool) {
+    /// Waits until no key that `matches` selects is pending.
+    pub(crate) async fn wait(&self, matches: impl Fn(&Bytes) -> bool) {
         let mut keys = self.0.subscribe();
         // This can't fail: the sender is in `self`.
-        let _ = keys.wait_for(|keys| !keys.values().any(&is_meant)).await;
+        let _ = keys.wait_for(|keys| !keys.values().any(&matches)).await;
     }
 
     /// Starts a change of this key in a task, which completes it even if the returned future is
@@ -73,16 +73,16 @@ impl PendingChanges {
     ) -> impl Future<Output = Result<T>> + Send + 'a {
         let mark = Arc::default();
         let (sender, receiver) = oneshot::channel();
-        let held = Arc::clone(&mark);
+        let task_mark = Arc::clone(&mark);
         tokio::spawn(async move {
             let result = change.await;
             drop(sender.send(result));
-            drop(held);
+            drop(task_mark);
         });
         let waiter = Waiter { pending_changes: self, key, mark: Some(mark) };
         async move {
             let result = receiver.await;
-            waiter.has_ended();
+            waiter.disarm();
             result.map_err(|_| Error::Unexpected("the runtime is shutting down"))
         }
     }
@@ -98,7 +98,7 @@ struct Waiter<'a> {
 }
 
 impl Waiter<'_> {
-    fn has_ended(mut self) {
+    fn disarm(mut self) {
         self.mark = None;
     }
 }

@@ -76,7 +76,12 @@ impl Relay {
             // This can't fail: the receiver still exists.
             let _ = sender.send(Encoded(request));
         }
-        let sender = (rpc.method().kind == api::service::Kind::Bidi).then_some(sender);
+        let sender = if rpc.method().kind == api::service::Kind::Bidi {
+            Some(sender)
+        } else {
+            drop(sender);
+            None
+        };
         let opening = self.0.caller().streaming(self.0.options(), rpc.method().path, requests);
         Ok(Stream { sender, responses: opening.await.map_err(status)? })
     }
@@ -138,7 +143,7 @@ pub fn status(error: Error) -> Status {
 /// Why the client is connected to none of its endpoints; `None` if it is connected.
 #[must_use]
 pub fn connection_error(client: &Client) -> Option<String> {
-    client.caller().balancer.unconnected().map(|why| why.to_string())
+    client.caller().balancer.unconnected().map(|reason| reason.to_string())
 }
 
 /// Connects to an endpoint for a protocol other than gRPC, with `tls` if the client would encrypt

@@ -177,7 +177,7 @@ impl Security {
         if let Some(connector) = cache.get() {
             return Ok(Some(connector.clone()));
         }
-        let made = self.settings.clone().unwrap_or_default().connector(protocols)?;
-        Ok(Some(cache.get_or_init(|| made).clone()))
+        let created = self.settings.clone().unwrap_or_default().connector(protocols)?;
+        Ok(Some(cache.get_or_init(|| created).clone()))
     }
 }

@@ -47,7 +47,7 @@ impl Client {
             let first: Option<SnapshotResponse> = responses.next().await?;
             Ok((first.ok_or(Error::Unexpected("an empty snapshot stream"))?, responses))
         };
-        let (first, responses) = caller.within(options, &progress, opening).await?;
+        let (first, responses) = caller.run_with_timeout(options, &progress, opening).await?;
         Ok(Snapshot {
             header: first.header.unwrap_or_default(),
             version: first.version,
@@ -152,7 +152,7 @@ impl Stream for Snapshot {
 struct PartFile {
     path: PathBuf,
     file: File,
-    behind: WriteBehind,
+    write_behind: WriteBehind,
     size: u64,
     hash: Sha256,
     /// The last bytes, which are not hashed yet, since they may be the trailer.
@@ -175,18 +175,18 @@ impl PartFile {
         let file = options.write(true).create(true).truncate(true).mode(FILE_MODE).open(&path);
         let file =
             file.map_err(|error| Error::io(format!("could not open {}", path.display()), error))?;
-        let behind = WriteBehind::uncached();
-        Ok(Self { path, file, behind, size: 0, hash: Sha256::default(), tail: Vec::new() })
+        let write_behind = WriteBehind::uncached();
+        Ok(Self { path, file, write_behind, size: 0, hash: Sha256::default(), tail: Vec::new() })
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<()> {
         let written = self.file.write_all(bytes);
-        let written = written.and_then(|()| self.behind.appended(&self.file, bytes.len()));
+        let written = written.and_then(|()| self.write_behind.appended(&self.file, bytes.len()));
         written.map_err(|error| Error::io("could not write snapshot", error))?;
         self.size += bytes.len() as u64;
         self.tail.extend_from_slice(bytes);
-        let certain = self.tail.len().saturating_sub(TRAILER_BYTES);
-        self.hash.update(self.tail.drain(..certain).as_slice());
+        let hashable_len = self.tail.len().saturating_sub(TRAILER_BYTES);
+        self.hash.update(self.tail.drain(..hashable_len).as_slice());
         Ok(())
     }
 
@@ -196,9 +196,9 @@ impl PartFile {
             let text = format!("sha256 checksum not found [bytes: {}]", self.size);
             return Err(Error::Snapshot(text));
         }
-        let found = std::mem::take(&mut self.hash).finish();
-        if found != self.tail {
-            let text = format!("expected sha256 {:?}, got {:?}", self.tail, found);
+        let actual = std::mem::take(&mut self.hash).finish();
+        if actual != self.tail {
+            let text = format!("expected sha256 {:?}, got {:?}", self.tail, actual);
             return Err(Error::Snapshot(text));
         }
         let synced = self.file.sync_all();

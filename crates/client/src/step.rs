@@ -13,15 +13,15 @@ use crate::error::{Error, Result};
 /// A future that the stream kept would make no progress while the stream is not polled. In the
 /// middle of authentication, it would then block all other calls of the client that need a token.
 #[derive(Debug)]
-pub(crate) struct Step<T>(Option<JoinHandle<Result<T>>>);
+pub(crate) struct StepTask<T>(Option<JoinHandle<Result<T>>>);
 
-impl<T> Default for Step<T> {
+impl<T> Default for StepTask<T> {
     fn default() -> Self {
         Self(None)
     }
 }
 
-impl<T: Send + 'static> Step<T> {
+impl<T: Send + 'static> StepTask<T> {
     /// Polls for the result of the running step. If none is running, `start` makes one.
     pub(crate) fn poll<F>(
         &mut self,
@@ -41,7 +41,7 @@ impl<T: Send + 'static> Step<T> {
     }
 }
 
-impl<T> Step<T> {
+impl<T> StepTask<T> {
     /// Cancels the running step, so that the next one has the whole timeout.
     pub(crate) fn cancel(&mut self) {
         if let Some(task) = self.0.take() {
@@ -50,7 +50,7 @@ impl<T> Step<T> {
     }
 }
 
-impl<T> Drop for Step<T> {
+impl<T> Drop for StepTask<T> {
     fn drop(&mut self) {
         self.cancel();
     }

@@ -40,10 +40,10 @@ pub use api::mvccpb::{Event, KeyValue};
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// The initial backoff before a broken stream is opened again (as in clientv3).
-const REOPEN_WAIT: Duration = Duration::from_millis(1);
+const REOPEN_BACKOFF_MIN: Duration = Duration::from_millis(1);
 
 /// The maximum backoff (as in clientv3).
-const REOPEN_WAIT_MAX: Duration = Duration::from_millis(100);
+const REOPEN_BACKOFF_MAX: Duration = Duration::from_millis(100);
 
 /// The key of the next watcher. Keys increase in the order in which watchers are requested.
 static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
@@ -169,7 +169,7 @@ impl Watch {
         let caller = self.client.caller();
         let progress = Progress::default();
         let created = poll_fn(|context| watcher.queue.poll_created(context));
-        caller.within(self.client.options(), &progress, created).await?;
+        caller.run_with_timeout(self.client.options(), &progress, created).await?;
         Ok(watcher)
     }
 }
@@ -261,7 +261,7 @@ enum StreamEnd {
     Broken {
         error: Error,
         /// Whether any response arrived on the stream, which resets the backoff.
-        has_worked: bool,
+        has_response: bool,
     },
 }
 
@@ -271,31 +271,35 @@ async fn run(
     mut commands: mpsc::UnboundedReceiver<Command>,
 ) {
     let mut watches = Watches::default();
-    let mut wait = REOPEN_WAIT;
+    let mut backoff = REOPEN_BACKOFF_MIN;
     loop {
         while watches.is_empty() {
             let Some(command) = commands.recv().await else { return };
             watches.handle_command(command);
         }
-        let (error, has_worked) = match serve(&caller, &options, &mut watches, &mut commands).await
-        {
-            StreamEnd::Dropped => return,
-            StreamEnd::Idle => {
-                watches.on_stream_end();
-                continue;
-            }
-            StreamEnd::Broken { error, has_worked } => (error, has_worked),
-        };
+        let (error, has_response) =
+            match serve(&caller, &options, &mut watches, &mut commands).await {
+                StreamEnd::Dropped => return,
+                StreamEnd::Idle => {
+                    watches.on_stream_end();
+                    continue;
+                }
+                StreamEnd::Broken { error, has_response } => (error, has_response),
+            };
         debug!(%error, "the watch stream ended");
         watches.on_stream_end();
         // A stream that requires a leader ends when the cluster loses its leader. Its watchers end,
         // too, because their owners requested that.
         let is_final = !error.is_transient() || error.is(api::Error::NoLeader);
-        if is_final && !caller.wants_login(&error) {
+        if is_final && !caller.should_refresh_token(&error) {
             watches.end_all(&error);
         }
-        wait = if has_worked { REOPEN_WAIT } else { (wait * 5 / 4).min(REOPEN_WAIT_MAX) };
-        tokio::time::sleep(wait).await;
+        backoff = if has_response {
+            REOPEN_BACKOFF_MIN
+        } else {
+            (backoff * 5 / 4).min(REOPEN_BACKOFF_MAX)
+        };
+        tokio::time::sleep(backoff).await;
     }
 }
 
@@ -310,7 +314,7 @@ async fn serve(
     let opening = caller.streaming(options, WATCH, receiver);
     let mut opening = std::pin::pin!(opening);
     let mut responses: Option<ResponseStream<pb::WatchResponse>> = None;
-    let mut has_worked = false;
+    let mut has_response = false;
     loop {
         while let Some(request) = watches.next_request() {
             // If the stream has ended, reading from it reports that.
@@ -330,24 +334,24 @@ async fn serve(
                     responses = Some(opened);
                     continue;
                 }
-                Err(error) => return StreamEnd::Broken { error, has_worked },
+                Err(error) => return StreamEnd::Broken { error, has_response },
             },
             response = ResponseStream::next_when_open(&mut responses) => response,
         };
         match response {
             Ok(Some(response)) => {
-                has_worked = true;
+                has_response = true;
                 if let Err(error) =
-                    watches.handle_response(response, |error| caller.wants_login(error))
+                    watches.handle_response(response, |error| caller.should_refresh_token(error))
                 {
-                    return StreamEnd::Broken { error, has_worked };
+                    return StreamEnd::Broken { error, has_response };
                 }
             }
             Ok(None) => {
                 let status = Status::fixed(Code::Unavailable, "the server closed the watch stream");
-                return StreamEnd::Broken { error: status.into(), has_worked };
+                return StreamEnd::Broken { error: status.into(), has_response };
             }
-            Err(status) => return StreamEnd::Broken { error: status.into(), has_worked },
+            Err(status) => return StreamEnd::Broken { error: status.into(), has_response },
         }
     }
 }

@@ -61,7 +61,7 @@ pub(super) async fn open(
         buffer: vec![0; READ_BYTES].into(),
         unwritten: BytesMut::new(),
         has_yielded: false,
-        begun: now,
+        started_at: now,
         pings: options.keep_alive.map(|settings| Pings::new(settings, now)),
         options,
     });
@@ -74,7 +74,7 @@ async fn perform_handshake(
     connection: &mut Connection,
 ) -> Result<(), ConnectFailure> {
     use ConnectErrorKind::{ClosedAtOnce, NotGrpc, Other, Preface, WantsTls};
-    let is_plain = matches!(socket, Socket::Plain(_));
+    let is_plaintext = matches!(socket, Socket::Plain(_));
     let mut received = Vec::new();
     while !connection.is_established() {
         let before = received.len();
@@ -82,12 +82,12 @@ async fn perform_handshake(
             Ok(1..) => {}
             // A server that expects TLS closes the connection. If it has not read everything, the
             // client sees a reset.
-            Ok(0) | Err(_) if is_plain && received.is_empty() => {
+            Ok(0) | Err(_) if is_plaintext && received.is_empty() => {
                 let text = "the server closed the connection at once, perhaps since it wants TLS";
                 return Err(ConnectFailure::temporary(ClosedAtOnce, text));
             }
             Ok(0) => return Err(ConnectFailure::temporary(Preface, "EOF")),
-            Err(error) => return Err(ConnectFailure::of_stream(Preface, &error)),
+            Err(error) => return Err(ConnectFailure::from_io_error(Preface, &error)),
         }
         match received.first_chunk::<FRAME_TYPE_END>() {
             None if received.len() < FRAME_TYPE_END => {}
@@ -136,7 +136,7 @@ struct Driver {
     /// The task has yielded, so that what other tasks queue meanwhile is written together with the
     /// rest.
     has_yielded: bool,
-    begun: Instant,
+    started_at: Instant,
     pings: Option<Pings>,
     options: ConnectionOptions,
 }
@@ -145,9 +145,9 @@ struct Driver {
 #[derive(Debug)]
 struct Pings {
     settings: KeepAlive,
-    /// When the server was heard from or did not have to be, or when the current step of waiting
-    /// for it began.
-    since: Instant,
+    /// When data last arrived or a ping was skipped, or when the current step of the wait for an
+    /// acknowledgement started.
+    idle_since: Instant,
     /// How many steps of the wait for a ping acknowledgement have begun, as in
     /// [`dial::timeout_awake`]; 0 if no ping is outstanding.
     steps: u32,
@@ -156,29 +156,29 @@ struct Pings {
 
 impl Pings {
     fn new(settings: KeepAlive, now: Instant) -> Self {
-        Self { settings, since: now, steps: 0, timer: Box::pin(tokio::time::sleep_until(now)) }
+        Self { settings, idle_since: now, steps: 0, timer: Box::pin(tokio::time::sleep_until(now)) }
     }
 
     /// Ready when a ping was not acknowledged in time. `ping` is called when one is due, and
     /// returns whether it has sent one.
-    fn poll_silence(
+    fn poll_timeout(
         &mut self,
         context: &mut Context<'_>,
         mut ping: impl FnMut() -> bool,
     ) -> Poll<()> {
         let KeepAlive { time, timeout } = self.settings;
         loop {
-            let due =
-                self.since + if self.steps == 0 { time } else { timeout / dial::TIMEOUT_STEPS };
-            if self.timer.deadline() != due {
-                self.timer.as_mut().reset(due);
+            let deadline = self.idle_since
+                + if self.steps == 0 { time } else { timeout / dial::TIMEOUT_STEPS };
+            if self.timer.deadline() != deadline {
+                self.timer.as_mut().reset(deadline);
             }
             ready!(self.timer.as_mut().poll(context));
             if self.steps == dial::TIMEOUT_STEPS {
                 return Poll::Ready(());
             }
             // This process may have been suspended since the timer was due.
-            self.since = Instant::now();
+            self.idle_since = Instant::now();
             if self.steps > 0 || ping() {
                 self.steps += 1;
             }
@@ -224,10 +224,10 @@ impl Driver {
             };
             let now = Instant::now();
             if let Some(pings) = &mut self.pings {
-                pings.since = now;
+                pings.idle_since = now;
                 pings.steps = 0;
             }
-            let now_ms = now.duration_since(self.begun).as_millis();
+            let now_ms = now.duration_since(self.started_at).as_millis();
             let now_ms = u64::try_from(now_ms).unwrap_or(u64::MAX);
             if let Err(reason) = receive(&self.shared, now_ms, input) {
                 return Poll::Ready(reason);
@@ -235,17 +235,17 @@ impl Driver {
         }
     }
 
-    /// Sends a ping if the server has been silent for too long. Returns a reason if the ping is not
-    /// acknowledged in time.
+    /// Sends a ping if the server has sent nothing for too long. Returns a reason if the ping is
+    /// not acknowledged in time.
     fn check_alive(&mut self, context: &mut Context<'_>) -> Poll<String> {
         let Some(pings) = &mut self.pings else { return Poll::Pending };
-        ready!(pings.poll_silence(context, || {
+        ready!(pings.poll_timeout(context, || {
             let mut state = self.shared.state();
-            let is_wanted = self.options.keep_alive_while_idle || !state.connection.is_idle();
-            if is_wanted {
+            let should_ping = self.options.keep_alive_while_idle || !state.connection.is_idle();
+            if should_ping {
                 state.connection.ping();
             }
-            is_wanted
+            should_ping
         }));
         Poll::Ready("keepalive ping failed to receive ACK within timeout".to_owned())
     }
@@ -359,7 +359,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn pauses_of_the_client_are_not_taken_for_the_silence_of_the_server() {
+    async fn pauses_of_the_client_are_not_taken_for_an_unresponsive_server() {
         let second = Duration::from_secs(1);
         let pause = 3600 * second;
         let mut pings =
@@ -367,11 +367,11 @@ mod tests {
         // One pause is before the ping, and one before its response is read.
         for _ in 0..2 {
             tokio::time::advance(pause).await;
-            let polled = poll_fn(|context| Poll::Ready(pings.poll_silence(context, || true))).await;
+            let polled = poll_fn(|context| Poll::Ready(pings.poll_timeout(context, || true))).await;
             assert!(polled.is_pending());
         }
         let awake = Instant::now();
-        poll_fn(|context| pings.poll_silence(context, || panic!("a second ping"))).await;
+        poll_fn(|context| pings.poll_timeout(context, || panic!("a second ping"))).await;
         assert_eq!(awake.elapsed(), 8 * second);
     }
 }

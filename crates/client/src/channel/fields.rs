@@ -36,8 +36,8 @@ impl<'a> Fields<'a> {
         ];
         let mut count = 4;
         let mut add = |field| {
-            if let Some(place) = fields.get_mut(count) {
-                *place = field;
+            if let Some(slot) = fields.get_mut(count) {
+                *slot = field;
             }
             count += 1;
         };

@@ -60,7 +60,7 @@ impl Socket {
         let kind = ConnectErrorKind::Handshake;
         match dial::timeout_awake(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
             Ok(Ok(stream)) => Ok(Self::Tls(Box::new(stream))),
-            Ok(Err(error)) => Err(ConnectFailure::of_stream(kind, &error)),
+            Ok(Err(error)) => Err(ConnectFailure::from_io_error(kind, &error)),
             Err(_) => Err(ConnectFailure::temporary(kind, "the server did not answer in time")),
         }
     }
@@ -79,7 +79,7 @@ impl Plain {
                     "Unix sockets are not supported on this system; use an http:// or https:// endpoint",
                 ));
             }
-            Target::Nowhere(_, why) => Err(io::Error::new(ErrorKind::InvalidInput, *why)),
+            Target::Invalid(_, reason) => Err(io::Error::new(ErrorKind::InvalidInput, *reason)),
         };
         result.map_err(|error| {
             let kind = match dial::Error::within(&error) {

@@ -42,12 +42,12 @@ struct KeyUse {
     /// The number of attempts in progress.
     attempts: usize,
     /// The key may exist in the cluster.
-    is_stored: bool,
+    may_exist: bool,
     /// The revision at which the key was created; 0 while it is not known.
-    created: i64,
+    create_revision: i64,
     /// The revision of the key with which an attempt has succeeded, until it is released;
     /// otherwise 0.
-    held: i64,
+    held_revision: i64,
 }
 
 impl SessionKeysByLease {
@@ -77,26 +77,26 @@ impl Drop for SessionKeys {
 impl SessionKeys {
     /// Records that a value holds the key that was created at this revision, without an attempt of
     /// its own.
-    pub(super) fn hold(&self, client: &Client, key: &[u8], created: i64) {
-        self.change(&name(client, key), |uses| uses.held = created);
+    pub(super) fn hold(&self, client: &Client, key: &[u8], create_revision: i64) {
+        self.update(&full_key(client, key), |usage| usage.held_revision = create_revision);
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<Bytes, KeyUse>> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, name: &Bytes, change: impl FnOnce(&mut KeyUse)) {
+    fn update(&self, full_key: &Bytes, change: impl FnOnce(&mut KeyUse)) {
         let mut table = self.table();
-        let uses = table.entry(name.clone()).or_default();
-        change(uses);
-        if uses.attempts == 0 && uses.held == 0 {
-            table.remove(name);
+        let usage = table.entry(full_key.clone()).or_default();
+        change(usage);
+        if usage.attempts == 0 && usage.held_revision == 0 {
+            table.remove(full_key);
         }
     }
 }
 
 /// The full name of a key, including the prefix of the namespace.
-fn name(client: &Client, key: &[u8]) -> Bytes {
+fn full_key(client: &Client, key: &[u8]) -> Bytes {
     [&client.prefix(), key].concat().into()
 }
 
@@ -109,7 +109,7 @@ pub(super) struct Attempt {
     /// The key without the prefix of the namespace.
     key: Bytes,
     /// The key with the prefix of the namespace.
-    name: Bytes,
+    full_key: Bytes,
     /// The TTL of the lease.
     ttl: Duration,
     runtime: Handle,
@@ -117,24 +117,24 @@ pub(super) struct Attempt {
 
 /// The result of [`Attempt::enter`].
 #[derive(Debug)]
-pub(super) struct Entered {
+pub(super) struct Enqueued {
     pub(super) header: ResponseHeader,
     /// The revision at which the key was created.
-    pub(super) created: i64,
+    pub(super) create_revision: i64,
     /// The existing key, if there was one.
-    pub(super) before: Option<KeyValue>,
+    pub(super) existing: Option<KeyValue>,
     /// There is no older key in the queue.
     pub(super) is_first: bool,
 }
 
 impl Clone for Attempt {
     fn clone(&self) -> Self {
-        self.keys.change(&self.name, |uses| uses.attempts += 1);
+        self.keys.update(&self.full_key, |usage| usage.attempts += 1);
         Self {
             client: self.client.clone(),
             keys: Arc::clone(&self.keys),
             key: self.key.clone(),
-            name: self.name.clone(),
+            full_key: self.full_key.clone(),
             ttl: self.ttl,
             runtime: self.runtime.clone(),
         }
@@ -143,11 +143,11 @@ impl Clone for Attempt {
 
 impl Attempt {
     pub(super) fn new(client: &Client, keys: &Arc<SessionKeys>, ttl: Duration, key: Bytes) -> Self {
-        let name = name(client, &key);
-        keys.change(&name, |uses| uses.attempts += 1);
+        let full_key = full_key(client, &key);
+        keys.update(&full_key, |usage| usage.attempts += 1);
         let client = client.clone();
         let keys = Arc::clone(keys);
-        Self { client, keys, key, name, ttl, runtime: Handle::current() }
+        Self { client, keys, key, full_key, ttl, runtime: Handle::current() }
     }
 
     pub(super) fn key(&self) -> &Bytes {
@@ -156,26 +156,28 @@ impl Attempt {
 
     /// Creates the key with this value, unless it exists. `prefix` is that of all keys in the
     /// queue.
-    pub(super) async fn enter(&self, value: impl Into<Vec<u8>>, prefix: &str) -> Result<Entered> {
+    pub(super) async fn enter(&self, value: impl Into<Vec<u8>>, prefix: &str) -> Result<Enqueued> {
         let is_new = Compare::create_revision(self.key.clone(), Comparison::Equal, 0);
         let put = Put::new(self.key.clone(), value).lease(self.keys.lease);
         let first = Get::new(prefix).first_by(SortTarget::Create);
         let txn = Txn::new().when(is_new).then(put).then(first.clone());
         let txn = txn.otherwise(Get::new(self.key.clone())).otherwise(first);
-        let client = self.client.after_pending_changes(|key| *key == self.name).await?;
+        let client = self.client.wait_for_pending_changes(|key| *key == self.full_key).await?;
         let attempt = self.clone();
         let change = async move {
-            attempt.keys.change(&attempt.name, |uses| uses.is_stored = true);
+            attempt.keys.update(&attempt.full_key, |usage| usage.may_exist = true);
             let result = client.txn_idempotent(txn).await;
             if result.as_ref().is_err_and(|error| !error.may_have_taken_effect()) {
-                attempt.keys.change(&attempt.name, |uses| uses.is_stored = uses.created != 0);
+                attempt.keys.update(&attempt.full_key, |usage| {
+                    usage.may_exist = usage.create_revision != 0
+                });
             }
             result
         };
-        let response = self.client.pending_changes().finish(&self.name, change).await??;
+        let response = self.client.pending_changes().finish(&self.full_key, change).await??;
         let header = response.header.unwrap_or_default();
-        let before = if response.succeeded { None } else { found(&response, 0).cloned() };
-        let created = match &before {
+        let existing = if response.succeeded { None } else { first_kv(&response, 0).cloned() };
+        let create_revision = match &existing {
             Some(kv) => kv.create_revision,
             None if response.succeeded => header.revision,
             None => {
@@ -184,38 +186,40 @@ impl Attempt {
                 ));
             }
         };
-        let is_first = found(&response, 1).is_none_or(|kv| kv.create_revision == created);
-        self.keys.change(&self.name, |uses| {
-            uses.created = created;
-            if uses.held != created {
-                uses.held = 0;
+        let is_first =
+            first_kv(&response, 1).is_none_or(|kv| kv.create_revision == create_revision);
+        self.keys.update(&self.full_key, |usage| {
+            usage.create_revision = create_revision;
+            if usage.held_revision != create_revision {
+                usage.held_revision = 0;
             }
         });
-        Ok(Entered { header, created, before, is_first })
+        Ok(Enqueued { header, create_revision, existing, is_first })
     }
 
     /// Ends the attempt with success: the key that was created at this revision stays until
     /// [`Attempt::release`].
-    pub(super) fn hold(self, created: i64) {
-        self.keys.change(&self.name, |uses| uses.held = created);
+    pub(super) fn hold(self, create_revision: i64) {
+        self.keys.update(&self.full_key, |usage| usage.held_revision = create_revision);
     }
 
     /// Ends the attempt, but leaves the key, since it belongs to another application.
-    pub(super) fn leave_to_others(self) {
-        self.keys.change(&self.name, |uses| uses.is_stored = false);
+    pub(super) fn disown(self) {
+        self.keys.update(&self.full_key, |usage| usage.may_exist = false);
     }
 
     /// Ends the attempt. If the key is then deleted, waits for that.
     pub(super) async fn leave(self) {
         let client = self.client.clone();
-        let name = self.name.clone();
+        let full_key = self.full_key.clone();
         drop(self);
-        let gone = async {
-            client.pending_changes().wait(|key| *key == name).await;
+        let deleted = async {
+            client.pending_changes().wait(|key| *key == full_key).await;
             Ok(())
         };
         // After a timeout, the task continues to delete the key.
-        let _ = client.caller().within(client.options(), &Progress::default(), gone).await;
+        let _ =
+            client.caller().run_with_timeout(client.options(), &Progress::default(), deleted).await;
     }
 
     /// Checks that the key is still the one that was created at this revision. Returns the response
@@ -226,47 +230,53 @@ impl Attempt {
     ///
     /// # Errors
     /// If the key is gone, because the lease has ended or another client has deleted the key.
-    pub(super) async fn confirm(&self, created: i64) -> Result<GetResponse> {
+    pub(super) async fn confirm(&self, create_revision: i64) -> Result<GetResponse> {
         let response = retry_transient(&self.client, || self.client.get(self.key.clone())).await?;
-        let is_there = response.kvs.first().is_some_and(|kv| kv.create_revision == created);
-        if is_there { Ok(response) } else { Err(Error::SessionExpired) }
+        let exists = response.kvs.first().is_some_and(|kv| kv.create_revision == create_revision);
+        if exists { Ok(response) } else { Err(Error::SessionExpired) }
     }
 
     /// Deletes the key that was created at this revision, but no later one. This is completed even
     /// if the future is dropped, and other attempts of this client with the same key wait for it.
-    pub(super) async fn release(self, created: i64) -> Result<TxnResponse> {
+    pub(super) async fn release(self, create_revision: i64) -> Result<TxnResponse> {
         let client = self.client.clone();
-        let name = self.name.clone();
-        let mark = client.pending_changes().mark(name.clone());
-        let progress = Arc::new(Progress::of_task());
-        let told = Arc::clone(&progress);
-        let work = client.pending_changes().finish(&name, async move {
-            self.keys.change(&self.name, |uses| (uses.held, uses.is_stored) = (0, false));
-            let result = remove(&self.client, &self.key, created, self.ttl, &told).await;
+        let full_key = self.full_key.clone();
+        let mark = client.pending_changes().mark(full_key.clone());
+        let progress = Arc::new(Progress::for_background_task());
+        let task_progress = Arc::clone(&progress);
+        let work = client.pending_changes().finish(&full_key, async move {
+            self.keys.update(&self.full_key, |usage| {
+                (usage.held_revision, usage.may_exist) = (0, false)
+            });
+            let result =
+                remove(&self.client, &self.key, create_revision, self.ttl, &task_progress).await;
             drop(mark);
             result
         });
-        client.caller().within(client.options(), &progress, async { work.await? }).await
+        client.caller().run_with_timeout(client.options(), &progress, async { work.await? }).await
     }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        let mut left = None;
-        self.keys.change(&self.name, |uses| {
-            uses.attempts -= 1;
-            if uses.attempts == 0 && uses.held == 0 && uses.is_stored {
+        let mut to_delete = None;
+        self.keys.update(&self.full_key, |usage| {
+            usage.attempts -= 1;
+            if usage.attempts == 0 && usage.held_revision == 0 && usage.may_exist {
                 // The key is marked while the table is locked. So another attempt either is already
                 // counted here, or waits for the deletion.
-                left = Some((self.client.pending_changes().mark(self.name.clone()), uses.created));
+                to_delete = Some((
+                    self.client.pending_changes().mark(self.full_key.clone()),
+                    usage.create_revision,
+                ));
             }
         });
-        let Some((mark, created)) = left else { return };
+        let Some((mark, create_revision)) = to_delete else { return };
         let client = self.client.clone();
         let key = self.key.clone();
         let ttl = self.ttl;
         self.runtime.spawn(async move {
-            if let Err(error) = remove(&client, &key, created, ttl, &Progress::default()).await {
+            if let Err(error) = remove(&client, &key, create_revision, ttl, &Progress::default()).await {
                 debug!(%error, "failed to delete the key of an attempt; it remains until its lease ends");
             }
             drop(mark);
@@ -279,7 +289,7 @@ impl Drop for Attempt {
 pub(super) async fn remove(
     client: &Client,
     key: &Bytes,
-    created: i64,
+    create_revision: i64,
     ttl: Duration,
     progress: &Progress,
 ) -> Result<TxnResponse> {
@@ -292,22 +302,22 @@ pub(super) async fn remove(
         }
     };
     let removed = async {
-        let mut created = created;
-        if created == 0 {
+        let mut create_revision = create_revision;
+        if create_revision == 0 {
             // The condition never holds. But since the transaction contains a deletion, it goes
             // through the Raft log, and so comes after the creation of the key if that is still
             // being processed.
             let never = Compare::version(key.clone(), Comparison::Equal, -1);
-            let look = Txn::new().when(never).then(Delete::new(key.clone()));
-            let look = look.otherwise(Get::new(key.clone()));
-            let response = retry_transient(&client, || send(look.clone())).await?;
-            match found(&response, 0) {
-                Some(kv) => created = kv.create_revision,
+            let read = Txn::new().when(never).then(Delete::new(key.clone()));
+            let read = read.otherwise(Get::new(key.clone()));
+            let response = retry_transient(&client, || send(read.clone())).await?;
+            match first_kv(&response, 0) {
+                Some(kv) => create_revision = kv.create_revision,
                 None => return Ok(response),
             }
         }
-        let is_it = Compare::create_revision(key.clone(), Comparison::Equal, created);
-        let delete = Txn::new().when(is_it).then(Delete::new(key.clone()));
+        let is_same_key = Compare::create_revision(key.clone(), Comparison::Equal, create_revision);
+        let delete = Txn::new().when(is_same_key).then(Delete::new(key.clone()));
         retry_transient(&client, || send(delete.clone())).await
     };
     let removed = tokio::time::timeout(ttl, removed).await;
@@ -315,8 +325,8 @@ pub(super) async fn remove(
 }
 
 /// Returns the first key that the operation at this index of a transaction has read.
-fn found(answer: &TxnResponse, index: usize) -> Option<&KeyValue> {
-    match answer.responses.get(index)?.response.as_ref()? {
+fn first_kv(response: &TxnResponse, index: usize) -> Option<&KeyValue> {
+    match response.responses.get(index)?.response.as_ref()? {
         Response::ResponseRange(range) => range.kvs.first(),
         _ => None,
     }

@@ -4,7 +4,7 @@ use api::mvccpb::event::EventType;
 use bytes::Bytes;
 
 use super::Session;
-use super::key::{retry_transient, revision, wait_delete, wait_event};
+use super::key::{CreatedKey, retry_transient, revision, wait_delete, wait_event};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Put};
@@ -75,15 +75,15 @@ pub struct DoubleBarrier {
     session: Session,
     key: String,
     count: usize,
-    /// The key of this participant with the revision of its creation, while it is inside.
-    mine: Option<(Bytes, i64)>,
+    /// The key of this participant, while it is inside.
+    my_key: Option<CreatedKey>,
 }
 
 impl DoubleBarrier {
     /// The barrier with this key, for `count` participants.
     #[must_use]
     pub fn new(session: &Session, key: &str, count: usize) -> Self {
-        Self { session: session.clone(), key: key.to_owned(), count, mine: None }
+        Self { session: session.clone(), key: key.to_owned(), count, my_key: None }
     }
 
     fn waiters(&self) -> String {
@@ -95,13 +95,13 @@ impl DoubleBarrier {
     }
 
     /// Returns the participants that are inside, in the order in which they entered.
-    async fn inside(&self) -> Result<GetResponse> {
+    async fn participants(&self) -> Result<GetResponse> {
         let client = self.session.client();
-        let inside = || {
+        let participants = || {
             let waiters = client.get(self.waiters()).prefix();
             waiters.sort(SortTarget::Create, SortOrder::Ascend)
         };
-        retry_transient(client, inside).await
+        retry_transient(client, participants).await
     }
 
     /// Enters, and waits until all participants have entered, as long as the session lives.
@@ -114,26 +114,27 @@ impl DoubleBarrier {
     /// fails.
     pub async fn enter(&mut self) -> Result<()> {
         // This participant must not count twice.
-        self.step_out().await?;
+        self.delete_my_key().await?;
         let client = self.session.client();
         let waiters = client.get(self.waiters()).prefix().count_only().await?;
         if usize::try_from(waiters.count).is_ok_and(|count| count >= self.count) {
             return Err(Error::TooManyClients);
         }
-        let (attempt, created) = self.session.enter_alone(&self.waiters()).await?;
-        let inside = self.session.while_alive(self.inside()).await?;
-        let last = inside.kvs.get(self.count.saturating_sub(1));
-        if last.is_some_and(|last| created > last.create_revision) {
+        let (attempt, create_revision) =
+            self.session.enter_with_unique_key(&self.waiters()).await?;
+        let participants = self.session.while_alive(self.participants()).await?;
+        let last = participants.kvs.get(self.count.saturating_sub(1));
+        if last.is_some_and(|last| create_revision > last.create_revision) {
             attempt.leave().await;
             return Err(Error::TooManyClients);
         }
-        if last.is_some_and(|last| created == last.create_revision) {
+        if last.is_some_and(|last| create_revision == last.create_revision) {
             client.put(self.ready(), "").await?;
         } else {
-            self.session.while_alive(self.wait_ready(created)).await?;
+            self.session.while_alive(self.wait_ready(create_revision)).await?;
         }
-        self.mine = Some((attempt.key().clone(), created));
-        attempt.hold(created);
+        self.my_key = Some(CreatedKey { key: attempt.key().clone(), create_revision });
+        attempt.hold(create_revision);
         Ok(())
     }
 
@@ -141,7 +142,7 @@ impl DoubleBarrier {
     /// `since`.
     async fn wait_ready(&self, mut since: i64) -> Result<()> {
         let client = self.session.client();
-        let came = since;
+        let entered_at = since;
         loop {
             let ready = || {
                 let watch = client.watch(self.ready()).start_revision(since);
@@ -151,7 +152,7 @@ impl DoubleBarrier {
                 return Ok(());
             }
             let response = retry_transient(client, || client.get(self.ready())).await?;
-            if response.kvs.first().is_some_and(|kv| kv.mod_revision >= came) {
+            if response.kvs.first().is_some_and(|kv| kv.mod_revision >= entered_at) {
                 return Ok(());
             }
             since = revision(response.header.as_ref()).saturating_add(1);
@@ -166,32 +167,32 @@ impl DoubleBarrier {
     /// If a request fails.
     pub async fn leave(&mut self) -> Result<()> {
         loop {
-            let inside = self.inside().await?;
-            let since = revision(inside.header.as_ref());
+            let participants = self.participants().await?;
+            let since = revision(participants.header.as_ref());
             let by_revision = |kv: &&KeyValue| kv.mod_revision;
-            let lowest = inside.kvs.iter().min_by_key(by_revision);
-            let highest = inside.kvs.iter().max_by_key(by_revision);
+            let lowest = participants.kvs.iter().min_by_key(by_revision);
+            let highest = participants.kvs.iter().max_by_key(by_revision);
             let (Some(lowest), Some(highest)) = (lowest, highest) else { return Ok(()) };
-            let is_lowest = self.mine.as_ref().is_some_and(|(key, _)| *key == lowest.key);
-            if is_lowest && inside.kvs.len() == 1 {
+            let is_lowest = self.my_key.as_ref().is_some_and(|created| created.key == lowest.key);
+            if is_lowest && participants.kvs.len() == 1 {
                 self.session.client().delete(self.ready()).await?;
-                return self.step_out().await;
+                return self.delete_my_key().await;
             }
             // The participant that entered first waits for the last. The others leave, and wait for
             // the first.
             let other = if is_lowest { highest } else { lowest };
             if !is_lowest {
-                self.step_out().await?;
+                self.delete_my_key().await?;
             }
             wait_delete(self.session.client(), other.key.clone(), since).await?;
         }
     }
 
-    async fn step_out(&mut self) -> Result<()> {
-        if let Some((key, created)) = &self.mine {
-            self.session.attempt(key.clone()).release(*created).await?;
+    async fn delete_my_key(&mut self) -> Result<()> {
+        if let Some(CreatedKey { key, create_revision }) = &self.my_key {
+            self.session.attempt(key.clone()).release(*create_revision).await?;
         }
-        self.mine = None;
+        self.my_key = None;
         Ok(())
     }
 }

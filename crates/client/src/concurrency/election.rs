@@ -9,12 +9,12 @@ use bytes::Bytes;
 use futures_core::Stream;
 
 use super::Session;
-use super::attempt::Entered;
-use super::key::{lease_name, revision, wait_event, wait_for_predecessors};
+use super::attempt::Enqueued;
+use super::key::{CreatedKey, lease_name, revision, wait_event, wait_for_predecessors};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Put, TxnResponse};
-use crate::step::Step;
+use crate::step::StepTask;
 use crate::watch::{Event, KeyValue, Watcher};
 use crate::{ResponseHeader, SortTarget};
 
@@ -39,8 +39,8 @@ use crate::{ResponseHeader, SortTarget};
 pub struct Election {
     session: Session,
     prefix: String,
-    /// The key of this candidate, with the revision of its creation, while it leads.
-    lead: Option<(Bytes, i64)>,
+    /// The key of this candidate, while it leads.
+    leader_key: Option<CreatedKey>,
     header: ResponseHeader,
 }
 
@@ -49,7 +49,7 @@ impl Election {
     #[must_use]
     pub fn new(session: &Session, prefix: &str) -> Self {
         let header = ResponseHeader::default();
-        Self { session: session.clone(), prefix: format!("{prefix}/"), lead: None, header }
+        Self { session: session.clone(), prefix: format!("{prefix}/"), leader_key: None, header }
     }
 
     /// Continues the leadership that another process has gained with the same lease. `key` and
@@ -58,8 +58,8 @@ impl Election {
     pub fn resume(session: &Session, prefix: &str, key: impl Into<Vec<u8>>, revision: i64) -> Self {
         let key = Bytes::from(key.into());
         session.keys().hold(session.client(), &key, revision);
-        let lead = Some((key, revision));
-        Self { lead, ..Self::new(session, prefix) }
+        let leader_key = Some(CreatedKey { key, create_revision: revision });
+        Self { leader_key, ..Self::new(session, prefix) }
     }
 
     /// Becomes a candidate with this value, and waits until it leads, as long as the session lives.
@@ -77,32 +77,36 @@ impl Election {
         let value: Vec<u8> = value.into();
         let name = lease_name(self.session.lease());
         let attempt = self.session.attempt(format!("{}{name}", self.prefix).into());
-        let Entered { header, created, is_first, .. } = loop {
-            let entered = attempt.enter(value.clone(), &self.prefix).await?;
-            let Some(kv) = &entered.before else { break entered };
+        let Enqueued { header, create_revision, is_first, .. } = loop {
+            let enqueued = attempt.enter(value.clone(), &self.prefix).await?;
+            let Some(kv) = &enqueued.existing else { break enqueued };
             // The session is already a candidate, perhaps with another value. If its key was
             // deleted since, start again.
             if kv.value == value || self.put(&kv.key, kv.create_revision, &value).await?.succeeded {
-                break entered;
+                break enqueued;
             }
         };
-        if self.lead.as_ref().is_some_and(|(_, lead)| *lead != created) {
-            self.lead = None;
+        if self
+            .leader_key
+            .as_ref()
+            .is_some_and(|created| created.create_revision != create_revision)
+        {
+            self.leader_key = None;
         }
         if !is_first {
-            wait_for_predecessors(&self.session, &self.prefix, &attempt, created).await?;
+            wait_for_predecessors(&self.session, &self.prefix, &attempt, create_revision).await?;
         }
-        self.lead = Some((attempt.key().clone(), created));
-        attempt.hold(created);
+        self.leader_key = Some(CreatedKey { key: attempt.key().clone(), create_revision });
+        attempt.hold(create_revision);
         self.header = header;
         Ok(())
     }
 
     /// Sets the value of a key that was created at this revision.
-    async fn put(&self, key: &Bytes, created: i64, value: &[u8]) -> Result<TxnResponse> {
-        let is_it = Compare::create_revision(key.clone(), Comparison::Equal, created);
+    async fn put(&self, key: &Bytes, create_revision: i64, value: &[u8]) -> Result<TxnResponse> {
+        let is_same_key = Compare::create_revision(key.clone(), Comparison::Equal, create_revision);
         let put = Put::new(key.clone(), value).lease(self.session.lease());
-        self.session.client().txn().when(is_it).then(put).await
+        self.session.client().txn().when(is_same_key).then(put).await
     }
 
     /// Changes the value that the leader proclaims.
@@ -113,10 +117,12 @@ impl Election {
     /// [`Error::ElectionNotLeader`] if this candidate does not lead; another error if the request
     /// fails.
     pub async fn proclaim(&mut self, value: impl Into<Vec<u8>>) -> Result<()> {
-        let Some((key, created)) = &self.lead else { return Err(Error::ElectionNotLeader) };
-        let response = self.put(key, *created, &value.into()).await?;
+        let Some(CreatedKey { key, create_revision }) = &self.leader_key else {
+            return Err(Error::ElectionNotLeader);
+        };
+        let response = self.put(key, *create_revision, &value.into()).await?;
         if !response.succeeded {
-            self.lead = None;
+            self.leader_key = None;
             return Err(Error::ElectionNotLeader);
         }
         self.header = response.header.unwrap_or_default();
@@ -132,8 +138,10 @@ impl Election {
     /// # Errors
     /// If the request fails. The client then keeps trying as long as the lease can live.
     pub async fn resign(&mut self) -> Result<()> {
-        let Some((key, created)) = self.lead.take() else { return Ok(()) };
-        let response = self.session.attempt(key).release(created).await?;
+        let Some(CreatedKey { key, create_revision }) = self.leader_key.take() else {
+            return Ok(());
+        };
+        let response = self.session.attempt(key).release(create_revision).await?;
         self.header = response.header.unwrap_or_default();
         Ok(())
     }
@@ -159,7 +167,7 @@ impl Election {
     /// created; `None` if it does not lead.
     #[must_use]
     pub fn lead(&self) -> Option<(&Bytes, i64)> {
-        self.lead.as_ref().map(|(key, revision)| (key, *revision))
+        self.leader_key.as_ref().map(|created| (&created.key, created.create_revision))
     }
 
     /// The header of the response to the last successful change by this value.
@@ -178,9 +186,9 @@ pub struct Observer {
     /// The watch of the leader's key.
     leader: Option<Watcher>,
     /// Finds the leader while there is no such watch.
-    search: Step<(KeyValue, Watcher)>,
+    search: StepTask<(KeyValue, Watcher)>,
     /// The values to return next, in reverse order.
-    heard: Vec<KeyValue>,
+    pending: Vec<KeyValue>,
     /// The key that was last returned or is about to be, and its revision.
     last: (Bytes, i64),
 }
@@ -198,8 +206,8 @@ impl Observer {
             client: client.clone(),
             prefix,
             leader: None,
-            search: Step::default(),
-            heard: Vec::new(),
+            search: StepTask::default(),
+            pending: Vec::new(),
             last: (Bytes::new(), 0),
         }
     }
@@ -219,7 +227,7 @@ impl Observer {
 
     fn poll_leader(&mut self, context: &mut Context<'_>) -> Poll<Result<KeyValue>> {
         loop {
-            if let Some(kv) = self.heard.pop() {
+            if let Some(kv) = self.pending.pop() {
                 return Poll::Ready(Ok(kv));
             }
             let Some(watcher) = &mut self.leader else {
@@ -243,10 +251,10 @@ impl Observer {
     fn follow(&mut self, kv: KeyValue, watcher: Watcher) {
         self.leader = Some(watcher);
         // The leader may have been returned already, before the watch had to restart.
-        let found = (kv.key.clone(), kv.mod_revision);
-        if self.last != found {
-            self.last = found;
-            self.heard.push(kv);
+        let current = (kv.key.clone(), kv.mod_revision);
+        if self.last != current {
+            self.last = current;
+            self.pending.push(kv);
         }
     }
 
@@ -256,12 +264,12 @@ impl Observer {
                 self.leader = None;
                 break;
             }
-            self.heard.extend(event.kv);
+            self.pending.extend(event.kv);
         }
-        if let Some(kv) = self.heard.last() {
+        if let Some(kv) = self.pending.last() {
             self.last = (kv.key.clone(), kv.mod_revision);
         }
-        self.heard.reverse();
+        self.pending.reverse();
     }
 }
 

@@ -14,7 +14,14 @@ use crate::watch::{Event, Watch, Watcher};
 use crate::{GetResponse, SortTarget};
 
 /// The backoff before a request is retried after a transient failure.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// A key that a session has created.
+#[derive(Debug)]
+pub(super) struct CreatedKey {
+    pub(super) key: Bytes,
+    pub(super) create_revision: i64,
+}
 
 /// The revision in a response header.
 pub(super) fn revision(header: Option<&crate::ResponseHeader>) -> i64 {
@@ -30,9 +37,9 @@ pub(super) fn lease_name(id: i64) -> String {
 fn is_temporary(client: &Client, error: &Error) -> bool {
     // A handle that requires a leader reports a missing leader to its owner instead of trying
     // again.
-    let is_requested = client.options().require_leader && error.is(api::Error::NoLeader);
-    let is_late = matches!(error, Error::DeadlineExceeded { .. });
-    (error.is_transient() || is_late) && !is_requested
+    let should_report = client.options().require_leader && error.is(api::Error::NoLeader);
+    let is_timeout = matches!(error, Error::DeadlineExceeded { .. });
+    (error.is_transient() || is_timeout) && !should_report
 }
 
 /// Retries a call until it succeeds or fails permanently. Transient failures of connections and
@@ -46,7 +53,7 @@ where
 {
     loop {
         match send_request().await {
-            Err(error) if is_temporary(client, &error) => tokio::time::sleep(PAUSE).await,
+            Err(error) if is_temporary(client, &error) => tokio::time::sleep(RETRY_BACKOFF).await,
             result => return result,
         }
     }
@@ -61,9 +68,9 @@ pub(super) async fn wait_event(watch: Watch, kind: EventType) -> Result<Option<E
             Err(Error::Compacted { .. }) => return Ok(None),
             response => response?,
         };
-        let found = response.events.into_iter().find(|event| event.r#type() == kind);
-        if found.is_some() {
-            return Ok(found);
+        let matching = response.events.into_iter().find(|event| event.r#type() == kind);
+        if matching.is_some() {
+            return Ok(matching);
         }
     }
     Err(Error::Unexpected("lost watcher waiting for an event"))
@@ -75,7 +82,7 @@ pub(super) async fn wait_delete(client: &Client, key: Bytes, revision: i64) -> R
     let watch = client.watch(key).start_revision(revision.saturating_add(1));
     match wait_event(watch, EventType::Delete).await {
         Err(error) if is_temporary(client, &error) => {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
             Ok(())
         }
         result => result.map(drop),
@@ -87,9 +94,9 @@ pub(super) async fn wait_delete(client: &Client, key: Bytes, revision: i64) -> R
 /// thundering herd.
 async fn wait_deletes(client: &Client, prefix: &str, create_revision: i64) -> Result<()> {
     loop {
-        let youngest =
+        let newest =
             || client.get(prefix).last_by(SortTarget::Create).max_create_revision(create_revision);
-        let response = retry_transient(client, youngest).await?;
+        let response = retry_transient(client, newest).await?;
         let Some(kv) = response.kvs.into_iter().next() else { return Ok(()) };
         wait_delete(client, kv.key, revision(response.header.as_ref())).await?;
     }
@@ -101,19 +108,19 @@ pub(super) async fn wait_for_predecessors(
     session: &Session,
     prefix: &str,
     attempt: &Attempt,
-    created: i64,
+    create_revision: i64,
 ) -> Result<GetResponse> {
     let waiting = async {
-        wait_deletes(session.client(), prefix, created.saturating_sub(1)).await?;
+        wait_deletes(session.client(), prefix, create_revision.saturating_sub(1)).await?;
         // The older keys are gone, but the key of this attempt may be gone, too.
-        attempt.confirm(created).await
+        attempt.confirm(create_revision).await
     };
     session.while_alive(waiting).await
 }
 
 /// Returns a key below the prefix that is named after the current time, in nanoseconds. Each call
 /// in this process returns another one.
-pub(super) fn unique(prefix: &str) -> Bytes {
+pub(super) fn unique_key(prefix: &str) -> Bytes {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);

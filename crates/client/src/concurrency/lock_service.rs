@@ -36,12 +36,12 @@ impl Client {
         let key = Bytes::from([&name[..], b"/", lease_name(lease).as_bytes()].concat());
         // The server knows nothing of the handle's namespace.
         let client =
-            self.without_namespace().after_pending_changes(|pending| *pending == key).await?;
+            self.without_namespace().wait_for_pending_changes(|pending| *pending == key).await?;
         let runtime = Handle::current();
-        let mut waiting = Waiting { client: client.clone(), key, lease, runtime };
+        let mut guard = LockGuard { client: client.clone(), key, lease, runtime };
         let result = client.unary(LOCK, LockRequest { name, lease }).await;
         if result.as_ref().err().is_none_or(|error| !error.may_have_taken_effect()) {
-            waiting.lease = 0;
+            guard.lease = 0;
         }
         result
     }
@@ -59,7 +59,7 @@ impl Client {
 
 /// A lock that a call waits for. If this is dropped while it has a lease, the key of the lock is
 /// removed.
-struct Waiting {
+struct LockGuard {
     client: Client,
     key: Bytes,
     /// 0 if there is nothing to remove, or if the server has chosen the lease, which then ends the
@@ -68,7 +68,7 @@ struct Waiting {
     runtime: Handle,
 }
 
-impl Drop for Waiting {
+impl Drop for LockGuard {
     fn drop(&mut self) {
         if self.lease == 0 {
             return;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Session;
-use super::attempt::{Attempt, Entered};
+use super::attempt::{Attempt, Enqueued};
 use super::key::{lease_name, wait_for_predecessors};
 use crate::ResponseHeader;
 use crate::error::{Error, Result};
@@ -59,14 +59,15 @@ impl Mutex {
     /// [`Error::SessionExpired`] if the session ends; another error if the first call fails.
     pub async fn lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
-        let Entered { mut header, created, is_first, .. } = self.enter(&attempt).await?;
+        let Enqueued { mut header, create_revision, is_first, .. } = self.enter(&attempt).await?;
         if !is_first {
             let response =
-                wait_for_predecessors(&self.session, &self.prefix, &attempt, created).await?;
+                wait_for_predecessors(&self.session, &self.prefix, &attempt, create_revision)
+                    .await?;
             header = response.header.unwrap_or_default();
         }
-        attempt.hold(created);
-        self.revision = created;
+        attempt.hold(create_revision);
+        self.revision = create_revision;
         self.header = header;
         Ok(())
     }
@@ -79,25 +80,25 @@ impl Mutex {
     /// [`Error::Locked`] if another session has the lock; another error if a request fails.
     pub async fn try_lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
-        let Entered { header, created, is_first, .. } = self.enter(&attempt).await?;
+        let Enqueued { header, create_revision, is_first, .. } = self.enter(&attempt).await?;
         if !is_first {
             attempt.leave().await;
             return Err(Error::Locked);
         }
-        attempt.hold(created);
-        self.revision = created;
+        attempt.hold(create_revision);
+        self.revision = create_revision;
         self.header = header;
         Ok(())
     }
 
     /// Puts the key into the queue, unless it is already there.
-    async fn enter(&mut self, attempt: &Attempt) -> Result<Entered> {
-        let entered = attempt.enter("", &self.prefix).await?;
-        if self.revision != entered.created {
+    async fn enter(&mut self, attempt: &Attempt) -> Result<Enqueued> {
+        let enqueued = attempt.enter("", &self.prefix).await?;
+        if self.revision != enqueued.create_revision {
             // The key has been recreated, so this value has lost the lock that it held.
             self.revision = 0;
         }
-        Ok(entered)
+        Ok(enqueued)
     }
 
     /// Releases the lock, so that the next session gets it.

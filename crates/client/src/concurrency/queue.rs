@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tracing::warn;
 
-use super::key::{retry_transient, revision, unique, wait_event};
+use super::key::{retry_transient, revision, unique_key, wait_event};
 use crate::call::Progress;
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -41,7 +41,7 @@ impl Queue {
     pub async fn enqueue(&self, value: impl Into<Vec<u8>>) -> Result<()> {
         let value = value.into();
         loop {
-            let key = unique(&self.prefix);
+            let key = unique_key(&self.prefix);
             let is_new = Compare::version(key.clone(), Comparison::Equal, 0);
             let put = Put::new(key, value.clone());
             if self.client.txn().when(is_new).then(put).await?.succeeded {
@@ -118,9 +118,9 @@ async fn dequeue(
     loop {
         if client.pending_changes().has(|key| key.starts_with(&full_prefix)) {
             let waiting = WaitingCall::new(returned);
-            client.after_pending_changes(|key| key.starts_with(&full_prefix)).await?;
-            if let Some(taken) = waiting.take() {
-                return Ok(taken.deliver());
+            client.wait_for_pending_changes(|key| key.starts_with(&full_prefix)).await?;
+            if let Some(item) = waiting.take() {
+                return Ok(item.deliver());
             }
         }
         let response: GetResponse = first().await?;
@@ -133,14 +133,17 @@ async fn dequeue(
                 event.kv.ok_or(Error::Unexpected("an event without a key"))?
             }
         };
-        let name = Bytes::from([&client.prefix(), &kv.key[..]].concat());
-        let taking = take(client.without_timeout(), kv, Arc::clone(returned));
-        let taking = client.pending_changes().finish(&name, taking);
-        let taking = async { taking.await? };
+        let full_key = Bytes::from([&client.prefix(), &kv.key[..]].concat());
+        let claiming = take(client.without_timeout(), kv, Arc::clone(returned));
+        let claiming = client.pending_changes().finish(&full_key, claiming);
+        let claiming = async { claiming.await? };
         // This returns `None` if another consumer was faster.
-        let taken = client.caller().within(client.options(), &Progress::of_task(), taking).await?;
-        if let Some(taken) = taken {
-            return Ok(taken.deliver());
+        let item = client
+            .caller()
+            .run_with_timeout(client.options(), &Progress::for_background_task(), claiming)
+            .await?;
+        if let Some(item) = item {
+            return Ok(item.deliver());
         }
     }
 }
@@ -150,30 +153,33 @@ async fn take(
     client: Client,
     kv: KeyValue,
     returned: Arc<ReturnedItems>,
-) -> Result<Option<TakenItem>> {
+) -> Result<Option<ClaimedItem>> {
     let unchanged = Compare::mod_revision(kv.key.clone(), Comparison::Equal, kv.mod_revision);
     let delete = Txn::new().when(unchanged).then(Delete::new(kv.key.clone()));
-    let is_taken = client.txn_once(delete).await?.succeeded;
-    Ok(is_taken.then(|| TakenItem { client, kv: Some(kv), returned, runtime: Handle::current() }))
+    let is_claimed = client.txn_once(delete).await?.succeeded;
+    if !is_claimed {
+        return Ok(None);
+    }
+    Ok(Some(ClaimedItem { client, kv: Some(kv), returned, runtime: Handle::current() }))
 }
 
 /// An item that was taken out of the queue. If it is dropped before it is delivered, it goes to
 /// another call or back into the queue.
 #[derive(Debug)]
-struct TakenItem {
+struct ClaimedItem {
     client: Client,
     kv: Option<KeyValue>,
     returned: Arc<ReturnedItems>,
     runtime: Handle,
 }
 
-impl TakenItem {
+impl ClaimedItem {
     fn deliver(mut self) -> Bytes {
         self.kv.take().unwrap_or_default().value
     }
 }
 
-impl Drop for TakenItem {
+impl Drop for ClaimedItem {
     fn drop(&mut self) {
         let Some(kv) = self.kv.take() else { return };
         let mut state = self.returned.state();
@@ -210,7 +216,7 @@ struct ReturnedItems(Mutex<ReturnedState>);
 #[derive(Debug, Default)]
 struct ReturnedState {
     waiting_calls: usize,
-    items: VecDeque<TakenItem>,
+    items: VecDeque<ClaimedItem>,
 }
 
 impl ReturnedItems {
@@ -228,7 +234,7 @@ impl<'a> WaitingCall<'a> {
         Self(returned)
     }
 
-    fn take(&self) -> Option<TakenItem> {
+    fn take(&self) -> Option<ClaimedItem> {
         self.0.state().items.pop_front()
     }
 }
@@ -238,13 +244,13 @@ impl Drop for WaitingCall<'_> {
         let mut state = self.0.state();
         state.waiting_calls -= 1;
         // When no call waits any more, the remaining items go back into the queue.
-        let left = if state.waiting_calls == 0 {
+        let remaining = if state.waiting_calls == 0 {
             std::mem::take(&mut state.items)
         } else {
             VecDeque::new()
         };
         drop(state);
-        drop(left);
+        drop(remaining);
     }
 }
 

@@ -14,15 +14,15 @@ use crate::error::{Error, Result};
 pub struct RwMutex {
     session: Session,
     prefix: String,
-    held: Option<Held>,
+    holder: Option<Holder>,
 }
 
 /// The key of a holder.
 #[derive(Debug)]
-struct Held {
+struct Holder {
     key: Bytes,
     /// The revision at which it was created.
-    created: i64,
+    create_revision: i64,
     may_write: bool,
 }
 
@@ -30,7 +30,7 @@ impl RwMutex {
     /// The lock of this name.
     #[must_use]
     pub fn new(session: &Session, prefix: &str) -> Self {
-        Self { session: session.clone(), prefix: format!("{prefix}/"), held: None }
+        Self { session: session.clone(), prefix: format!("{prefix}/"), holder: None }
     }
 
     /// Acquires the lock for reading, after all writers that requested it earlier. Waits as long as
@@ -59,23 +59,23 @@ impl RwMutex {
     }
 
     async fn acquire(&mut self, may_write: bool) -> Result<()> {
-        match &self.held {
+        match &self.holder {
             Some(_) if self.session.is_done() => return Err(Error::SessionExpired),
-            Some(held) if held.may_write || !may_write => return Ok(()),
+            Some(holder) if holder.may_write || !may_write => return Ok(()),
             // This value would wait for itself.
             Some(_) => self.unlock().await?,
             None => {}
         }
-        let (kind, others) = if may_write { ("write", "") } else { ("read", "write") };
-        let own = format!("{}{kind}", self.prefix);
-        let (attempt, created) = self.session.enter_alone(&own).await?;
+        let (kind, blocking_prefix) = if may_write { ("write", "") } else { ("read", "write") };
+        let my_prefix = format!("{}{kind}", self.prefix);
+        let (attempt, create_revision) = self.session.enter_with_unique_key(&my_prefix).await?;
         let client = self.session.client();
-        let others = format!("{}{others}", self.prefix);
+        let blocking_prefix = format!("{}{blocking_prefix}", self.prefix);
         let waiting = async {
             loop {
                 let last = || {
-                    let last = client.get(others.as_str()).last_by(SortTarget::Mod);
-                    last.max_mod_revision(created.saturating_sub(1))
+                    let last = client.get(blocking_prefix.as_str()).last_by(SortTarget::Mod);
+                    last.max_mod_revision(create_revision.saturating_sub(1))
                 };
                 let response = retry_transient(client, last).await?;
                 let header = response.header.unwrap_or_default();
@@ -83,11 +83,11 @@ impl RwMutex {
                 wait_delete(client, kv.key, header.revision).await?;
             }
             // The older keys are gone, but the key of this attempt may be gone, too.
-            attempt.confirm(created).await
+            attempt.confirm(create_revision).await
         };
         self.session.while_alive(waiting).await?;
-        self.held = Some(Held { key: attempt.key().clone(), created, may_write });
-        attempt.hold(created);
+        self.holder = Some(Holder { key: attempt.key().clone(), create_revision, may_write });
+        attempt.hold(create_revision);
         Ok(())
     }
 
@@ -100,9 +100,10 @@ impl RwMutex {
     /// [`Error::LockReleased`] if the lock isn't held; another error if the request fails. The
     /// client then keeps trying as long as the lease can live.
     pub async fn unlock(&mut self) -> Result<()> {
-        let Held { key, created, .. } = self.held.as_ref().ok_or(Error::LockReleased)?;
-        self.session.attempt(key.clone()).release(*created).await?;
-        self.held = None;
+        let Holder { key, create_revision, .. } =
+            self.holder.as_ref().ok_or(Error::LockReleased)?;
+        self.session.attempt(key.clone()).release(*create_revision).await?;
+        self.holder = None;
         Ok(())
     }
 }

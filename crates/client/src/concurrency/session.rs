@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::attempt::{Attempt, SessionKeys};
-use super::key::unique;
+use super::key::unique_key;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::lease::Deadline;
@@ -34,13 +34,13 @@ pub struct Session {
     lease: i64,
     /// The TTL of the lease.
     ttl: Duration,
-    keeper: Arc<Keeper>,
+    keep_alive_task: Arc<KeepAliveTask>,
     keys: Arc<SessionKeys>,
 }
 
 /// The task that keeps the lease alive, and whether it still does.
 #[derive(Debug)]
-struct Keeper {
+struct KeepAliveTask {
     task: AbortHandle,
     done: watch::Receiver<bool>,
     deadline: Deadline,
@@ -48,7 +48,7 @@ struct Keeper {
     confirmed: watch::Receiver<Option<Duration>>,
 }
 
-impl Drop for Keeper {
+impl Drop for KeepAliveTask {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -76,7 +76,7 @@ impl SessionBuilder {
         self
     }
 
-    async fn begin(self) -> Result<Session> {
+    async fn start(self) -> Result<Session> {
         let (lease, ttl) = match self.lease {
             Some(lease) => (lease, None),
             None => {
@@ -95,11 +95,12 @@ impl SessionBuilder {
             // This fails if the session was dropped.
             let _ = sender.send(true);
         });
-        let keeper = Arc::new(Keeper { task: task.abort_handle(), done, deadline, confirmed });
+        let keep_alive_task =
+            Arc::new(KeepAliveTask { task: task.abort_handle(), done, deadline, confirmed });
         let keys = self.client.session_keys().of_lease(lease);
         // A cluster with a long election timeout may grant a longer TTL than was requested.
         let ttl = ttl.unwrap_or(Duration::from_secs(u64::try_from(self.ttl_s).unwrap_or(1)));
-        Ok(Session { client: self.client, lease, ttl, keeper, keys })
+        Ok(Session { client: self.client, lease, ttl, keep_alive_task, keys })
     }
 }
 
@@ -108,7 +109,7 @@ impl IntoFuture for SessionBuilder {
     type IntoFuture = Pin<Box<dyn Future<Output = Result<Session>> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.begin())
+        Box::pin(self.start())
     }
 }
 
@@ -147,7 +148,7 @@ impl Session {
     ///
     /// The future can be dropped at any time.
     pub async fn renewed_beyond(&self, time: Duration) -> Option<Duration> {
-        let mut confirmed = self.keeper.confirmed.clone();
+        let mut confirmed = self.keep_alive_task.confirmed.clone();
         let expiry = *confirmed.wait_for(|expiry| *expiry > Some(time)).await.ok()?;
         if self.is_done() { None } else { expiry }
     }
@@ -159,16 +160,16 @@ impl Session {
 
     /// Begins an attempt with a key below the prefix that no other attempt uses. Also returns the
     /// revision at which the key was created.
-    pub(super) async fn enter_alone(&self, prefix: &str) -> Result<(Attempt, i64)> {
+    pub(super) async fn enter_with_unique_key(&self, prefix: &str) -> Result<(Attempt, i64)> {
         loop {
-            let attempt = self.attempt(unique(prefix));
-            let entered = attempt.enter("", prefix).await?;
-            match entered.before {
+            let attempt = self.attempt(unique_key(prefix));
+            let enqueued = attempt.enter("", prefix).await?;
+            match enqueued.existing {
                 // Another machine has created the same key at the same nanosecond.
-                Some(kv) if kv.lease != self.lease => attempt.leave_to_others(),
+                Some(kv) if kv.lease != self.lease => attempt.disown(),
                 // If the key exists and has our lease, this attempt has created it, but the first
                 // response was lost.
-                _ => return Ok((attempt, entered.created)),
+                _ => return Ok((attempt, enqueued.create_revision)),
             }
         }
     }
@@ -194,7 +195,7 @@ impl Session {
     ///
     /// The future can be dropped at any time.
     pub async fn done(&self) {
-        let mut done = self.keeper.done.clone();
+        let mut done = self.keep_alive_task.done.clone();
         // If the sender is gone, the task has ended, too.
         let _ = done.wait_for(|is_done| *is_done).await;
     }
@@ -203,13 +204,13 @@ impl Session {
     /// the application was stopped or the machine was suspended.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        let Keeper { task, done, deadline, .. } = &*self.keeper;
-        *done.borrow() || task.is_finished() || deadline.is_over()
+        let KeepAliveTask { task, done, deadline, .. } = &*self.keep_alive_task;
+        *done.borrow() || task.is_finished() || deadline.has_passed()
     }
 
     /// Stops renewing the lease, for all clones. It then expires by itself.
     pub fn orphan(&self) {
-        self.keeper.task.abort();
+        self.keep_alive_task.task.abort();
     }
 
     /// Revokes the lease. This deletes the keys that are attached to it.

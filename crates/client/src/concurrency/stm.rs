@@ -76,28 +76,28 @@ impl Stm {
         self
     }
 
-    /// Runs `program`, and commits what it has written. If other clients have changed the keys
+    /// Runs `apply`, and commits what it has written. If other clients have changed the keys
     /// meanwhile, it runs again. Returns the response to the commit.
     ///
     /// If the future is dropped, the transaction is committed completely or not at all.
     ///
     /// # Errors
-    /// The errors of `program`, after which nothing is written; another error if a request fails.
-    pub async fn run<F>(self, mut program: impl FnMut(StmTxn) -> F) -> Result<TxnResponse>
+    /// The errors of `apply`, after which nothing is written; another error if a request fails.
+    pub async fn run<F>(self, mut apply: impl FnMut(StmTxn) -> F) -> Result<TxnResponse>
     where
         F: Future<Output = Result<()>>,
     {
-        let mut known = BTreeMap::new();
+        let mut prefetched = BTreeMap::new();
         loop {
-            let state = Mutex::new(State { known, ..State::default() });
+            let state = Mutex::new(State { prefetched, ..State::default() });
             let client = self.client.clone();
             let isolation = self.isolation;
             let txn = StmTxn(Arc::new(Shared { client, isolation, state }));
             txn.fetch(&self.prefetch).await?;
-            program(txn.clone()).await?;
-            known = match txn.commit().await? {
+            apply(txn.clone()).await?;
+            prefetched = match txn.commit().await? {
                 Ok(response) => return Ok(response),
-                Err(found) => found,
+                Err(current_values) => current_values,
             };
         }
     }
@@ -122,9 +122,9 @@ struct State {
     reads: BTreeMap<Bytes, GetResponse>,
     writes: BTreeMap<Bytes, Op>,
     /// What was read when the previous run could not be committed, all as of one revision.
-    known: BTreeMap<Bytes, GetResponse>,
+    prefetched: BTreeMap<Bytes, GetResponse>,
     /// The revision of the first read. Serializable transactions use it for all further reads.
-    base: Option<i64>,
+    base_revision: Option<i64>,
 }
 
 impl StmTxn {
@@ -147,8 +147,8 @@ impl StmTxn {
         }
         self.fetch(std::slice::from_ref(&key)).await?;
         let state = self.state();
-        let found = state.reads.get(&key).and_then(|response| response.kvs.first());
-        Ok(found.map(|kv| kv.value.clone()))
+        let stored = state.reads.get(&key).and_then(|response| response.kvs.first());
+        Ok(stored.map(|kv| kv.value.clone()))
     }
 
     /// Returns the revision at which a key was last changed before this transaction; 0 if the key
@@ -186,14 +186,14 @@ impl StmTxn {
 
     /// Reads keys that were not read yet.
     async fn fetch(&self, keys: &[Bytes]) -> Result<()> {
-        let (missing, base) = self.state().missing(keys);
+        let (missing, base_revision) = self.state().missing(keys);
         if missing.is_empty() {
             return Ok(());
         }
         let get = |key: &Bytes| {
             let get = Get::new(key.clone());
-            match (self.is_serializable(), base) {
-                (true, Some(base)) => get.revision(base).serializable(),
+            match (self.is_serializable(), base_revision) {
+                (true, Some(base_revision)) => get.revision(base_revision).serializable(),
                 (true, None) => get,
                 (false, _) => get.serializable(),
             }
@@ -204,7 +204,7 @@ impl StmTxn {
         }
         let response = txn.await?;
         let mut state = self.state();
-        state.base = state.base.or(Some(revision(response.header.as_ref())));
+        state.base_revision = state.base_revision.or(Some(revision(response.header.as_ref())));
         for (key, range) in ranges(missing, response)? {
             // If a key was read twice at the same time, the first response counts.
             state.reads.entry(key).or_insert(range);
@@ -216,7 +216,7 @@ impl StmTxn {
     /// serializable transaction needs for that: the current values of the keys that it has read.
     async fn commit(&self) -> Result<Result<TxnResponse, BTreeMap<Bytes, GetResponse>>> {
         let mut txn = self.0.client.txn();
-        let mut again: Vec<Bytes> = Vec::new();
+        let mut keys_to_reread: Vec<Bytes> = Vec::new();
         {
             let state = self.state();
             for condition in state.conditions(self.0.isolation) {
@@ -226,17 +226,17 @@ impl StmTxn {
                 txn = txn.then(write.clone());
             }
             if self.is_serializable() {
-                again.extend(state.reads.keys().cloned());
+                keys_to_reread.extend(state.reads.keys().cloned());
             }
         }
-        for key in &again {
+        for key in &keys_to_reread {
             txn = txn.otherwise(Get::new(key.clone()));
         }
         let response = txn.await?;
         if response.succeeded {
             return Ok(Ok(response));
         }
-        Ok(Err(ranges(again, response)?.into_iter().collect()))
+        Ok(Err(ranges(keys_to_reread, response)?.into_iter().collect()))
     }
 }
 
@@ -244,13 +244,14 @@ impl State {
     /// Returns the keys that were not read yet, and the revision at which to read them.
     fn missing(&mut self, keys: &[Bytes]) -> (Vec<Bytes>, Option<i64>) {
         for key in keys {
-            if let Some(known) = self.known.remove(key) {
-                self.base = self.base.or(Some(revision(known.header.as_ref())));
-                self.reads.insert(key.clone(), known);
+            if let Some(prefetched) = self.prefetched.remove(key) {
+                self.base_revision =
+                    self.base_revision.or(Some(revision(prefetched.header.as_ref())));
+                self.reads.insert(key.clone(), prefetched);
             }
         }
         let missing = keys.iter().filter(|key| !self.reads.contains_key(*key));
-        (missing.cloned().collect(), self.base)
+        (missing.cloned().collect(), self.base_revision)
     }
 
     /// The conditions under which the transaction can be committed.
@@ -273,15 +274,15 @@ impl State {
 }
 
 /// Pairs these keys with the responses to their reads.
-fn ranges(keys: Vec<Bytes>, answer: TxnResponse) -> Result<Vec<(Bytes, GetResponse)>> {
-    let mut found = Vec::with_capacity(keys.len());
-    for (key, op) in keys.into_iter().zip(answer.responses) {
+fn ranges(keys: Vec<Bytes>, response: TxnResponse) -> Result<Vec<(Bytes, GetResponse)>> {
+    let mut pairs = Vec::with_capacity(keys.len());
+    for (key, op) in keys.into_iter().zip(response.responses) {
         let Some(Response::ResponseRange(range)) = op.response else {
             return Err(Error::Unexpected("the answer to another operation"));
         };
-        found.push((key, range));
+        pairs.push((key, range));
     }
-    Ok(found)
+    Ok(pairs)
 }
 
 fn mod_revision(response: &GetResponse) -> i64 {

@@ -2,7 +2,7 @@ use super::Error;
 use api::{Code, Status};
 
 #[test]
-fn errors_tell_whether_the_call_may_have_taken_effect() {
+fn errors_report_whether_the_call_may_have_taken_effect() {
     let status = |code| Error::from(Status::fixed(code, "x"));
     let reason = || Some("no leader".to_owned());
     for (error, expected) in [

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::debug;
 
-use super::{KEEP_ALIVE, LeaseKeepAliveResponse, RETRY_WAIT};
+use super::{KEEP_ALIVE, LeaseKeepAliveResponse, RETRY_BACKOFF};
 use crate::call::{CallOptions, Caller};
 use crate::channel::ResponseStream;
 use crate::error::Error;
@@ -29,10 +29,10 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// The shortest time between two passes over all leases. With a pass for each response, the cost
 /// would be quadratic in their number.
-const PASS_PAUSE: Duration = Duration::from_millis(10);
+const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// The shortest pause before a broken stream is opened again.
-const REOPEN_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// The shortest backoff before a broken stream is opened again.
+const REOPEN_BACKOFF_MIN: Duration = Duration::from_millis(100);
 
 /// How long a lease is assumed to live until its TTL is known. As in clientv3, the dial timeout
 /// allows for a distant server.
@@ -61,12 +61,12 @@ impl Deadline {
         Duration::from_millis(self.0.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn has_passed(&self) -> bool {
         uptime() >= self.get()
     }
 }
 
-/// Asks for a lease to be kept alive.
+/// A request to keep a lease alive.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) id: i64,
@@ -108,7 +108,7 @@ struct Lease {
     /// The TTL of the last response, or the assumed one.
     ttl: Duration,
     /// The send times of the requests in flight.
-    unanswered: VecDeque<Duration>,
+    in_flight: VecDeque<Duration>,
 }
 
 impl Leases {
@@ -119,7 +119,7 @@ impl Leases {
             is_confirmed: false,
             next_keep_alive: now,
             ttl: listener.deadline.get().saturating_sub(now),
-            unanswered: VecDeque::new(),
+            in_flight: VecDeque::new(),
         };
         let lease = self.0.entry(id).or_insert_with(fresh);
         if !lease.is_confirmed {
@@ -145,11 +145,11 @@ impl Leases {
     fn due(&mut self, now: Duration, is_open: bool) -> Vec<i64> {
         let due = self.0.iter_mut().filter(|(_, lease)| lease.next_keep_alive <= now);
         due.filter_map(|(&id, lease)| {
-            lease.next_keep_alive = now + RETRY_WAIT;
-            if !is_open && !lease.unanswered.is_empty() {
+            lease.next_keep_alive = now + RETRY_BACKOFF;
+            if !is_open && !lease.in_flight.is_empty() {
                 return None;
             }
-            lease.unanswered.push_back(now);
+            lease.in_flight.push_back(now);
             Some(id)
         })
         .collect()
@@ -168,7 +168,7 @@ impl Leases {
     /// A lease that waits for a response, and has used up half of its TTL.
     fn overdue(&self, now: Duration) -> Option<i64> {
         let is_overdue =
-            |lease: &Lease| !lease.unanswered.is_empty() && lease.deadline < now + lease.ttl / 2;
+            |lease: &Lease| !lease.in_flight.is_empty() && lease.deadline < now + lease.ttl / 2;
         self.0.iter().find(|(_, lease)| is_overdue(lease)).map(|(&id, _)| id)
     }
 
@@ -183,15 +183,15 @@ impl Leases {
         // The response may be stale, since the application or the machine may have been suspended.
         // It is only certain that the lease was renewed after the request was sent, so its TTL
         // counts from there.
-        let Some(asked) = lease.unanswered.pop_front() else { return };
-        lease.deadline = lease.deadline.clamp(asked + ttl, now.max(asked) + ttl);
+        let Some(sent_at) = lease.in_flight.pop_front() else { return };
+        lease.deadline = lease.deadline.clamp(sent_at + ttl, now.max(sent_at) + ttl);
         lease.is_confirmed = true;
         lease.ttl = ttl;
         // The wait counts from the last request, so that a high RTT is not added to it. It is
         // shorter if the deadline is near.
-        let last_requested = lease.unanswered.back().copied().unwrap_or(asked);
-        let left = lease.deadline.saturating_sub(now);
-        lease.next_keep_alive = (last_requested + ttl / 3).min(now + left / 3);
+        let last_requested = lease.in_flight.back().copied().unwrap_or(sent_at);
+        let remaining = lease.deadline.saturating_sub(now);
+        lease.next_keep_alive = (last_requested + ttl / 3).min(now + remaining / 3);
         for listener in &lease.listeners {
             listener.deadline.set(lease.deadline);
             // A listener with too many unread responses does not get this one.
@@ -210,9 +210,9 @@ impl Leases {
     /// The server then closes the whole stream, but the error applies only to the oldest request in
     /// flight. Without this lease, the others can be kept alive.
     fn handle_permission_denied(&mut self, error: &Error) {
-        let unanswered =
-            self.0.iter().filter_map(|(&id, lease)| Some((*lease.unanswered.front()?, id)));
-        if let Some((_, id)) = unanswered.min()
+        let in_flight =
+            self.0.iter().filter_map(|(&id, lease)| Some((*lease.in_flight.front()?, id)));
+        if let Some((_, id)) = in_flight.min()
             && let Some(mut lease) = self.0.remove(&id)
         {
             lease.end(error, |_| true);
@@ -223,15 +223,15 @@ impl Leases {
     fn on_reopen(&mut self, now: Duration) {
         for lease in self.0.values_mut() {
             lease.next_keep_alive = lease.next_keep_alive.min(now);
-            lease.unanswered.clear();
+            lease.in_flight.clear();
         }
     }
 }
 
 impl Lease {
-    fn end(&mut self, error: &Error, is_meant: impl Fn(&Listener) -> bool) {
+    fn end(&mut self, error: &Error, matches: impl Fn(&Listener) -> bool) {
         self.listeners.retain(|listener| {
-            let ends = is_meant(listener);
+            let ends = matches(listener);
             if ends {
                 // This fails if the application has dropped the receiver.
                 let _ = listener.end.send(error.clone());
@@ -257,38 +257,38 @@ async fn run(caller: Arc<Caller>, mut commands: mpsc::UnboundedReceiver<Command>
         if error.is(api::Error::PermissionDenied) {
             leases.handle_permission_denied(&error);
         }
-        pause(&mut leases).await;
+        back_off(&mut leases).await;
         leases.on_reopen(uptime());
     }
 }
 
-/// Waits before a new stream is opened, and ends the leases that expire meanwhile. The pause is
+/// Waits before a new stream is opened, and ends the leases that expire meanwhile. The backoff is
 /// shorter when a lease is about to expire, so that it is renewed soon after a leader election.
-async fn pause(leases: &mut Leases) {
-    let mut rest = (leases.time_left(uptime()) / 10).clamp(REOPEN_PAUSE_MIN, RETRY_WAIT);
-    while !rest.is_zero() {
-        let step = leases.time_left(uptime()).max(PASS_PAUSE).min(rest);
+async fn back_off(leases: &mut Leases) {
+    let mut remaining = (leases.time_left(uptime()) / 10).clamp(REOPEN_BACKOFF_MIN, RETRY_BACKOFF);
+    while !remaining.is_zero() {
+        let step = leases.time_left(uptime()).max(SCAN_INTERVAL_MIN).min(remaining);
         tokio::time::sleep(step).await;
-        rest -= step;
+        remaining -= step;
         leases.remove_ended(uptime());
     }
 }
 
 /// A second stream for hedged keep-alives, whose server has responded.
-struct Spare {
+struct HedgeStream {
     requests: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
     responses: ResponseStream<LeaseKeepAliveResponse>,
 }
 
-impl Spare {
+impl HedgeStream {
     /// Renews a lease at the next endpoint.
     async fn open(caller: Arc<Caller>, id: i64) -> Option<Self> {
         let (requests, receiver) = mpsc::unbounded_channel();
         requests.send(LeaseKeepAliveRequest { id }).ok()?;
         let responses = caller.streaming(&stream_options(), KEEP_ALIVE, receiver).await.ok()?;
-        let mut spare = Self { requests, responses };
-        spare.responses.next().await.ok()??;
-        Some(spare)
+        let mut hedge = Self { requests, responses };
+        hedge.responses.next().await.ok()??;
+        Some(hedge)
     }
 }
 
@@ -311,22 +311,22 @@ async fn serve(
     let mut opening = std::pin::pin!(opening);
     let mut responses: Option<ResponseStream<LeaseKeepAliveResponse>> = None;
     let mut has_handles = true;
-    let mut next_pass = Duration::ZERO;
-    let mut spares = JoinSet::new();
-    let mut next_spare = Duration::ZERO;
+    let mut next_scan = Duration::ZERO;
+    let mut hedges = JoinSet::new();
+    let mut next_hedge = Duration::ZERO;
     loop {
         let now = uptime();
-        let wake = if now < next_pass {
-            next_pass
+        let wake = if now < next_scan {
+            next_scan
         } else {
-            next_pass = now + PASS_PAUSE;
+            next_scan = now + SCAN_INTERVAL_MIN;
             leases.remove_ended(now);
-            if now >= next_spare
+            if now >= next_hedge
                 && caller.balancer.len() > 1
                 && let Some(id) = leases.overdue(now)
             {
-                next_spare = now + RETRY_WAIT.max(leases.time_left(now) / 10);
-                spares.spawn(Spare::open(Arc::clone(caller), id));
+                next_hedge = now + RETRY_BACKOFF.max(leases.time_left(now) / 10);
+                hedges.spawn(HedgeStream::open(Arc::clone(caller), id));
             }
             for id in leases.due(now, responses.is_some()) {
                 // If the stream has ended, reading from it reports that.
@@ -347,15 +347,15 @@ async fn serve(
                 Ok(opened) => responses = Some(opened),
                 Err(error) => return Some(error),
             },
-            Some(spare) = spares.join_next() => if let Ok(Some(spare)) = spare {
-                spares = JoinSet::new();
-                requests = spare.requests;
-                responses = Some(spare.responses);
+            Some(hedge) = hedges.join_next() => if let Ok(Some(hedge)) = hedge {
+                hedges = JoinSet::new();
+                requests = hedge.requests;
+                responses = Some(hedge.responses);
                 leases.on_reopen(uptime());
             },
             response = ResponseStream::next_when_open(&mut responses) => match response {
                 Ok(Some(response)) => {
-                    spares.abort_all();
+                    hedges.abort_all();
                     leases.handle_response(response, uptime());
                 }
                 Ok(None) => {

@@ -15,10 +15,10 @@ use crate::op::{GetResponse, is_within};
 
 /// How long the client takes no lease on a key after another client wanted to write it (as in
 /// clientv3).
-const REVOKE_WAIT: Duration = Duration::from_secs(2);
+const REVOKE_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The backoff before a lease request is retried.
-pub(super) const RETRY_WAIT: Duration = Duration::from_millis(100);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The cached keys. Behind a lock, since any task may read and write them; it is held only briefly.
 #[derive(Debug, Default)]
@@ -38,16 +38,16 @@ struct Entry {
     revision: i64,
     /// The cached response. Readers share the lock. A writer of the key holds it alone, and removes
     /// the response.
-    answer: Arc<RwLock<Option<GetResponse>>>,
+    response: Arc<RwLock<Option<GetResponse>>>,
 }
 
 /// A cached key that is being written. Reads of it wait until this is dropped.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct LockedKey {
     pub(super) key: Bytes,
     pub(super) revision: i64,
     /// The lock for which readers wait.
-    _answer: OwnedRwLockWriteGuard<Option<GetResponse>>,
+    _write_guard: OwnedRwLockWriteGuard<Option<GetResponse>>,
 }
 
 impl Cache {
@@ -71,20 +71,21 @@ impl Cache {
     {
         loop {
             let entry = Arc::clone(self.state().entries.get(&request.key)?);
-            let known = entry.answer.read().await.as_ref().map(|known| select(known, request));
+            let cached =
+                entry.response.read().await.as_ref().map(|cached| eval_get(cached, request));
             // The lease may have been given back in the meantime.
             if !self.is_current(&request.key, &entry) {
                 continue;
             }
-            if let Some(known) = known {
-                return Some(Ok(known));
+            if let Some(cached) = cached {
+                return Some(Ok(cached));
             }
-            let mut answer = entry.answer.write().await;
-            if answer.is_some() || !self.is_current(&request.key, &entry) {
+            let mut response = entry.response.write().await;
+            if response.is_some() || !self.is_current(&request.key, &entry) {
                 continue;
             }
             return Some(match fetch().await {
-                Ok(found) => Ok(select(answer.insert(found), request)),
+                Ok(fetched) => Ok(eval_get(response.insert(fetched), request)),
                 Err(error) => Err(error),
             });
         }
@@ -94,8 +95,8 @@ impl Cache {
         self.state().entries.get(key).is_some_and(|current| Arc::ptr_eq(current, entry))
     }
 
-    pub(super) fn add(&self, key: Bytes, answer: GetResponse, revision: i64) {
-        let entry = Entry { revision, answer: Arc::new(RwLock::new(Some(answer))) };
+    pub(super) fn add(&self, key: Bytes, response: GetResponse, revision: i64) {
+        let entry = Entry { revision, response: Arc::new(RwLock::new(Some(response))) };
         let mut state = self.state();
         let is_newer = state.entries.get(&key).is_none_or(|current| current.revision < revision);
         if is_newer {
@@ -108,14 +109,14 @@ impl Cache {
     pub(super) fn may_acquire(&self, key: &Bytes) -> bool {
         let mut state = self.state();
         let now = Instant::now();
-        state.revoked.retain(|_, when| now.duration_since(*when) < REVOKE_WAIT);
+        state.revoked.retain(|_, when| now.duration_since(*when) < REVOKE_BACKOFF);
         !state.revoked.contains_key(key)
     }
 
     /// Makes reads of keys that are to be written wait until the returned values are dropped. The
     /// cached values are removed, since they may be out of date afterwards, but the leases stay.
-    pub(super) async fn hold(&self, writes: &[(Bytes, Bytes)]) -> Vec<Held> {
-        let known: Vec<(Bytes, Arc<Entry>)> = {
+    pub(super) async fn lock_keys(&self, writes: &[(Bytes, Bytes)]) -> Vec<LockedKey> {
+        let affected: Vec<(Bytes, Arc<Entry>)> = {
             let state = self.state();
             let is_written =
                 |key: &Bytes| writes.iter().any(|(start, end)| is_within(key, start, end));
@@ -123,19 +124,19 @@ impl Cache {
             entries.map(|(key, entry)| (key.clone(), Arc::clone(entry))).collect()
         };
         // The keys are locked in order, so that two writers never wait for each other.
-        let mut held = Vec::with_capacity(known.len());
-        for (key, entry) in known {
-            let mut answer = Arc::clone(&entry.answer).write_owned().await;
-            *answer = None;
-            held.push(Held { key, revision: entry.revision, _answer: answer });
+        let mut locked = Vec::with_capacity(affected.len());
+        for (key, entry) in affected {
+            let mut response = Arc::clone(&entry.response).write_owned().await;
+            *response = None;
+            locked.push(LockedKey { key, revision: entry.revision, _write_guard: response });
         }
-        held
+        locked
     }
 
     /// Removes keys whose leases may be gone.
-    pub(super) fn forget(&self, held: Vec<Held>) {
-        for held in held {
-            self.evict_older(&held.key, held.revision);
+    pub(super) fn forget(&self, locked: Vec<LockedKey>) {
+        for locked in locked {
+            self.evict_older(&locked.key, locked.revision);
         }
     }
 
@@ -158,9 +159,9 @@ impl Cache {
 }
 
 /// Applies the options of a read to the complete response for its key.
-pub(super) fn select(known: &GetResponse, request: &RangeRequest) -> GetResponse {
+pub(super) fn eval_get(cached: &GetResponse, request: &RangeRequest) -> GetResponse {
     let is_within = |value: i64, min: i64, max: i64| value >= min && (max == 0 || value <= max);
-    let is_wanted = |kv: &&KeyValue| {
+    let matches = |kv: &&KeyValue| {
         !request.count_only
             && is_within(kv.mod_revision, request.min_mod_revision, request.max_mod_revision)
             && is_within(
@@ -169,9 +170,9 @@ pub(super) fn select(known: &GetResponse, request: &RangeRequest) -> GetResponse
                 request.max_create_revision,
             )
     };
-    let shown = known.kvs.iter().filter(is_wanted).map(|kv| {
+    let kvs = cached.kvs.iter().filter(matches).map(|kv| {
         let value = if request.keys_only { Bytes::new() } else { kv.value.clone() };
         KeyValue { value, ..kv.clone() }
     });
-    GetResponse { kvs: shown.collect(), ..known.clone() }
+    GetResponse { kvs: kvs.collect(), ..cached.clone() }
 }

@@ -11,8 +11,9 @@ use super::range::{to_from_key, to_prefix};
 /// # async fn example(client: client::Client) -> client::Result<()> {
 /// use client::{SortOrder, SortTarget};
 ///
-/// let answer = client.get("users/").prefix().sort(SortTarget::Mod, SortOrder::Descend).limit(10).await?;
-/// for kv in &answer.kvs {
+/// let users = client.get("users/").prefix();
+/// let response = users.sort(SortTarget::Mod, SortOrder::Descend).limit(10).await?;
+/// for kv in &response.kvs {
 ///     println!("{:?} = {:?}", kv.key, kv.value);
 /// }
 /// # Ok(()) }

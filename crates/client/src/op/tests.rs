@@ -23,7 +23,7 @@ fn an_empty_prefix_is_everything() {
 }
 
 #[test]
-fn the_natural_order_is_not_asked_for() {
+fn the_natural_order_is_not_requested() {
     let request = Get::new("a").sort(SortTarget::Key, SortOrder::Ascend).request;
     assert_eq!(request.sort_order(), SortOrder::None);
     let request = Get::new("a").sort(SortTarget::Mod, SortOrder::Ascend).request;

@@ -13,13 +13,13 @@ use super::range::to_prefix;
 /// # async fn example(client: client::Client) -> client::Result<()> {
 /// use client::{Compare, Comparison, Get, Put};
 ///
-/// let answer = client
+/// let response = client
 ///     .txn()
 ///     .when(Compare::create_revision("leader", Comparison::Equal, 0))
 ///     .then(Put::new("leader", "me"))
 ///     .otherwise(Get::new("leader"))
 ///     .await?;
-/// println!("{}", if answer.succeeded { "it is me" } else { "it is another member" });
+/// println!("{}", if response.succeeded { "it is me" } else { "it is another member" });
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]

@@ -8,21 +8,21 @@ async fn a_change_goes_on_and_others_wait_for_it() {
     let pending_changes = PendingChanges::default();
     let key = Bytes::from("a");
     let (end, ended) = oneshot::channel::<()>();
-    let (told, tell) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let mut change = Box::pin(pending_changes.finish(&key, async move {
         ended.await.expect("it is sent");
-        told.send(()).expect("it is awaited");
+        sender.send(()).expect("it is awaited");
     }));
     let mut context = Context::from_waker(Waker::noop());
     assert!(change.as_mut().poll(&mut context).is_pending());
     assert!(!pending_changes.has(|_| true), "somebody waits for it");
     drop(change);
-    assert!(pending_changes.has(|found| *found == key));
-    pending_changes.wait(|found| *found == "b").await;
-    let mut waiting = Box::pin(pending_changes.wait(|found| *found == key));
+    assert!(pending_changes.has(|pending_key| *pending_key == key));
+    pending_changes.wait(|pending_key| *pending_key == "b").await;
+    let mut waiting = Box::pin(pending_changes.wait(|pending_key| *pending_key == key));
     assert!(waiting.as_mut().poll(&mut context).is_pending());
     end.send(()).expect("the change goes on");
-    tell.await.expect("the change goes on");
+    receiver.await.expect("the change goes on");
     waiting.await;
     assert!(!pending_changes.has(|_| true));
 }

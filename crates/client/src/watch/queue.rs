@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// A longer queue pauses its watcher if all queues of the client have more bytes than this. A
 /// compaction can end a paused watcher, so this must be rare.
-const ALL_BYTES_MAX: usize = 256 << 20;
+const TOTAL_BYTES_MAX: usize = 256 << 20;
 
 /// The size of an event in addition to its keys and values.
 const EVENT_BYTES: usize = 128;
@@ -26,7 +26,7 @@ pub(crate) struct Queue {
     state: Mutex<State>,
     created_notify: bool,
     /// The bytes in all queues of the client.
-    all_bytes: Arc<AtomicUsize>,
+    total_bytes: Arc<AtomicUsize>,
 }
 
 #[derive(Debug, Default)]
@@ -36,9 +36,9 @@ struct State {
     is_created: bool,
     /// The watcher is cancelled on the server until the queue has capacity.
     is_paused: bool,
-    /// The error that ends the watch, until it is taken. Then `is_over` is set.
+    /// The error that ends the watch, until it is taken. Then `has_ended` is set.
     end: Option<Error>,
-    is_over: bool,
+    has_ended: bool,
     /// The waker of the owner, while it waits.
     waker: Option<Waker>,
 }
@@ -52,8 +52,8 @@ pub(crate) struct Popped {
 }
 
 impl Queue {
-    pub(crate) fn new(key: u64, created_notify: bool, all_bytes: Arc<AtomicUsize>) -> Self {
-        Self { key, state: Mutex::default(), created_notify, all_bytes }
+    pub(crate) fn new(key: u64, created_notify: bool, total_bytes: Arc<AtomicUsize>) -> Self {
+        Self { key, state: Mutex::default(), created_notify, total_bytes }
     }
 
     /// Identifies the watcher on its stream. Later watchers have higher keys.
@@ -84,8 +84,8 @@ impl Queue {
         let bytes = cost(&response);
         state.responses.push_back((response, bytes));
         state.bytes += bytes;
-        let all_bytes = self.all_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        state.is_paused = state.bytes > QUEUE_BYTES_MAX && all_bytes > ALL_BYTES_MAX;
+        let total_bytes = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        state.is_paused = state.bytes > QUEUE_BYTES_MAX && total_bytes > TOTAL_BYTES_MAX;
         let has_capacity = !state.is_paused;
         wake_owner(state);
         has_capacity
@@ -99,7 +99,7 @@ impl Queue {
     /// Ends the watch with this error, after the responses that are already in the queue.
     pub(crate) fn finish(&self, error: Error) {
         let mut state = self.state();
-        if !state.is_over && state.end.is_none() {
+        if !state.has_ended && state.end.is_none() {
             state.end = Some(error);
         }
         wake_owner(state);
@@ -112,7 +112,7 @@ impl Queue {
             return Poll::Ready(Ok(()));
         }
         if let Some(error) = state.end.take() {
-            state.is_over = true;
+            state.has_ended = true;
             return Poll::Ready(Err(error));
         }
         state.waker = Some(context.waker().clone());
@@ -124,16 +124,16 @@ impl Queue {
         let mut state = self.state();
         if let Some((response, bytes)) = state.responses.pop_front() {
             state.bytes -= bytes;
-            self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.total_bytes.fetch_sub(bytes, Ordering::Relaxed);
             let should_resume = state.is_paused && state.bytes <= QUEUE_BYTES_MAX / 2;
             state.is_paused &= !should_resume;
             return Poll::Ready(Some(Popped { response: Ok(response), should_resume }));
         }
         if let Some(error) = state.end.take() {
-            state.is_over = true;
+            state.has_ended = true;
             return Poll::Ready(Some(Popped { response: Err(error), should_resume: false }));
         }
-        if state.is_over {
+        if state.has_ended {
             return Poll::Ready(None);
         }
         state.waker = Some(context.waker().clone());
@@ -152,7 +152,7 @@ fn wake_owner(mut state: MutexGuard<'_, State>) {
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.all_bytes.fetch_sub(self.state().bytes, Ordering::Relaxed);
+        self.total_bytes.fetch_sub(self.state().bytes, Ordering::Relaxed);
     }
 }
 

@@ -28,7 +28,7 @@ const AUTO_ID: i64 = 0;
 /// kine rejects them, and etcd's proxy ignores them. So the client tries one only when watchers
 /// queue up at a server that may be etcd.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Ids {
+enum WatchIdMode {
     /// No watcher was created yet.
     #[default]
     Unknown,
@@ -57,10 +57,10 @@ pub(crate) struct Watches {
     /// The number of the last request, and its ID if the client chooses. Numbers begin with 1, so
     /// they are always ahead of the IDs that a server counts from 0.
     last_number: i64,
-    ids: Ids,
+    id_mode: WatchIdMode,
     /// Why the server has rejected some of `creating`. A rejection has no ID, so it is not known
     /// which.
-    refusals: Vec<Error>,
+    rejections: Vec<Error>,
     requests: VecDeque<WatchRequest>,
 }
 
@@ -74,7 +74,7 @@ struct Entry {
     is_requested: bool,
     id: Option<i64>,
     /// The fragments of the current response that have arrived so far.
-    parts: Vec<Event>,
+    fragments: Vec<Event>,
 }
 
 impl Watches {
@@ -88,7 +88,7 @@ impl Watches {
             Command::Create(queue, request) => {
                 self.waiting.push_back(queue.key());
                 let entry =
-                    Entry { queue, request, is_requested: false, id: None, parts: Vec::new() };
+                    Entry { queue, request, is_requested: false, id: None, fragments: Vec::new() };
                 self.entries.insert(entry.queue.key(), entry);
             }
             Command::Resume(key) => self.waiting.push_back(key),
@@ -114,7 +114,7 @@ impl Watches {
         // After a rejection, the other responses come first, since they show which watcher it
         // concerns.
         while self.creating.is_empty()
-            || (self.ids == Ids::ClientChooses && self.refusals.is_empty())
+            || (self.id_mode == WatchIdMode::ClientChooses && self.rejections.is_empty())
         {
             let key = self.waiting.pop_front()?;
             // The watcher may have been dropped, or may exist again since the stream broke.
@@ -123,10 +123,10 @@ impl Watches {
             entry.is_requested = true;
             self.last_number += 1;
             self.creating.insert(self.last_number, key);
-            if self.ids == Ids::Untried && !self.waiting.is_empty() {
-                self.ids = Ids::Trying;
+            if self.id_mode == WatchIdMode::Untried && !self.waiting.is_empty() {
+                self.id_mode = WatchIdMode::Trying;
             }
-            let has_id = matches!(self.ids, Ids::Trying | Ids::ClientChooses);
+            let has_id = matches!(self.id_mode, WatchIdMode::Trying | WatchIdMode::ClientChooses);
             let watch_id = if has_id { self.last_number } else { AUTO_ID };
             let create = WatchCreateRequest { watch_id, ..entry.request.clone() };
             return Some(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
@@ -138,14 +138,14 @@ impl Watches {
     pub(crate) fn on_stream_end(&mut self) {
         self.by_id.clear();
         self.creating.clear();
-        self.ids = Ids::Unknown;
-        self.refusals.clear();
+        self.id_mode = WatchIdMode::Unknown;
+        self.rejections.clear();
         self.requests.clear();
         self.waiting.clear();
         for (&key, entry) in &mut self.entries {
             entry.is_requested = false;
             entry.id = None;
-            entry.parts.clear();
+            entry.fragments.clear();
             // A paused watcher is created again when its queue has capacity.
             if !entry.queue.is_paused() {
                 self.waiting.push_back(key);
@@ -168,10 +168,10 @@ impl Watches {
     pub(crate) fn handle_response(
         &mut self,
         response: pb::WatchResponse,
-        wants_login: impl Fn(&Error) -> bool,
+        should_refresh_token: impl Fn(&Error) -> bool,
     ) -> Result<()> {
         if response.created {
-            return self.handle_created(response, wants_login);
+            return self.handle_created(response, should_refresh_token);
         }
         let header = response.header.unwrap_or_default();
         if response.watch_id == NO_ID && !response.canceled {
@@ -189,7 +189,7 @@ impl Watches {
         };
         if response.canceled {
             let error = reason(&response);
-            if wants_login(&error) {
+            if should_refresh_token(&error) {
                 return Err(error);
             }
             self.end(key, error);
@@ -197,7 +197,7 @@ impl Watches {
         }
         let Some(entry) = self.entries.get_mut(&key) else { return Ok(()) };
         let has_capacity =
-            if response.events.is_empty() && !response.fragment && entry.parts.is_empty() {
+            if response.events.is_empty() && !response.fragment && entry.fragments.is_empty() {
                 entry.deliver_progress(header)
             } else {
                 entry.deliver_events(header, response.events, response.fragment)
@@ -215,30 +215,30 @@ impl Watches {
     fn handle_created(
         &mut self,
         response: pb::WatchResponse,
-        wants_login: impl Fn(&Error) -> bool,
+        should_refresh_token: impl Fn(&Error) -> bool,
     ) -> Result<()> {
         if response.canceled || response.watch_id == NO_ID {
             let error = reason(&response);
-            if wants_login(&error) {
+            if should_refresh_token(&error) {
                 return Err(error);
             }
-            self.handle_refusal(error);
+            self.handle_rejection(error);
         } else {
             self.handle_accepted(response.watch_id, response.header.unwrap_or_default());
         }
         // Once all responses are in, the watchers that remain are those that were rejected.
-        if self.refusals.len() >= self.creating.len() {
-            let refused = std::mem::take(&mut self.creating).into_values();
-            for (key, error) in refused.zip(std::mem::take(&mut self.refusals)) {
+        if self.rejections.len() >= self.creating.len() {
+            let rejected = std::mem::take(&mut self.creating).into_values();
+            for (key, error) in rejected.zip(std::mem::take(&mut self.rejections)) {
                 self.end(key, error);
             }
         }
         Ok(())
     }
 
-    fn handle_refusal(&mut self, error: Error) {
-        if self.ids == Ids::Trying {
-            self.ids = Ids::Retrying;
+    fn handle_rejection(&mut self, error: Error) {
+        if self.id_mode == WatchIdMode::Trying {
+            self.id_mode = WatchIdMode::Retrying;
             if let Some((_, key)) = self.creating.pop_first()
                 && let Some(entry) = self.entries.get_mut(&key)
             {
@@ -247,22 +247,26 @@ impl Watches {
             }
             return;
         }
-        if self.ids == Ids::Retrying {
+        if self.id_mode == WatchIdMode::Retrying {
             // The ID was not the reason.
-            self.ids = Ids::Untried;
+            self.id_mode = WatchIdMode::Untried;
         }
-        self.refusals.push(error);
+        self.rejections.push(error);
     }
 
     /// Handles the response that the server has created a watcher with this ID.
     fn handle_accepted(&mut self, id: i64, header: pb::ResponseHeader) {
-        self.ids = match self.ids {
-            Ids::Unknown if id == 0 => Ids::Untried,
-            Ids::Trying if self.creating.contains_key(&id) => Ids::ClientChooses,
-            Ids::Unknown | Ids::Trying | Ids::Retrying => Ids::ServerChooses,
-            Ids::Untried | Ids::ClientChooses | Ids::ServerChooses => self.ids,
+        self.id_mode = match self.id_mode {
+            WatchIdMode::Unknown if id == 0 => WatchIdMode::Untried,
+            WatchIdMode::Trying if self.creating.contains_key(&id) => WatchIdMode::ClientChooses,
+            WatchIdMode::Unknown | WatchIdMode::Trying | WatchIdMode::Retrying => {
+                WatchIdMode::ServerChooses
+            }
+            WatchIdMode::Untried | WatchIdMode::ClientChooses | WatchIdMode::ServerChooses => {
+                self.id_mode
+            }
         };
-        let key = if self.ids == Ids::ClientChooses {
+        let key = if self.id_mode == WatchIdMode::ClientChooses {
             self.creating.remove(&id)
         } else {
             self.creating.pop_first().map(|(_, key)| key)
@@ -321,15 +325,15 @@ impl Entry {
         &mut self,
         header: pb::ResponseHeader,
         events: Vec<Event>,
-        is_part: bool,
+        is_fragment: bool,
     ) -> bool {
         let start = self.request.start_revision;
         let mod_revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        self.parts.extend(events.into_iter().filter(|event| mod_revision(event) >= start));
-        if is_part {
+        self.fragments.extend(events.into_iter().filter(|event| mod_revision(event) >= start));
+        if is_fragment {
             return true;
         }
-        let events = std::mem::take(&mut self.parts);
+        let events = std::mem::take(&mut self.fragments);
         let Some(last) = events.last() else { return true };
         self.request.start_revision = mod_revision(last).saturating_add(1);
         self.queue.push(WatchResponse { header, events, created: false })

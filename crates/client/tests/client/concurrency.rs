@@ -32,8 +32,9 @@ fn a_lock_has_one_holder_at_a_time() {
                     let before =
                         number(client.get("n").await.expect("get").kvs.pop().map(|kv| kv.value));
                     let put = Put::new("n", (before + 1).to_string());
-                    let answer = client.txn().when(mutex.is_owner()).then(put).await.expect("txn");
-                    assert!(answer.succeeded);
+                    let response =
+                        client.txn().when(mutex.is_owner()).then(put).await.expect("txn");
+                    assert!(response.succeeded);
                     mutex.unlock().await.expect("unlock");
                 }
                 session.close().await.expect("close");
@@ -52,13 +53,13 @@ fn a_lock_is_tried_given_up_and_lost() {
     with_member(async |client| {
         let first = session(&client).await;
         let second = session(&client).await;
-        let mut held = Mutex::new(&first, "lock");
+        let mut holder = Mutex::new(&first, "lock");
         let mut other = Mutex::new(&second, "lock");
-        held.lock().await.expect("lock");
-        assert_eq!(held.key(), format!("lock/{:x}", first.lease()).as_bytes());
-        assert!(held.header().revision > 1);
-        held.lock().await.expect("it has it already");
-        held.try_lock().await.expect("it has it already");
+        holder.lock().await.expect("lock");
+        assert_eq!(holder.key(), format!("lock/{:x}", first.lease()).as_bytes());
+        assert!(holder.header().revision > 1);
+        holder.lock().await.expect("it has it already");
+        holder.try_lock().await.expect("it has it already");
         let error = other.try_lock().await.expect_err("held");
         assert_eq!(error.to_string(), "mutex: Locked by another session");
         let error = other.unlock().await.expect_err("not held");
@@ -85,7 +86,7 @@ fn a_lock_is_tried_given_up_and_lost() {
         eventually(async || (count(&client, "lock/").await == 2).then_some(())).await;
         first.close().await.expect("close");
         let mut other = waiting.await.expect("a task");
-        assert!(!client.txn().when(held.is_owner()).await.expect("txn").succeeded);
+        assert!(!client.txn().when(holder.is_owner()).await.expect("txn").succeeded);
         assert!(client.txn().when(other.is_owner()).await.expect("txn").succeeded);
         other.unlock().await.expect("unlock");
     });
@@ -101,8 +102,8 @@ fn a_waiter_is_notified_when_its_session_ends() {
             let mut waiting = Mutex::new(&second, "lock");
             let lease = second.lease();
             let waits_or_has_expired = async || {
-                let left = client.lease_time_to_live(lease, true).await.expect("lease");
-                (!left.keys.is_empty() || left.ttl == -1).then_some(())
+                let remaining = client.lease_time_to_live(lease, true).await.expect("lease");
+                (!remaining.keys.is_empty() || remaining.ttl == -1).then_some(())
             };
             let revoke = async {
                 eventually(waits_or_has_expired).await;
@@ -130,10 +131,10 @@ fn an_election_has_one_leader() {
         assert_eq!(none.to_string(), "election: no leader");
         let not = two.proclaim("x").await.expect_err("it does not lead");
         assert_eq!(not.to_string(), "election: not leader");
-        let (heard, ()) = tokio::join!(observer.next(), async {
+        let (received, ()) = tokio::join!(observer.next(), async {
             one.campaign("one").await.expect("campaign");
         });
-        assert_eq!(heard.expect("a leader").value, "one");
+        assert_eq!(received.expect("a leader").value, "one");
         one.proclaim("one, still").await.expect("proclaim");
         assert_eq!(observer.next().await.expect("a leader").value, "one, still");
         assert_eq!(two.leader().await.expect("a leader").value, "one, still");
@@ -316,7 +317,7 @@ fn barriers_hold_until_they_are_lifted() {
 }
 
 #[test]
-fn a_double_barrier_begins_and_ends_together() {
+fn a_double_barrier_is_entered_and_left_together() {
     with_member(async |client| {
         const COUNT: usize = 3;
         let mut tasks = Vec::new();
@@ -352,10 +353,10 @@ fn what_is_queued_is_taken_once_and_in_order() {
         for value in ["a", "b", "c"] {
             assert_eq!(queue.dequeue().await.expect("dequeue"), value);
         }
-        let (taken, ()) = tokio::join!(queue.dequeue(), async {
+        let (dequeued, ()) = tokio::join!(queue.dequeue(), async {
             queue.enqueue("late").await.expect("enqueue");
         });
-        assert_eq!(taken.expect("dequeue"), "late");
+        assert_eq!(dequeued.expect("dequeue"), "late");
         let takers = [(); 4].map(|()| {
             let queue = queue.clone();
             tokio::spawn(async move {
@@ -365,12 +366,12 @@ fn what_is_queued_is_taken_once_and_in_order() {
         for number in 0..8 {
             queue.enqueue(number.to_string()).await.expect("enqueue");
         }
-        let mut taken = Vec::new();
+        let mut dequeued = Vec::new();
         for taker in takers {
-            taken.extend(taker.await.expect("a task"));
+            dequeued.extend(taker.await.expect("a task"));
         }
-        taken.sort();
-        assert_eq!(taken, ["0", "1", "2", "3", "4", "5", "6", "7"]);
+        dequeued.sort();
+        assert_eq!(dequeued, ["0", "1", "2", "3", "4", "5", "6", "7"]);
 
         let queue = PriorityQueue::new(&client, "priority");
         for (value, priority) in [("c", 7), ("a", 1), ("d", 7), ("b", 1), ("e", 10_000)] {
@@ -419,12 +420,12 @@ fn readers_share_and_writers_do_not() {
 fn sessions_end_with_their_leases() {
     with_member(async |client| {
         let lease = client.lease_grant(60).await.expect("grant").id;
-        let held = client.session().lease(lease).await.expect("a session");
-        assert_eq!(held.lease(), lease);
-        held.orphan();
-        held.done().await;
+        let holder = client.session().lease(lease).await.expect("a session");
+        assert_eq!(holder.lease(), lease);
+        holder.orphan();
+        holder.done().await;
         assert!(client.lease_time_to_live(lease, false).await.expect("lease").ttl > 0);
-        held.close().await.expect("close");
+        holder.close().await.expect("close");
         assert_eq!(client.lease_time_to_live(lease, false).await.expect("lease").ttl, -1);
         let revoked = eventually(async || {
             let short = client.session().ttl(2).await.expect("a session");

@@ -74,8 +74,9 @@ fn a_wrong_address_has_a_kind() {
 #[test]
 fn an_attempt_to_connect_ends_at_its_timeout() {
     run(async {
-        let silent = Listener::start(&Arc::new(Some(&b""[..])), greet).await;
-        let config = Config::new([&silent.endpoint]).connect_timeout(Duration::from_millis(50));
+        let unresponsive = Listener::start(&Arc::new(Some(&b""[..])), greet).await;
+        let config =
+            Config::new([&unresponsive.endpoint]).connect_timeout(Duration::from_millis(50));
         let client = Client::connect(quick(config)).await.expect("a client");
         let hasty = client.with_timeout(SHORT);
         eventually(async || {

@@ -18,7 +18,7 @@ fn a_cluster_goes_on_without_a_member_and_with_it_again() {
         let mut cluster = start(3).await;
         let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
         let mut watcher = client.watch("k").await.expect("a watcher");
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         let mut last = 0;
         for number in 0..3 {
             cluster.stop_async(number).await;
@@ -35,14 +35,14 @@ fn a_cluster_goes_on_without_a_member_and_with_it_again() {
             last = header.revision;
             cluster.restart_async(number).await;
         }
-        while heard.last() != Some(&last) {
+        while received.last() != Some(&last) {
             let response = watcher.next().await.expect("a response").expect("events");
-            heard.extend(
+            received.extend(
                 response.events.iter().filter_map(|event| Some(event.kv.as_ref()?.mod_revision)),
             );
         }
         let all = client.get("k").await.expect("get").kvs.remove(0);
-        assert!(heard.iter().copied().eq(all.create_revision..=last), "{heard:?}");
+        assert!(received.iter().copied().eq(all.create_revision..=last), "{received:?}");
         let mut members = Vec::new();
         eventually(async || {
             let header = client.get("k").serializable().await.expect("get").header;
@@ -164,12 +164,12 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
     // Frames: length, type and flags, stream, and payload.
     const GOES_AWAY_BEFORE_IT: &[u8] = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\0\0\0\0\0";
     const GOES_AWAY_AFTER_IT: &[u8] = b"\0\0\x08\x07\0\0\0\0\0\0\0\0\x01\0\0\0\0";
-    const REFUSED: &[u8] = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\x07";
+    const REJECTED: &[u8] = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\x07";
     const INTERNAL_ERROR: &[u8] = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\x02";
     const CANCELED: &[u8] = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\x08";
     let table = [
         (GOES_AWAY_BEFORE_IT, None),
-        (REFUSED, None),
+        (REJECTED, None),
         (GOES_AWAY_AFTER_IT, Some(Code::Unavailable)),
         (INTERNAL_ERROR, Some(Code::Internal)),
         (CANCELED, Some(Code::Canceled)),
@@ -240,7 +240,7 @@ fn a_member_that_stops_in_good_order_loses_no_write() {
 }
 
 #[test]
-fn a_server_that_is_silent_is_given_up() {
+fn a_server_that_is_unresponsive_is_disconnected() {
     run(async {
         let often = |config: server::Config| server::Config {
             keepalive_min_time: Duration::from_millis(1),
@@ -297,11 +297,11 @@ fn a_non_grpc_server_is_reported() {
 async fn endpoints_come_from(cluster: &Cluster) {
     let client = connect_to(cluster, 0).await;
     eventually(async || client.sync().await.ok()).await;
-    let mut found = client.endpoints();
-    found.sort();
+    let mut actual = client.endpoints();
+    actual.sort();
     let mut expected = cluster.endpoints();
     expected.sort();
-    assert_eq!(found, expected);
+    assert_eq!(actual, expected);
     let config = Config::new([cluster.endpoint(0)]);
     let config = config.auto_sync_interval(Duration::from_millis(5)).reject_old_cluster();
     let client = Client::connect(config).await.expect("a client");
@@ -310,7 +310,7 @@ async fn endpoints_come_from(cluster: &Cluster) {
 }
 
 #[test]
-fn a_leaderless_member_refuses_calls_that_require_a_leader() {
+fn a_leaderless_member_rejects_calls_that_require_a_leader() {
     run(async {
         let restless = |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
         let mut cluster = start_with(3, restless).await;

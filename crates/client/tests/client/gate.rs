@@ -40,11 +40,11 @@ pub(crate) struct State {
     pub(crate) is_on: bool,
     pub(crate) password: &'static str,
     /// The error for calls with an old token.
-    pub(crate) refusal: Error,
+    pub(crate) rejection: Error,
     /// The number of authentication attempts.
     pub(crate) logins: usize,
     /// The number of rejected RPCs.
-    pub(crate) refused: usize,
+    pub(crate) rejected: usize,
     /// The number of the token that is valid.
     token: usize,
 }
@@ -60,9 +60,9 @@ impl State {
             _ if !self.is_on => Ok(()),
             None => Err(Error::UserEmpty),
             Some(token) if token == format!("token.{}", self.token) => Ok(()),
-            Some(_) => Err(self.refusal),
+            Some(_) => Err(self.rejection),
         };
-        self.refused += usize::from(result.is_err());
+        self.rejected += usize::from(result.is_err());
         result
     }
 
@@ -84,9 +84,9 @@ impl Gate {
         let state = State {
             is_on: true,
             password: "secret",
-            refusal: Error::InvalidAuthToken,
+            rejection: Error::InvalidAuthToken,
             logins: 0,
-            refused: 0,
+            rejected: 0,
             token: 0,
         };
         let shared = Arc::new(Shared { state: Mutex::new(state), revision: watch::Sender::new(1) });
@@ -118,7 +118,7 @@ struct Call {
     path: String,
     token: Option<String>,
     body: Vec<u8>,
-    has_begun: bool,
+    has_started: bool,
     /// The last revision that a watcher has received; `None` for other calls.
     seen: Option<i64>,
 }
@@ -175,7 +175,7 @@ impl Connection {
         }
         for stream in ready {
             while let Some(message) = self.next_message(stream) {
-                self.answer(stream, message);
+                self.respond(stream, message);
             }
         }
     }
@@ -186,7 +186,7 @@ impl Connection {
         (body.len() >= 5 + length).then(|| body.drain(..5 + length).skip(5).collect())
     }
 
-    fn answer(&mut self, stream: StreamId, message: Bytes) {
+    fn respond(&mut self, stream: StreamId, message: Bytes) {
         let shared = Arc::clone(&self.shared);
         let call = &self.calls[&stream];
         let mut state = shared.state.lock().expect("a state");
@@ -199,7 +199,7 @@ impl Connection {
                 let request = AuthenticateRequest::decode(message).expect("a request");
                 match state.log_in(&request) {
                     Ok(token) => self.end(stream, &AuthenticateResponse { header, token }),
-                    Err(error) => self.refuse(stream, error),
+                    Err(error) => self.reject(stream, error),
                 }
             }
             "Watch" => {
@@ -207,20 +207,20 @@ impl Connection {
                 let Some(RequestUnion::CreateRequest(request)) = request.request_union else {
                     return;
                 };
-                let refusal = state.check(token.as_deref()).err();
-                let reason = refusal.map(|error| {
+                let rejection = state.check(token.as_deref()).err();
+                let reason = rejection.map(|error| {
                     format!("rpc error: code = {} desc = {}", error.code(), error.message())
                 });
                 let response = WatchResponse {
                     header,
-                    watch_id: refusal.map_or(0, |_| -1),
+                    watch_id: rejection.map_or(0, |_| -1),
                     created: true,
-                    canceled: refusal.is_some(),
+                    canceled: rejection.is_some(),
                     cancel_reason: reason.unwrap_or_default(),
                     ..WatchResponse::default()
                 };
-                self.say(stream, &response);
-                if refusal.is_none() {
+                self.send_message(stream, &response);
+                if rejection.is_none() {
                     let call = self.calls.get_mut(&stream).expect("a call");
                     call.seen = Some(match request.start_revision {
                         0 => *shared.revision.borrow(),
@@ -233,17 +233,17 @@ impl Connection {
                 let request = LeaseKeepAliveRequest::decode(message).expect("a request");
                 match state.check(token.as_deref()) {
                     Ok(()) => {
-                        let answer = LeaseKeepAliveResponse { header, id: request.id, ttl: 60 };
-                        self.say(stream, &answer);
+                        let reply = LeaseKeepAliveResponse { header, id: request.id, ttl: 60 };
+                        self.send_message(stream, &reply);
                     }
-                    Err(error) => self.refuse(stream, error),
+                    Err(error) => self.reject(stream, error),
                 }
             }
             _ => match state.check(token.as_deref()) {
                 // All other responses also have the header as their first field, so this one can
                 // replace them.
                 Ok(()) => self.end(stream, &AuthenticateResponse { header, token: String::new() }),
-                Err(error) => self.refuse(stream, error),
+                Err(error) => self.reject(stream, error),
             },
         }
     }
@@ -261,14 +261,17 @@ impl Connection {
         }
         for (stream, event) in news {
             let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
-            self.say(stream, &WatchResponse { header, events: vec![event], ..Default::default() });
+            self.send_message(
+                stream,
+                &WatchResponse { header, events: vec![event], ..Default::default() },
+            );
         }
     }
 
     /// Sends a message. The response headers are sent before the first one.
-    fn say(&mut self, stream: StreamId, message: &impl Message) {
+    fn send_message(&mut self, stream: StreamId, message: &impl Message) {
         let call = self.calls.get_mut(&stream).expect("a call");
-        if !std::mem::replace(&mut call.has_begun, true) {
+        if !std::mem::replace(&mut call.has_started, true) {
             let kind = [Field::indexed("content-type", b"application/grpc")];
             self.http2.send_headers(stream, 200, &kind, false);
         }
@@ -278,12 +281,12 @@ impl Connection {
     }
 
     fn end(&mut self, stream: StreamId, message: &impl Message) {
-        self.say(stream, message);
+        self.send_message(stream, message);
         self.http2.send_trailers(stream, &[Field::indexed("grpc-status", b"0")]);
         self.calls.remove(&stream);
     }
 
-    fn refuse(&mut self, stream: StreamId, error: Error) {
+    fn reject(&mut self, stream: StreamId, error: Error) {
         let code = (error.code() as u32).to_string();
         let text = error.message();
         let status = [
@@ -291,7 +294,7 @@ impl Connection {
             Field::literal("grpc-message", text.as_bytes()),
         ];
         let call = self.calls.remove(&stream).expect("a call");
-        if call.has_begun {
+        if call.has_started {
             self.http2.send_trailers(stream, &status);
         } else {
             let kind = Field::indexed("content-type", b"application/grpc");

@@ -48,14 +48,14 @@ fn header<'r>(request: &'r str, name: &str) -> Option<&'r str> {
 
 /// Reads one request and gives the next response. After the last response, the connection stays
 /// open and silent.
-async fn answer<S: AsyncRead + AsyncWrite + Unpin>(mut socket: S, script: Arc<Script>) {
+async fn respond<S: AsyncRead + AsyncWrite + Unpin>(mut socket: S, script: Arc<Script>) {
     let mut request = String::new();
-    let is_whole = |request: &str| {
+    let is_complete = |request: &str| {
         request.split_once("\r\n\r\n").is_some_and(|(head, body)| {
             header(head, "content-length").unwrap_or("0") == body.len().to_string()
         })
     };
-    while !is_whole(&request) {
+    while !is_complete(&request) {
         let Ok(byte) = socket.read_u8().await else { return };
         request.push(char::from(byte.to_ascii_lowercase()));
     }
@@ -71,7 +71,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(mut socket: S, script: Arc<Sc
 
 async fn serve(responses: &[&str]) -> (Listener, Arc<Script>) {
     let script = Script::new(responses);
-    (Listener::start(&script, answer::<TcpStream>).await, script)
+    (Listener::start(&script, respond::<TcpStream>).await, script)
 }
 
 /// A client whose own endpoint is the gate.
@@ -80,14 +80,14 @@ async fn client(gate: &Gate, change: impl FnOnce(Config) -> Config) -> Client {
 }
 
 #[test]
-fn pages_of_a_member_are_read_whatever_their_status() {
+fn http_endpoints_of_a_member_are_read_whatever_their_status() {
     run(async {
         let (cluster, client) = alone().await;
         let endpoint = cluster.endpoint(0);
-        let own = client.clone();
+        let cloned = client.clone();
         let to = endpoint.clone();
         // The future can be moved to a task.
-        let metrics = tokio::spawn(async move { own.http(&to, "/metrics", None).await });
+        let metrics = tokio::spawn(async move { cloned.http(&to, "/metrics", None).await });
         let metrics = metrics.await.expect("a task").expect("a page");
         assert_eq!(metrics.status, 200);
         assert!(String::from_utf8_lossy(&metrics.body).contains("etcd_server_has_leader"));
@@ -120,7 +120,7 @@ fn a_body_makes_a_post_and_every_framing_is_read() {
 }
 
 #[test]
-fn a_401_causes_one_login_and_one_more_request() {
+fn a_401_causes_one_authentication_and_one_more_request() {
     run(async {
         let (server, script) = serve(&[UNAUTHORIZED, OK, UNAUTHORIZED, UNAUTHORIZED, OK]).await;
         let gate = Gate::new().await;
@@ -158,8 +158,8 @@ fn broken_huge_and_missing_responses_are_errors() {
             let error = client.http(&server.endpoint, "/", Some("{}")).await.expect_err("broken");
             assert!(matches!(error, Error::Http(_)) && error.may_have_taken_effect(), "{error}");
         }
-        let silent = client.with_timeout(SHORT).http(&server.endpoint, "/", None).await;
-        assert!(matches!(silent, Err(Error::DeadlineExceeded { .. })), "{silent:?}");
+        let unresponsive = client.with_timeout(SHORT).http(&server.endpoint, "/", None).await;
+        assert!(matches!(unresponsive, Err(Error::DeadlineExceeded { .. })), "{unresponsive:?}");
     });
 }
 
@@ -189,7 +189,7 @@ fn unix_sockets_are_used_and_a_missing_one_is_unreachable() {
         assert!(matches!(error, Error::Unreachable { .. }) && !error.may_have_taken_effect());
         let listener = UnixListener::bind(path).expect("a socket");
         let server = async {
-            answer(listener.accept().await.expect("a client").0, Script::new(&[OK])).await
+            respond(listener.accept().await.expect("a client").0, Script::new(&[OK])).await
         };
         let ((), response) = tokio::join!(server, client.http(&endpoint, "/", None));
         assert_eq!(response.expect("a page").body, "ok");
@@ -222,7 +222,7 @@ fn tls_offers_http_1_and_presents_the_certificate() {
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 if let Ok(socket) = Box::pin(acceptor.accept(socket)).await {
-                    answer(socket, Script::new(&[OK])).await;
+                    respond(socket, Script::new(&[OK])).await;
                 }
             }
         });

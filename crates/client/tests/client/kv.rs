@@ -8,8 +8,8 @@ use client::{
 use crate::support::{config_for, connect, run, start, with_member};
 
 /// The keys in a response, in the same order.
-fn keys(answer: &client::GetResponse) -> String {
-    let keys = answer.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned());
+fn keys(response: &client::GetResponse) -> String {
+    let keys = response.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned());
     keys.collect::<Vec<_>>().join(" ")
 }
 
@@ -45,8 +45,8 @@ fn puts_and_their_options() {
                 "NotFound: etcdserver: requested lease not found",
             ),
         ];
-        for (found, expected) in table {
-            assert_eq!(found, expected);
+        for (actual, expected) in table {
+            assert_eq!(actual, expected);
         }
     });
 }
@@ -110,8 +110,8 @@ fn deletions_return_previous_values() {
             client.put(key, "v").await.expect("put");
         }
         assert_eq!(client.delete("none").await.expect("delete").deleted, 0);
-        let answer = client.delete("b/").prefix().prev_kv().await.expect("delete");
-        assert_eq!((answer.deleted, answer.prev_kvs.len()), (2, 2));
+        let response = client.delete("b/").prefix().prev_kv().await.expect("delete");
+        assert_eq!((response.deleted, response.prev_kvs.len()), (2, 2));
         assert_eq!(client.delete("a").range("b").await.expect("delete").deleted, 1);
         assert_eq!(client.delete("").from_key().await.expect("delete").deleted, 1);
     });
@@ -133,12 +133,12 @@ fn transactions_have_all_kinds_of_conditions_and_operations() {
             Compare::version("k", Comparison::Greater, 0).range("l"),
         ];
         for condition in hold {
-            let answer = client.txn().when(condition.clone()).await.expect("txn");
-            assert!(answer.succeeded, "{condition:?}");
+            let response = client.txn().when(condition.clone()).await.expect("txn");
+            assert!(response.succeeded, "{condition:?}");
         }
         // All conditions are checked before any operation is executed.
         let inner = Txn::new().when(Compare::version("new", Comparison::Equal, 0));
-        let answer = client
+        let response = client
             .txn()
             .when(Compare::version("new", Comparison::Equal, 0))
             .then(Put::new("new", "1"))
@@ -148,8 +148,8 @@ fn transactions_have_all_kinds_of_conditions_and_operations() {
             .otherwise(Op::from(Get::new("never")))
             .await
             .expect("txn");
-        assert!(answer.succeeded);
-        let kinds = answer.responses.iter().map(|op| {
+        assert!(response.succeeded);
+        let kinds = response.responses.iter().map(|op| {
             use api::etcdserverpb::response_op::Response;
             match op.response.as_ref().expect("one") {
                 Response::ResponseRange(range) => format!("range {}", keys(range)),
@@ -174,14 +174,14 @@ fn a_large_range_comes_in_parts() {
         }
         let mut stream = client.get("k").prefix().stream().await.expect("a stream");
         let mut parts = 0;
-        let mut found = 0;
+        let mut actual = 0;
         let mut count = 0;
         while let Some(part) = stream.next().await.expect("a part") {
             parts += 1;
-            found += part.kvs.len();
+            actual += part.kvs.len();
             count += part.count;
         }
-        assert_eq!((found, count), (12, 12));
+        assert_eq!((actual, count), (12, 12));
         assert!(parts > 1, "it came in one part");
         let sorted = client.get("k").last_by(SortTarget::Mod).stream().await;
         let error = match sorted {
@@ -226,13 +226,13 @@ fn a_namespace_behaves_like_the_whole_key_space() {
             "app/one/k app/other outside"
         );
         assert_eq!(keys(&inside.get("").prefix().await.expect("get")), "k");
-        let held = inside.lease_time_to_live(lease, true).await.expect("lease").keys;
-        assert_eq!(held, ["k"]);
+        let attached = inside.lease_time_to_live(lease, true).await.expect("lease").keys;
+        assert_eq!(attached, ["k"]);
         let txn = inside.txn().when(Compare::value("k", Comparison::Equal, "1"));
         let txn = txn.then(Get::new("").from_key()).then(Put::new("k", "2").prev_kv());
-        let answer = format!("{:?}", txn.await.expect("txn"));
-        assert!(answer.contains("key: b\"k\""), "{answer}");
-        assert!(!answer.contains("app/"), "{answer}");
+        let response = format!("{:?}", txn.await.expect("txn"));
+        assert!(response.contains("key: b\"k\""), "{response}");
+        assert!(!response.contains("app/"), "{response}");
         let gone = inside.delete("").from_key().prev_kv().await.expect("delete");
         assert_eq!((gone.deleted, &*gone.prev_kvs[0].key), (1, &b"k"[..]));
         let mut stream = inside.get("").prefix().stream().await.expect("a stream");
@@ -243,19 +243,19 @@ fn a_namespace_behaves_like_the_whole_key_space() {
 }
 
 #[test]
-fn a_configuration_that_cannot_work_is_refused() {
+fn a_configuration_that_cannot_work_is_rejected() {
     run(async {
-        let refuse = async |config: Config| failure(Client::connect(config).await);
+        let reject = async |config: Config| failure(Client::connect(config).await);
         assert_eq!(
-            refuse(Config::new(Vec::<String>::new())).await,
+            reject(Config::new(Vec::<String>::new())).await,
             "InvalidArgument: etcdclient: no available endpoints"
         );
         assert_eq!(
-            refuse(Config::new(["unixs:"])).await,
+            reject(Config::new(["unixs:"])).await,
             "InvalidArgument: endpoint unixs:: no path to a socket"
         );
         assert_eq!(
-            refuse(Config::new(["127.0.0.1:1"]).send_bytes_max(2).receive_bytes_max(1)).await,
+            reject(Config::new(["127.0.0.1:1"]).send_bytes_max(2).receive_bytes_max(1)).await,
             "InvalidArgument: gRPC message recv limit (1 bytes) must be greater than send limit (2 \
              bytes)"
         );

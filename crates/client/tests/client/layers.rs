@@ -15,7 +15,7 @@ async fn value(leasing: &Leasing, key: &str) -> String {
 }
 
 /// Reads a key until there is a lease on it.
-async fn own(leasing: &Leasing, client: &Client, key: &str) {
+async fn acquire_lease(leasing: &Leasing, client: &Client, key: &str) {
     eventually(async || {
         leasing.get(key).await.expect("get");
         let lease = client.get(format!("leases/{key}")).await.expect("get");
@@ -25,12 +25,12 @@ async fn own(leasing: &Leasing, client: &Client, key: &str) {
 }
 
 #[test]
-fn a_key_with_a_lease_is_read_without_asking() {
+fn a_key_with_a_lease_is_read_without_an_rpc() {
     run(async {
         let (mut cluster, client) = alone().await;
         let leasing = Leasing::new(&client, "leases/");
         leasing.put("k", "1").await.expect("put");
-        own(&leasing, &client, "k").await;
+        acquire_lease(&leasing, &client, "k").await;
         let changed = leasing.put("k", "2").prev_kv().await.expect("put");
         assert_eq!(changed.prev_kv.expect("was there").value, "1");
         assert_eq!(value(&leasing, "k").await, "2");
@@ -68,14 +68,14 @@ fn no_read_is_older_than_a_write_elsewhere() {
         }
         // Transactions and deletions of ranges also ask for leases back.
         client.put("d", "1").await.expect("put");
-        own(&two, &client, "d").await;
+        acquire_lease(&two, &client, "d").await;
         assert_eq!(one.delete("c").range("e").await.expect("delete").deleted, 1);
         assert_eq!(value(&two, "d").await, "");
-        own(&two, &client, "t").await;
+        acquire_lease(&two, &client, "t").await;
         let condition = Compare::version("t", Comparison::Equal, 0);
         let txn = one.txn().when(condition).then(Put::new("t", "txn")).then(Get::new("t"));
-        let answer = txn.await.expect("txn");
-        assert!(answer.succeeded && answer.responses.len() == 2, "{answer:?}");
+        let response = txn.await.expect("txn");
+        assert!(response.succeeded && response.responses.len() == 2, "{response:?}");
         assert_eq!(value(&two, "t").await, "txn");
         // Both clients write at the same time.
         let writes = async |leasing: &Leasing, name: &str| {
@@ -97,18 +97,18 @@ fn ordered_reads_never_return_an_older_revision() {
         let cluster = start(3).await;
         let client = connect(&cluster).await;
         let ordered = client.with_ordering();
-        let mut shown = 0;
+        let mut highest_seen = 0;
         for number in 0..30 {
             client.put("k", number.to_string()).await.expect("put");
             let header = ordered.get("k").serializable().await.expect("get").header;
             let revision = header.expect("a header").revision;
-            assert!(revision >= shown, "{revision} after {shown}");
-            shown = revision;
+            assert!(revision >= highest_seen, "{revision} after {highest_seen}");
+            highest_seen = revision;
         }
         // If the only member is older than what was already returned, there is no valid response.
         let newest = client.put("k", "newest").await.expect("put").header.expect("a header");
-        let told = ordered.get("k").await.expect("get").header.expect("a header");
-        assert_eq!(told.revision, newest.revision);
+        let reported = ordered.get("k").await.expect("get").header.expect("a header");
+        assert_eq!(reported.revision, newest.revision);
         let old = start(1).await;
         ordered.set_endpoints([old.endpoint(0)]).expect("endpoints");
         let error = ordered.get("k").serializable().await.expect_err("nobody is new enough");
@@ -151,15 +151,15 @@ fn a_mirror_gets_everything_once() {
         }
         assert_eq!(keys, KEYS);
         let mut updates = syncer.sync_updates().await.expect("a watcher");
-        let mut heard = String::new();
-        while heard.lines().count() < 2 {
+        let mut received = String::new();
+        while received.lines().count() < 2 {
             for event in updates.next().await.expect("updates").expect("updates").events {
                 let key = event.kv.as_ref().expect("a key").key.clone();
-                writeln!(heard, "{:?} {}", event.r#type(), String::from_utf8_lossy(&key))
+                writeln!(received, "{:?} {}", event.r#type(), String::from_utf8_lossy(&key))
                     .expect("a string");
             }
         }
-        assert_eq!(heard, "Put k/9999\nDelete k/0000\n");
+        assert_eq!(received, "Put k/9999\nDelete k/0000\n");
         let mut all = Syncer::new(&client, "").sync_base().await.expect("a base");
         assert_eq!(all.next().await.expect("a part").expect("a part").count, KEYS as i64 + 1);
     });

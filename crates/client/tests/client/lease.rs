@@ -17,8 +17,8 @@ fn leases_come_and_go() {
         all.sort_unstable();
         assert_eq!(all, [0x77, other]);
         client.put("k", "v").lease(0x77).await.expect("put");
-        let told = client.lease_time_to_live(0x77, true).await.expect("lease");
-        assert_eq!((told.granted_ttl, &*told.keys[0]), (60, &b"k"[..]));
+        let reported = client.lease_time_to_live(0x77, true).await.expect("lease");
+        assert_eq!((reported.granted_ttl, &*reported.keys[0]), (60, &b"k"[..]));
         client.lease_revoke(0x77).await.expect("revoke");
         assert_eq!(client.get("k").await.expect("get").count, 0);
         assert_eq!(client.lease_time_to_live(0x77, false).await.expect("lease").ttl, -1);
@@ -41,7 +41,7 @@ fn a_lease_is_renewed_until_it_is_let_go() {
             unless_expired(client.lease_revoke(lease).await)?;
             loop {
                 match second.next().await.expect("an end") {
-                    Ok(renewal) => assert_eq!(renewal.ttl, 2),
+                    Ok(keep_alive_response) => assert_eq!(keep_alive_response.ttl, 2),
                     Err(error) if error.is(EtcdError::LeaseNotFound) => break,
                     Err(error) => return unless_expired(Err(error)),
                 }
@@ -56,18 +56,18 @@ fn a_lease_is_renewed_until_it_is_let_go() {
 }
 
 #[test]
-fn renewals_come_after_a_third_and_survive_a_break() {
+fn keep_alives_come_after_a_third_and_survive_a_break() {
     run(async {
         let (cluster, direct) = alone().await;
         let (wire, client) = Wire::with_client(&cluster).await;
         let attempt = async || {
             // The shortest TTL that the server grants if its election timeout is one second.
             let lease = client.lease_grant(2).await.expect("grant");
-            let mut renewals = client.lease_keep_alive(lease.id);
-            unless_expired(renewals.next().await.expect("a renewal"))?;
+            let mut keep_alives = client.lease_keep_alive(lease.id);
+            unless_expired(keep_alives.next().await.expect("a renewal"))?;
             wire.cut();
             for _ in 0..2 {
-                unless_expired(renewals.next().await.expect("a renewal"))?;
+                unless_expired(keep_alives.next().await.expect("a renewal"))?;
             }
             (direct.lease_time_to_live(lease.id, false).await.expect("lease").ttl > 0).then_some(())
         };
@@ -76,18 +76,18 @@ fn renewals_come_after_a_third_and_survive_a_break() {
 }
 
 #[test]
-fn renewals_move_away_from_an_endpoint_that_hangs() {
+fn keep_alives_move_away_from_an_endpoint_that_hangs() {
     run(async {
         let (cluster, direct) = alone().await;
         let attempt = async || {
             let wire = Wire::to(cluster.address(0)).await;
             let client = Client::connect(Config::new([wire.endpoint()])).await.expect("a client");
             let lease = direct.lease_grant(4).await.expect("grant");
-            let mut renewals = client.lease_keep_alive(lease.id);
-            unless_expired(renewals.next().await.expect("a renewal"))?;
+            let mut keep_alives = client.lease_keep_alive(lease.id);
+            unless_expired(keep_alives.next().await.expect("a renewal"))?;
             wire.mute(true);
             client.set_endpoints([wire.endpoint(), cluster.endpoint(0)]).expect("endpoints");
-            unless_expired(renewals.next().await.expect("a renewal"))
+            unless_expired(keep_alives.next().await.expect("a renewal"))
         };
         eventually(attempt).await;
     });

@@ -41,7 +41,7 @@ fn every_call_respects_its_timeout() {
 }
 
 #[test]
-fn a_write_without_an_answer_may_have_happened() {
+fn a_write_without_a_response_may_have_happened() {
     run(async {
         let (cluster, direct) = alone().await;
         let (wire, client) = Wire::with_client(&cluster).await;
@@ -58,7 +58,7 @@ fn a_write_without_an_answer_may_have_happened() {
 }
 
 #[test]
-fn the_reason_of_attempts_that_failed_is_told() {
+fn the_reason_of_attempts_that_failed_is_reported() {
     run(async {
         let restless = |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
         let mut cluster = start_with(3, restless).await;
@@ -118,24 +118,25 @@ fn a_client_that_never_found_a_server_says_what_to_do() {
         client.session().await.map(drop).expect_err("nothing listens");
         // An application that wants to wait longer sets a timeout.
         let patient = client.with_timeout(Duration::from_secs(3600)).get("k").into_future();
-        let patience = tokio::time::timeout(Duration::from_secs(1800), patient).await;
-        assert!(patience.is_err());
+        let outcome = tokio::time::timeout(Duration::from_secs(1800), patient).await;
+        assert!(outcome.is_err());
     });
 }
 
 #[test]
-fn answers_within_a_transaction_have_types() {
+fn responses_within_a_transaction_have_types() {
     with_member(async |client| {
-        let answer = client.txn().then(Put::new("a", "1")).then(Get::new("a")).await.expect("txn");
-        let response: &client::ResponseOp = &answer.responses[1];
-        let Some(client::response_op::Response::ResponseRange(found)) = &response.response else {
+        let reply = client.txn().then(Put::new("a", "1")).then(Get::new("a")).await.expect("txn");
+        let response: &client::ResponseOp = &reply.responses[1];
+        let Some(client::response_op::Response::ResponseRange(actual)) = &response.response else {
             panic!("{response:?}");
         };
-        assert_eq!(found.kvs[0].value, "1");
-        let answers = answer.responses.into_iter().map(OpResponse::try_from);
-        let answers: Vec<OpResponse> = answers.map(|it| it.expect("an answer")).collect();
+        assert_eq!(actual.kvs[0].value, "1");
+        let responses = reply.responses.into_iter().map(OpResponse::try_from);
+        let responses: Vec<OpResponse> =
+            responses.map(|converted| converted.expect("an answer")).collect();
         assert!(
-            matches!(&answers[..], [OpResponse::Put(_), OpResponse::Get(found)] if found.count == 1)
+            matches!(&responses[..], [OpResponse::Put(_), OpResponse::Get(actual)] if actual.count == 1)
         );
     });
 }

@@ -1,11 +1,11 @@
 //! Tests of the client against members in the same process.
 
+mod cancellation;
 mod concurrency;
 mod connect_errors;
 mod examples;
 mod failover;
 mod gate;
-mod given_up;
 mod http;
 mod kv;
 mod layers;

@@ -26,8 +26,8 @@ fn members_are_listed_and_changed() {
         let error = client.member_promote(learner.id).await.expect_err("it is behind");
         assert!(error.is(EtcdError::LearnerNotReady), "{error}");
         client.member_update(learner.id, ["http://127.0.0.1:2"]).await.expect("update");
-        let left = client.member_remove(learner.id).await.expect("remove").members;
-        assert_eq!(left, members);
+        let remaining = client.member_remove(learner.id).await.expect("remove").members;
+        assert_eq!(remaining, members);
         let error = client.member_remove(learner.id).await.expect_err("gone");
         assert!(error.is(EtcdError::MemberNotFound), "{error}");
         let status = client.status(&cluster.endpoint(0)).await.expect("status");
@@ -83,11 +83,11 @@ async fn hand_over(cluster: &Cluster, client: &Client) {
     let at_leader = Client::connect(at_leader).await.expect("a client");
     at_leader.move_leader(next.id).await.expect("move");
     // The old leader may learn of the change before the new one shows it.
-    let shown = eventually(async || {
-        let shown = at_leader.status(&next.client_urls[0]).await.expect("status").leader;
-        (shown != 0 && shown != leader.id).then_some(shown)
+    let leader_id = eventually(async || {
+        let leader_id = at_leader.status(&next.client_urls[0]).await.expect("status").leader;
+        (leader_id != 0 && leader_id != leader.id).then_some(leader_id)
     });
-    assert_eq!(shown.await, next.id);
+    assert_eq!(leader_id.await, next.id);
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn a_snapshot_is_whole_or_nothing() {
         let (cluster, client) = alone().await;
         client.put("k", vec![0; 1 << 20]).await.expect("put");
         let path = cluster.scratch.join("saved.db");
-        let mut heard = Vec::new();
-        let saved = client.snapshot_save(&path, |progress| heard.push(progress)).await;
+        let mut received = Vec::new();
+        let saved = client.snapshot_save(&path, |progress| received.push(progress)).await;
         let saved = saved.expect("a snapshot");
         assert_eq!(saved.version, "3.7.0");
         let bytes = fs::read(&path).expect("a file");
@@ -105,9 +105,9 @@ fn a_snapshot_is_whole_or_nothing() {
         let (database, trailer) = bytes.split_at(bytes.len() - 32);
         assert_eq!(*Sha256::digest(database), *trailer);
         assert_eq!(fs::metadata(&path).expect("a file").permissions().mode() & 0o777, 0o600);
-        let last = heard.last().expect("progress");
+        let last = received.last().expect("progress");
         assert_eq!((last.received_bytes, last.total_bytes), (saved.size_bytes, saved.size_bytes));
-        assert!(heard.is_sorted_by_key(|progress| progress.received_bytes));
+        assert!(received.is_sorted_by_key(|progress| progress.received_bytes));
         assert!(!cluster.scratch.join("saved.db.part").exists());
 
         // The snapshot must exceed the client's window, or all of it could arrive before the cut.
@@ -163,8 +163,8 @@ fn users_do_what_their_roles_permit() {
         assert!(error.is(EtcdError::AuthFailed), "{error}");
         assert!(ann.change_user("ann", "second").await.expect("a login"));
         root.put("color/sky", "red").await.expect("put");
-        let heard = watcher.next().await.expect("a response").expect("an event");
-        assert_eq!(heard.events.len(), 1);
+        let received = watcher.next().await.expect("a response").expect("an event");
+        assert_eq!(received.events.len(), 1);
 
         root.role_revoke_permission("reader", keys).await.expect("a revocation");
         let denied = ann.get("color/sky").await.expect_err("nothing is left");
@@ -176,7 +176,7 @@ fn users_do_what_their_roles_permit() {
 }
 
 #[test]
-fn a_client_with_tls_asks_members_only_with_tls() {
+fn a_client_with_tls_queries_members_only_with_tls() {
     run(async {
         let urls = ["http://a:1", "https://a:2", "unix://a:3"];
         let member = client::cluster::Member {

@@ -81,7 +81,7 @@ impl Drop for Front {
 }
 
 /// Returns the reason why a client can't use this endpoint, and checks its cause.
-async fn refusal(endpoint: &str, tls: Option<Tls>, cause: TlsFailure) -> String {
+async fn rejection(endpoint: &str, tls: Option<Tls>, cause: TlsFailure) -> String {
     let config = quick(Config::new([endpoint])).tls(tls.unwrap_or_default());
     let client =
         Client::connect(config.first_connection_timeout(Duration::MAX)).await.expect("a client");
@@ -119,8 +119,8 @@ fn calls_watches_and_streams_go_over_tls() {
             let mut watcher = client.watch("k").await.expect("a watcher");
             let value = vec![b'v'; 1 << 20];
             client.put("k", value.clone()).await.expect("put");
-            let heard = watcher.next().await.expect("a response").expect("an event");
-            assert_eq!(heard.events[0].kv.as_ref().expect("a key").value, value);
+            let received = watcher.next().await.expect("a response").expect("an event");
+            assert_eq!(received.events[0].kv.as_ref().expect("a key").value, value);
             assert_eq!(client.get("k").await.expect("get").kvs[0].value, value);
             client.status(&front.endpoint()).await.expect("status");
         }
@@ -144,19 +144,19 @@ fn certificates_come_from_memory_and_keys_are_never_shown() {
         let trusted = write(scratch, &authority.pem);
         let front = Front::new(server, Some(trusted.clone()), cluster.address(0)).await;
         let (cert, key) = authority.sign(&params("ann", &[]));
-        let own = Tls::new().certificate_pem(cert.clone(), key.clone());
-        let in_memory = own.clone().authorities_pem(authority.pem.clone());
+        let from_memory = Tls::new().certificate_pem(cert.clone(), key.clone());
+        let in_memory = from_memory.clone().authorities_pem(authority.pem.clone());
         // The last setting counts, whether it is a file or not.
-        let mixed = own.authorities_pem("nonsense").authorities(trusted);
+        let mixed = from_memory.authorities_pem("nonsense").authorities(trusted);
         let key_line = key.lines().nth(1).expect("a line of the key");
         let key_numbers = format!("{:?}", key_line.as_bytes());
         for tls in [in_memory, mixed] {
             let config = Config::new([front.endpoint()]).tls(tls);
             let client = Client::connect(config.clone()).await.expect("a client");
             client.put("k", "v").await.expect("put");
-            let shown = format!("{config:?} {client:?}");
-            assert!(!shown.contains(key_line));
-            assert!(!shown.contains(key_numbers.trim_matches(['[', ']'])));
+            let debug_output = format!("{config:?} {client:?}");
+            assert!(!debug_output.contains(key_line));
+            assert!(!debug_output.contains(key_numbers.trim_matches(['[', ']'])));
         }
 
         let (_, other_key) = authority.sign(&params("bob", &[]));
@@ -200,7 +200,7 @@ fn a_socket_speaks_tls_under_the_name_of_its_file() {
 }
 
 #[test]
-fn a_refusal_names_its_cause() {
+fn a_rejection_names_its_cause() {
     run(async {
         let cluster = start(1).await;
         let authority = Authority::new("CA");
@@ -211,24 +211,24 @@ fn a_refusal_names_its_cause() {
         let good = sign(scratch, &authority, &["127.0.0.1"]);
         let front = |server, clients| Front::new(server, clients, target.clone());
 
-        let plain = front(good.clone(), None).await;
+        let plaintext = front(good.clone(), None).await;
         let stranger = write(scratch, &Authority::new("another CA").pem);
         let stranger = Some(Tls::new().authorities(&stranger));
-        let reason = refusal(&plain.endpoint(), stranger, TlsFailure::UnknownAuthority).await;
+        let reason = rejection(&plaintext.endpoint(), stranger, TlsFailure::UnknownAuthority).await;
         assert!(reason.contains("x509: certificate signed by unknown authority"), "{reason}");
         assert!(reason.contains("CA bundle"), "{reason}");
 
-        let reason = misunderstanding(&format!("http://{}", plain.address), None).await;
+        let reason = misunderstanding(&format!("http://{}", plaintext.address), None).await;
         assert!(reason.contains("perhaps since it wants TLS"), "{reason}");
         let reason = misunderstanding(&format!("https://{target}"), tls()).await;
         assert!(reason.contains("authentication handshake failed"), "{reason}");
 
         let other = front(sign(scratch, &authority, &["example.org"]), None).await;
-        let reason = refusal(&other.endpoint(), tls(), TlsFailure::WrongHost).await;
+        let reason = rejection(&other.endpoint(), tls(), TlsFailure::WrongHost).await;
         assert!(reason.contains("doesn't contain any IP SANs"), "{reason}");
         assert!(reason.ends_with("a name of the server that is in its certificate"), "{reason}");
         let misnamed = tls().map(|tls| tls.server_name("example.net"));
-        let reason = refusal(&other.endpoint(), misnamed, TlsFailure::WrongHost).await;
+        let reason = rejection(&other.endpoint(), misnamed, TlsFailure::WrongHost).await;
         assert!(reason.ends_with("a name of the server that is in its certificate"), "{reason}");
         let named = tls().map(|tls| tls.server_name("example.org"));
         let config = Config::new([other.endpoint()]).tls(named.expect("it was given"));
@@ -238,17 +238,17 @@ fn a_refusal_names_its_cause() {
         old.not_before = date_time_ymd(2001, 1, 1);
         old.not_after = date_time_ymd(2002, 1, 1);
         let old = front(write_pair(scratch, authority.sign(&old)), None).await;
-        let reason = refusal(&old.endpoint(), tls(), TlsFailure::Expired).await;
+        let reason = rejection(&old.endpoint(), tls(), TlsFailure::Expired).await;
         assert!(reason.contains("certificate has expired or is not yet valid"), "{reason}");
         let careless = Config::new([old.endpoint()]).tls(Tls::new().skip_verification());
         Client::connect(careless).await.expect("a client").get("k").await.expect("get");
 
         let closed = front(good, Some(trusted.clone())).await;
-        let reason = refusal(&closed.endpoint(), tls(), TlsFailure::CertificateRequired).await;
+        let reason = rejection(&closed.endpoint(), tls(), TlsFailure::CertificateRequired).await;
         assert!(reason.contains("certificate required"), "{reason}");
         let (cert, key) = sign(scratch, &Authority::new("another CA"), &["ann"]);
         let unknown = tls().map(|tls| tls.certificate(cert, key));
-        let reason = refusal(&closed.endpoint(), unknown, TlsFailure::Alert).await;
+        let reason = rejection(&closed.endpoint(), unknown, TlsFailure::Alert).await;
         assert!(reason.ends_with("its log says why"), "{reason}");
     });
 }

@@ -59,7 +59,7 @@ fn merged_watchers_get_each_event_once_across_reconnects() {
 }
 
 #[test]
-fn watches_and_renewals_end_after_their_error() {
+fn watches_and_keep_alives_end_after_their_error() {
     with_member(async |client| {
         client.put("k", "old").await.expect("put");
         let header = client.put("k", "new").await.expect("put").header.expect("a header");
@@ -96,7 +96,7 @@ fn an_observer_without_a_session_follows_the_leaders_across_reconnects() {
 }
 
 #[test]
-fn a_stream_that_is_not_polled_does_not_block_logins() {
+fn a_stream_that_is_not_polled_does_not_block_authentication() {
     run(async {
         let (cluster, root) = alone().await;
         let config = Config::new(cluster.endpoints()).user("root", "secret");

@@ -26,18 +26,18 @@ async fn many(client: &Client) -> Vec<client::Result<()>> {
 }
 
 #[test]
-fn many_calls_with_an_old_token_cause_one_login() {
+fn many_calls_with_an_old_token_cause_one_authentication() {
     run(async {
         let gate = Gate::new().await;
         let client = Client::connect(config(&gate)).await.expect("a client");
-        for refusal in [EtcdError::InvalidAuthToken, EtcdError::AuthOldRevision] {
-            gate.state().refusal = refusal;
+        for rejection in [EtcdError::InvalidAuthToken, EtcdError::AuthOldRevision] {
+            gate.state().rejection = rejection;
             gate.state().expire();
             let before = gate.state().logins;
             assert!(many(&client).await.iter().all(Result::is_ok));
-            assert_eq!(gate.state().logins, before + 1, "{refusal}");
+            assert_eq!(gate.state().logins, before + 1, "{rejection}");
         }
-        assert_eq!(gate.state().refused, 100);
+        assert_eq!(gate.state().rejected, 100);
     });
 }
 
@@ -93,13 +93,13 @@ fn watchers_go_on_with_another_token() {
         gate.cut();
         gate.change();
         for watcher in [&mut first, &mut second] {
-            let mut heard = Vec::new();
-            while heard.len() < 2 {
+            let mut received = Vec::new();
+            while received.len() < 2 {
                 let response = watcher.next().await.expect("a response").expect("events");
                 let kvs = response.events.into_iter().filter_map(|event| event.kv);
-                heard.extend(kvs.map(|kv| kv.mod_revision));
+                received.extend(kvs.map(|kv| kv.mod_revision));
             }
-            assert_eq!(heard, [2, 3]);
+            assert_eq!(received, [2, 3]);
         }
     });
 }
@@ -113,13 +113,13 @@ fn leases_are_renewed_with_another_token() {
         gate.state().expire();
         client.lease_keep_alive_once(7).await.expect("a renewal");
         gate.state().expire();
-        let mut renewals = client.lease_keep_alive(7);
-        renewals.next().await.expect("a renewal").expect("a renewal");
+        let mut keep_alives = client.lease_keep_alive(7);
+        keep_alives.next().await.expect("a renewal").expect("a renewal");
         gate.state().expire();
         gate.cut();
         let mut more = client.lease_keep_alive(8);
         more.next().await.expect("a renewal").expect("a renewal");
-        renewals.next().await.expect("a renewal").expect("a renewal");
+        keep_alives.next().await.expect("a renewal").expect("a renewal");
     });
 }
 
@@ -127,8 +127,8 @@ fn leases_are_renewed_with_another_token() {
 fn a_token_that_the_user_gave_is_not_replaced() {
     run(async {
         let gate = Gate::new().await;
-        let given = Config::new([gate.endpoint()]).token("token.0");
-        let client = Client::connect(given).await.expect("a client");
+        let with_token = Config::new([gate.endpoint()]).token("token.0");
+        let client = Client::connect(with_token).await.expect("a client");
         client.get("k").await.expect("get");
         gate.state().expire();
         let error = client.get("k").await.expect_err("an old token");
@@ -145,9 +145,15 @@ fn secrets_are_not_shown() {
         assert!(!format!("{config:?}").contains("secret"), "{config:?}");
         let client = Client::connect(config).await.expect("a client");
         // Requests in progress are not printed, either.
-        let login = client.authenticate("ann", "secret");
-        let (shown, _) = tokio::join!(async { format!("{client:#?}") }, login);
-        assert!(!shown.contains("secret") && !shown.contains("token."), "{shown}");
-        assert!(!shown.contains(&format!("{:?}", b"secret").replace(['[', ']'], "")), "{shown}");
+        let authentication = client.authenticate("ann", "secret");
+        let (debug_output, _) = tokio::join!(async { format!("{client:#?}") }, authentication);
+        assert!(
+            !debug_output.contains("secret") && !debug_output.contains("token."),
+            "{debug_output}"
+        );
+        assert!(
+            !debug_output.contains(&format!("{:?}", b"secret").replace(['[', ']'], "")),
+            "{debug_output}"
+        );
     });
 }

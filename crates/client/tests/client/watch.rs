@@ -24,7 +24,7 @@ async fn events(watcher: &mut Watcher) -> String {
 }
 
 #[test]
-fn watchers_hear_what_they_asked_for() {
+fn watchers_get_what_they_requested() {
     with_member(async |client| {
         client.put("a", "0").await.expect("put");
         let mut one = client.watch("a").prev_kv().await.expect("a watcher");
@@ -44,11 +44,11 @@ fn watchers_hear_what_they_asked_for() {
         client.put("b/2", "y").await.expect("put");
         assert_eq!(events(&mut one).await, "a=1<a=0");
         assert_eq!(events(&mut created).await, "a=1");
-        let mut heard = events(&mut past).await;
-        if heard == "a=0" {
-            heard = format!("a=0 {}", events(&mut past).await);
+        let mut received = events(&mut past).await;
+        if received == "a=0" {
+            received = format!("a=0 {}", events(&mut past).await);
         }
-        assert_eq!(heard, "a=0 a=1");
+        assert_eq!(received, "a=0 a=1");
         assert_eq!(events(&mut prefix).await, "b/1=x");
         assert_eq!(events(&mut prefix).await, "b/2=y");
         assert_eq!(events(&mut behind).await, "b/1!");
@@ -82,12 +82,12 @@ fn nothing_is_lost_or_repeated_when_connections_break() {
         put_and_cut(&direct, &wire, PUTS).await;
         direct.put("end", "").await.expect("put");
         for watcher in &mut watchers {
-            let mut heard = Vec::new();
-            while heard.len() < PUTS {
+            let mut received = Vec::new();
+            while received.len() < PUTS {
                 let response = watcher.next().await.expect("a response").expect("events");
-                heard.extend(response.events.into_iter().map(|event| event.kv.expect("a key")));
+                received.extend(response.events.into_iter().map(|event| event.kv.expect("a key")));
             }
-            let values: Vec<usize> = heard
+            let values: Vec<usize> = received
                 .iter()
                 .map(|kv| String::from_utf8_lossy(&kv.value).parse().expect("a number"))
                 .collect();
@@ -118,7 +118,7 @@ fn compacted_revisions_cannot_be_watched() {
 }
 
 #[test]
-fn progress_is_told_when_it_is_asked_for() {
+fn progress_is_reported_when_it_is_requested() {
     with_member(async |client| {
         let mut watcher = client.watch("k").await.expect("a watcher");
         let header = client.put("other", "v").await.expect("put").header.expect("a header");

@@ -1,4 +1,4 @@
-use super::{lease_name, unique};
+use super::{lease_name, unique_key};
 
 #[test]
 fn leases_are_named_as_in_go() {
@@ -8,6 +8,6 @@ fn leases_are_named_as_in_go() {
 
 #[test]
 fn no_two_keys_are_the_same() {
-    let keys: std::collections::BTreeSet<_> = (0..1000).map(|_| unique("a")).collect();
+    let keys: std::collections::BTreeSet<_> = (0..1000).map(|_| unique_key("a")).collect();
     assert_eq!(keys.len(), 1000);
 }

@@ -1,7 +1,7 @@
 use std::collections::VecDeque;
 
 use super::{
-    Command, Deadline, Duration, LeaseKeepAliveResponse, Leases, Listener, assumed_ttl, pause,
+    Command, Deadline, Duration, LeaseKeepAliveResponse, Leases, Listener, assumed_ttl, back_off,
     uptime,
 };
 use crate::error::Error;
@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 #[test]
 fn a_lease_ends_while_the_machine_is_suspended() {
-    let (responses, mut renewals) = mpsc::channel(1);
+    let (responses, mut keep_alives) = mpsc::channel(1);
     let (end, mut ends) = mpsc::unbounded_channel();
     let deadline = Deadline::first(Duration::from_secs(60));
     let listener = Listener { responses, end, requires_leader: false, deadline: deadline.clone() };
@@ -19,26 +19,26 @@ fn a_lease_ends_while_the_machine_is_suspended() {
     leases.add(Command { id: 7, listener }, now);
     assert_eq!(leases.due(now, true), [7]);
     leases.remove_ended(now + Duration::from_secs(59));
-    let answer = LeaseKeepAliveResponse { id: 7, ttl: 90, ..LeaseKeepAliveResponse::default() };
-    leases.handle_response(answer, now);
-    assert_eq!(renewals.try_recv().expect("a renewal").ttl, 90);
-    assert!(!deadline.is_over());
+    let response = LeaseKeepAliveResponse { id: 7, ttl: 90, ..LeaseKeepAliveResponse::default() };
+    leases.handle_response(response, now);
+    assert_eq!(keep_alives.try_recv().expect("a renewal").ttl, 90);
+    assert!(!deadline.has_passed());
     leases.remove_ended(now + Duration::from_secs(89));
     assert!(ends.try_recv().is_err());
     // The TTL of a response that was read late counts from the request.
     assert_eq!(leases.due(now + Duration::from_secs(30), true), [7]);
-    leases.handle_response(answer, now + Duration::from_secs(125));
+    leases.handle_response(response, now + Duration::from_secs(125));
     assert!(ends.try_recv().is_err());
     leases.remove_ended(now + Duration::from_secs(125));
     assert!(matches!(ends.try_recv(), Ok(Error::KeepAliveHalted)));
     // The application sees that the lease has expired even if the task does nothing.
     deadline.set(now);
-    assert!(deadline.is_over());
+    assert!(deadline.has_passed());
 }
 
 #[test]
 fn requests_do_not_pile_up_while_the_stream_opens() {
-    let (responses, _renewals) = mpsc::channel(1);
+    let (responses, _keep_alives) = mpsc::channel(1);
     let (end, _ends) = mpsc::unbounded_channel();
     let deadline = Deadline::first(Duration::from_secs(60));
     let listener = Listener { responses, end, requires_leader: false, deadline };
@@ -53,30 +53,30 @@ fn requests_do_not_pile_up_while_the_stream_opens() {
 }
 
 #[test]
-fn a_denied_renewal_does_not_affect_other_leases() {
+fn a_denied_keep_alive_does_not_affect_other_leases() {
     let mut leases = Leases::default();
     let now = uptime();
     let mut ends = [1, 2, 3].map(|id| {
-        let (responses, renewals) = mpsc::channel(1);
+        let (responses, keep_alives) = mpsc::channel(1);
         let (end, ends) = mpsc::unbounded_channel();
         let deadline = Deadline::first(Duration::from_secs(60));
         let listener = Listener { responses, end, requires_leader: false, deadline };
         leases.add(Command { id, listener }, now);
-        (ends, renewals)
+        (ends, keep_alives)
     });
     assert_eq!(leases.due(now, true), [1, 2, 3]);
     leases.handle_response(LeaseKeepAliveResponse { id: 1, ttl: 60, ..Default::default() }, now);
     leases.handle_permission_denied(&PermissionDenied.into());
     leases.on_reopen(now);
     assert_eq!(leases.due(now, true), [1, 3]);
-    let told = ends.each_mut().map(|(ends, _)| ends.try_recv().is_ok());
-    assert_eq!(told, [false, true, false]);
+    let notified = ends.each_mut().map(|(ends, _)| ends.try_recv().is_ok());
+    assert_eq!(notified, [false, true, false]);
 }
 
-/// Keeps a lease of five seconds alive for a minute, at a server that answers the requests of the
-/// first `served`. Returns when the lease has ended.
+/// Keeps a lease of five seconds alive for a minute, at a server that responds to the requests of
+/// the first `served`. Returns when the lease has ended.
 fn end_of_lease(assumed: Duration, round_trip: Duration, served: Duration) -> Option<Duration> {
-    let (responses, _renewals) = mpsc::channel(1);
+    let (responses, _keep_alives) = mpsc::channel(1);
     let (end, mut ends) = mpsc::unbounded_channel();
     let deadline = Deadline::first(assumed);
     let start = deadline.get() - assumed;
@@ -115,8 +115,8 @@ fn the_dial_timeout_is_the_time_for_the_first_response_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_expires_during_the_pause_between_streams() {
-    let (responses, _renewals) = mpsc::channel(1);
+async fn a_lease_expires_during_the_backoff_between_streams() {
+    let (responses, _keep_alives) = mpsc::channel(1);
     let (end, mut ends) = mpsc::unbounded_channel();
     let deadline = Deadline::first(Duration::ZERO);
     let listener = Listener { responses, end, requires_leader: false, deadline };
@@ -124,7 +124,7 @@ async fn a_lease_expires_during_the_pause_between_streams() {
     leases.add(Command { id: 7, listener }, uptime());
     tokio::select! {
         biased;
-        () = pause(&mut leases) => panic!("the pause has ended first"),
+        () = back_off(&mut leases) => panic!("the pause has ended first"),
         end = ends.recv() => assert!(matches!(end, Some(Error::KeepAliveHalted))),
     }
 }

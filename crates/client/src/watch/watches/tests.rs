@@ -17,33 +17,33 @@ struct SimulatedStream {
     watches: Watches,
     queues: Vec<Arc<Queue>>,
     log: String,
-    /// The requests to create a watcher that [`SimulatedStream::serve`] has not answered.
-    unanswered: Vec<WatchCreateRequest>,
+    /// The requests to create a watcher that [`SimulatedStream::serve`] has not handled.
+    in_flight: Vec<WatchCreateRequest>,
 }
 
 /// How a server treats an ID in a request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum ChosenId {
-    Taken,
+    Accepted,
     Ignored,
-    Refused,
+    Rejected,
     /// The test fails.
     Unexpected,
 }
 
 impl SimulatedStream {
     /// Responds to all requests, those of each round trip in reverse order. The key `denied` is
-    /// refused. Other watchers get an event at their start revision. Returns the number of round
+    /// rejected. Other watchers get an event at their start revision. Returns the number of round
     /// trips.
     fn serve(&mut self, first_id: i64, chosen: ChosenId) -> usize {
-        let mut own_ids = first_id..;
+        let mut server_ids = first_id..;
         let mut round_trips = 0;
-        while !self.unanswered.is_empty() {
+        while !self.in_flight.is_empty() {
             round_trips += 1;
-            for request in std::mem::take(&mut self.unanswered).into_iter().rev() {
+            for request in std::mem::take(&mut self.in_flight).into_iter().rev() {
                 let treatment = if request.watch_id == 0 { ChosenId::Ignored } else { chosen };
                 assert_ne!(treatment, ChosenId::Unexpected);
-                if treatment == ChosenId::Refused || request.key == "denied" {
+                if treatment == ChosenId::Rejected || request.key == "denied" {
                     self.response(WatchResponse {
                         created: true,
                         canceled: true,
@@ -52,8 +52,8 @@ impl SimulatedStream {
                     continue;
                 }
                 let id = match treatment {
-                    ChosenId::Taken => request.watch_id,
-                    _ => own_ids.next().expect("an id"),
+                    ChosenId::Accepted => request.watch_id,
+                    _ => server_ids.next().expect("an id"),
                 };
                 self.created(id, 1);
                 self.events(id, false, &[request.start_revision]);
@@ -80,7 +80,7 @@ impl SimulatedStream {
             let text = match request.request_union.expect("a request") {
                 RequestUnion::CreateRequest(create) => {
                     let key = String::from_utf8_lossy(&create.key).into_owned();
-                    self.unanswered.push(create.clone());
+                    self.in_flight.push(create.clone());
                     format!("create {key} from {}", create.start_revision)
                 }
                 RequestUnion::CancelRequest(cancel) => format!("cancel {}", cancel.watch_id),
@@ -91,8 +91,8 @@ impl SimulatedStream {
     }
 
     fn response(&mut self, response: WatchResponse) {
-        let wants_login = |error: &Error| error.is(api::Error::InvalidAuthToken);
-        if let Err(error) = self.watches.handle_response(response, wants_login) {
+        let should_refresh_token = |error: &Error| error.is(api::Error::InvalidAuthToken);
+        if let Err(error) = self.watches.handle_response(response, should_refresh_token) {
             writeln!(self.log, "again: {error}").expect("a string");
         }
         self.requests();
@@ -305,11 +305,11 @@ fn a_slow_watcher_is_suspended_and_resumed() {
         }],
         ..response(0, mod_revision)
     };
-    let no_login = |_: &Error| false;
-    simulated.watches.handle_response(large(2), no_login).expect("taken");
+    let never_refresh = |_: &Error| false;
+    simulated.watches.handle_response(large(2), never_refresh).expect("taken");
     simulated.requests();
     simulated.expect("create a from 1");
-    simulated.watches.handle_response(large(3), no_login).expect("taken");
+    simulated.watches.handle_response(large(3), never_refresh).expect("taken");
     simulated.requests();
     simulated.expect("cancel 0");
     // A new stream does not bring a paused watcher back.
@@ -334,11 +334,11 @@ fn each_watcher_gets_its_own_events_from_every_kind_of_server() {
     }
     // Each stream may lead to another kind of server.
     let servers = [
-        ("etcd", 0, ChosenId::Taken, 3),
+        ("etcd", 0, ChosenId::Accepted, 3),
         ("kine", 1, ChosenId::Unexpected, 100),
         ("etcd's proxy", 0, ChosenId::Ignored, 100),
-        ("one that counts like etcd and refuses like kine", 0, ChosenId::Refused, 101),
-        ("etcd again", 0, ChosenId::Taken, 3),
+        ("one that counts like etcd and refuses like kine", 0, ChosenId::Rejected, 101),
+        ("etcd again", 0, ChosenId::Accepted, 3),
     ];
     for (stream, (name, first_id, chosen, round_trips)) in servers.into_iter().enumerate() {
         assert_eq!(simulated.serve(first_id, chosen), round_trips, "{name}");
@@ -366,7 +366,7 @@ fn a_denied_watcher_does_not_cost_the_others_a_round_trip_each() {
     for number in 0..100 {
         simulated.watch(if number == 1 { "denied" } else { "a" }, 1);
     }
-    assert_eq!(simulated.serve(0, ChosenId::Taken), 5);
+    assert_eq!(simulated.serve(0, ChosenId::Accepted), 5);
     assert_eq!(simulated.log.matches(": [1]").count(), 99);
     assert!(simulated.log.contains("  1: etcdserver: watch canceled"), "{}", simulated.log);
 }
@@ -381,7 +381,7 @@ fn a_watcher_that_was_created_without_a_revision_does_not_replay_the_history() {
 }
 
 #[test]
-fn a_refusal_ends_the_right_watcher_even_if_it_overtakes_other_responses() {
+fn a_rejection_ends_the_right_watcher_even_if_it_overtakes_other_responses() {
     let mut simulated = SimulatedStream::default();
     for key in ["a", "a", "b", "c", "d"] {
         simulated.watch(key, 1);
@@ -391,8 +391,8 @@ fn a_refusal_ends_the_right_watcher_even_if_it_overtakes_other_responses() {
     simulated.created(2, 10);
     simulated.expect("create b from 1\ncreate c from 1\ncreate d from 1");
     let cancel_reason = "etcdserver: permission denied".to_owned();
-    let refusal = WatchResponse { created: true, canceled: true, ..response(-1, 10) };
-    simulated.response(WatchResponse { cancel_reason, ..refusal });
+    let rejection = WatchResponse { created: true, canceled: true, ..response(-1, 10) };
+    simulated.response(WatchResponse { cancel_reason, ..rejection });
     simulated.watch("e", 1);
     simulated.created(3, 10);
     simulated.expect("");

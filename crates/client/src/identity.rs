@@ -20,7 +20,7 @@ const AUTHENTICATE: Method = Method::idempotent("/etcdserverpb.Auth/Authenticate
 
 /// How long a token counts as fresh. With an older one, the client re-authenticates before it opens
 /// a stream.
-const FRESH: Duration = Duration::from_secs(1);
+const TOKEN_FRESH_FOR: Duration = Duration::from_secs(1);
 
 /// The credentials that the user has configured.
 #[derive(Clone, Debug)]
@@ -33,24 +33,24 @@ pub(crate) enum Credentials {
 #[derive(Debug)]
 pub(crate) struct Identity {
     /// Calls read it on any thread; the lock is held only briefly.
-    known: Mutex<Known>,
+    state: Mutex<AuthState>,
     /// Locked during authentication, so that there is only one at a time.
-    login: tokio::sync::Mutex<LastLogin>,
+    last_auth: tokio::sync::Mutex<LastAuth>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct AuthState {
     credentials: Option<Credentials>,
     token: Option<Secret>,
     /// When the token was obtained; `None` if the next stream needs a new one.
-    since: Option<Instant>,
+    issued_at: Option<Instant>,
     /// The number of authentication attempts that have started.
-    logins: u64,
+    auth_attempts: u64,
 }
 
 /// The result of the last authentication attempt.
 #[derive(Debug, Default)]
-struct LastLogin {
+struct LastAuth {
     number: u64,
     failure: Option<Error>,
 }
@@ -61,40 +61,40 @@ impl Identity {
             Some(Credentials::Token(token)) => Some(token.clone()),
             _ => None,
         };
-        let known = Known { credentials, token, since: None, logins: 0 };
-        Self { known: Mutex::new(known), login: tokio::sync::Mutex::default() }
+        let state = AuthState { credentials, token, issued_at: None, auth_attempts: 0 };
+        Self { state: Mutex::new(state), last_auth: tokio::sync::Mutex::default() }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, AuthState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The token in use.
     pub(crate) fn token(&self) -> Option<Secret> {
-        self.known().token.clone()
+        self.state().token.clone()
     }
 
     fn set_token(&self, token: Option<Secret>) {
-        let mut known = self.known();
-        known.since = token.is_some().then(Instant::now);
-        known.token = token;
+        let mut state = self.state();
+        state.issued_at = if token.is_some() { Some(Instant::now()) } else { None };
+        state.token = token;
     }
 
     /// Whether an RPC that failed with this error may succeed with a new token. A token that the
     /// user has configured is never replaced.
-    pub(crate) fn wants_login(&self, error: &Error) -> bool {
-        let is_old =
+    pub(crate) fn should_refresh_token(&self, error: &Error) -> bool {
+        let is_stale =
             error.is(api::Error::InvalidAuthToken) || error.is(api::Error::AuthOldRevision);
-        let mut known = self.known();
-        if is_old {
+        let mut state = self.state();
+        if is_stale {
             // Even if the token is fresh, the next stream needs a new one.
-            known.since = None;
+            state.issued_at = None;
         }
-        match &known.credentials {
+        match &state.credentials {
             Some(Credentials::Token(_)) => false,
             // `UserEmpty` means that the RPC had no token, for example because authentication was
             // off when the client authenticated.
-            Some(Credentials::Password { .. }) => is_old || error.is(api::Error::UserEmpty),
+            Some(Credentials::Password { .. }) => is_stale || error.is(api::Error::UserEmpty),
             // A client with a certificate needs no token. The error only says that users or roles
             // have changed during the RPC, so that a retry may succeed.
             None => error.is(api::Error::AuthOldRevision),
@@ -107,43 +107,43 @@ impl Caller {
     ///
     /// # Errors
     /// If authentication fails. The RPC that needed it has then had no effect.
-    pub(crate) async fn log_in(&self, old: Option<&Secret>) -> Result<()> {
+    pub(crate) async fn refresh_token(&self, old: Option<&Secret>) -> Result<()> {
         let identity = self.identity();
-        let asked_after = identity.known().logins;
-        let mut last = identity.login.lock().await;
-        if last.number > asked_after {
+        let attempts_before = identity.state().auth_attempts;
+        let mut last = identity.last_auth.lock().await;
+        if last.number > attempts_before {
             return last.failure.clone().map_or(Ok(()), Err);
         }
         let (number, name, password) = {
-            let mut known = identity.known();
-            let Some(Credentials::Password { name, password }) = &known.credentials else {
+            let mut state = identity.state();
+            let Some(Credentials::Password { name, password }) = &state.credentials else {
                 return Ok(());
             };
-            if known.token.as_ref() != old {
+            if state.token.as_ref() != old {
                 return Ok(());
             }
             let name = name.clone();
             let password = password.clone();
-            known.logins += 1;
-            (known.logins, name, password)
+            state.auth_attempts += 1;
+            (state.auth_attempts, name, password)
         };
         let result = self.authenticate(&name, &password).await;
-        *last = LastLogin { number, failure: result.as_ref().err().cloned() };
+        *last = LastAuth { number, failure: result.as_ref().err().cloned() };
         identity.set_token(result?);
         Ok(())
     }
 
     /// Authenticates before a stream is opened, unless the token is fresh: some servers do not
     /// reject a stream with an old token at once.
-    pub(crate) async fn log_in_for_stream(&self) -> Result<()> {
-        let (token, since) = {
-            let known = self.identity().known();
-            (known.token.clone(), known.since)
+    pub(crate) async fn refresh_token_for_stream(&self) -> Result<()> {
+        let (token, issued_at) = {
+            let state = self.identity().state();
+            (state.token.clone(), state.issued_at)
         };
-        if since.is_some_and(|since| since.elapsed() < FRESH) {
+        if issued_at.is_some_and(|issued_at| issued_at.elapsed() < TOKEN_FRESH_FOR) {
             return Ok(());
         }
-        self.log_in(token.as_ref()).await
+        self.refresh_token(token.as_ref()).await
     }
 
     /// Authenticates as another user, who replaces the current one if that succeeds. Returns
@@ -151,27 +151,27 @@ impl Caller {
     pub(crate) async fn change_user(&self, name: String, password: String) -> Result<bool> {
         let identity = self.identity();
         let password = Secret::from(password);
-        let mut last = identity.login.lock().await;
+        let mut last = identity.last_auth.lock().await;
         let token = self.authenticate(&name, &password).await?;
-        let is_on = token.is_some();
-        identity.known().credentials = Some(Credentials::Password { name, password });
+        let is_auth_enabled = token.is_some();
+        identity.state().credentials = Some(Credentials::Password { name, password });
         identity.set_token(token);
         // If authentication of the previous user failed, that does not concern the new one.
         last.failure = None;
-        Ok(is_on)
+        Ok(is_auth_enabled)
     }
 
     /// Gets a token for a name and a password. Returns `None` if authentication is off.
     async fn authenticate(&self, name: &str, password: &Secret) -> Result<Option<Secret>> {
         let progress = Progress::default();
-        let nobody = Metadata::default();
+        let anonymous = Metadata::default();
         let mut attempt = 0;
         loop {
             let request = AuthenticateRequest {
                 name: name.to_owned(),
                 password: password.reveal().to_owned(),
             };
-            let failure = match self.send(AUTHENTICATE, &nobody, &progress, request).await {
+            let failure = match self.send(AUTHENTICATE, &anonymous, &progress, request).await {
                 Ok(AuthenticateResponse { token, .. }) => return Ok(Some(token.into())),
                 Err(failure) => failure,
             };
@@ -184,7 +184,7 @@ impl Caller {
             if !self.may_retry(AUTHENTICATE, attempt, code, &error) {
                 return Err(error.into_not_sent());
             }
-            self.wait(attempt).await;
+            self.back_off(attempt).await;
         }
     }
 }

@@ -16,12 +16,12 @@ use crate::support::{count, eventually, run, session, with_member};
 
 /// The numbers of scheduler turns after which futures are dropped, so that they are interrupted at
 /// different steps.
-const TURNS: [usize; 10] = [0, 1, 2, 4, 8, 16, 32, 64, 256, 1024];
+const POLL_COUNTS: [usize; 10] = [0, 1, 2, 4, 8, 16, 32, 64, 256, 1024];
 
 /// Runs a future for this number of scheduler turns, and drops it if it isn't ready by then.
-async fn for_turns<T>(turns: usize, work: impl Future<Output = T>) -> Option<T> {
+async fn poll_at_most<T>(polls: usize, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
-    for _ in 0..=turns {
+    for _ in 0..=polls {
         let polled = poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await;
         if let Poll::Ready(result) = polled {
             return Some(result);
@@ -33,8 +33,8 @@ async fn for_turns<T>(turns: usize, work: impl Future<Output = T>) -> Option<T> 
 
 /// Whether a key exists that was created at this revision.
 async fn is_there(client: &Client, key: &[u8], created: i64) -> bool {
-    let is_it = Compare::create_revision(key, Comparison::Equal, created);
-    client.txn().when(is_it).await.expect("txn").succeeded
+    let is_same_key = Compare::create_revision(key, Comparison::Equal, created);
+    client.txn().when(is_same_key).await.expect("txn").succeeded
 }
 
 #[test]
@@ -43,70 +43,70 @@ fn an_election_has_one_leader_after_cancelled_campaigns() {
         let one = session(&client).await;
         let two = session(&client).await;
         let three = session(&client).await;
-        for turns in TURNS {
-            let name = format!("e{turns}");
+        for polls in POLL_COUNTS {
+            let name = format!("e{polls}");
             let mut first = Election::new(&one, &name);
             first.campaign("one").await.expect("campaign");
             let mut second = Election::new(&two, &name);
-            assert!(for_turns(turns, second.campaign("two")).await.is_none());
+            assert!(poll_at_most(polls, second.campaign("two")).await.is_none());
             // Another value with the same session tries, and then the first value again.
             let mut other = Election::new(&two, &name);
-            assert!(for_turns(turns, other.campaign("other")).await.is_none());
+            assert!(poll_at_most(polls, other.campaign("other")).await.is_none());
             let (led, resigned) = tokio::join!(second.campaign("two, again"), first.resign());
             led.expect("campaign");
             resigned.expect("resign");
             let (key, created) = second.lead().expect("it leads");
-            assert!(is_there(&client, key, created).await, "after {turns} turns");
+            assert!(is_there(&client, key, created).await, "after {polls} turns");
             let mut third = Election::new(&three, &name);
-            assert!(for_turns(turns, third.campaign("three")).await.is_none());
+            assert!(poll_at_most(polls, third.campaign("three")).await.is_none());
             assert_eq!(second.leader().await.expect("a leader").value, "two, again");
             // Nothing of the third candidate is left, wherever it was interrupted.
-            assert_eq!(count(&client, &format!("{name}/")).await, 1, "after {turns} turns");
+            assert_eq!(count(&client, &format!("{name}/")).await, 1, "after {polls} turns");
             // A leader that drops a campaign remains the leader.
-            for_turns(turns, second.campaign("two, still")).await;
+            poll_at_most(polls, second.campaign("two, still")).await;
             let (key, created) = second.lead().expect("it leads");
-            assert!(is_there(&client, key, created).await, "after {turns} turns");
-            for_turns(turns, second.resign()).await;
+            assert!(is_there(&client, key, created).await, "after {polls} turns");
+            poll_at_most(polls, second.resign()).await;
             third.campaign("three").await.expect("campaign");
-            assert_eq!(count(&client, &format!("{name}/")).await, 1, "after {turns} turns");
+            assert_eq!(count(&client, &format!("{name}/")).await, 1, "after {polls} turns");
         }
     });
 }
 
 #[test]
-fn a_lock_has_one_holder_after_attempts_that_were_given_up() {
+fn a_lock_has_one_holder_after_attempts_that_were_cancelled() {
     with_member(async |client| {
         let one = session(&client).await;
         let two = session(&client).await;
         let three = session(&client).await;
-        for turns in TURNS {
-            let name = format!("m{turns}");
+        for polls in POLL_COUNTS {
+            let name = format!("m{polls}");
             let mut first = Mutex::new(&one, &name);
             first.lock().await.expect("lock");
             let mut second = Mutex::new(&two, &name);
-            assert!(for_turns(turns, second.lock()).await.is_none());
-            for_turns(turns, Mutex::new(&two, &name).try_lock()).await;
+            assert!(poll_at_most(polls, second.lock()).await.is_none());
+            poll_at_most(polls, Mutex::new(&two, &name).try_lock()).await;
             let (locked, unlocked) = tokio::join!(second.lock(), first.unlock());
             locked.expect("lock");
             unlocked.expect("unlock");
             assert!(client.txn().when(second.is_owner()).await.expect("txn").succeeded);
             let mut third = Mutex::new(&three, &name);
-            assert!(matches!(third.try_lock().await, Err(Error::Locked)), "after {turns} turns");
-            for_turns(turns, second.lock()).await;
+            assert!(matches!(third.try_lock().await, Err(Error::Locked)), "after {polls} turns");
+            poll_at_most(polls, second.lock()).await;
             assert!(client.txn().when(second.is_owner()).await.expect("txn").succeeded);
             // An unlock that was begun is completed before the same session locks again.
-            for_turns(turns, second.unlock()).await;
+            poll_at_most(polls, second.unlock()).await;
             let mut again = Mutex::new(&two, &name);
             again.lock().await.expect("lock");
             assert!(client.txn().when(again.is_owner()).await.expect("txn").succeeded);
             again.unlock().await.expect("unlock");
-            assert_eq!(count(&client, &format!("{name}/")).await, 0, "after {turns} turns");
+            assert_eq!(count(&client, &format!("{name}/")).await, 0, "after {polls} turns");
         }
     });
 }
 
 #[test]
-fn an_attempt_that_is_given_up_takes_nothing_from_others_of_its_session() {
+fn an_attempt_that_is_cancelled_takes_nothing_from_others_of_its_session() {
     with_member(async |client| {
         let one = session(&client).await;
         let two = session(&client).await;
@@ -120,20 +120,20 @@ fn an_attempt_that_is_given_up_takes_nothing_from_others_of_its_session() {
             waits
         });
         eventually(async || (count(&client, "lock/").await == 2).then_some(())).await;
-        for turns in TURNS {
-            assert!(for_turns(turns, Mutex::new(&same, "lock").lock()).await.is_none());
-            for_turns(turns, Mutex::new(&two, "lock").try_lock()).await;
+        for polls in POLL_COUNTS {
+            assert!(poll_at_most(polls, Mutex::new(&same, "lock").lock()).await.is_none());
+            poll_at_most(polls, Mutex::new(&two, "lock").try_lock()).await;
             assert_eq!(count(&client, "lock/").await, 2);
         }
         first.unlock().await.expect("unlock");
-        let held = waiting.await.expect("a task");
-        assert!(client.txn().when(held.is_owner()).await.expect("txn").succeeded);
+        let holder = waiting.await.expect("a task");
+        assert!(client.txn().when(holder.is_owner()).await.expect("txn").succeeded);
         // The session keeps the lock when its `Mutex` is dropped. Interrupted attempts don't change
         // that, either.
-        let is_owner = held.is_owner();
-        drop(held);
-        for turns in TURNS {
-            for_turns(turns, Mutex::new(&two, "lock").lock()).await;
+        let is_owner = holder.is_owner();
+        drop(holder);
+        for polls in POLL_COUNTS {
+            poll_at_most(polls, Mutex::new(&two, "lock").lock()).await;
             assert!(client.txn().when(is_owner.clone()).await.expect("txn").succeeded);
         }
     });
@@ -160,21 +160,21 @@ fn a_lock_that_is_released_twice_is_released_once() {
 fn readers_and_writers_that_give_up_leave_nothing() {
     with_member(async |client| {
         let session = session(&client).await;
-        for turns in TURNS {
+        for polls in POLL_COUNTS {
             let mut reader = RwMutex::new(&session, "rw");
             reader.read_lock().await.expect("read");
             reader.read_lock().await.expect("it reads already");
             let mut writer = RwMutex::new(&session, "rw");
-            assert!(for_turns(turns, writer.lock()).await.is_none());
-            assert_eq!(count(&client, "rw/").await, 1, "after {turns} turns");
+            assert!(poll_at_most(polls, writer.lock()).await.is_none());
+            assert_eq!(count(&client, "rw/").await, 1, "after {polls} turns");
             // A reader that wants to write does not wait for itself.
             reader.lock().await.expect("write");
             reader.read_lock().await.expect("it may do more already");
-            assert!(for_turns(turns, writer.read_lock()).await.is_none());
-            for_turns(turns, reader.unlock()).await;
+            assert!(poll_at_most(polls, writer.read_lock()).await.is_none());
+            poll_at_most(polls, reader.unlock()).await;
             writer.lock().await.expect("write");
             writer.unlock().await.expect("unlock");
-            assert_eq!(count(&client, "rw/").await, 0, "after {turns} turns");
+            assert_eq!(count(&client, "rw/").await, 0, "after {polls} turns");
         }
     });
 }
@@ -182,20 +182,20 @@ fn readers_and_writers_that_give_up_leave_nothing() {
 #[test]
 fn a_participant_counts_once() {
     with_member(async |client| {
-        for turns in TURNS {
-            let name = format!("b{turns}");
+        for polls in POLL_COUNTS {
+            let name = format!("b{polls}");
             let one = session(&client).await;
             let two = session(&client).await;
             let mut first = DoubleBarrier::new(&one, &name, 2);
-            assert!(for_turns(turns, first.enter()).await.is_none());
-            assert!(for_turns(turns, first.enter()).await.is_none(), "it is alone");
+            assert!(poll_at_most(polls, first.enter()).await.is_none());
+            assert!(poll_at_most(polls, first.enter()).await.is_none(), "it is alone");
             let mut second = DoubleBarrier::new(&two, &name, 2);
             let (entered, other) = tokio::join!(first.enter(), second.enter());
             entered.expect("enter");
             other.expect("enter");
-            for_turns(turns, first.leave()).await;
-            let (left, other) = tokio::join!(first.leave(), second.leave());
-            left.expect("leave");
+            poll_at_most(polls, first.leave()).await;
+            let (remaining, other) = tokio::join!(first.leave(), second.leave());
+            remaining.expect("leave");
             other.expect("leave");
             assert_eq!(count(&client, &name).await, 0);
         }
@@ -213,40 +213,40 @@ fn a_queue_loses_nothing_and_keeps_its_order() {
             priorities.enqueue(number.to_string(), 7).await.expect("enqueue");
         }
         let expected: Vec<String> = (0..COUNT).map(|number| number.to_string()).collect();
-        let mut taken = [Vec::new(), Vec::new()];
+        let mut dequeued = [Vec::new(), Vec::new()];
         // Some calls are not dropped, so the test ends however many turns the member takes for a
         // response.
-        for turns in TURNS.into_iter().chain([usize::MAX]).cycle() {
+        for polls in POLL_COUNTS.into_iter().chain([usize::MAX]).cycle() {
             // No item is ever missing: each one is either in the cluster or was taken.
-            let left = count(&client, "queue/").await + count(&client, "priorities/").await;
+            let remaining = count(&client, "queue/").await + count(&client, "priorities/").await;
             assert_eq!(
-                usize::try_from(left).expect("a count"),
-                2 * COUNT - taken[0].len() - taken[1].len()
+                usize::try_from(remaining).expect("a count"),
+                2 * COUNT - dequeued[0].len() - dequeued[1].len()
             );
-            if left == 0 {
+            if remaining == 0 {
                 break;
             }
             // Several calls are dropped without a pause.
-            for turns in [turns, turns / 2] {
-                if taken[0].len() < COUNT
-                    && let Some(value) = for_turns(turns, queue.dequeue()).await
+            for polls in [polls, polls / 2] {
+                if dequeued[0].len() < COUNT
+                    && let Some(value) = poll_at_most(polls, queue.dequeue()).await
                 {
-                    taken[0].push(value.expect("dequeue"));
+                    dequeued[0].push(value.expect("dequeue"));
                 }
-                if taken[1].len() < COUNT
-                    && let Some(value) = for_turns(turns, priorities.dequeue()).await
+                if dequeued[1].len() < COUNT
+                    && let Some(value) = poll_at_most(polls, priorities.dequeue()).await
                 {
-                    taken[1].push(value.expect("dequeue"));
+                    dequeued[1].push(value.expect("dequeue"));
                 }
             }
         }
-        assert_eq!(taken[1], expected);
+        assert_eq!(dequeued[1], expected);
         // An item that no later call took has gone back to the end of the queue, so the order may
         // have changed.
-        taken[0].sort_by_key(|value| {
+        dequeued[0].sort_by_key(|value| {
             String::from_utf8_lossy(value).parse::<usize>().expect("a number")
         });
-        assert_eq!(taken[0], expected);
+        assert_eq!(dequeued[0], expected);
     });
 }
 
@@ -255,24 +255,24 @@ fn a_write_through_leasing_that_is_dropped_leaves_no_old_value() {
     with_member(async |client| {
         let leasing = Leasing::new(&client, "leases/");
         let other = Leasing::new(&client, "leases/");
-        for turns in TURNS {
-            let key = format!("k{turns}");
+        for polls in POLL_COUNTS {
+            let key = format!("k{polls}");
             leasing.put(key.as_str(), "old").await.expect("put");
-            for_turns(turns, leasing.get(key.as_str()).into_future()).await;
+            poll_at_most(polls, leasing.get(key.as_str()).into_future()).await;
             leasing.get(key.as_str()).await.expect("get");
-            for_turns(turns, leasing.put(key.as_str(), "new").into_future()).await;
+            poll_at_most(polls, leasing.put(key.as_str(), "new").into_future()).await;
             // A dropped write may still take effect. This transaction comes after it.
             client.txn().then(Put::new("barrier", "")).await.expect("txn");
             let truth = eventually(async || {
                 let truth = client.get(key.as_str()).await.expect("get").kvs.remove(0);
-                let told = leasing.get(key.as_str()).await.expect("get").kvs.remove(0);
-                (truth.value == told.value).then_some(truth)
+                let reported = leasing.get(key.as_str()).await.expect("get").kvs.remove(0);
+                (truth.value == reported.value).then_some(truth)
             })
             .await;
             assert!(truth.value == "old" || truth.value == "new");
             // If a dropped read has taken a lease, that is given back.
-            let fresh = format!("f{turns}");
-            for_turns(turns, leasing.get(fresh.as_str()).into_future()).await;
+            let fresh = format!("f{polls}");
+            poll_at_most(polls, leasing.get(fresh.as_str()).into_future()).await;
             other.put(fresh.as_str(), "x").await.expect("put");
         }
     });
@@ -297,16 +297,16 @@ fn a_server_that_does_not_read_keeps_no_connection() {
         socket.write_all(&[0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0x40, 0, 0, 0]).await.expect("sent");
         socket.write_all(&[0, 0, 4, 8, 0, 0, 0, 0, 0, 0x40, 0, 0, 0]).await.expect("sent");
         // The requests exceed the socket buffers, so writes eventually block.
-        let mut taken = 0;
+        let mut dequeued = 0;
         loop {
             for _ in 0..1000 {
                 tokio::task::yield_now().await;
             }
             let now = rustix::io::ioctl_fionread(&socket).expect("a socket");
-            if now > 0 && now == taken {
+            if now > 0 && now == dequeued {
                 break;
             }
-            taken = now;
+            dequeued = now;
         }
         calls.shutdown().await;
         drop(client);
