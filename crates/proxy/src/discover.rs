@@ -24,12 +24,12 @@ pub(crate) async fn endpoints(
 ) -> Result<Vec<Endpoint>, String> {
     let Some(domain) = flags::text(input, "discovery-srv") else { return Ok(Vec::new()) };
     // As in etcd, only `resolv.conf` limits the lookup.
-    let found = srv::clients(&domain, &input.text("discovery-srv-name"), Duration::MAX).await;
-    let found = found.map_err(|error| error.to_string())?;
-    let urls = List::new(found.iter().map(Endpoint::url));
+    let discovered = srv::clients(&domain, &input.text("discovery-srv-name"), Duration::MAX).await;
+    let discovered = discovered.map_err(|error| error.to_string())?;
+    let urls = List::new(discovered.iter().map(Endpoint::url));
     info!("srv-server" = domain, endpoints = ?urls, "discovered cluster from SRV");
     if input.bool("insecure-discovery") {
-        return Ok(found);
+        return Ok(discovered);
     }
     let mut options = Options::default();
     options.trusted_ca = flags::text(input, ca_flag).map(Into::into);
@@ -37,7 +37,7 @@ pub(crate) async fn endpoints(
     options.share_pipes_with(pipes);
     let connector = Connector::new(&options, &[]).map_err(|error| error.to_string())?;
     let mut valid = Vec::new();
-    for endpoint in found {
+    for endpoint in discovered {
         match validate(&endpoint, &connector).await {
             Ok(()) => valid.push(endpoint),
             Err(error) => {

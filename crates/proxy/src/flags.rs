@@ -13,8 +13,8 @@ pub(crate) enum Mode {
 }
 
 pub(crate) fn interpret(arguments: &[String]) -> Outcome<Mode> {
-    let words: Vec<Vec<u8>> = arguments.iter().map(|word| word.clone().into_bytes()).collect();
-    PROGRAM.interpret(&words)
+    let args: Vec<Vec<u8>> = arguments.iter().map(|arg| arg.clone().into_bytes()).collect();
+    PROGRAM.interpret(&args)
 }
 
 /// The value of a duration; `None` unless it is positive.

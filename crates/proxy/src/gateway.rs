@@ -21,7 +21,7 @@ use crate::{discover, flags};
 
 /// How long a connection attempt runs before the next member is tried in parallel, as in Happy
 /// Eyeballs.
-const HEAD_START: Duration = Duration::from_secs(2);
+const ATTEMPT_DELAY: Duration = Duration::from_secs(2);
 /// The connect timeout. The kernel gives up earlier.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 /// The DNS timeout for an endpoint at startup.
@@ -41,7 +41,7 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
     let endpoints = List::new(remotes.iter().map(|remote| &remote.address));
     info!(?endpoints, "ready to proxy client requests");
     let remotes = remotes.into_iter().map(Rc::new).collect();
-    let gateway = Rc::new(Gateway { remotes, number: Cell::new(0) });
+    let gateway = Rc::new(Gateway { remotes, pick_count: Cell::new(0) });
     let delay = flags::duration(input, "retry-delay").unwrap_or(RETRY_DELAY_FOR_ZERO);
     spawn_local(Rc::clone(&gateway).retry_inactive(delay));
     spawn_local(async move {
@@ -55,31 +55,39 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
 
 /// The endpoints from DNS, or else those of `--endpoints`.
 async fn remotes(input: &Input) -> Result<Vec<Remote>, String> {
-    let found = discover::endpoints(input, "trusted-ca-file", &tls::Options::default()).await?;
-    let of_record =
-        |it: &srv::Endpoint| Remote::new(it.address(), it.record.priority, it.record.weight);
-    match (found.as_slice(), input.list("endpoints")) {
+    let discovered =
+        discover::endpoints(input, "trusted-ca-file", &tls::Options::default()).await?;
+    let from_srv = |srv_endpoint: &srv::Endpoint| {
+        Remote::new(
+            srv_endpoint.address(),
+            srv_endpoint.record.priority,
+            srv_endpoint.record.weight,
+        )
+    };
+    match (discovered.as_slice(), input.list("endpoints")) {
         ([], []) => Err("no endpoints found".to_owned()),
-        ([], given) => given.iter().map(|endpoint| Remote::parse(endpoint)).collect(),
-        (found, _) => Ok(found.iter().map(of_record).collect()),
+        ([], configured) => configured.iter().map(|endpoint| Remote::parse(endpoint)).collect(),
+        (discovered, _) => Ok(discovered.iter().map(from_srv).collect()),
     }
 }
 
 /// Rejects an endpoint that is the gateway itself, since one client would then use up all
 /// descriptors.
-async fn check_target(endpoint: &str, own: SocketAddr) -> Result<(), String> {
-    let found = dial::resolve(endpoint, LOOKUP_TIMEOUT).await;
-    let found =
-        found.map_err(|error| format!("failed to resolve endpoint host: {endpoint}: {error}"))?;
+async fn check_target(endpoint: &str, listen_address: SocketAddr) -> Result<(), String> {
+    let resolved = dial::resolve(endpoint, LOOKUP_TIMEOUT).await;
+    let resolved = resolved
+        .map_err(|error| format!("failed to resolve endpoint host: {endpoint}: {error}"))?;
     // Only an address of this machine can be bound.
     let is_local = |address: &SocketAddr| std::net::UdpSocket::bind((address.ip(), 0)).is_ok();
-    let is_own = |address: &SocketAddr| {
-        *address == own
-            || address.port() == own.port() && own.ip().is_unspecified() && is_local(address)
+    let is_gateway = |address: &SocketAddr| {
+        *address == listen_address
+            || address.port() == listen_address.port()
+                && listen_address.ip().is_unspecified()
+                && is_local(address)
     };
-    found.into_iter().find(is_own).map_or(Ok(()), |address| {
+    resolved.into_iter().find(is_gateway).map_or(Ok(()), |address| {
         Err(format!(
-            "SRV or endpoint ({endpoint}->{address}) should not resolve to the gateway listen addr ({own})"
+            "SRV or endpoint ({endpoint}->{address}) should not resolve to the gateway listen addr ({listen_address})"
         ))
     })
 }
@@ -91,7 +99,7 @@ struct Remote {
     weight: u16,
     /// Whether the last attempt to connect succeeded.
     is_active: Cell<bool>,
-    /// Whether an attempt has outlasted [`HEAD_START`], and none has ended since.
+    /// Whether an attempt has outlasted [`ATTEMPT_DELAY`], and none has ended since.
     is_slow: Cell<bool>,
 }
 
@@ -111,7 +119,9 @@ impl Remote {
     }
 
     async fn connect(self: Rc<Self>) -> Option<TcpStream> {
-        self.attempt(dial::connect(&self.address, CONNECT_TIMEOUT)).await.map(listen::tuned)
+        self.attempt(dial::connect(&self.address, CONNECT_TIMEOUT))
+            .await
+            .map(listen::configure_socket)
     }
 
     async fn retry(self: Rc<Self>) {
@@ -127,7 +137,7 @@ impl Remote {
     async fn attempt<T>(&self, connecting: impl Future<Output = io::Result<T>>) -> Option<T> {
         let address = self.address.as_str();
         let mut connecting = pin!(connecting);
-        let result = match timeout(HEAD_START, &mut connecting).await {
+        let result = match timeout(ATTEMPT_DELAY, &mut connecting).await {
             Ok(result) => result,
             Err(_) => {
                 self.is_slow.set(true);
@@ -147,7 +157,7 @@ impl Remote {
 struct Gateway {
     remotes: Vec<Rc<Remote>>,
     /// Counts the choices, for round robin.
-    number: Cell<usize>,
+    pick_count: Cell<usize>,
 }
 
 impl Gateway {
@@ -165,13 +175,13 @@ impl Gateway {
         let mut untried = self.remotes.clone();
         let mut attempts = JoinSet::new();
         loop {
-            if let Some(remote) = pick(&untried, self.number.get()).cloned() {
-                self.number.set(self.number.get().wrapping_add(1));
+            if let Some(remote) = pick(&untried, self.pick_count.get()).cloned() {
+                self.pick_count.set(self.pick_count.get().wrapping_add(1));
                 untried.retain(|other| other.address != remote.address);
                 attempts.spawn_local(remote.connect());
             }
-            if let Ok(ended) = timeout(HEAD_START, attempts.join_next()).await
-                && let Ok(Some(member)) = ended?
+            if let Ok(finished) = timeout(ATTEMPT_DELAY, attempts.join_next()).await
+                && let Ok(Some(member)) = finished?
             {
                 // The slower attempts continue in the background, and update the health of their
                 // endpoints.
@@ -198,19 +208,19 @@ impl Gateway {
 ///
 /// DIFF(etcd): if none is active, the inactive ones are tried. etcd rejects clients until
 /// `--retry-delay` has elapsed.
-fn pick<R: Deref<Target = Remote>>(remotes: &[R], number: usize) -> Option<&R> {
+fn pick<R: Deref<Target = Remote>>(remotes: &[R], pick_count: usize) -> Option<&R> {
     let rank = |remote: &R| (!remote.is_active.get(), remote.is_slow.get(), remote.priority);
     let best = remotes.iter().map(rank).min()?;
     let best: Vec<&R> = remotes.iter().filter(|&remote| rank(remote) == best).collect();
     if best.iter().all(|remote| remote.weight == 0) {
-        return Some(best[number % best.len()]);
+        return Some(best[pick_count % best.len()]);
     }
-    let share = |remote: &&R| (u64::from(remote.weight) * WEIGHT_SCALE).max(1);
-    let drawn = fastrand::u64(..best.iter().map(share).sum::<u64>());
+    let scaled_weight = |remote: &&R| (u64::from(remote.weight) * WEIGHT_SCALE).max(1);
+    let random = fastrand::u64(..best.iter().map(scaled_weight).sum::<u64>());
     let mut sum = 0;
     best.into_iter().find(|remote| {
-        sum += share(remote);
-        drawn < sum
+        sum += scaled_weight(remote);
+        random < sum
     })
 }
 
@@ -219,7 +229,9 @@ mod tests {
     use super::*;
 
     fn picks(remotes: &[&Remote], count: usize) -> String {
-        (0..count).filter_map(|number| Some(pick(remotes, number)?.address.as_str())).collect()
+        (0..count)
+            .filter_map(|pick_count| Some(pick(remotes, pick_count)?.address.as_str()))
+            .collect()
     }
 
     #[test]
@@ -234,10 +246,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_endpoint_is_passed_over_only_until_it_answers() {
+    async fn a_slow_endpoint_is_passed_over_only_until_it_responds() {
         let [a, b] = ["a", "b"].map(|name| Remote::new(name.into(), 0, 0));
         let connecting = async {
-            tokio::time::sleep(10 * HEAD_START).await;
+            tokio::time::sleep(10 * ATTEMPT_DELAY).await;
             assert!(a.is_active.get());
             assert_eq!(picks(&[&a, &b], 2), "bb");
             Ok(())

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! client -> port -> connection -> call -> service -+-> kv (cache, leasing) ----+-> members -> client::relay
-//!                       |                          +-> watch (shared feeds) ---+
-//!                       +-> pages                  +-> streams, other calls ---+
+//!                       |                          +-> watch (broadcasts) -----+
+//!                       +-> http_handlers          +-> streams, other calls ---+
 //! ```
 //!
 //! A connection has a task, and so has each RPC. Messages pass through as bytes unless an option
@@ -14,22 +14,22 @@ mod cache;
 mod call;
 mod connection;
 mod exchanges;
+mod http_handlers;
+mod keepalive;
 mod key_range;
 mod kv;
 mod leasing;
 mod members;
 mod memory;
 mod metrics;
-mod outline;
-mod pages;
 mod payload_log;
-mod pings;
 mod port;
 mod registry;
 mod security;
 mod service;
 mod streams;
 mod watch;
+mod write_summary;
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -50,7 +50,7 @@ struct Proxy {
     metrics: Rc<Metrics>,
     memory: Rc<memory::Memory>,
     kv: kv::Kv,
-    hub: Rc<watch::Hub>,
+    watch_ranges: Rc<watch::WatchRanges>,
     snapshots: streams::Snapshots,
     /// `None` if the member list shows the real members.
     registry: Option<Registry>,
@@ -71,14 +71,15 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
     }
     let members = Rc::new(Members::connect(input, member_tls).await?);
     let metrics = Rc::new(Metrics::new());
-    metrics.show_expiry(certificates);
+    metrics.register_expiry(certificates);
     let advertised = flags::text(input, "advertise-client-url");
     let proxy = Rc::new(Proxy {
         kv: kv::Kv::start(input, &members, &metrics),
-        hub: Rc::new(watch::Hub::new(&members, &metrics)),
+        watch_ranges: Rc::new(watch::WatchRanges::new(&members, &metrics)),
         snapshots: streams::Snapshots::new(),
-        registry: advertised.map(|own| Registry::start(members.client(), own, registration)),
-        ping_policy: pings::policy(input),
+        registry: advertised
+            .map(|advertised_url| Registry::start(members.client(), advertised_url, registration)),
+        ping_policy: keepalive::policy(input),
         streams_max: match u32::try_from(input.uint("max-concurrent-streams")) {
             Ok(0) | Err(_) => u32::MAX,
             Ok(max) => max,

@@ -81,6 +81,8 @@ fn run(
     runtime.block_on(async {
         launch(mode, input).await?;
         daemon::systemd::ready();
-        signals::end_signal().await.map_err(|error| format!("cannot wait for signals: {error}"))
+        signals::wait_for_shutdown()
+            .await
+            .map_err(|error| format!("cannot wait for signals: {error}"))
     })
 }

@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
 /// The delay after a failed accept, which usually means that no descriptor is free.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(500);
 /// The idle time before TCP keep-alive probes start.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
@@ -35,10 +35,10 @@ impl Listener {
     pub(crate) async fn accept(&self) -> (TcpStream, SocketAddr) {
         loop {
             match self.socket.accept().await {
-                Ok((socket, remote)) => return (tuned(socket), remote),
+                Ok((socket, remote)) => return (configure_socket(socket), remote),
                 Err(error) => {
                     warn!(%error, "failed to accept a client");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -46,7 +46,7 @@ impl Listener {
 }
 
 /// Turns off Nagle's algorithm and turns on TCP keep-alive.
-pub(crate) fn tuned(socket: TcpStream) -> TcpStream {
+pub(crate) fn configure_socket(socket: TcpStream) -> TcpStream {
     // These only fail on a broken socket, which the first read reports.
     let _ = socket.set_nodelay(true);
     platform::limit_unsent(&socket);

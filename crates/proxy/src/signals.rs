@@ -6,7 +6,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::info;
 
 /// Waits for SIGTERM or SIGINT. Without a handler, PID 1 in a container would ignore them.
-pub(crate) async fn end_signal() -> io::Result<()> {
+pub(crate) async fn wait_for_shutdown() -> io::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let signal = tokio::select! {

@@ -18,10 +18,10 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, Interval};
 
 use super::call::Call;
-use super::exchanges::{Ending, Exchange, Exchanges};
+use super::exchanges::{AbortMode, Exchange, Exchanges};
+use super::keepalive;
 use super::members::Caller;
-use super::pings;
-use super::{Proxy, pages, service};
+use super::{Proxy, http_handlers, service};
 
 const READ_BYTES: usize = 32 << 10;
 const WRITE_SLICES: usize = 32;
@@ -29,25 +29,25 @@ const WRITE_SLICES: usize = 32;
 /// sockets, which may have events for it.
 const ITERATION_BYTES_MAX: usize = 256 << 10;
 
-/// Serves a connection until it ends. `first` is what was read from it already.
+/// Serves a connection until it ends. `initial_bytes` is what was read from it already.
 pub(super) async fn serve(
     proxy: &Rc<Proxy>,
     serves_grpc: bool,
     socket: impl AsyncRead + AsyncWrite + Unpin,
     remote: SocketAddr,
-    first: &[u8],
+    initial_bytes: &[u8],
 ) -> io::Result<()> {
     let exchanges = Rc::new(RefCell::new(Exchanges::new(proxy.streams_max, &proxy.memory)));
-    let key = proxy.memory.join(&exchanges);
-    let opened = Instant::now();
-    let keepalive = Keepalive::new(opened);
-    let timer = pings::timer(&proxy.ping_policy);
+    let key = proxy.memory.register(&exchanges);
+    let opened_at = Instant::now();
+    let keepalive = Keepalive::new(opened_at);
+    let timer = keepalive::timer(&proxy.ping_policy);
     let mut connection =
-        Connection { proxy, serves_grpc, socket, remote, exchanges, opened, keepalive, timer };
-    connection.receive(first);
+        Connection { proxy, serves_grpc, socket, remote, exchanges, opened_at, keepalive, timer };
+    connection.receive(initial_bytes);
     let result = std::future::poll_fn(|context| connection.poll(context)).await;
     connection.exchanges.borrow_mut().cancel_all();
-    proxy.memory.leave(key);
+    proxy.memory.unregister(key);
     result
 }
 
@@ -57,7 +57,7 @@ struct Connection<'a, S> {
     socket: S,
     remote: SocketAddr,
     exchanges: Rc<RefCell<Exchanges>>,
-    opened: Instant,
+    opened_at: Instant,
     keepalive: Keepalive<Instant>,
     timer: Interval,
 }
@@ -123,15 +123,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     fn receive(&mut self, mut input: &[u8]) {
         let now = Instant::now();
         self.keepalive.on_read(now);
-        let now_ms = u64::try_from((now - self.opened).as_millis()).unwrap_or(u64::MAX);
+        let now_ms = u64::try_from((now - self.opened_at).as_millis()).unwrap_or(u64::MAX);
         let mut exchanges = self.exchanges.borrow_mut();
         while let Ok(Some(event)) = exchanges.http2.receive(now_ms, &mut input) {
             match event {
                 Event::Headers { stream, head, end } => {
                     let is_call = self.serves_grpc && !is_plain_http(head);
                     let task = self.spawn(stream, head, is_call);
-                    let ending = if is_call { Ending::Head } else { Ending::Reset };
-                    exchanges.open(stream, task, ending, end);
+                    let abort_mode = if is_call { AbortMode::Head } else { AbortMode::Reset };
+                    exchanges.open(stream, task, abort_mode, end);
                 }
                 Event::Data { stream, data, end } => exchanges.on_data(stream, data, end),
                 Event::Trailers { stream, .. } => exchanges.on_data(stream, &[], true),
@@ -161,8 +161,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             let uri = http::Uri::try_from(headers.path()).unwrap_or_default();
             let task = spawn_local(async move {
                 exchange.writable().await;
-                let page = pages::get(&proxy, &method, uri.path()).await;
-                exchange.send_http_response(page, method == http::Method::HEAD);
+                let response = http_handlers::get(&proxy, &method, uri.path()).await;
+                exchange.send_http_response(response, method == http::Method::HEAD);
             });
             return task.abort_handle();
         }
@@ -173,13 +173,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                     token: token.map(|token| String::from_utf8_lossy(token).into()),
                     requires_leader: head.requires_leader,
                 };
-                let logged_peer = proxy.logs_payloads.then_some(self.remote);
+                let logged_peer = if proxy.logs_payloads { Some(self.remote) } else { None };
                 let call = Call::new(exchange, head, caller, &proxy.metrics, logged_peer);
                 spawn_local(service::serve(proxy, call))
             }
-            Err(refusal) => spawn_local(async move {
+            Err(rejection) => spawn_local(async move {
                 exchange.writable().await;
-                exchange.send_refusal(&refusal);
+                exchange.send_rejection(&rejection);
             }),
         };
         task.abort_handle()

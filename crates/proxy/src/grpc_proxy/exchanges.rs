@@ -38,15 +38,15 @@ const COPY_BYTES_FREE: usize = 16 << 10;
 const STREAM_UNSENT_MAX: usize = 64 << 10;
 /// While an [`Account`] and those before it have this many unsent bytes, its streams get no more
 /// and its new calls wait.
-const UNSENT_PAUSE: usize = 32 << 20;
+const UNSENT_PAUSE_BYTES: usize = 32 << 20;
 /// At this many unsent bytes, read responses are dropped, and the reads are retried later.
-const UNSENT_KEPT: usize = 128 << 20;
+const UNSENT_READS_MAX: usize = 128 << 20;
 /// While a connection has this many unsent bytes besides those of large reads, its other calls fail
 /// when their responses arrive.
 const UNSENT_MAX: usize = 256 << 20;
 
 /// The memory that a read may take while its response begins to arrive. A connection's reads have
-/// at most [`UNSENT_KEPT`] of it.
+/// at most [`UNSENT_READS_MAX`] of it.
 const READ_BYTES: usize = 64 << 10;
 
 /// Why a request that exceeds [`REQUEST_BYTES_MAX`] is rejected.
@@ -65,7 +65,7 @@ pub(super) struct Exchanges {
     has_responded: bool,
     /// Semaphores for retried reads, one for small reads and one for large ones, with one permit
     /// per expected byte.
-    repeats: [Arc<Semaphore>; 2],
+    retried_reads: [Arc<Semaphore>; 2],
     /// Has a permit for each [`READ_BYTES`].
     reads: Arc<Semaphore>,
     /// Has a permit for each byte.
@@ -75,7 +75,7 @@ pub(super) struct Exchanges {
 
 /// How an abort is signalled to the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum AbortMode {
     /// It is not a gRPC call.
     Reset,
     /// The response has not begun.
@@ -83,22 +83,30 @@ pub(super) enum Ending {
     Trailers,
 }
 
+/// The memory that a request holds.
+pub(super) struct RequestUsage {
+    pub(super) stream: StreamId,
+    /// See [`Request::seq`].
+    pub(super) seq: u64,
+    pub(super) bytes: usize,
+}
+
 struct Request {
     task: AbortHandle,
-    ending: Ending,
+    abort_mode: AbortMode,
     /// The part of the body that the task has not taken yet.
     received: BytesMut,
     /// The bytes that the task has taken since `received` was allocated. Their memory lasts as long
     /// as the rest.
-    taken: usize,
+    consumed: usize,
     /// The size of the message that the task is working on.
     in_use: usize,
     /// The sum of the task's [`Charge`]s.
     charged: usize,
     /// A sequence number, assigned when the request began to hold memory.
-    number: u64,
+    seq: u64,
     /// Whether the task has taken a message, which may have reached a member.
-    has_begun: bool,
+    is_dispatched: bool,
     is_complete: bool,
     reader: Option<Waker>,
 }
@@ -117,12 +125,12 @@ impl Request {
         self.in_use = 0;
         let before = self.received.len();
         if let Some(frame) = ReceivedFrame::take(&mut self.received, MESSAGE_MAX)? {
-            self.taken += before - self.received.len();
-            if self.taken > self.received.len() {
+            self.consumed += before - self.received.len();
+            if self.consumed > self.received.len() {
                 self.received = self.received[..].into();
-                self.taken = 0;
+                self.consumed = 0;
             }
-            self.has_begun = true;
+            self.is_dispatched = true;
             return Poll::Ready(Ok(Some(frame)));
         }
         if self.is_complete {
@@ -149,8 +157,8 @@ impl Exchanges {
             blocked: FxHashMap::default(),
             writer: None,
             has_responded: false,
-            repeats: [UNSENT_PAUSE; 2].map(Semaphore::new).map(Arc::new),
-            reads: Arc::new(Semaphore::new(UNSENT_KEPT / READ_BYTES)),
+            retried_reads: [UNSENT_PAUSE_BYTES; 2].map(Semaphore::new).map(Arc::new),
+            reads: Arc::new(Semaphore::new(UNSENT_READS_MAX / READ_BYTES)),
             copies: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
             memory: Rc::clone(memory),
         }
@@ -160,18 +168,18 @@ impl Exchanges {
         &mut self,
         stream: StreamId,
         task: AbortHandle,
-        ending: Ending,
+        abort_mode: AbortMode,
         is_complete: bool,
     ) {
         let request = Request {
             task,
-            ending,
+            abort_mode,
             received: BytesMut::new(),
-            taken: 0,
+            consumed: 0,
             in_use: 0,
             charged: 0,
-            number: 0,
-            has_begun: false,
+            seq: 0,
+            is_dispatched: false,
             is_complete,
             reader: None,
         };
@@ -180,7 +188,7 @@ impl Exchanges {
 
     pub(super) fn on_data(&mut self, stream: StreamId, data: &[u8], end: bool) {
         if !self.has_capacity_for(data.len()) {
-            self.end(stream, TOO_MUCH_MEMORY);
+            self.abort(stream, TOO_MUCH_MEMORY);
             return;
         }
         self.update(stream, |request| {
@@ -201,11 +209,11 @@ impl Exchanges {
         let request = self.requests.get_mut(&stream)?;
         let before = request.bytes();
         if before == 0 {
-            request.number = self.memory.next_number();
+            request.seq = self.memory.next_seq();
         }
         let result = change(request);
         self.request_bytes = self.request_bytes + request.bytes() - before;
-        self.memory.count(before, request.bytes());
+        self.memory.update_total(before, request.bytes());
         Some(result)
     }
 
@@ -213,22 +221,31 @@ impl Exchanges {
         self.request_bytes
     }
 
-    /// The requests that hold memory, each with its number and its bytes.
-    pub(super) fn holders(&self) -> impl Iterator<Item = (StreamId, u64, usize)> {
-        let all = self.requests.iter().map(|(stream, it)| (*stream, it.number, it.bytes()));
-        all.filter(|(_, _, bytes)| *bytes > 0)
+    /// The requests that hold memory.
+    pub(super) fn memory_usage(&self) -> impl Iterator<Item = RequestUsage> {
+        let usages = self.requests.iter().map(|(&stream, request)| RequestUsage {
+            stream,
+            seq: request.seq,
+            bytes: request.bytes(),
+        });
+        usages.filter(|usage| usage.bytes > 0)
     }
 
     /// Aborts a request because requests hold too much memory, and returns its aborted task.
     /// `ResourceExhausted` is only for a request that cannot have taken effect. Others get
     /// `Unavailable`, after which clients do not retry a put.
-    pub(super) fn end(&mut self, stream: StreamId, cause: &'static str) -> Option<AbortHandle> {
+    pub(super) fn abort(&mut self, stream: StreamId, cause: &'static str) -> Option<AbortHandle> {
         let request = self.remove(stream)?;
-        if request.ending == Ending::Reset {
+        if request.abort_mode == AbortMode::Reset {
             self.http2.reset(stream, ErrorCode::ENHANCE_YOUR_CALM);
         } else {
-            let code = if request.has_begun { Code::Unavailable } else { Code::ResourceExhausted };
-            let content_type = (request.ending == Ending::Head).then(|| content_type(false));
+            let code =
+                if request.is_dispatched { Code::Unavailable } else { Code::ResourceExhausted };
+            let content_type = if request.abort_mode == AbortMode::Head {
+                Some(content_type(false))
+            } else {
+                None
+            };
             send_status(&mut self.http2, stream, content_type, &Status::fixed(code, cause));
         }
         self.wake_writer();
@@ -271,13 +288,13 @@ impl Exchanges {
         self.blocked.remove(&stream);
         let request = self.requests.remove(&stream)?;
         self.request_bytes -= request.bytes();
-        self.memory.count(request.bytes(), 0);
+        self.memory.update_total(request.bytes(), 0);
         Some(request)
     }
 }
 
 fn has_capacity(http2: &Server, stream: StreamId) -> bool {
-    let is_below = |account| http2.unsent_up_to(account) < UNSENT_PAUSE;
+    let is_below = |account| http2.unsent_up_to(account) < UNSENT_PAUSE_BYTES;
     http2.unsent(stream) < STREAM_UNSENT_MAX
         && !http2.is_congested()
         && (is_below(Account::Bulk) || is_below(http2.account(stream)))
@@ -290,10 +307,10 @@ fn send_status(
     content_type: Option<Field<'static>>,
     status: &Status,
 ) {
-    let has_begun = content_type.is_none();
+    let has_sent_headers = content_type.is_none();
     let status = StatusFields::new(status);
     let fields: Vec<Field<'_>> = content_type.into_iter().chain(status.fields()).collect();
-    match has_begun {
+    match has_sent_headers {
         true => http2.send_trailers(stream, &fields),
         false => http2.send_headers(stream, 200, &fields, true),
     }
@@ -309,22 +326,22 @@ pub(super) struct Charge<'a> {
 impl Drop for Charge<'_> {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            let Exchange { all, stream, .. } = self.exchange;
-            all.borrow_mut().update(*stream, |request| request.charged -= self.bytes);
+            let Exchange { exchanges, stream, .. } = self.exchange;
+            exchanges.borrow_mut().update(*stream, |request| request.charged -= self.bytes);
         }
     }
 }
 
 /// One request and its response, as its task sees them.
 pub(super) struct Exchange {
-    all: Rc<RefCell<Exchanges>>,
+    exchanges: Rc<RefCell<Exchanges>>,
     stream: StreamId,
     has_sent_headers: Cell<bool>,
 }
 
 impl Exchange {
-    pub(super) fn new(all: &Rc<RefCell<Exchanges>>, stream: StreamId) -> Self {
-        Self { all: Rc::clone(all), stream, has_sent_headers: Cell::new(false) }
+    pub(super) fn new(exchanges: &Rc<RefCell<Exchanges>>, stream: StreamId) -> Self {
+        Self { exchanges: Rc::clone(exchanges), stream, has_sent_headers: Cell::new(false) }
     }
 
     /// Takes the next message of the RPC with these headers; `None` after the last.
@@ -334,14 +351,15 @@ impl Exchange {
         waker: &Waker,
     ) -> Poll<Result<Option<Bytes>, Status>> {
         let frame = {
-            let mut all = self.all.borrow_mut();
-            if all.memory.is_freeing() {
+            let mut exchanges = self.exchanges.borrow_mut();
+            if exchanges.memory.is_freeing() {
                 // A message may decompress to much more, so the memory of aborted requests must be
                 // free first.
                 waker.wake_by_ref();
                 return Poll::Pending;
             }
-            all.update(self.stream, |request| request.poll_frame(head.rpc.method().kind, waker))
+            exchanges
+                .update(self.stream, |request| request.poll_frame(head.rpc.method().kind, waker))
         };
         let Some(frame) = ready!(frame.unwrap_or(Poll::Ready(Ok(None))))? else {
             return Poll::Ready(Ok(None));
@@ -363,13 +381,13 @@ impl Exchange {
     }
 
     fn grow(&self, bytes: usize, part: fn(&mut Request) -> &mut usize) -> Result<(), Status> {
-        let mut all = self.all.borrow_mut();
-        if !all.has_capacity_for(bytes) {
+        let mut exchanges = self.exchanges.borrow_mut();
+        if !exchanges.has_capacity_for(bytes) {
             return Err(Status::fixed(Code::ResourceExhausted, TOO_MUCH_MEMORY));
         }
-        all.update(self.stream, |request| *part(request) += bytes);
-        let memory = Rc::clone(&all.memory);
-        drop(all);
+        exchanges.update(self.stream, |request| *part(request) += bytes);
+        let memory = Rc::clone(&exchanges.memory);
+        drop(exchanges);
         memory.enforce();
         Ok(())
     }
@@ -381,28 +399,28 @@ impl Exchange {
             return None;
         }
         let bytes = u32::try_from(bytes.min(COPY_BYTES_MAX)).expect("the limit is below 4 GiB");
-        let (own, shared) = {
-            let all = self.all.borrow();
-            (Arc::clone(&all.copies), Arc::clone(&all.memory.copies))
+        let (per_connection, global) = {
+            let exchanges = self.exchanges.borrow();
+            (Arc::clone(&exchanges.copies), Arc::clone(&exchanges.memory.copies))
         };
         // The semaphores are never closed.
-        let own = own.acquire_many_owned(bytes).await.ok()?;
-        Some([own, shared.acquire_many_owned(bytes).await.ok()?])
+        let per_connection = per_connection.acquire_many_owned(bytes).await.ok()?;
+        Some([per_connection, global.acquire_many_owned(bytes).await.ok()?])
     }
 
     /// Sets the backpressure class, which determines the unsent responses that block this one.
     pub(super) fn set_account(&self, account: Account) {
-        self.all.borrow_mut().http2.set_account(self.stream, account);
+        self.exchanges.borrow_mut().http2.set_account(self.stream, account);
     }
 
     /// Waits until the client has read enough for more to be sent.
     pub(super) async fn writable(&self) {
         poll_fn(|context| {
-            let mut all = self.all.borrow_mut();
-            if has_capacity(&all.http2, self.stream) {
+            let mut exchanges = self.exchanges.borrow_mut();
+            if has_capacity(&exchanges.http2, self.stream) {
                 return Poll::Ready(());
             }
-            all.blocked.insert(self.stream, context.waker().clone());
+            exchanges.blocked.insert(self.stream, context.waker().clone());
             Poll::Pending
         })
         .await;
@@ -416,35 +434,39 @@ impl Exchange {
         send_request: impl AsyncFn() -> Result<Bytes, Status>,
     ) -> Result<Bytes, Status> {
         // A new large read on a congested connection must not overtake queued ones.
-        let is_congested = self.unwritten(Account::Bulk) >= UNSENT_PAUSE;
-        let mut large_max = if is_congested { UNSENT_PAUSE } else { UNSENT_KEPT };
+        let is_congested = self.unwritten(Account::Bulk) >= UNSENT_PAUSE_BYTES;
+        let mut large_max = if is_congested { UNSENT_PAUSE_BYTES } else { UNSENT_READS_MAX };
         let mut permits = None;
         loop {
-            let reads = Arc::clone(&self.all.borrow().reads);
+            let reads = Arc::clone(&self.exchanges.borrow().reads);
             let memory = reads.acquire_owned().await;
             let response = send_request().await?;
             drop((memory, permits));
             let is_large = response.len() > Account::SMALL_BYTES_MAX;
-            let (account, max) =
-                if is_large { (Account::Bulk, large_max) } else { (Account::Calls, UNSENT_KEPT) };
+            let (account, max) = if is_large {
+                (Account::Bulk, large_max)
+            } else {
+                (Account::Calls, UNSENT_READS_MAX)
+            };
             self.set_account(account);
             if self.unwritten(account) < max {
                 return Ok(response);
             }
-            let bytes = response.len().min(UNSENT_PAUSE);
+            let bytes = response.len().min(UNSENT_PAUSE_BYTES);
             drop(response);
             let bytes = u32::try_from(bytes).expect("the limit is below 4 GiB");
-            let repeats = Arc::clone(&self.all.borrow().repeats[usize::from(is_large)]);
+            let retried_reads =
+                Arc::clone(&self.exchanges.borrow().retried_reads[usize::from(is_large)]);
             // The semaphore is never closed.
-            permits = repeats.acquire_many_owned(bytes).await.ok();
+            permits = retried_reads.acquire_many_owned(bytes).await.ok();
             self.writable().await;
-            large_max = UNSENT_KEPT;
+            large_max = UNSENT_READS_MAX;
         }
     }
 
     /// The bytes that the connection has not written, without the bodies of later accounts.
     fn unwritten(&self, account: Account) -> usize {
-        let http2 = &self.all.borrow().http2;
+        let http2 = &self.exchanges.borrow().http2;
         http2.unwritten() - http2.unsent_total() + http2.unsent_up_to(account)
     }
 
@@ -456,8 +478,10 @@ impl Exchange {
     /// Queues gRPC frames for the RPC with these headers.
     pub(super) fn send_frames(&self, head: &Head, frames: Vec<u8>) {
         let is_first = !self.has_sent_headers.replace(true);
-        if is_first && let Some(request) = self.all.borrow_mut().requests.get_mut(&self.stream) {
-            request.ending = Ending::Trailers;
+        if is_first
+            && let Some(request) = self.exchanges.borrow_mut().requests.get_mut(&self.stream)
+        {
+            request.abort_mode = AbortMode::Trailers;
         }
         self.send(|http2| {
             if is_first {
@@ -475,39 +499,40 @@ impl Exchange {
 
     /// Ends the response to the RPC with these headers.
     pub(super) fn send_status(&self, head: &Head, status: &Status) {
-        let content_type = (!self.has_sent_headers.get()).then(|| content_type(head.proto_subtype));
+        let content_type =
+            if self.has_sent_headers.get() { None } else { Some(content_type(head.proto_subtype)) };
         self.send(|http2| send_status(http2, self.stream, content_type, status));
     }
 
-    pub(super) fn send_refusal(&self, refusal: &Refusal) {
-        self.send(|http2| refusal.send(http2, self.stream));
+    pub(super) fn send_rejection(&self, rejection: &Refusal) {
+        self.send(|http2| rejection.send(http2, self.stream));
     }
 
-    pub(super) fn send_http_response(&self, page: http::Response<Bytes>, omits_body: bool) {
+    pub(super) fn send_http_response(&self, response: http::Response<Bytes>, omits_body: bool) {
         if self.is_overfull() {
             return self.send(|http2| http2.reset(self.stream, ErrorCode::ENHANCE_YOUR_CALM));
         }
-        let (head, body) = page.into_parts();
+        let (head, body) = response.into_parts();
         let fields = head.headers.iter();
         let fields: Vec<_> =
             fields.map(|(name, value)| Field::indexed(name.as_str(), value.as_bytes())).collect();
         self.send(|http2| {
             http2.send_headers(self.stream, head.status.as_u16(), &fields, false);
-            http2.send_bytes(self.stream, (!omits_body).then_some(body), true);
+            http2.send_bytes(self.stream, if omits_body { None } else { Some(body) }, true);
         });
     }
 
     fn send(&self, queue: impl FnOnce(&mut Server)) {
-        let mut all = self.all.borrow_mut();
-        queue(&mut all.http2);
-        all.has_responded = true;
-        all.wake_writer();
+        let mut exchanges = self.exchanges.borrow_mut();
+        queue(&mut exchanges.http2);
+        exchanges.has_responded = true;
+        exchanges.wake_writer();
     }
 }
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        self.all.borrow_mut().remove(self.stream);
+        self.exchanges.borrow_mut().remove(self.stream);
     }
 }
 
@@ -523,9 +548,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_is_ended_for_its_memory_is_told_why() {
+    async fn a_call_that_is_ended_for_its_memory_gets_the_reason() {
         for has_responded in [false, true] {
-            let all = Rc::new(RefCell::new(Exchanges::new(u32::MAX, &Rc::default())));
+            let exchanges = Rc::new(RefCell::new(Exchanges::new(u32::MAX, &Rc::default())));
             let mut client = Client::new(&Config::default());
             let head = http2::Request {
                 method: "POST",
@@ -537,22 +562,22 @@ mod tests {
             let stream = client.open(&head, false).expect("a stream");
             let sent = take(client.output());
             let mut input = &sent[..];
-            while all.borrow_mut().http2.receive(0, &mut input).expect("valid").is_some() {}
+            while exchanges.borrow_mut().http2.receive(0, &mut input).expect("valid").is_some() {}
             let task = tokio::spawn(std::future::pending::<()>()).abort_handle();
-            all.borrow_mut().open(stream, task, Ending::Head, false);
-            let exchange = Exchange::new(&all, stream);
+            exchanges.borrow_mut().open(stream, task, AbortMode::Head, false);
+            let exchange = Exchange::new(&exchanges, stream);
             let head = Head::new(api::service::Rpc::Watch);
             if has_responded {
-                all.borrow_mut().on_data(stream, &[0; 5], false);
+                exchanges.borrow_mut().on_data(stream, &[0; 5], false);
                 assert!(exchange.poll_message(&head, Waker::noop()).is_ready());
                 exchange.send_frames(&head, vec![0; 5]);
             }
-            all.borrow_mut().end(stream, "the cause");
+            exchanges.borrow_mut().abort(stream, "the cause");
             // The task may still run until its next wait.
             exchange.send_status(&head, &Status::OK);
 
-            let answered = take(all.borrow_mut().http2.output());
-            let mut input = &answered[..];
+            let sent_output = take(exchanges.borrow_mut().http2.output());
+            let mut input = &sent_output[..];
             let mut causes = Vec::new();
             let mut codes = Vec::new();
             while let Some(event) = client.receive(0, &mut input).expect("valid") {

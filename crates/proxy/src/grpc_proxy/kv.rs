@@ -15,12 +15,12 @@ use client::relay::{self, Relay, Retry};
 use client::{Client, Kv as _, OpResponse};
 use cobra::Input;
 
-use super::cache::{AGE_MAX, Cache, Query};
+use super::cache::{AGE_MAX, Cache, CacheKey};
 use super::call::{Call, decode, encode};
 use super::leasing::KeyLeases;
 use super::members::{Caller, Members};
 use super::metrics::Metrics;
-use super::outline::Outline;
+use super::write_summary::WriteSummary;
 use crate::flags;
 
 /// The maximum number of comparisons and operations in a decoded transaction, including nested
@@ -39,12 +39,12 @@ pub(super) struct Kv {
     /// Off with ordering and with leasing, whose guarantees a cached response would break.
     uses_cache: bool,
     /// Whether no option needs messages to be decoded.
-    passes_bytes: bool,
+    is_passthrough: bool,
     /// The length of the prefixes that options add to keys.
     prefix_bytes: usize,
     /// With ordering, reads are linearizable until one succeeds, so that revisions don't go back
     /// after a restart.
-    recovers_order: Cell<bool>,
+    forces_linearizable: Cell<bool>,
     leases: Option<Rc<KeyLeases>>,
 }
 
@@ -64,9 +64,9 @@ impl Kv {
             metrics: Rc::clone(metrics),
             cache,
             uses_cache,
-            passes_bytes: uses_cache && members.namespace.is_empty(),
+            is_passthrough: uses_cache && members.namespace.is_empty(),
             prefix_bytes,
-            recovers_order: Cell::new(is_ordered),
+            forces_linearizable: Cell::new(is_ordered),
             leases,
         }
     }
@@ -86,43 +86,44 @@ impl Kv {
             return self.forward(Rpc::KvRange, Retry::IfUnavailable, caller, request).await;
         }
         let range = RangeRequestRef::decode(&request)?;
-        let query = Query::new(range, caller.token.clone());
+        let cache_key = CacheKey::new(range, caller.token.clone());
         let now = Instant::now();
         if range.serializable {
-            if let Some(response) = self.cache.borrow_mut().get(&query, now) {
+            if let Some(response) = self.cache.borrow_mut().get(&cache_key, now) {
                 self.metrics.cache_hits.inc();
                 return Ok(response);
             }
             self.metrics.cache_misses.inc();
         }
-        let ticket = self.cache.borrow_mut().reserve(&query, now);
+        let seq = self.cache.borrow_mut().reserve(&cache_key, now);
         let result = self.forward(Rpc::KvRange, Retry::IfUnavailable, caller, request).await;
-        self.cache.borrow_mut().fill(&query, ticket, result.as_ref().ok(), Instant::now());
+        self.cache.borrow_mut().fill(&cache_key, seq, result.as_ref().ok(), Instant::now());
         result
     }
 
     /// Serves a put, a deletion or a transaction.
-    pub(super) async fn change(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
-        let outline = Outline::read(call.head.rpc, &request)?;
-        if !self.passes_bytes && (outline.ops > TXN_OPS_MAX || outline.depths > TXN_DEPTHS_MAX) {
+    pub(super) async fn write(&self, call: &Call, request: Bytes) -> Result<Bytes, Status> {
+        let summary = WriteSummary::read(call.head.rpc, &request)?;
+        if !self.is_passthrough && (summary.ops > TXN_OPS_MAX || summary.depth_sum > TXN_DEPTHS_MAX)
+        {
             return Err(Error::TooManyOps.into());
         }
-        let send_request = async || self.send_change(call, &request, &outline).await;
-        if outline.writes { send_request().await } else { call.read(send_request).await }
+        let send_request = async || self.send_write(call, &request, &summary).await;
+        if summary.has_writes { send_request().await } else { call.read(send_request).await }
     }
 
-    async fn send_change(
+    async fn send_write(
         &self,
         call: &Call,
         request: &Bytes,
-        outline: &Outline<'_>,
+        summary: &WriteSummary<'_>,
     ) -> Result<Bytes, Status> {
-        let _permits = call.copy_permits(self.copy_bytes(request, outline.ops)).await;
-        let retry = if outline.writes { Retry::IfUnsent } else { Retry::IfUnavailable };
+        let _permits = call.copy_permits(self.copy_bytes(request, summary.ops)).await;
+        let retry = if summary.has_writes { Retry::IfUnsent } else { Retry::IfUnavailable };
         let result = self.forward(call.head.rpc, retry, &call.caller, request.clone()).await;
         // A write that failed may still have taken effect.
         let mut cache = self.cache.borrow_mut();
-        match &outline.ranges {
+        match &summary.ranges {
             _ if cache.len() == 0 => {}
             Some(ranges) => ranges.iter().for_each(|range| cache.invalidate(range)),
             None => cache.clear(),
@@ -133,7 +134,7 @@ impl Kv {
     /// An upper estimate of the memory that a request with this many operations needs until it
     /// completes, besides its own bytes.
     fn copy_bytes(&self, request: &[u8], ops: usize) -> usize {
-        if self.passes_bytes {
+        if self.is_passthrough {
             // One copy is for the connection to the member, and one for the cache.
             return 2 * request.len();
         }
@@ -172,7 +173,7 @@ impl Kv {
         request: Bytes,
     ) -> Result<Bytes, Status> {
         let relay = Relay::new(&self.client, caller.token.clone(), caller.requires_leader);
-        if self.passes_bytes {
+        if self.is_passthrough {
             return Box::pin(relay.unary(rpc, retry, request)).await;
         }
         Box::pin(self.execute(rpc, caller, relay, request)).await
@@ -197,7 +198,7 @@ impl Kv {
             Rpc::KvDeleteRange => Request::RequestDeleteRange(decode(request)?),
             _ => Request::RequestTxn(decode_txn_request(&request, TXN_OPS_MAX)?),
         };
-        if self.recovers_order.get() {
+        if self.forces_linearizable.get() {
             make_linearizable(&mut request);
         }
         let response = match self.leases.as_ref().and_then(|leases| leases.for_caller(caller)) {
@@ -206,7 +207,7 @@ impl Kv {
         };
         Ok(match response? {
             OpResponse::Get(response) => {
-                self.recovers_order.set(false);
+                self.forces_linearizable.set(false);
                 encode(&response)
             }
             OpResponse::Put(response) => encode(&response),

@@ -21,7 +21,7 @@ pub(super) struct KeyLeases(RefCell<Option<Leasing>>);
 impl KeyLeases {
     pub(super) fn start(client: Client, prefix: String) -> Rc<Self> {
         let leases = Rc::new(Self(RefCell::new(Some(Leasing::new(&client, prefix.as_str())))));
-        tokio::task::spawn_local(Rc::clone(&leases).follow_authentication(client, prefix));
+        tokio::task::spawn_local(Rc::clone(&leases).poll_auth_status(client, prefix));
         leases
     }
 
@@ -39,14 +39,14 @@ impl KeyLeases {
         }
     }
 
-    async fn follow_authentication(self: Rc<Self>, client: Client, prefix: String) {
+    async fn poll_auth_status(self: Rc<Self>, client: Client, prefix: String) {
         loop {
             match client.get(prefix.as_str()).count_only().await {
                 Ok(_) => {
                     let resume = || Leasing::new(&client, prefix.as_str());
                     self.0.borrow_mut().get_or_insert_with(resume);
                 }
-                Err(error) if needs_user(&error) => self.suspend(),
+                Err(error) if is_auth_required(&error) => self.suspend(),
                 Err(_) => {}
             }
             tokio::time::sleep(AGE_MAX).await;
@@ -55,6 +55,6 @@ impl KeyLeases {
 }
 
 /// Whether a member has rejected a read without a token because authentication is on.
-pub(super) fn needs_user(error: &client::Error) -> bool {
+pub(super) fn is_auth_required(error: &client::Error) -> bool {
     error.is(Error::UserEmpty) || error.is(Error::PermissionDenied)
 }

@@ -20,18 +20,18 @@ use tracing::{info, warn};
 use crate::{discover, flags};
 
 /// The delay before a failed RPC or stream is retried.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// The maximum number of attempts per RPC. Clients add their own retries.
 const ATTEMPTS_MAX: u32 = 20;
 /// The maximum reconnect backoff.
-const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(1);
+const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The minimum interval between pings, as in grpc-go. Members disconnect clients that ping too
 /// often.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// What `--dial-keepalive-timeout=0` stands for.
 const PING_TIMEOUT_FOR_ZERO: Duration = Duration::from_secs(20);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
-const SYNC_RETRY_PAUSE: Duration = Duration::from_secs(5);
+const SYNC_RETRY_BACKOFF: Duration = Duration::from_secs(5);
 /// How often to log that no member is reachable.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -58,7 +58,7 @@ impl Members {
         let options = tls.clone().unwrap_or_default();
         let endpoints = match discover::endpoints(input, "cacert", &options).await?.as_slice() {
             [] => input.list("endpoints").to_vec(),
-            found => found.iter().map(dial::srv::Endpoint::url).collect(),
+            discovered => discovered.iter().map(dial::srv::Endpoint::url).collect(),
         };
         let mut config = client_config(input, endpoints);
         if let Some(tls) = tls {
@@ -105,12 +105,12 @@ impl Members {
     }
 
     /// The number of failed attempts after which all members are assumed to fail.
-    pub(super) fn attempts_for_all(&self) -> usize {
+    pub(super) fn failover_attempts_max(&self) -> usize {
         3 * self.streams.endpoints().len()
     }
 
     /// Whether a stream that ended with this status is opened again. As for calls, a learner's
-    /// refusal is final only if there is no other endpoint, because a voter may be restarting.
+    /// rejection is final only if there is no other endpoint, because a voter may be restarting.
     pub(super) fn may_resume(&self, status: &Status) -> bool {
         let is_learner = *status == api::Error::NotSupportedForLearner.into();
         is_temporary(status) && (!is_learner || self.streams.endpoints().len() > 1)
@@ -133,8 +133,8 @@ pub(super) fn is_temporary(status: &Status) -> bool {
 fn client_config(input: &Input, endpoints: Vec<String>) -> Config {
     let size = |name| usize::try_from(input.int(name)).ok().filter(|bytes| *bytes > 0);
     let mut config = Config::new(endpoints)
-        .retries(ATTEMPTS_MAX, RETRY_PAUSE)
-        .reconnect_wait(RETRY_PAUSE, RECONNECT_PAUSE_MAX)
+        .retries(ATTEMPTS_MAX, RETRY_BACKOFF)
+        .reconnect_wait(RETRY_BACKOFF, RECONNECT_BACKOFF_MAX)
         .send_bytes_max(size("max-send-bytes").unwrap_or(client::SEND_BYTES_MAX))
         .receive_bytes_max(size("max-recv-bytes").unwrap_or(client::RECEIVE_BYTES_MAX));
     if let Some(time) = flags::duration(input, "dial-keepalive-time") {
@@ -149,10 +149,10 @@ async fn sync_endpoints(calls: Client, streams: Client, interval: Duration) {
     let sync = async || {
         let before = calls.endpoints();
         calls.with_timeout(SYNC_TIMEOUT).sync().await?;
-        let now = calls.endpoints();
-        streams.set_endpoints(&now)?;
-        if now != before {
-            info!(endpoints = ?List::new(now), "updated the endpoints");
+        let after = calls.endpoints();
+        streams.set_endpoints(&after)?;
+        if after != before {
+            info!(endpoints = ?List::new(after), "updated the endpoints");
         }
         Ok(())
     };
@@ -166,7 +166,7 @@ async fn sync_regularly(interval: Duration, sync: impl AsyncFn() -> client::Resu
         sleep(interval).await;
         while let Err(error) = sync().await {
             warn!(%error, "failed to update the endpoints");
-            sleep(interval.min(SYNC_RETRY_PAUSE)).await;
+            sleep(interval.min(SYNC_RETRY_BACKOFF)).await;
         }
     }
 }

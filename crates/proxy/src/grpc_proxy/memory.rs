@@ -9,7 +9,7 @@ use slab::Slab;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
-use super::exchanges::Exchanges;
+use super::exchanges::{Exchanges, RequestUsage};
 
 /// The memory limit for all requests. Beyond it, the proxy sheds load by aborting some.
 // DIFF(etcd): etcd's proxy has no such limit.
@@ -26,23 +26,23 @@ pub(super) struct Memory {
     bytes: Cell<usize>,
     bytes_max: usize,
     /// Numbers the requests in the order in which they began to hold memory.
-    last_number: Cell<u64>,
+    last_seq: Cell<u64>,
     connections: RefCell<Slab<Weak<RefCell<Exchanges>>>>,
     /// The task that was aborted last. Its memory is no longer counted, but is in use until the
     /// task is dropped.
-    last_ended: RefCell<Option<AbortHandle>>,
+    last_aborted: RefCell<Option<AbortHandle>>,
     /// Has a permit for each byte.
     pub(super) copies: Arc<Semaphore>,
 }
 
 /// The order in which requests are aborted.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum AbortOrder {
     /// The oldest comes first, because an ordinary request does not hold much memory for long.
-    Large { number: u64 },
+    Large { seq: u64 },
     /// Long-lived small requests, such as locks, are normal. The connection that holds the most
     /// memory comes first.
-    Small { connection_bytes: Reverse<usize>, number: Reverse<u64> },
+    Small { connection_bytes: Reverse<usize>, seq: Reverse<u64> },
 }
 
 impl Default for Memory {
@@ -56,34 +56,34 @@ impl Memory {
         Self {
             bytes: Cell::new(0),
             bytes_max,
-            last_number: Cell::new(0),
+            last_seq: Cell::new(0),
             connections: RefCell::default(),
-            last_ended: RefCell::default(),
+            last_aborted: RefCell::default(),
             copies: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
         }
     }
 
-    /// Adds a connection, and returns its key for [`Self::leave`].
-    pub(super) fn join(&self, connection: &Rc<RefCell<Exchanges>>) -> usize {
+    /// Adds a connection, and returns its key for [`Self::unregister`].
+    pub(super) fn register(&self, connection: &Rc<RefCell<Exchanges>>) -> usize {
         self.connections.borrow_mut().insert(Rc::downgrade(connection))
     }
 
-    pub(super) fn leave(&self, key: usize) {
+    pub(super) fn unregister(&self, key: usize) {
         self.connections.borrow_mut().remove(key);
     }
 
     /// Updates the total after a request has changed its size.
-    pub(super) fn count(&self, before: usize, after: usize) {
+    pub(super) fn update_total(&self, before: usize, after: usize) {
         self.bytes.set(self.bytes.get() + after - before);
     }
 
-    pub(super) fn next_number(&self) -> u64 {
-        self.last_number.replace(self.last_number.get() + 1)
+    pub(super) fn next_seq(&self) -> u64 {
+        self.last_seq.replace(self.last_seq.get() + 1)
     }
 
     /// Whether the tasks of aborted requests still hold memory.
     pub(super) fn is_freeing(&self) -> bool {
-        self.last_ended.borrow().as_ref().is_some_and(|task| !task.is_finished())
+        self.last_aborted.borrow().as_ref().is_some_and(|task| !task.is_finished())
     }
 
     /// Aborts requests if the memory limit is exceeded. It frees an eighth more than necessary,
@@ -93,25 +93,29 @@ impl Memory {
             return;
         }
         let connections: Vec<_> =
-            self.connections.borrow().iter().filter_map(|(_, it)| it.upgrade()).collect();
+            self.connections.borrow().iter().filter_map(|(_, weak)| weak.upgrade()).collect();
         let mut ranked = Vec::new();
         for connection in &connections {
             let exchanges = connection.borrow();
             let connection_bytes = Reverse(exchanges.request_bytes());
-            ranked.extend(exchanges.holders().map(|(stream, number, bytes)| match bytes {
-                SMALL_BYTES.. => (Rank::Large { number }, connection, stream),
-                _ => {
-                    (Rank::Small { connection_bytes, number: Reverse(number) }, connection, stream)
+            ranked.extend(exchanges.memory_usage().map(|RequestUsage { stream, seq, bytes }| {
+                match bytes {
+                    SMALL_BYTES.. => (AbortOrder::Large { seq }, connection, stream),
+                    _ => (
+                        AbortOrder::Small { connection_bytes, seq: Reverse(seq) },
+                        connection,
+                        stream,
+                    ),
                 }
             }));
         }
-        ranked.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        ranked.sort_unstable_by(|(left, ..), (right, ..)| left.cmp(right));
         for (_, connection, stream) in ranked {
             if self.bytes.get() <= self.bytes_max - self.bytes_max / 8 {
                 return;
             }
             let cause = "grpc-proxy: the requests of all connections hold too much memory";
-            self.last_ended.replace(connection.borrow_mut().end(stream, cause));
+            self.last_aborted.replace(connection.borrow_mut().abort(stream, cause));
         }
     }
 }
@@ -121,15 +125,15 @@ mod tests {
     use http2::StreamId;
 
     use super::*;
-    use crate::grpc_proxy::exchanges::Ending;
+    use crate::grpc_proxy::exchanges::AbortMode;
 
     /// Opens a connection whose requests have received these numbers of bytes.
     fn connect(memory: &Rc<Memory>, requests: &[usize]) -> Rc<RefCell<Exchanges>> {
         let connection = Rc::new(RefCell::new(Exchanges::new(u32::MAX, memory)));
-        memory.join(&connection);
+        memory.register(&connection);
         for (stream, bytes) in (1..).step_by(2).map(StreamId).zip(requests) {
             let task = tokio::spawn(std::future::pending::<()>()).abort_handle();
-            connection.borrow_mut().open(stream, task, Ending::Head, false);
+            connection.borrow_mut().open(stream, task, AbortMode::Head, false);
             connection.borrow_mut().on_data(stream, &vec![0; *bytes], false);
             memory.enforce();
         }
@@ -141,7 +145,10 @@ mod tests {
         let memory = Rc::new(Memory::new(1 << 20));
         let requests = [100, 400_000, 400_000, 400_000];
         let connections = requests.map(|bytes| connect(&memory, &[bytes]));
-        assert_eq!(connections.map(|it| it.borrow().request_bytes()), [100, 0, 400_000, 400_000]);
+        assert_eq!(
+            connections.map(|exchanges| exchanges.borrow().request_bytes()),
+            [100, 0, 400_000, 400_000]
+        );
         assert!(memory.is_freeing());
         while memory.is_freeing() {
             tokio::task::yield_now().await;

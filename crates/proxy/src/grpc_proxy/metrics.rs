@@ -41,14 +41,15 @@ impl Metrics {
         process.and_then(|process| registry.register(Box::new(process))).expect("valid names");
         let log = LogCollector::new(daemon::log::dropped_lines());
         registry.register(Box::new(log)).expect("a unique name");
-        let total = |prefix: &str, name: &str, what: &str| {
-            Opts::new(format!("{prefix}_{name}_total"), format!("Total number of {what}"))
+        let total = |prefix: &str, name: &str, help: &str| {
+            Opts::new(format!("{prefix}_{name}_total"), format!("Total number of {help}"))
         };
-        let own = |name, what| total("etcd_grpc_proxy", name, what);
-        let gauge = |name, what| register(&registry, IntGauge::with_opts(own(name, what)));
-        let counter = |name, what| register(&registry, IntCounter::with_opts(own(name, what)));
-        let calls = |name, what, labels| {
-            register(&registry, IntCounterVec::new(total("grpc_server", name, what), labels))
+        let proxy_opts = |name, help| total("etcd_grpc_proxy", name, help);
+        let gauge = |name, help| register(&registry, IntGauge::with_opts(proxy_opts(name, help)));
+        let counter =
+            |name, help| register(&registry, IntCounter::with_opts(proxy_opts(name, help)));
+        let calls = |name, help, labels| {
+            register(&registry, IntCounterVec::new(total("grpc_server", name, help), labels))
         };
         let method = &LABELS[..3];
         Self {
@@ -71,7 +72,7 @@ impl Metrics {
     }
 
     /// Adds the certificate expiry metric.
-    pub(super) fn show_expiry(&self, certificates: tls::InUse) {
+    pub(super) fn register_expiry(&self, certificates: tls::InUse) {
         let collector = ExpiryCollector::new(certificates);
         self.registry.register(Box::new(collector)).expect("a unique name");
     }
@@ -115,14 +116,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_has_the_process_and_the_methods_that_were_called() {
+    fn the_metrics_have_the_process_and_the_methods_that_were_called() {
         let metrics = Metrics::new();
         metrics.handled(Rpc::KvPut, Code::Ok).inc();
-        let page = metrics.render(3_000_000, 0);
+        let exposition = metrics.render(3_000_000, 0);
         let labels =
             r#"grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
-        assert!(page.contains(&format!("grpc_server_handled_total{{{labels}}} 1\n")), "{page}");
-        assert!(page.contains("etcd_grpc_proxy_cache_keys_total 3e+06\n"), "{page}");
-        assert!(page.contains("\nprocess_open_fds ") && !page.contains("Range"), "{page}");
+        assert!(
+            exposition.contains(&format!("grpc_server_handled_total{{{labels}}} 1\n")),
+            "{exposition}"
+        );
+        assert!(exposition.contains("etcd_grpc_proxy_cache_keys_total 3e+06\n"), "{exposition}");
+        assert!(
+            exposition.contains("\nprocess_open_fds ") && !exposition.contains("Range"),
+            "{exposition}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! A port of the proxy: performs the TLS handshake, and tells HTTP/2 from HTTP/1.
+//! A port of the proxy: performs the TLS handshake, and distinguishes HTTP/2 from HTTP/1.
 
 use std::convert::Infallible;
 use std::io;
@@ -15,12 +15,12 @@ use tokio::net::UnixListener;
 use tokio::task::spawn_local;
 use tracing::{debug, info};
 
-use super::members::RETRY_PAUSE;
-use super::{Proxy, connection, pages};
+use super::members::RETRY_BACKOFF;
+use super::{Proxy, connection, http_handlers};
 use crate::listen::Listener;
 
 /// How long a client may take to send its first bytes (grpc-go's value).
-const GREETING_TIMEOUT: Duration = Duration::from_secs(120);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum size of HTTP/1 request headers, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
@@ -76,7 +76,7 @@ impl Port {
                     Ok((socket, _)) => {
                         drop(spawn_local(self.clone().serve_client(socket, unnamed)))
                     }
-                    Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                    Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
                 }
             }
         });
@@ -88,7 +88,7 @@ impl Port {
             None => self.serve_http(socket, remote).await,
             Some(acceptor) => match Box::pin(acceptor.accept(socket)).await {
                 Ok(stream) => self.serve_http(Box::new(stream), remote).await,
-                Err(refused) => return refused.log(&remote, "rejected connection"),
+                Err(rejected) => return rejected.log(&remote, "rejected connection"),
             },
         };
         debug!(%remote, ?result, "connection ended");
@@ -99,16 +99,24 @@ impl Port {
         mut socket: impl AsyncRead + AsyncWrite + Unpin,
         remote: SocketAddr,
     ) -> io::Result<()> {
-        let mut first = [0; 4];
-        dial::timeout_awake(GREETING_TIMEOUT, socket.read_exact(&mut first)).await??;
-        if first == *b"PRI " {
-            return connection::serve(&self.proxy, self.serves_grpc, socket, remote, &first).await;
+        let mut initial_bytes = [0; 4];
+        dial::timeout_awake(CONNECTION_TIMEOUT, socket.read_exact(&mut initial_bytes)).await??;
+        if initial_bytes == *b"PRI " {
+            return connection::serve(
+                &self.proxy,
+                self.serves_grpc,
+                socket,
+                remote,
+                &initial_bytes,
+            )
+            .await;
         }
         let (reader, writer) = tokio::io::split(socket);
-        let socket = TokioIo::new(tokio::io::join(first.chain(reader), writer));
+        let socket = TokioIo::new(tokio::io::join(initial_bytes.chain(reader), writer));
         let service = hyper::service::service_fn(|request| async move {
-            let page = pages::get(&self.proxy, request.method(), request.uri().path()).await;
-            Ok::<_, Infallible>(page.map(Full::new))
+            let response =
+                http_handlers::get(&self.proxy, request.method(), request.uri().path()).await;
+            Ok::<_, Infallible>(response.map(Full::new))
         });
         let serving = http1::Builder::new()
             .timer(TokioTimer::new())

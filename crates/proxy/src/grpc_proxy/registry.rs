@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use crate::flags;
 
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The registered proxies, by their keys.
 type Proxies = RefCell<BTreeMap<String, Endpoint>>;
@@ -42,17 +42,19 @@ impl Registration {
     }
 
     /// Registers this proxy, and returns when its lease has ended.
-    async fn register(&self, client: &Client, own: &Endpoint) -> client::Result<()> {
+    async fn register(&self, client: &Client, local: &Endpoint) -> client::Result<()> {
         let session = client.session().ttl(self.ttl).await?;
-        let key = format!("{}/{}", self.prefix, own.address);
-        Manager::new(client, &self.prefix)?.add_endpoint(key, own.clone(), session.lease()).await?;
-        info!(addr = own.address, "lease-ttl" = self.ttl, "registered session with lease");
+        let key = format!("{}/{}", self.prefix, local.address);
+        Manager::new(client, &self.prefix)?
+            .add_endpoint(key, local.clone(), session.lease())
+            .await?;
+        info!(addr = local.address, "lease-ttl" = self.ttl, "registered session with lease");
         session.done().await;
         warn!("session expired; possible network partition or server restart");
         Ok(())
     }
 
-    async fn follow(&self, client: &Client, proxies: &Proxies) -> client::Result<()> {
+    async fn watch_proxies(&self, client: &Client, proxies: &Proxies) -> client::Result<()> {
         let mut watcher = Manager::new(client, &self.prefix)?.watch().await?;
         proxies.take();
         while let Some(updates) = watcher.next().await {
@@ -68,7 +70,7 @@ impl Registration {
 }
 
 pub(super) struct Registry {
-    own: Endpoint,
+    local: Endpoint,
     proxies: Rc<Proxies>,
 }
 
@@ -80,30 +82,31 @@ impl Registry {
     ) -> Self {
         let name = platform::host_name();
         // etcd's proxies expect a string with JSON in it.
-        let own = Endpoint { address, metadata: json!({ "name": name }).to_string().into() };
+        let local = Endpoint { address, metadata: json!({ "name": name }).to_string().into() };
         let proxies: Rc<Proxies> = Rc::default();
         if let Some(registration) = registration {
             let client = client.clone();
-            let own = own.clone();
+            let local = local.clone();
             let proxies = Rc::clone(&proxies);
             spawn_local(async move {
                 tokio::join!(
-                    repeat("register this proxy", async || registration
-                        .register(&client, &own)
+                    retry_forever("register this proxy", async || registration
+                        .register(&client, &local)
                         .await),
-                    repeat("watch the proxies", async || registration
-                        .follow(&client, &proxies)
+                    retry_forever("watch the proxies", async || registration
+                        .watch_proxies(&client, &proxies)
                         .await),
                 )
             });
         }
-        Self { own, proxies }
+        Self { local, proxies }
     }
 
     /// The registered proxies, or this one if none is known.
     pub(super) fn member_list(&self) -> MemberListResponse {
         let proxies = self.proxies.borrow();
-        let listed = proxies.values().chain(proxies.is_empty().then_some(&self.own));
+        let fallback = if proxies.is_empty() { Some(&self.local) } else { None };
+        let listed = proxies.values().chain(fallback);
         MemberListResponse {
             header: Some(ResponseHeader::default()),
             members: listed.map(member).collect(),
@@ -118,11 +121,11 @@ fn member(proxy: &Endpoint) -> Member {
     Member { name, client_urls: vec![proxy.address.clone()], ..Member::default() }
 }
 
-async fn repeat(what: &str, work: impl AsyncFn() -> client::Result<()>) {
+async fn retry_forever(action: &str, work: impl AsyncFn() -> client::Result<()>) {
     loop {
         if let Err(error) = Box::pin(work()).await {
-            warn!(%error, "failed to {what}; trying again");
+            warn!(%error, "failed to {action}; trying again");
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }

@@ -10,8 +10,8 @@ use crate::flags;
 
 /// The results of [`for_clients`] and [`for_members`]. The flags of both may name the same pipe.
 pub(super) fn read(input: &Input) -> Result<(Option<Acceptor>, Option<Options>), String> {
-    let blank = Options::default();
-    Ok((for_clients(input, &blank)?, for_members(input, &blank)?))
+    let base = Options::default();
+    Ok((for_clients(input, &base)?, for_members(input, &base)?))
 }
 
 /// Warns now and daily about certificates that expire soon, and renews that of `--auto-tls`.
@@ -34,10 +34,10 @@ pub(super) fn watch_expiry(
 }
 
 /// The acceptor for the proxy's ports; `None` if they are not encrypted.
-fn for_clients(input: &Input, blank: &Options) -> Result<Option<Acceptor>, String> {
+fn for_clients(input: &Input, base: &Options) -> Result<Option<Acceptor>, String> {
     let (min_version, max_version) = versions(input)?;
-    let mut options = match files(input, blank, ["cert-file", "key-file", "trusted-ca-file"]) {
-        Some(given) => given,
+    let mut options = match files(input, base, ["cert-file", "key-file", "trusted-ca-file"]) {
+        Some(configured) => configured,
         None if input.bool("auto-tls") => self_signed(input)?,
         None => return Ok(None),
     };
@@ -56,31 +56,33 @@ fn for_clients(input: &Input, blank: &Options) -> Result<Option<Acceptor>, Strin
 }
 
 /// The options for connections to members; `None` if no flag sets any.
-fn for_members(input: &Input, blank: &Options) -> Result<Option<Options>, String> {
+fn for_members(input: &Input, base: &Options) -> Result<Option<Options>, String> {
     let insecure_skip_verify = input.bool("insecure-skip-tls-verify");
     if insecure_skip_verify {
         warn!("--insecure-skip-tls-verify is set, so any server is taken for a member");
     }
-    let given = files(input, blank, ["cert", "key", "cacert"]);
-    let Some(mut options) = given.or_else(|| insecure_skip_verify.then(Options::default)) else {
-        return Ok(None);
+    let configured = files(input, base, ["cert", "key", "cacert"]);
+    let mut options = match configured {
+        Some(options) => options,
+        None if insecure_skip_verify => Options::default(),
+        None => return Ok(None),
     };
     if let Some(cert) = &options.cert {
-        refuse_common_name(&options, cert)?;
+        reject_common_name(&options, cert)?;
     }
     info!("tls-info" = options.to_string(), "gRPC proxy client TLS");
     options.insecure_skip_verify = insecure_skip_verify;
     Ok(Some(options))
 }
 
-/// Reads the flags for a certificate, its key and a CA bundle into a clone of `blank`; `None` if
+/// Reads the flags for a certificate, its key and a CA bundle into a clone of `base`; `None` if
 /// all are empty.
-fn files(input: &Input, blank: &Options, names: [&str; 3]) -> Option<Options> {
+fn files(input: &Input, base: &Options, names: [&str; 3]) -> Option<Options> {
     let paths = names.map(|name| flags::text(input, name).map(PathBuf::from));
-    let is_given = paths.iter().any(Option::is_some);
-    let mut options = blank.clone();
+    let is_configured = paths.iter().any(Option::is_some);
+    let mut options = base.clone();
     [options.cert, options.key, options.trusted_ca] = paths;
-    is_given.then_some(options)
+    if is_configured { Some(options) } else { None }
 }
 
 fn versions(input: &Input) -> Result<(Option<Version>, Option<Version>), String> {
@@ -102,23 +104,23 @@ fn self_signed(input: &Input) -> Result<Options, String> {
     let Ok(years @ 1..) = u32::try_from(input.uint("self-signed-cert-validity")) else {
         return Err("selfSignedCertValidity is invalid,it should be greater than 0".to_owned());
     };
-    let folder = Path::new(&input.text("data-dir")).join("fixtures/proxy");
-    Options::self_signed(&folder, &[&input.text("listen-addr")], years)
+    let dir = Path::new(&input.text("data-dir")).join("fixtures/proxy");
+    Options::self_signed(&dir, &[&input.text("listen-addr")], years)
         .map_err(|error| error.to_string())
 }
 
 /// Members treat a certificate's CN as the user name, so every client without a token would get
 /// that user's permissions.
-fn refuse_common_name(options: &Options, path: &Path) -> Result<(), String> {
-    let shown = path.display();
+fn reject_common_name(options: &Options, path: &Path) -> Result<(), String> {
+    let display_path = path.display();
     let text = options.read_file(path).map_err(|error| error.to_string())?;
-    let invalid = || format!("{shown} is not a certificate in PEM format");
+    let invalid = || format!("{display_path} is not a certificate in PEM format");
     let der = gotext::pem::blocks(&text)
         .find(|block| block.label == "CERTIFICATE")
         .ok_or_else(invalid)?
         .bytes;
     match x509::Certificate::parse(&der).map_err(|_| invalid())?.common_name() {
         "" => Ok(()),
-        name => Err(format!("cert has non empty Common Name ({name}): {shown}")),
+        name => Err(format!("cert has non empty Common Name ({name}): {display_path}")),
     }
 }

@@ -14,7 +14,7 @@ use super::call::{Call, decode, encode};
 use super::{Proxy, streams, watch};
 
 /// How long a unary RPC without a deadline waits while no member is reachable.
-const OUTAGE_WAIT: Duration = Duration::from_secs(10);
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of a token that does not count as memory of its request. The limit on calls bounds it.
 const TOKEN_BYTES_FREE: usize = 1024;
 
@@ -41,7 +41,7 @@ async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
     call.admit().await;
     let members = &proxy.members;
     match call.head.rpc {
-        Rpc::Watch => Box::pin(watch::serve(&proxy.hub, members, call)).await,
+        Rpc::Watch => Box::pin(watch::serve(&proxy.watch_ranges, members, call)).await,
         Rpc::LeaseKeepAlive => Box::pin(streams::keep_alive(members, call)).await,
         Rpc::ElectionObserve => Box::pin(streams::observe(members, call)).await,
         Rpc::MaintenanceSnapshot => Box::pin(proxy.snapshots.serve(members, call)).await,
@@ -50,12 +50,13 @@ async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
             "RangeStream is not supported by the gRPC proxy",
         )),
         _ => {
-            // DIFF(etcd): without members, the client is told why shortly before its deadline.
-            let outage_wait = call.head.timeout.map_or(OUTAGE_WAIT, |timeout| timeout * 4 / 5);
+            // DIFF(etcd): without members, the client gets the reason shortly before its deadline.
+            let outage_timeout =
+                call.head.timeout.map_or(OUTAGE_TIMEOUT, |timeout| timeout * 4 / 5);
             let response = tokio::select! {
                 biased;
                 response = unary(proxy, call) => response.map_err(|status| status_for_client(call.head.rpc, status))?,
-                status = members.outage(outage_wait) => return Err(status),
+                status = members.outage(outage_timeout) => return Err(status),
             };
             members.on_response(&response);
             call.send(&response)
@@ -69,7 +70,7 @@ async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
     let request = call.request().await?;
     match (rpc, &proxy.registry) {
         (Rpc::KvRange, _) => proxy.kv.range(call, request).await,
-        (Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn, _) => proxy.kv.change(call, request).await,
+        (Rpc::KvPut | Rpc::KvDeleteRange | Rpc::KvTxn, _) => proxy.kv.write(call, request).await,
         (Rpc::ClusterMemberList, Some(registry)) => Ok(encode(&registry.member_list())),
         _ => {
             // The connection to the member keeps a copy until it is sent.
@@ -79,7 +80,7 @@ async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
             let response = Box::pin(relay.unary(rpc, retry, request)).await?;
             proxy.kv.after_call(rpc);
             match rpc {
-                Rpc::LeaseTimeToLive => keep_own_keys(response, &proxy.members.namespace),
+                Rpc::LeaseTimeToLive => strip_namespace(response, &proxy.members.namespace),
                 _ => Ok(response),
             }
         }
@@ -100,10 +101,10 @@ fn status_for_client(rpc: Rpc, status: Status) -> Status {
 }
 
 /// Limits the keys of a lease to those in the namespace, without their prefix.
-fn keep_own_keys(response: Bytes, namespace: &[u8]) -> Result<Bytes, Status> {
+fn strip_namespace(response: Bytes, namespace: &[u8]) -> Result<Bytes, Status> {
     let mut response: LeaseTimeToLiveResponse = decode(response)?;
-    let own = response.keys.iter().filter(|key| key.starts_with(namespace));
-    response.keys = own.map(|key| key.slice(namespace.len()..)).collect();
+    let in_namespace = response.keys.iter().filter(|key| key.starts_with(namespace));
+    response.keys = in_namespace.map(|key| key.slice(namespace.len()..)).collect();
     Ok(encode(&response))
 }
 
@@ -118,8 +119,8 @@ mod tests {
             assert_eq!(status_for_client(Rpc::KvPut, status.clone()).code, Code::Unavailable);
             assert_eq!(status_for_client(Rpc::KvRange, status).code, code);
         }
-        for refusal in [Error::ContextDeadlineExceeded, Error::InvalidAuthToken] {
-            assert_eq!(status_for_client(Rpc::KvPut, refusal.into()), refusal.into());
+        for rejection in [Error::ContextDeadlineExceeded, Error::InvalidAuthToken] {
+            assert_eq!(status_for_client(Rpc::KvPut, rejection.into()), rejection.into());
         }
     }
 }

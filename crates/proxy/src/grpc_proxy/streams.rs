@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::call::{Call, NOT_READING, decode, encode};
 use super::exchanges::Charge;
-use super::members::{Members, RETRY_PAUSE};
+use super::members::{Members, RETRY_BACKOFF};
 
 /// The memory of a keep-alive until it completes. It counts as part of its stream's request.
 const KEEP_ALIVE_BYTES: usize = 128;
@@ -31,25 +31,27 @@ const SNAPSHOTS_MAX: usize = 16;
 /// The timeout for a snapshot client that has stopped reading.
 const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
 /// An observer's stream that lasts this long was not rejected at once.
-const OBSERVED_MIN: Duration = Duration::from_secs(1);
+const HEALTHY_DURATION_MIN: Duration = Duration::from_secs(1);
 /// The longest that a rejection takes. A member gives up on a request after 7 seconds by default.
-const REFUSAL_MAX: Duration = Duration::from_secs(10);
+const REJECTION_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Decides whether a stream that a member has closed fails over to another member.
 struct Failover<'a> {
     members: &'a Members,
     /// How many members in a row had no leader.
-    refusals: usize,
+    no_leader_count: usize,
 }
 
 impl Failover<'_> {
     /// Waits before the next attempt, or returns the status for the client.
-    async fn after(&mut self, status: Status) -> Result<(), Status> {
-        self.refusals += usize::from(status == Error::NoLeader.into());
-        if !self.members.may_resume(&status) || self.refusals > self.members.attempts_for_all() {
+    async fn back_off(&mut self, status: Status) -> Result<(), Status> {
+        self.no_leader_count += usize::from(status == Error::NoLeader.into());
+        if !self.members.may_resume(&status)
+            || self.no_leader_count > self.members.failover_attempts_max()
+        {
             return Err(status);
         }
-        sleep(RETRY_PAUSE).await;
+        sleep(RETRY_BACKOFF).await;
         Ok(())
     }
 }
@@ -65,35 +67,36 @@ pub(super) async fn next_response(stream: &mut Stream) -> Result<Bytes, Status> 
 /// other streams to that member.
 pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Status> {
     let relay = members.for_streams(&call.caller);
-    let mut failover = Failover { members, refusals: 0 };
+    let mut failover = Failover { members, no_leader_count: 0 };
     let mut stream: Option<Stream> = None;
-    let mut unanswered: VecDeque<(i64, Charge<'_>)> = VecDeque::new();
+    let mut in_flight: VecDeque<(i64, Charge<'_>)> = VecDeque::new();
     let mut has_requests = true;
-    while has_requests || !unanswered.is_empty() {
-        if stream.is_none() && !unanswered.is_empty() {
-            let requests: Vec<Bytes> = unanswered.iter().map(|(id, _)| renewal(*id)).collect();
+    while has_requests || !in_flight.is_empty() {
+        if stream.is_none() && !in_flight.is_empty() {
+            let requests: Vec<Bytes> =
+                in_flight.iter().map(|(id, _)| keep_alive_request(*id)).collect();
             match relay.stream(Rpc::LeaseKeepAlive, requests).await {
                 Ok(opened) => stream = Some(opened),
-                Err(status) => failover.after(status).await?,
+                Err(status) => failover.back_off(status).await?,
             }
             continue;
         }
         let takes_requests =
-            has_requests && unanswered.len() * KEEP_ALIVE_BYTES < KEEP_ALIVES_BYTES_MAX;
+            has_requests && in_flight.len() * KEEP_ALIVE_BYTES < KEEP_ALIVES_BYTES_MAX;
         tokio::select! {
             biased;
-            Some(response) = next_if_open(stream.as_mut()), if !unanswered.is_empty() => match response {
+            Some(response) = next_if_open(stream.as_mut()), if !in_flight.is_empty() => match response {
                 Ok(response) => {
-                    failover.refusals = 0;
+                    failover.no_leader_count = 0;
                     call.send(&response)?;
                     let LeaseKeepAliveResponse { id, .. } = decode(response)?;
-                    if let Some(index) = unanswered.iter().position(|(asked, _)| *asked == id) {
-                        unanswered.remove(index);
+                    if let Some(index) = in_flight.iter().position(|(pending_id, _)| *pending_id == id) {
+                        in_flight.remove(index);
                     }
                 }
                 Err(status) => {
                     stream = None;
-                    failover.after(status).await?;
+                    failover.back_off(status).await?;
                 }
             },
             requests = requests_when_writable(call), if takes_requests => {
@@ -101,21 +104,21 @@ pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Sta
                 has_requests = !requests.is_empty();
                 for request in requests {
                     let id = decode_lease_keep_alive(&request)?;
-                    unanswered.push_back((id, call.charge(KEEP_ALIVE_BYTES)?));
+                    in_flight.push_back((id, call.charge(KEEP_ALIVE_BYTES)?));
                     if let Some(stream) = &stream {
-                        stream.send(renewal(id));
+                        stream.send(keep_alive_request(id));
                     }
                 }
             }
         }
-        if unanswered.is_empty() {
-            unanswered.shrink_to(1);
+        if in_flight.is_empty() {
+            in_flight.shrink_to(1);
         }
     }
     Ok(())
 }
 
-fn renewal(id: i64) -> Bytes {
+fn keep_alive_request(id: i64) -> Bytes {
     encode(&LeaseKeepAliveRequest { id })
 }
 
@@ -138,11 +141,11 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
     let relay = members.for_streams(&call.caller);
     let request = call.request().await?;
     let _copy = call.charge(request.len())?;
-    let mut failover = Failover { members, refusals: 0 };
+    let mut failover = Failover { members, no_leader_count: 0 };
     let mut last: Option<KeyValue> = None;
-    let mut was_ended = false;
+    let mut was_closed = false;
     loop {
-        let mut begun = Instant::now();
+        let mut started_at = Instant::now();
         let mut has_responded = false;
         let mut has_updates = false;
         let end = match relay.stream(Rpc::ElectionObserve, [request.clone()]).await {
@@ -151,11 +154,11 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
                     Ok(Some(response)) => response,
                     end => break end.map(drop),
                 };
-                failover.refusals = 0;
+                failover.no_leader_count = 0;
                 if !std::mem::replace(&mut has_responded, true) {
                     // The round trip to the member is not part of the time for which the stream has
                     // worked.
-                    begun = Instant::now();
+                    started_at = Instant::now();
                 }
                 // A new stream begins with the current leader, which the client may know already.
                 let LeaderResponse { kv, .. } = decode(response.clone())?;
@@ -167,21 +170,22 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
             },
             Err(status) => Err(status),
         };
-        let has_worked = has_updates || has_lasted(begun.elapsed(), has_responded, was_ended);
-        was_ended = end.is_ok();
+        let was_healthy =
+            has_updates || was_long_lived(started_at.elapsed(), has_responded, was_closed);
+        was_closed = end.is_ok();
         match end {
-            Ok(()) if has_worked => sleep(RETRY_PAUSE).await,
+            Ok(()) if was_healthy => sleep(RETRY_BACKOFF).await,
             Ok(()) => return Ok(()),
-            Err(status) => failover.after(status).await?,
+            Err(status) => failover.back_off(status).await?,
         }
     }
 }
 
 /// Whether an `Observe` stream without updates was healthy. An election without a leader produces
-/// no responses, but neither does a slow rejection. So a silence short enough to be a rejection
-/// does not count if the previous stream was also closed (`was_ended`).
-fn has_lasted(time: Duration, has_responded: bool, was_ended: bool) -> bool {
-    time >= if has_responded || !was_ended { OBSERVED_MIN } else { REFUSAL_MAX }
+/// no responses, but neither does a slow rejection. So an idle stream short enough to be a
+/// rejection does not count if the previous stream was also closed (`was_closed`).
+fn was_long_lived(time: Duration, has_responded: bool, was_closed: bool) -> bool {
+    time >= if has_responded || !was_closed { HEALTHY_DURATION_MIN } else { REJECTION_TIME_MAX }
 }
 
 /// Limits the snapshots in progress.
@@ -216,12 +220,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_observer_outlasts_many_stops_but_not_many_refusals() {
+    fn an_idle_observer_outlasts_many_stops_but_not_many_rejections() {
         let timeout = Duration::from_secs(7);
         let hour = Duration::from_secs(3600);
-        assert!(has_lasted(hour, false, true));
-        assert!(has_lasted(timeout, false, false));
-        assert!(!has_lasted(timeout, false, true));
-        assert!(!has_lasted(Duration::ZERO, false, false));
+        assert!(was_long_lived(hour, false, true));
+        assert!(was_long_lived(timeout, false, false));
+        assert!(!was_long_lived(timeout, false, true));
+        assert!(!was_long_lived(Duration::ZERO, false, false));
     }
 }

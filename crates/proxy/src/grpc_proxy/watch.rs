@@ -1,22 +1,23 @@
 //! Serves client watch streams by coalescing their watchers onto shared upstream watches.
 //!
 //! ```text
-//! member -> upstream (a task) -> Feed: a log of recent events -> Watcher: a cursor -> the client's stream (a task)
+//! member -> upstream task -> WatchBroadcast (buffer) -> Watcher (cursor) -> client stream task
 //! ```
 //!
-//! A *feed* is one upstream watch, and buffers every event of its key range between two revisions.
-//! A watcher is only the next revision that its client needs, and can read from any feed that
-//! reaches back to it. So no event is missed or repeated when a watcher changes feeds, or a feed
-//! changes members. A watcher that no feed reaches back to starts a new one, and returns to the
-//! shared one when it has caught up. Events are encoded for a client only as fast as it reads.
+//! A *broadcast* is one upstream watch, and buffers every event of its key range between two
+//! revisions. A watcher is only the next revision that its client needs, and can read from any
+//! broadcast that reaches back to it. So no event is missed or repeated when a watcher changes
+//! broadcasts, or a broadcast changes members. A watcher that no broadcast reaches back to starts a
+//! new one, and returns to the shared one when it has caught up. Events are encoded for a client
+//! only as fast as it reads.
 //!
-//! Feeds are shared between users. Before a watcher is created, a member confirms that its own
+//! Broadcasts are shared between users. Before a watcher is created, a member confirms that its own
 //! token may read the range.
 
+mod broadcast;
+mod buffer;
 mod check;
-mod feed;
-mod hub;
-mod log;
+mod ranges;
 mod upstream;
 mod watcher;
 
@@ -38,11 +39,11 @@ use super::call::{Call, decode, encode};
 use super::exchanges::Charge;
 use super::key_range::KeyRange;
 use super::members::{Members, is_temporary};
-use check::{Checks, check, check_together};
-use feed::Inbox;
+use broadcast::ReadyQueue;
+use check::{Checks, check, check_batch};
 use watcher::Watcher;
 
-pub(super) use hub::Hub;
+pub(super) use ranges::WatchRanges;
 
 /// The ID in a response that is not for a single watcher.
 const NO_WATCHER: i64 = -1;
@@ -51,24 +52,28 @@ const WATCHERS_MAX: usize = 1 << 20;
 /// The part of a watcher's keys that does not count as memory of its stream's request.
 /// [`WATCHERS_MAX`] bounds it.
 const KEY_BYTES_FREE: usize = 256;
-/// The copies of a watcher's keys: in its feed, and in the request to a member before and after it
-/// is encoded.
+/// The copies of a watcher's keys: in its broadcast, and in the request to a member before and
+/// after it is encoded.
 const KEY_COPIES: usize = 3;
 /// How many bytes of responses are collected before they go to the connection.
 const CHUNK_BYTES: usize = 32 << 10;
 /// How long a progress request initially delays events so that lagging watchers can catch up, in
 /// addition to two RTTs.
-const HOLD_MIN: Duration = Duration::from_secs(1);
+const HOLD_BACK_MIN: Duration = Duration::from_secs(1);
 /// The maximum number of pending progress requests, whose responses are all sent at once. Further
 /// requests are coalesced with them.
 const PROGRESS_REQUESTS_MAX: usize = 4096;
 
-pub(super) async fn serve(hub: &Rc<Hub>, members: &Rc<Members>, call: &Call) -> Result<(), Status> {
-    let stream = Stream {
-        hub,
+pub(super) async fn serve(
+    watch_ranges: &Rc<WatchRanges>,
+    members: &Rc<Members>,
+    call: &Call,
+) -> Result<(), Status> {
+    let stream = WatchProxyStream {
+        watch_ranges,
         members,
         call,
-        inbox: Rc::new(Inbox::new(call.caller.token.clone())),
+        ready_queue: Rc::new(ReadyQueue::new(call.caller.token.clone())),
         watchers: RefCell::default(),
         charges: RefCell::default(),
         next_id: Cell::new(0),
@@ -81,11 +86,11 @@ pub(super) async fn serve(hub: &Rc<Hub>, members: &Rc<Members>, call: &Call) -> 
 }
 
 /// The watch stream of a client.
-struct Stream<'a> {
-    hub: &'a Rc<Hub>,
+struct WatchProxyStream<'a> {
+    watch_ranges: &'a Rc<WatchRanges>,
     members: &'a Rc<Members>,
     call: &'a Call,
-    inbox: Rc<Inbox>,
+    ready_queue: Rc<ReadyQueue>,
     watchers: RefCell<BTreeMap<i64, Watcher>>,
     /// The memory of the watchers that have long keys.
     charges: RefCell<HashMap<i64, Charge<'a>>>,
@@ -98,17 +103,17 @@ struct Stream<'a> {
     progress_requested: Notify,
 }
 
-impl Stream<'_> {
+impl WatchProxyStream<'_> {
     /// Lets each watcher with pending updates send one response, round robin.
     async fn deliver(&self) -> Result<(), Status> {
         loop {
-            self.inbox.wait().await;
+            self.ready_queue.wait().await;
             self.call.writable().await;
             tokio::task::consume_budget().await;
             let mut watchers = self.watchers.borrow_mut();
             let mut frames = Vec::with_capacity(CHUNK_BYTES);
             while frames.len() < CHUNK_BYTES {
-                let Some(id) = self.inbox.pop() else { break };
+                let Some(id) = self.ready_queue.pop() else { break };
                 let Some(watcher) = watchers.get_mut(&id) else { continue };
                 if let Some(last) = watcher.step(self.call, &mut frames, self.revision_max.get())? {
                     watchers.remove(&id);
@@ -118,7 +123,7 @@ impl Stream<'_> {
                 }
             }
             self.call.send_frames(frames);
-            if self.inbox.is_empty() {
+            if self.ready_queue.is_empty() {
                 self.idle.notify_waiters();
             }
         }
@@ -139,7 +144,7 @@ impl Stream<'_> {
                 _ => None,
             });
             let ranges = ranges.collect();
-            let mut checks = check_together(self.members, self.call, ranges).await;
+            let mut checks = check_batch(self.members, self.call, ranges).await;
             for request in requests.into_iter().flatten() {
                 self.call.writable().await;
                 let response = match request {
@@ -149,7 +154,10 @@ impl Stream<'_> {
                     RequestUnion::CancelRequest(cancel) => {
                         self.idle.notify_waiters();
                         self.charges.borrow_mut().remove(&cancel.watch_id);
-                        self.watchers.borrow_mut().remove(&cancel.watch_id).map(|it| it.canceled())
+                        self.watchers
+                            .borrow_mut()
+                            .remove(&cancel.watch_id)
+                            .map(|watcher| watcher.canceled())
                     }
                     RequestUnion::ProgressRequest(_) => {
                         self.progress_requests
@@ -171,12 +179,12 @@ impl Stream<'_> {
         checks: &mut Checks,
     ) -> Result<WatchResponse, Status> {
         if request.start_revision < 0 {
-            return Ok(refusal(Error::Compacted.message()));
+            return Ok(rejection(Error::Compacted.message()));
         }
         let key_bytes =
             (request.key.len() + request.range_end.len()).saturating_sub(KEY_BYTES_FREE);
         let Ok(charge) = self.call.charge(KEY_COPIES * key_bytes) else {
-            return Ok(refusal(
+            return Ok(rejection(
                 "grpc-proxy: the watchers of this connection have too many long keys",
             ));
         };
@@ -187,23 +195,27 @@ impl Stream<'_> {
         let header = match &checks[&range] {
             Ok(header) => *header,
             Err(status) if is_temporary(status) => return Err(status.clone()),
-            Err(status) => return Ok(refusal(&status.to_string())),
+            Err(status) => return Ok(rejection(&status.to_string())),
         };
         if range.is_empty() {
-            return Ok(refusal(WATCH_EMPTY_RANGE));
+            return Ok(rejection(WATCH_EMPTY_RANGE));
         }
         let watch_id = match self.choose_id(request.watch_id) {
             Ok(id) => id,
-            Err(reason) => return Ok(refusal(reason)),
+            Err(reason) => return Ok(rejection(reason)),
         };
-        let next = match request.start_revision {
+        let next_revision = match request.start_revision {
             0 => header.revision.saturating_add(1),
-            given => given,
+            start_revision => start_revision,
         };
-        let subscription = self.hub.subscribe(&range, self.inbox.cursor(watch_id, next), header);
+        let subscription = self.watch_ranges.subscribe(
+            &range,
+            self.ready_queue.cursor(watch_id, next_revision),
+            header,
+        );
         if self.call.caller.requires_leader {
-            // The check has found a leader, which the feed may not have noticed yet.
-            subscription.feed.is_leaderless.set(false);
+            // The check has found a leader, which the broadcast may not have noticed yet.
+            subscription.broadcast.is_leaderless.set(false);
         }
         self.watchers.borrow_mut().insert(watch_id, Watcher::new(request, subscription));
         if key_bytes > 0 {
@@ -217,9 +229,9 @@ impl Stream<'_> {
         KeyRange::new(key, &request.range_end).in_namespace(&self.members.namespace)
     }
 
-    fn choose_id(&self, wanted: i64) -> Result<i64, &'static str> {
+    fn choose_id(&self, requested_id: i64) -> Result<i64, &'static str> {
         let watchers = self.watchers.borrow();
-        match wanted {
+        match requested_id {
             _ if watchers.len() >= WATCHERS_MAX => Err("grpc-proxy: too many watchers on a stream"),
             0 => loop {
                 let id = self.next_id.replace(self.next_id.get() + 1);
@@ -227,8 +239,8 @@ impl Stream<'_> {
                     break Ok(id);
                 }
             },
-            _ if watchers.contains_key(&wanted) => Err(WATCH_DUPLICATE_ID),
-            _ => Ok(wanted),
+            _ if watchers.contains_key(&requested_id) => Err(WATCH_DUPLICATE_ID),
+            _ => Ok(requested_id),
         }
     }
 
@@ -242,7 +254,7 @@ impl Stream<'_> {
             self.call.writable().await;
             let count = self.progress_requests.take();
             if count > 0
-                && let header @ Some(_) = self.align().await
+                && let header @ Some(_) = self.sync_watchers().await
             {
                 let response =
                     encode(&WatchResponse { header, watch_id: NO_WATCHER, ..Default::default() });
@@ -255,53 +267,66 @@ impl Stream<'_> {
     /// ahead of that revision, since clients resume from there and would get events twice. So later
     /// events are held back, but only for a while, because a member may be hung. If a watcher has
     /// gone ahead after that, the next attempt holds them back for longer.
-    async fn align(&self) -> Option<ResponseHeader> {
-        let mut hold = HOLD_MIN;
+    async fn sync_watchers(&self) -> Option<ResponseHeader> {
+        let mut hold_back = HOLD_BACK_MIN;
         loop {
-            let asked = Instant::now();
+            let requested_at = Instant::now();
             let header = self.progress_header().await?;
             self.revision_max.set(header.revision);
-            let held = timeout(hold + 2 * asked.elapsed(), self.reach(header.revision)).await;
+            let catch_up_result = timeout(
+                hold_back + 2 * requested_at.elapsed(),
+                self.wait_for_revision(header.revision),
+            )
+            .await;
             self.revision_max.set(i64::MAX);
             self.watchers.borrow().values().for_each(|watcher| watcher.cursor().wake());
-            if held.is_err() {
-                hold *= 2;
-                self.reach(header.revision).await;
+            if catch_up_result.is_err() {
+                hold_back *= 2;
+                self.wait_for_revision(header.revision).await;
             }
-            if self.last_sent()? == header.revision {
+            if self.last_sent_revision()? == header.revision {
                 return Some(header);
             }
         }
     }
 
     /// Waits until all watchers have sent their events up to this revision.
-    async fn reach(&self, revision: i64) {
-        let is_behind = |watcher: &&Watcher| watcher.cursor().next.get() <= revision;
-        let hurry = |watcher: &Watcher| watcher.feed().hurry_to(revision);
-        self.watchers.borrow().values().for_each(hurry);
+    async fn wait_for_revision(&self, revision: i64) {
+        let is_behind = |watcher: &&Watcher| watcher.cursor().next_revision.get() <= revision;
+        let request_progress =
+            |watcher: &Watcher| watcher.broadcast().request_progress_to(revision);
+        self.watchers.borrow().values().for_each(request_progress);
         // A watcher that is created meanwhile may be behind, too.
-        while self.watchers.borrow().values().find(is_behind).map(hurry).is_some() {
+        loop {
+            match self.watchers.borrow().values().find(is_behind) {
+                Some(watcher) => request_progress(watcher),
+                None => return,
+            }
             self.idle.notified().await;
         }
     }
 
     /// The highest revision up to which a watcher has sent its events.
-    fn last_sent(&self) -> Option<i64> {
-        self.watchers.borrow().values().map(|watcher| watcher.cursor().next.get() - 1).max()
+    fn last_sent_revision(&self) -> Option<i64> {
+        self.watchers
+            .borrow()
+            .values()
+            .map(|watcher| watcher.cursor().next_revision.get() - 1)
+            .max()
     }
 
     /// The header for a progress response. Like a member, the proxy sends no progress response if
     /// the stream has no watchers, or if a watcher starts at a future revision.
     async fn progress_header(&self) -> Option<ResponseHeader> {
-        let feed = Rc::clone(self.watchers.borrow().values().next()?.feed());
-        // If the token has expired, fall back to the last revision that the feed has seen.
+        let broadcast = Rc::clone(self.watchers.borrow().values().next()?.broadcast());
+        // If the token has expired, fall back to the last revision that the broadcast has seen.
         let current =
-            check(self.members, &self.call.caller, &KeyRange::new(&feed.range.key, &[])).await;
-        let header = current.unwrap_or_else(|_| feed.header.get());
+            check(self.members, &self.call.caller, &KeyRange::new(&broadcast.range.key, &[])).await;
+        let header = current.unwrap_or_else(|_| broadcast.header.get());
         if self.watchers.borrow().values().any(|watcher| watcher.start_revision > header.revision) {
             return None;
         }
-        Some(ResponseHeader { revision: header.revision.max(self.last_sent()?), ..header })
+        Some(ResponseHeader { revision: header.revision.max(self.last_sent_revision()?), ..header })
     }
 }
 
@@ -316,11 +341,11 @@ fn decode_request(request: Bytes) -> Result<Option<RequestUnion>, Status> {
 /// Deduplicates the filters. A request can have millions of them, which take four times their
 /// encoded size.
 fn known_filters(filters: &[i32]) -> Vec<i32> {
-    let known = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
-    known.into_iter().filter(|filter| filters.contains(filter)).collect()
+    let supported = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
+    supported.into_iter().filter(|filter| filters.contains(filter)).collect()
 }
 
-fn refusal(reason: &str) -> WatchResponse {
+fn rejection(reason: &str) -> WatchResponse {
     WatchResponse {
         header: Some(ResponseHeader::default()),
         watch_id: NO_WATCHER,

@@ -7,10 +7,10 @@ use client::relay::{Relay, Retry};
 use client::{Code, EtcdError, Put};
 use prost::Message as _;
 
-use crate::support::{Link, eventually, metric, page, proxy, run};
+use crate::support::{Link, eventually, http_get, metric, proxy, run};
 
 #[test]
-fn the_cache_answers_serializable_reads_until_the_key_changes() {
+fn the_cache_serves_serializable_reads_until_the_key_changes() {
     run(async |setup| {
         let (address, client) = proxy(&setup.member, &[]).await?;
         let read = || client.get("k").serializable();
@@ -76,10 +76,10 @@ fn without_members_the_proxy_is_unhealthy_until_one_appears() {
     run(async |setup| {
         let link = Link::new(&setup.member, false).await?;
         let (address, _) = proxy(&link.address, &[]).await?;
-        let health = page(&address, "/health").await?;
+        let health = http_get(&address, "/health").await?;
         assert!(health.contains(" 503 ") && health.contains(&link.address), "{health}");
-        assert!(page(&address, "/metrics").await?.contains(" 500 "));
-        assert!(page(&address, "/version").await?.contains(" 404 "));
+        assert!(http_get(&address, "/metrics").await?.contains(" 500 "));
+        assert!(http_get(&address, "/version").await?.contains(" 404 "));
         link.set_up(true);
         let healthy = r#"{"health":"true","reason":""}"#;
         for (path, text) in [
@@ -87,7 +87,7 @@ fn without_members_the_proxy_is_unhealthy_until_one_appears() {
             ("/proxy/health", healthy),
             ("/metrics", "etcd_server_has_leader 1"),
         ] {
-            eventually(async || Ok(page(&address, path).await?.contains(text))).await?;
+            eventually(async || Ok(http_get(&address, path).await?.contains(text))).await?;
         }
         Ok(())
     });
@@ -98,10 +98,17 @@ fn errors_locks_and_snapshots_pass_through() {
     run(async |setup| {
         let (_, client) = proxy(&setup.member, &["--max-send-bytes=1000"]).await?;
         assert!(
-            client.put("k", "v").lease(1).await.is_err_and(|it| it.is(EtcdError::LeaseNotFound))
+            client
+                .put("k", "v")
+                .lease(1)
+                .await
+                .is_err_and(|error| error.is(EtcdError::LeaseNotFound))
         );
         assert!(
-            client.put("k", [0; 1000]).await.is_err_and(|it| it.code() == Code::ResourceExhausted)
+            client
+                .put("k", [0; 1000])
+                .await
+                .is_err_and(|error| error.code() == Code::ResourceExhausted)
         );
         let relay = Relay::new(&client, None, false);
         let garbage = relay.unary(Rpc::KvTxn, Retry::IfUnsent, vec![0xff; 9].into()).await;
@@ -155,7 +162,7 @@ fn leased_keys_are_current_and_need_no_member() {
 }
 
 #[test]
-fn ordering_refuses_an_older_revision() {
+fn ordering_rejects_an_older_revision() {
     run(async |ahead| {
         ahead.direct.put("k", "v").await?;
         let ahead = ahead.member.clone();
@@ -180,7 +187,7 @@ fn ordering_refuses_an_older_revision() {
 }
 
 #[test]
-fn invalid_flags_are_refused() {
+fn invalid_flags_are_rejected() {
     run(async |setup| {
         for (flags, expected) in [
             (&["--resolver-prefix=p"][..], "invalid resolver-ttl 0"),
@@ -203,15 +210,15 @@ fn the_metrics_port_replaces_only_a_socket_that_is_not_in_use() {
     run(async |setup| {
         let path = std::env::temp_dir().join(format!("proxy-metrics-{}", std::process::id()));
         let flag = format!("--metrics-addr=unix://{}", path.display());
-        let expect_refusal = async || {
+        let expect_rejection = async || {
             let error = proxy(&setup.member, &[&flag]).await.expect_err("in use").to_string();
             assert!(error.contains("address already in use"), "{error}");
             std::fs::remove_file(&path)
         };
         drop(std::os::unix::net::UnixListener::bind(&path)?);
         proxy(&setup.member, &[&flag]).await?;
-        expect_refusal().await?;
+        expect_rejection().await?;
         std::fs::write(&path, "not a socket")?;
-        Ok(expect_refusal().await?)
+        Ok(expect_rejection().await?)
     });
 }

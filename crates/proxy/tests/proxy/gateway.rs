@@ -4,7 +4,7 @@ use testkit::Port;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::{connect, page, run, start};
+use crate::support::{connect, http_get, run, start};
 
 #[test]
 fn clients_reach_the_endpoint_that_works() {
@@ -13,7 +13,7 @@ fn clients_reach_the_endpoint_that_works() {
         let endpoints = format!("{},http://{}", dead.address(), setup.member);
         let gateway = start("gateway", &endpoints, &[]).await?;
         for _ in 0..3 {
-            assert!(page(&gateway, "/version").await?.contains("etcdserver"));
+            assert!(http_get(&gateway, "/version").await?.contains("etcdserver"));
         }
         connect(&gateway).await.put("k", vec![0; 1 << 20]).await?;
         Ok(())
@@ -21,7 +21,7 @@ fn clients_reach_the_endpoint_that_works() {
 }
 
 #[test]
-fn clients_are_turned_away_only_until_an_endpoint_is_back() {
+fn clients_are_rejected_only_until_an_endpoint_is_back() {
     run(async |_| {
         let port = Port::reserve();
         let gateway = start("gateway", &port.address(), &["--retry-delay=1h"]).await?;
@@ -34,15 +34,18 @@ fn clients_are_turned_away_only_until_an_endpoint_is_back() {
 }
 
 #[test]
-fn useless_endpoints_are_refused() {
+fn useless_endpoints_are_rejected() {
     run(async |_| {
         let port = Port::reserve();
-        let own = port.address();
-        for (endpoints, expected) in
-            [("", "no endpoints"), ("localhost", "error parsing"), (&own, "should not resolve")]
-        {
-            let error =
-                start("gateway", endpoints, &["--listen-addr", &own]).await.expect_err(expected);
+        let listen_address = port.address();
+        for (endpoints, expected) in [
+            ("", "no endpoints"),
+            ("localhost", "error parsing"),
+            (&listen_address, "should not resolve"),
+        ] {
+            let error = start("gateway", endpoints, &["--listen-addr", &listen_address])
+                .await
+                .expect_err(expected);
             assert!(error.to_string().contains(expected), "{error}");
         }
         Ok(())

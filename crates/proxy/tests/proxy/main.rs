@@ -1,13 +1,13 @@
 //! The proxies between real clients and a real member, all in this process.
 
 mod calls;
-mod distance;
+mod fairness;
 mod gateway;
+mod latency;
 mod limits;
 mod partitions;
 mod protocol;
-mod refusals;
+mod rejections;
 mod security;
 mod support;
-mod turns;
 mod watches;

@@ -19,10 +19,10 @@ use crate::support::{
 fn run_with_two(test: impl AsyncFnOnce(&Setup, &Setup) -> Result + Send + 'static) {
     run(async |first| {
         let member = first.member.clone();
-        let folder = first.folder.clone();
+        let dir = first.dir.clone();
         let with_second = move || {
             run(async |second| {
-                let first = Setup { direct: connect(&member).await, member, folder };
+                let first = Setup { direct: connect(&member).await, member, dir };
                 first.direct.put("k", "v").await?;
                 second.direct.put("k", "v").await?;
                 test(&first, second).await
@@ -148,7 +148,7 @@ fn a_watcher_starts_after_writes_that_have_bypassed_the_proxy_and_a_member() {
 }
 
 #[test]
-fn a_member_without_a_leader_does_not_admit_a_watcher_that_the_others_refuse() {
+fn a_member_without_a_leader_does_not_admit_a_watcher_that_the_others_reject() {
     run_with_two(async |cut_off, healthy| {
         let client = proxy_of_both(cut_off, healthy).await?;
         let _absent = lose_leader(cut_off).await?;
@@ -162,7 +162,7 @@ fn a_member_without_a_leader_does_not_admit_a_watcher_that_the_others_refuse() {
 }
 
 #[test]
-fn a_frozen_endpoint_delays_no_watcher_while_a_majority_answers() {
+fn a_frozen_endpoint_delays_no_watcher_while_a_majority_responds() {
     run_with_two(async |healthy, frozen| {
         let other = Link::new(&healthy.member, true).await?;
         let link = Link::new(&frozen.member, true).await?;

@@ -32,7 +32,8 @@ struct Response {
 impl Response {
     fn add_fields(&mut self, fields: &HeaderList) {
         for name in [Name::GrpcEncoding, Name::GrpcStatus, Name::GrpcMessage] {
-            self.fields.extend(fields.get(name).map(|it| String::from_utf8_lossy(it).into_owned()));
+            self.fields
+                .extend(fields.get(name).map(|value| String::from_utf8_lossy(value).into_owned()));
         }
     }
 }
@@ -73,7 +74,7 @@ async fn request(
     let mut connection = Connection::open(address).await?;
     let path = rpc.method().path;
     let head = http2::Request { method, scheme: "http", authority: "a", path, fields };
-    let stream = connection.http2.open(&head, false).map_err(|why| format!("{why:?}"))?;
+    let stream = connection.http2.open(&head, false).map_err(|error| format!("{error:?}"))?;
     connection.http2.send_data(stream, body, true);
     let mut response = Response::default();
     let collect = |event: Event<'_, '_>| match event {

@@ -3,7 +3,7 @@
 use client::auth::{KeyRange, PermissionType};
 use client::{Client, Config, EtcdError, Tls};
 
-use crate::support::{Link, Result, Watches, eventually, page, proxy, run, run_with, watch_of};
+use crate::support::{Link, Result, Watches, eventually, http_get, proxy, run, run_with, watch_of};
 
 /// Turns on authentication, and returns the tokens of root, of alice, who may read `secret`, and of
 /// bob, who may not.
@@ -15,8 +15,9 @@ pub(crate) async fn add_users(client: &Client) -> Result<[String; 3]> {
     }
     client.role_grant_permission("alice", KeyRange::key("secret"), PermissionType::Read).await?;
     client.auth_enable().await?;
-    let log_in = async |name| client.authenticate(name, "password").await.map(|it| it.token);
-    Ok([log_in("root").await?, log_in("alice").await?, log_in("bob").await?])
+    let authenticate =
+        async |name| client.authenticate(name, "password").await.map(|response| response.token);
+    Ok([authenticate("root").await?, authenticate("alice").await?, authenticate("bob").await?])
 }
 
 pub(crate) async fn with_token(address: &str, token: &str) -> Result<Client> {
@@ -35,10 +36,10 @@ fn what_one_user_has_read_is_not_shown_to_another() {
             let bob = with_token(&address, &bob).await?;
             let read = |client: &Client| client.get("secret").serializable();
             assert_eq!(read(&alice).await?.count, 1);
-            assert!(read(&bob).await.is_err_and(|it| it.is(EtcdError::PermissionDenied)));
-            assert!(read(&anonymous).await.is_err_and(|it| it.is(EtcdError::UserEmpty)));
+            assert!(read(&bob).await.is_err_and(|error| error.is(EtcdError::PermissionDenied)));
+            assert!(read(&anonymous).await.is_err_and(|error| error.is(EtcdError::UserEmpty)));
             with_token(&address, &root).await?.user_revoke_role("alice", "alice").await?;
-            assert!(read(&alice).await.is_err_and(|it| it.is(EtcdError::PermissionDenied)));
+            assert!(read(&alice).await.is_err_and(|error| error.is(EtcdError::PermissionDenied)));
             Ok(())
         });
     }
@@ -58,8 +59,11 @@ fn a_watch_is_shared_only_by_users_who_may_read_it() {
             (None, "name is empty"),
             (Some("x"), "invalid auth token"),
         ] {
-            let (_, refusal) = open(token).await?;
-            assert!(refusal.canceled && refusal.cancel_reason.ends_with(reason), "{refusal:?}");
+            let (_, rejection) = open(token).await?;
+            assert!(
+                rejection.canceled && rejection.cancel_reason.ends_with(reason),
+                "{rejection:?}"
+            );
         }
         let admin = with_token(&setup.member, &root).await?;
         admin.put("secret", "1").await?;
@@ -72,8 +76,11 @@ fn a_watch_is_shared_only_by_users_who_may_read_it() {
         admin.put("secret", "2").await?;
         link.set_up(true);
         roots.expect(2..=3).await?;
-        assert!(alices.next().await.is_err_and(|it| it.to_string().contains("needs a new token")));
-        eventually(async || Ok(page(&address, "/proxy/health").await?.contains("\"true\""))).await
+        assert!(
+            alices.next().await.is_err_and(|error| error.to_string().contains("needs a new token"))
+        );
+        eventually(async || Ok(http_get(&address, "/proxy/health").await?.contains("\"true\"")))
+            .await
     });
 }
 
@@ -84,25 +91,29 @@ fn both_sides_can_be_encrypted() {
         config.client_auto_tls = true;
     };
     run_with(secure, async |setup| {
-        let folder = setup.folder.to_string_lossy();
-        let flags = ["--insecure-skip-tls-verify", "--auto-tls", "--data-dir", &folder];
+        let dir = setup.dir.to_string_lossy();
+        let flags = ["--insecure-skip-tls-verify", "--auto-tls", "--data-dir", &dir];
         let (address, _) = proxy(&setup.member, &flags).await?;
         let config = Config::new([address]).tls(Tls::new().skip_verification());
         let client = Client::connect(config).await?;
         client.put("k", vec![1; 300_000]).await?;
         assert_eq!(client.get("k").await?.kvs[0].value.len(), 300_000);
-        let (plain, _) = proxy(&setup.member, &flags[..1]).await?;
-        eventually(async || Ok(page(&plain, "/metrics").await?.contains("etcd_server_"))).await
+        let (plaintext, _) = proxy(&setup.member, &flags[..1]).await?;
+        eventually(async || Ok(http_get(&plaintext, "/metrics").await?.contains("etcd_server_")))
+            .await
     });
 }
 
 #[test]
-fn a_certificate_that_names_a_user_is_refused() {
+fn a_certificate_that_names_a_user_is_rejected() {
     run(async |setup| {
-        let path = setup.folder.join("named.crt");
+        let path = setup.dir.join("named.crt");
         std::fs::write(&path, rcgen::generate_simple_self_signed([])?.cert.pem())?;
-        let refused = proxy(&setup.member, &["--cert", &path.to_string_lossy()]).await;
-        assert!(refused.is_err_and(|it| it.to_string().contains("cert has non empty Common Name")));
+        let rejected = proxy(&setup.member, &["--cert", &path.to_string_lossy()]).await;
+        assert!(
+            rejected
+                .is_err_and(|error| error.to_string().contains("cert has non empty Common Name"))
+        );
         Ok(())
     });
 }

@@ -27,7 +27,7 @@ pub(crate) struct Setup {
     pub(crate) member: String,
     /// A client that bypasses the proxies.
     pub(crate) direct: Client,
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 pub(crate) fn run(test: impl AsyncFnOnce(&Setup) -> Result) {
@@ -40,10 +40,10 @@ pub(crate) fn run_with(
 ) {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let name = format!("proxy-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let any_port = vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
     let mut config = server::Config {
-        data_dir: folder.clone(),
+        data_dir: dir.clone(),
         listen_peer_urls: any_port.clone(),
         listen_client_urls: any_port,
         unsafe_no_fsync: true,
@@ -55,7 +55,7 @@ pub(crate) fn run_with(
     let running = Member::start(&config).expect("a member");
     let member = running.client_addresses()[0].clone();
     tokio::runtime::LocalRuntime::new().expect("a runtime").block_on(async {
-        let setup = Setup { direct: connect(&member).await, member, folder };
+        let setup = Setup { direct: connect(&member).await, member, dir };
         let result = tokio::time::timeout(TEST_TIMEOUT, Box::pin(test(&setup))).await;
         result.expect("the test ends").expect("no call fails");
     });
@@ -65,9 +65,9 @@ pub(crate) fn run_with(
 
 /// Starts `grpc-proxy` or `gateway` on a free port, and returns its address.
 pub(crate) async fn start(kind: &str, endpoints: &str, flags: &[&str]) -> Result<String> {
-    let words = [kind, "start", "--listen-addr=127.0.0.1:0", "--endpoints", endpoints];
-    let words: Vec<String> = words.iter().chain(flags).map(ToString::to_string).collect();
-    Ok(Box::pin(proxy::start(&words)).await?.to_string())
+    let args = [kind, "start", "--listen-addr=127.0.0.1:0", "--endpoints", endpoints];
+    let args: Vec<String> = args.iter().chain(flags).map(ToString::to_string).collect();
+    Ok(Box::pin(proxy::start(&args)).await?.to_string())
 }
 
 /// Starts a gRPC proxy, and returns its address and a client of it.
@@ -89,7 +89,7 @@ pub(crate) async fn eventually(mut holds: impl AsyncFnMut() -> Result<bool>) -> 
 }
 
 /// The whole HTTP response.
-pub(crate) async fn page(address: &str, path: &str) -> Result<String> {
+pub(crate) async fn http_get(address: &str, path: &str) -> Result<String> {
     let mut socket = TcpStream::connect(address).await?;
     let mut text = String::new();
     socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).await?;
@@ -98,7 +98,7 @@ pub(crate) async fn page(address: &str, path: &str) -> Result<String> {
 }
 
 pub(crate) async fn metric(address: &str, path: &str, name: &str) -> Result<f64> {
-    let text = page(address, path).await?;
+    let text = http_get(address, path).await?;
     Ok(text.lines().find_map(|line| line.strip_prefix(name)).ok_or(name)?.trim().parse()?)
 }
 
@@ -109,9 +109,9 @@ pub(crate) async fn method_count(
     name: &str,
     method: &str,
 ) -> Result<u64> {
-    let text = page(address, path).await?;
+    let text = http_get(address, path).await?;
     let label = format!("grpc_method=\"{method}\"");
-    let line = text.lines().find(|it| it.starts_with(name) && it.contains(&label));
+    let line = text.lines().find(|sample| sample.starts_with(name) && sample.contains(&label));
     Ok(line.and_then(|line| line.rsplit(' ').next()).map_or(Ok(0), str::parse)?)
 }
 
@@ -230,7 +230,9 @@ impl Watches {
         while seen.len() < expected.len() {
             let response = self.next().await?;
             assert!(!response.canceled, "{response:?}");
-            seen.extend(response.events.iter().flat_map(|it| &it.kv).map(|kv| kv.mod_revision));
+            seen.extend(
+                response.events.iter().flat_map(|event| &event.kv).map(|kv| kv.mod_revision),
+            );
         }
         assert_eq!(seen, expected);
         Ok(())

@@ -127,7 +127,7 @@ fn only_watchers_before_a_compaction_are_cancelled() {
 }
 
 #[test]
-fn watchers_of_one_feed_keep_their_own_options() {
+fn watchers_of_one_broadcast_keep_their_own_options() {
     run(async |setup| {
         let (_, client) = proxy(&setup.member, &[]).await?;
         let all = WatchCreateRequest { range_end: "z".into(), ..watch_of("a", 0) };
@@ -139,13 +139,13 @@ fn watchers_of_one_feed_keep_their_own_options() {
             watch_id: 7,
             ..all.clone()
         };
-        let (mut plain, _) = Watches::open(&client, None, all).await?;
+        let (mut unfiltered, _) = Watches::open(&client, None, all).await?;
         let (mut deletions, _) = Watches::open(&client, None, special.clone()).await?;
         client.put("a", vec![0; 1 << 20]).await?;
         client.put("b", vec![0; 1 << 20]).await?;
-        plain.expect(2..=3).await?;
+        unfiltered.expect(2..=3).await?;
         client.delete("a").from_key().await?;
-        let events = plain.next().await?.events;
+        let events = unfiltered.next().await?.events;
         assert!(events.len() == 2 && events.iter().all(|event| event.prev_kv.is_none()));
         for is_fragment in [true, false] {
             let part = deletions.next().await?;
@@ -193,7 +193,7 @@ fn a_progress_response_follows_all_earlier_events() {
 }
 
 #[test]
-fn periodic_notifications_go_to_the_watchers_that_asked() {
+fn periodic_notifications_go_to_the_watchers_that_requested_them() {
     let often = |config: &mut server::Config| {
         config.watch_progress_notify_interval = Duration::from_millis(100)
     };

@@ -1,5 +1,5 @@
-//! Asks members whether a client may watch a range, and for the revision after which a new watcher
-//! starts.
+//! Queries members for a client's permission to watch a range, and for the revision after which a
+//! new watcher starts.
 //!
 //! The reads are serializable: clientv3 creates watchers sequentially, so read index latency would
 //! accumulate regardless of batching. However, a lagging member would make a watcher start too
@@ -28,7 +28,7 @@ use crate::grpc_proxy::members::{Caller, Members, is_temporary};
 const CHECK_BYTES: usize = 4 << 10;
 /// How long the proxy waits for an unresponsive member, which may be hung or on a high-latency
 /// link.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The results of checks. They serve all requests that had arrived before the first of them began.
 pub(super) type Checks = HashMap<KeyRange, Result<ResponseHeader, Status>>;
@@ -40,11 +40,11 @@ pub(super) async fn check(
     caller: &Caller,
     range: &KeyRange,
 ) -> Result<ResponseHeader, Status> {
-    let known = members.revision.get();
+    let min_revision = members.revision.get();
     let mut newest = ResponseHeader::default();
-    for _ in 0..members.attempts_for_all().div_ceil(endpoints(members)).max(1) {
-        let header = query_all(members, caller, range, known).await?;
-        if header.revision >= known {
+    for _ in 0..members.failover_attempts_max().div_ceil(endpoints(members)).max(1) {
+        let header = query_all(members, caller, range, min_revision).await?;
+        if header.revision >= min_revision {
             members.on_header(&header);
             return Ok(header);
         }
@@ -57,42 +57,42 @@ pub(super) async fn check(
 }
 
 /// Returns the newest header once a majority of the endpoints has responded, and one of them has
-/// the `known` revision. So a hung member delays no watcher.
+/// at least `min_revision`. So a hung member delays no watcher.
 async fn query_all(
     members: &Members,
     caller: &Caller,
     range: &KeyRange,
-    known: i64,
+    min_revision: i64,
 ) -> Result<ResponseHeader, Status> {
     // Connections are chosen round-robin, so reads that begin together go to different members.
     let mut reads = JoinSet::new();
     for _ in 0..endpoints(members) {
         reads.spawn_local(count(members.for_calls(caller), Retry::IfUnavailable, range.clone()));
     }
-    let mut answers = Vec::from_iter(reads.join_next().await.and_then(Result::ok));
+    let mut responses = Vec::from_iter(reads.join_next().await.and_then(Result::ok));
     loop {
-        let headers = || answers.iter().flatten();
+        let headers = || responses.iter().flatten();
         let is_majority = headers().count() > endpoints(members) / 2;
-        if is_majority && headers().any(|header| header.revision >= known) {
+        if is_majority && headers().any(|header| header.revision >= min_revision) {
             // Cancelling the other reads at once would look like a rapid reset attack to their
             // members.
-            let rest = async move { while reads.join_next().await.is_some() {} };
-            spawn_local(timeout(SILENCE_MAX, rest));
+            let drain = async move { while reads.join_next().await.is_some() {} };
+            spawn_local(timeout(RESPONSE_TIMEOUT, drain));
             break;
         }
-        match dial::timeout_awake(SILENCE_MAX, reads.join_next()).await {
-            Ok(Some(Ok(answer))) => answers.push(answer),
+        match dial::timeout_awake(RESPONSE_TIMEOUT, reads.join_next()).await {
+            Ok(Some(Ok(response))) => responses.push(response),
             _ => break,
         }
     }
-    let newest = answers.iter().flatten().copied().reduce(newer);
+    let newest = responses.iter().flatten().copied().reduce(newer);
     // A rejection is more informative than a transient failure.
-    let failure = answers.into_iter().filter_map(Result::err).min_by_key(is_temporary);
+    let failure = responses.into_iter().filter_map(Result::err).min_by_key(is_temporary);
     match (newest, failure) {
-        (Some(newest), Some(refusal)) if !is_temporary(&refusal) => {
+        (Some(newest), Some(rejection)) if !is_temporary(&rejection) => {
             // The members disagree about the permission, so one that has a leader decides.
             let read = count(with_leader(members, caller), Retry::IfUnavailable, range.clone());
-            Box::pin(read).await.map(|header| newer(newest, header)).map_err(|_| refusal)
+            Box::pin(read).await.map(|header| newer(newest, header)).map_err(|_| rejection)
         }
         (Some(newest), _) => Ok(newest),
         (None, failure) => Err(failure.unwrap_or_else(|| Error::Stopped.into())),
@@ -101,9 +101,9 @@ async fn query_all(
 
 /// Whether the next member has a leader. A member checks that first, so a rejection of the token
 /// means that it has one.
-pub(super) async fn finds_leader(members: &Members, caller: &Caller, key: &[u8]) -> bool {
+pub(super) async fn has_leader(members: &Members, caller: &Caller, key: &[u8]) -> bool {
     let read = count(with_leader(members, caller), Retry::IfUnsent, KeyRange::new(key, &[]));
-    match dial::timeout_awake(SILENCE_MAX, Box::pin(read)).await {
+    match dial::timeout_awake(RESPONSE_TIMEOUT, Box::pin(read)).await {
         Ok(Ok(_)) => true,
         Ok(Err(status)) => !is_temporary(&status),
         Err(_) => false,
@@ -126,12 +126,12 @@ fn endpoints(members: &Members) -> usize {
     members.client().endpoints().len().max(1)
 }
 
-fn newer(one: ResponseHeader, other: ResponseHeader) -> ResponseHeader {
-    std::cmp::max_by_key(one, other, |header| header.revision)
+fn newer(left: ResponseHeader, right: ResponseHeader) -> ResponseHeader {
+    std::cmp::max_by_key(left, right, |header| header.revision)
 }
 
 /// Checks these ranges in one round trip. Checks none if the connection has no memory for that.
-pub(super) async fn check_together(
+pub(super) async fn check_batch(
     members: &Rc<Members>,
     call: &Call,
     ranges: HashSet<KeyRange>,

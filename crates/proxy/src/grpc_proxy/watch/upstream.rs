@@ -1,10 +1,11 @@
-//! The task of a feed: keeps a watch open at some member, and appends its events to the event
+//! The task of a broadcast: keeps a watch open at some member, and appends its events to the event
 //! buffer.
 //!
-//! Each feed has a stream of its own, because tokens and progress requests apply to whole streams.
+//! Each broadcast has a stream of its own, because tokens and progress requests apply to whole
+//! streams.
 //!
-//! The stream requires a leader, so that the feed leaves a member that is partitioned from the
-//! others. If no member has a leader, the feed reads the history without one, and looks for a
+//! The stream requires a leader, so that the broadcast leaves a member that is partitioned from the
+//! others. If no member has a leader, the broadcast reads the history without one, and looks for a
 //! leader meanwhile.
 
 use std::cell::Cell;
@@ -20,120 +21,128 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use super::NO_WATCHER;
-use super::check::finds_leader;
-use super::feed::{Feed, Phase};
-use super::log::Event;
+use super::broadcast::{Phase, WatchBroadcast};
+use super::buffer::Event;
+use super::check::has_leader;
 use crate::grpc_proxy::call::{decode, encode};
-use crate::grpc_proxy::members::{Caller, Members, RETRY_PAUSE};
+use crate::grpc_proxy::members::{Caller, Members, RETRY_BACKOFF};
 use crate::grpc_proxy::metrics::Metrics;
 use crate::grpc_proxy::streams::next_response;
 
-/// How long a feed with a full event buffer keeps its stream. Unread responses block the other
+/// How long a broadcast with a full event buffer keeps its stream. Unread responses block the other
 /// streams to that member.
-const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// How often a feed requests progress while a client waits for it.
-const PROGRESS_WANTED: Duration = Duration::from_millis(10);
+const STALL_TIMEOUT: Duration = Duration::from_millis(200);
+/// How often a broadcast requests progress while a client waits for it.
+const PROGRESS_INTERVAL_REQUESTED: Duration = Duration::from_millis(10);
 /// How often it requests progress until it is current, so that its watchers can move to the shared
-/// feed.
-const PROGRESS_CATCHING_UP: Duration = Duration::from_millis(100);
+/// broadcast.
+const PROGRESS_INTERVAL_CATCHING_UP: Duration = Duration::from_millis(100);
 /// How often it requests progress otherwise, so that the revision from which it would resume is not
 /// compacted.
-const PROGRESS_IDLE: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL_IDLE: Duration = Duration::from_secs(5);
 /// Each request without a response doubles these intervals up to this one, because the member may
 /// just be on a high-latency link.
-const PROGRESS_REPEATED: Duration = Duration::from_secs(1);
+const PROGRESS_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// The delay between attempts to find a leader while no member has one.
-const LEADERLESS_PAUSE: Duration = Duration::from_millis(500);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a watch at a member has ended, other than with a status.
-enum End {
+enum WatchEnd {
     /// No watcher reads.
     Stalled,
     /// The member had no leader, and now some member has one, or has more history.
     BetterMember,
     Compacted(i64),
-    Refused(String),
+    Rejected(String),
 }
 
 pub(super) struct Upstream {
-    feed: Rc<Feed>,
+    broadcast: Rc<WatchBroadcast>,
     members: Rc<Members>,
     metrics: Rc<Metrics>,
     /// The oldest revision that the members may still have.
-    oldest: i64,
+    compact_revision_hint: i64,
     /// How many members in a row had no leader.
-    leaderless: Cell<usize>,
+    no_leader_count: Cell<usize>,
 }
 
 impl Upstream {
-    pub(super) fn new(feed: &Rc<Feed>, members: &Rc<Members>, metrics: &Rc<Metrics>) -> Self {
+    pub(super) fn new(
+        broadcast: &Rc<WatchBroadcast>,
+        members: &Rc<Members>,
+        metrics: &Rc<Metrics>,
+    ) -> Self {
         Self {
-            feed: Rc::clone(feed),
+            broadcast: Rc::clone(broadcast),
             members: Rc::clone(members),
             metrics: Rc::clone(metrics),
-            oldest: 1,
-            leaderless: Cell::new(0),
+            compact_revision_hint: 1,
+            no_leader_count: Cell::new(0),
         }
     }
 
     pub(super) async fn run(mut self) {
         loop {
             self.wait_for_capacity().await;
-            let caller = self.borrow_token().await;
+            let caller = self.pick_caller().await;
             let end = tokio::select! {
                 end = self.watch(&caller) => end,
-                () = self.wait_for_better_member(&caller), if !caller.requires_leader => Ok(End::BetterMember),
+                () = self.wait_for_better_member(&caller), if !caller.requires_leader => Ok(WatchEnd::BetterMember),
             };
             match end {
-                Ok(End::BetterMember) => self.prepare_to_resume(),
-                Ok(End::Stalled) => {}
-                Ok(End::Compacted(revision)) if revision <= self.next() => self.oldest = revision,
-                Ok(End::Compacted(revision)) => return self.announce(Phase::Compacted(revision)),
-                Ok(End::Refused(reason)) => self.refuse(&caller, &reason),
-                Err(status) if self.resumes_after(&status) => self.pause_after(status).await,
-                Err(status) => self.refuse(&caller, &status.to_string()),
+                Ok(WatchEnd::BetterMember) => self.prepare_to_resume(),
+                Ok(WatchEnd::Stalled) => {}
+                Ok(WatchEnd::Compacted(revision)) if revision <= self.next_revision() => {
+                    self.compact_revision_hint = revision
+                }
+                Ok(WatchEnd::Compacted(revision)) => {
+                    return self.set_phase(Phase::Compacted(revision));
+                }
+                Ok(WatchEnd::Rejected(reason)) => self.reject_watchers(&caller, &reason),
+                Err(status) if self.resumes_after(&status) => self.back_off(status).await,
+                Err(status) => self.reject_watchers(&caller, &status.to_string()),
             }
         }
     }
 
-    async fn watch(&self, caller: &Caller) -> Result<End, Status> {
+    async fn watch(&self, caller: &Caller) -> Result<WatchEnd, Status> {
         let relay = self.members.for_streams(caller);
         let mut stream = relay.stream(Rpc::Watch, [self.create_request()]).await?;
-        let mut asked = Instant::now();
-        let mut unanswered = 0;
+        let mut requested_at = Instant::now();
+        let mut pending_requests = 0;
         loop {
             tokio::select! {
                 response = next_response(&mut stream) => {
-                    unanswered = 0;
+                    pending_requests = 0;
                     if let Some(end) = self.on_response(decode(response?)?) {
                         return Ok(end);
                     }
-                    if timeout(PAUSE_MAX, self.wait_for_capacity()).await.is_err() {
-                        return Ok(End::Stalled);
+                    if timeout(STALL_TIMEOUT, self.wait_for_capacity()).await.is_err() {
+                        return Ok(WatchEnd::Stalled);
                     }
                     tokio::task::consume_budget().await;
                 }
-                () = sleep_until(asked + self.progress_interval(unanswered)) => {
-                    asked = Instant::now();
-                    unanswered += 1;
+                () = sleep_until(requested_at + self.progress_interval(pending_requests)) => {
+                    requested_at = Instant::now();
+                    pending_requests += 1;
                     stream.send(request(RequestUnion::ProgressRequest(WatchProgressRequest {})));
                 }
-                () = self.feed.demand.notified() => {}
+                () = self.broadcast.demand.notified() => {}
             }
         }
     }
 
-    /// Returns when some member has a leader, or when the feed has read all from a member that is
-    /// behind another.
+    /// Returns when some member has a leader, or when the broadcast has read all from a member that
+    /// is behind another.
     async fn wait_for_better_member(&self, caller: &Caller) {
-        let feed = &self.feed;
-        while feed.is_leaderless.get() {
-            sleep(LEADERLESS_PAUSE).await;
-            if finds_leader(&self.members, caller, &feed.range.key).await {
-                feed.is_leaderless.set(false);
+        let broadcast = &self.broadcast;
+        while broadcast.is_leaderless.get() {
+            sleep(LEADER_POLL_INTERVAL).await;
+            if has_leader(&self.members, caller, &broadcast.range.key).await {
+                broadcast.is_leaderless.set(false);
             }
-            let is_behind = feed.header.get().revision < self.members.revision.get();
-            if is_behind && feed.phase.get() == Phase::Current {
+            let is_behind = broadcast.header.get().revision < self.members.revision.get();
+            if is_behind && broadcast.phase.get() == Phase::Current {
                 return;
             }
         }
@@ -143,45 +152,45 @@ impl Upstream {
     /// starts in the future.
     fn create_request(&self) -> Bytes {
         request(RequestUnion::CreateRequest(WatchCreateRequest {
-            key: self.feed.range.key.clone(),
-            range_end: self.feed.range.end.clone(),
-            start_revision: self.oldest.max(self.next() - 1),
+            key: self.broadcast.range.key.clone(),
+            range_end: self.broadcast.range.end.clone(),
+            start_revision: self.compact_revision_hint.max(self.next_revision() - 1),
             progress_notify: true,
             prev_kv: true,
             ..WatchCreateRequest::default()
         }))
     }
 
-    fn on_response(&self, response: WatchResponse) -> Option<End> {
+    fn on_response(&self, response: WatchResponse) -> Option<WatchEnd> {
         if response.compact_revision != 0 {
-            return Some(End::Compacted(response.compact_revision));
+            return Some(WatchEnd::Compacted(response.compact_revision));
         }
         if response.canceled {
-            return Some(End::Refused(response.cancel_reason));
+            return Some(WatchEnd::Rejected(response.cancel_reason));
         }
-        let feed = &self.feed;
+        let broadcast = &self.broadcast;
         let header = response.header.unwrap_or_default();
-        feed.header.set(header);
+        broadcast.header.set(header);
         self.members.on_header(&header);
         if response.created {
-            self.leaderless.set(0);
+            self.no_leader_count.set(0);
         } else if response.events.is_empty() {
-            feed.log.borrow_mut().advance_past(header.revision);
+            broadcast.buffer.borrow_mut().advance_past(header.revision);
             let is_periodic = response.watch_id != NO_WATCHER;
-            feed.notifications.set(feed.notifications.get() + u64::from(is_periodic));
+            broadcast.notifications.set(broadcast.notifications.get() + u64::from(is_periodic));
         } else {
-            let before = self.next();
+            let before = self.next_revision();
             let namespace = &self.members.namespace;
             let encoded = encode(&header);
             let events =
                 response.events.into_iter().map(|event| Event::new(event, &encoded, namespace));
-            feed.log.borrow_mut().append(events);
-            if self.next() > before {
-                let coalesced = feed.cursors.borrow().len().saturating_sub(1);
+            broadcast.buffer.borrow_mut().append(events);
+            if self.next_revision() > before {
+                let coalesced = broadcast.cursors.borrow().len().saturating_sub(1);
                 self.metrics.events_coalescing.inc_by(coalesced as u64);
             }
         }
-        self.announce(if self.next() > header.revision {
+        self.set_phase(if self.next_revision() > header.revision {
             Phase::Current
         } else {
             Phase::CatchingUp
@@ -190,80 +199,86 @@ impl Upstream {
     }
 
     /// Takes the token of a watcher that no member has rejected.
-    async fn borrow_token(&self) -> Caller {
+    async fn pick_caller(&self) -> Caller {
         loop {
-            if let Some((_, cursor)) =
-                self.feed.cursors.borrow().iter().rfind(|(_, it)| it.refusal.get().is_none())
+            if let Some((_, cursor)) = self
+                .broadcast
+                .cursors
+                .borrow()
+                .iter()
+                .rfind(|(_, candidate)| candidate.rejection.get().is_none())
             {
-                let requires_leader = !self.feed.is_leaderless.get();
+                let requires_leader = !self.broadcast.is_leaderless.get();
                 return Caller { token: cursor.token().clone(), requires_leader };
             }
-            self.feed.demand.notified().await;
+            self.broadcast.demand.notified().await;
         }
     }
 
     /// Cancels the watchers that have this token. The others continue with theirs.
-    fn refuse(&self, caller: &Caller, reason: &str) {
-        for (_, cursor) in &*self.feed.cursors.borrow() {
+    fn reject_watchers(&self, caller: &Caller, reason: &str) {
+        for (_, cursor) in &*self.broadcast.cursors.borrow() {
             if *cursor.token() == caller.token {
-                cursor.refusal.get_or_init(|| reason.to_owned());
+                cursor.rejection.get_or_init(|| reason.to_owned());
                 cursor.wake();
             }
         }
     }
 
-    /// As etcd's client does, a feed also resumes after `Internal`, the status of a stream that was
-    /// reset.
+    /// As etcd's client does, a broadcast also resumes after `Internal`, the status of a stream
+    /// that was reset.
     fn resumes_after(&self, status: &Status) -> bool {
         self.members.may_resume(status)
             || status.code == Code::Internal
             || *status == Error::TooManyRequests.into()
     }
 
-    async fn pause_after(&self, status: Status) {
+    async fn back_off(&self, status: Status) {
         debug!(%status, "a watch at a member has ended; resuming it");
         self.prepare_to_resume();
         if status == Error::NoLeader.into() {
-            self.leaderless.set(self.leaderless.get() + 1);
+            self.no_leader_count.set(self.no_leader_count.get() + 1);
         }
-        if self.leaderless.get() > self.members.attempts_for_all() {
-            self.leaderless.set(0);
-            self.feed.is_leaderless.set(true);
-            self.feed.publish();
+        if self.no_leader_count.get() > self.members.failover_attempts_max() {
+            self.no_leader_count.set(0);
+            self.broadcast.is_leaderless.set(true);
+            self.broadcast.publish();
         }
-        sleep(RETRY_PAUSE).await;
+        sleep(RETRY_BACKOFF).await;
     }
 
     /// A new stream restarts the member's timer for progress notifications, so frequent failovers
-    /// would suppress them. Watchers therefore get one as soon as the feed is current again.
+    /// would suppress them. Watchers therefore get one as soon as the broadcast is current again.
     fn prepare_to_resume(&self) {
-        self.feed.phase.set(Phase::CatchingUp);
-        self.feed.notifications.set(self.feed.notifications.get() + 1);
+        self.broadcast.phase.set(Phase::CatchingUp);
+        self.broadcast.notifications.set(self.broadcast.notifications.get() + 1);
     }
 
     async fn wait_for_capacity(&self) {
-        while !self.feed.wants_events() {
-            self.feed.phase.set(Phase::Paused);
-            self.feed.demand.notified().await;
+        while !self.broadcast.wants_events() {
+            self.broadcast.phase.set(Phase::Paused);
+            self.broadcast.demand.notified().await;
         }
     }
 
-    fn progress_interval(&self, unanswered: u32) -> Duration {
-        let first = match self.feed.phase.get() {
-            _ if self.feed.wanted.get() >= self.next() => PROGRESS_WANTED,
-            Phase::Current => return PROGRESS_IDLE,
-            _ => PROGRESS_CATCHING_UP,
+    fn progress_interval(&self, pending_requests: u32) -> Duration {
+        let initial = match self.broadcast.phase.get() {
+            _ if self.broadcast.progress_target.get() >= self.next_revision() => {
+                PROGRESS_INTERVAL_REQUESTED
+            }
+            Phase::Current => return PROGRESS_INTERVAL_IDLE,
+            _ => PROGRESS_INTERVAL_CATCHING_UP,
         };
-        (first * 2_u32.saturating_pow(unanswered)).min(PROGRESS_REPEATED)
+        (initial * 2_u32.saturating_pow(pending_requests)).min(PROGRESS_BACKOFF_MAX)
     }
 
-    fn announce(&self, phase: Phase) {
-        self.feed.phase.set(phase);
-        self.feed.publish();
+    fn set_phase(&self, phase: Phase) {
+        self.broadcast.phase.set(phase);
+        self.broadcast.publish();
     }
 
-    fn next(&self) -> i64 {
-        self.feed.log.borrow().next()
+    fn next_revision(&self) -> i64 {
+        self.broadcast.buffer.borrow().next_revision()
     }
 }
 

@@ -1,4 +1,4 @@
-//! A client's watcher: turns the events of its feed into responses, with the options that the
+//! A client's watcher: turns the events of its broadcast into responses, with the options that the
 //! client has chosen.
 
 use std::rc::Rc;
@@ -9,9 +9,9 @@ use api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use api::wire::{Encode, Sink};
 use api::{Code, Error, Status};
 
-use super::feed::{Cursor, Feed, Phase};
-use super::hub::Subscription;
-use super::log::Event;
+use super::broadcast::{Cursor, Phase, WatchBroadcast};
+use super::buffer::Event;
+use super::ranges::Subscription;
 use crate::grpc_proxy::call::{Call, encode};
 
 /// The size up to which several revisions go into one response.
@@ -34,7 +34,7 @@ pub(super) struct Watcher {
     no_delete: bool,
     fragment: bool,
     /// When the last progress notification was sent; `None` if the client wants none.
-    notified: Option<Instant>,
+    notified_at: Option<Instant>,
 }
 
 impl Watcher {
@@ -46,12 +46,12 @@ impl Watcher {
             no_put: request.filters.contains(&FilterType::Noput.into()),
             no_delete: request.filters.contains(&FilterType::Nodelete.into()),
             fragment: request.fragment,
-            notified: request.progress_notify.then(Instant::now),
+            notified_at: request.progress_notify.then(Instant::now),
         }
     }
 
-    pub(super) fn feed(&self) -> &Rc<Feed> {
-        &self.subscription.feed
+    pub(super) fn broadcast(&self) -> &Rc<WatchBroadcast> {
+        &self.subscription.broadcast
     }
 
     pub(super) fn cursor(&self) -> &Cursor {
@@ -60,7 +60,7 @@ impl Watcher {
 
     /// The response that ends this watcher.
     pub(super) fn canceled(&self) -> WatchResponse {
-        let header = Some(self.feed().header.get());
+        let header = Some(self.broadcast().header.get());
         let watch_id = self.cursor().id;
         WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() }
     }
@@ -77,25 +77,27 @@ impl Watcher {
         revision_max: i64,
     ) -> Result<Option<WatchResponse>, Status> {
         self.cursor().is_queued.set(false);
-        if let Some(reason) = self.cursor().refusal.get() {
-            return self.refused(reason).map(Some);
+        if let Some(reason) = self.cursor().rejection.get() {
+            return self.on_rejection(reason).map(Some);
         }
-        if self.cursor().next.get() < self.feed().log.borrow().first() {
-            self.subscription.renew();
+        if self.cursor().next_revision.get() < self.broadcast().buffer.borrow().first_revision() {
+            self.subscription.resubscribe();
         }
         if !self.read(call, frames, revision_max.saturating_add(1))? {
             return Ok(None);
         }
-        match self.feed().phase.get() {
-            Phase::Compacted(compact_revision) if self.cursor().next.get() < compact_revision => {
+        match self.broadcast().phase.get() {
+            Phase::Compacted(compact_revision)
+                if self.cursor().next_revision.get() < compact_revision =>
+            {
                 return Ok(Some(WatchResponse { compact_revision, ..self.canceled() }));
             }
-            Phase::Compacted(_) => self.subscription.renew(),
-            _ if self.feed().is_leaderless.get() && call.caller.requires_leader => {
+            Phase::Compacted(_) => self.subscription.resubscribe(),
+            _ if self.broadcast().is_leaderless.get() && call.caller.requires_leader => {
                 return Err(Error::NoLeader.into());
             }
-            Phase::Paused => self.feed().demand.notify_one(),
-            Phase::Current => self.notify_of_progress(call, frames)?,
+            Phase::Paused => self.broadcast().demand.notify_one(),
+            Phase::Current => self.notify_progress(call, frames)?,
             Phase::CatchingUp => {}
         }
         self.subscription.coalesce();
@@ -105,39 +107,50 @@ impl Watcher {
     /// Moves the cursor over the events of one response, but not beyond `limit`. Returns whether it
     /// is at the end of the event buffer.
     fn read(&self, call: &Call, frames: &mut Vec<u8>, limit: i64) -> Result<bool, Status> {
-        let log = self.feed().log.borrow();
+        let buffer = self.broadcast().buffer.borrow();
         let cursor = self.cursor();
-        let unread = log.since(cursor.next.get());
+        let unread = buffer.since(cursor.next_revision.get());
         let (events, later) = unread.split_at(self.response_len(unread, limit));
         if let Some(last) = events.last() {
             // Some clients resume after the header's revision, so it must not cover events that are
             // still to come.
-            let is_cut =
+            let is_split =
                 later.first().is_some_and(|next| next.header.as_ptr() == last.header.as_ptr());
-            let own = is_cut.then(|| {
-                encode(&ResponseHeader { revision: last.revision, ..self.feed().header.get() })
-            });
-            self.append_events(call, frames, own.as_ref().unwrap_or(&last.header), events)?;
+            let split_header = if is_split {
+                Some(encode(&ResponseHeader {
+                    revision: last.revision,
+                    ..self.broadcast().header.get()
+                }))
+            } else {
+                None
+            };
+            self.append_events(
+                call,
+                frames,
+                split_header.as_ref().unwrap_or(&last.header),
+                events,
+            )?;
         }
-        let to = later.first().map_or(log.next(), |event| event.revision);
-        let to = to.min(limit).max(cursor.next.get());
-        cursor.next.set(to);
-        if to < log.next().min(limit) {
+        let next_revision = later.first().map_or(buffer.next_revision(), |event| event.revision);
+        let next_revision = next_revision.min(limit).max(cursor.next_revision.get());
+        cursor.next_revision.set(next_revision);
+        if next_revision < buffer.next_revision().min(limit) {
             cursor.wake();
         }
-        Ok(to >= log.next())
+        Ok(next_revision >= buffer.next_revision())
     }
 
     /// How many of the events go into the next response: whole revisions before `limit`.
     fn response_len(&self, events: &[Event], limit: i64) -> usize {
         let mut count = 0;
         let mut bytes = 0;
-        for of_revision in events.chunk_by(|a, b| a.revision == b.revision) {
-            bytes += of_revision.iter().map(|event| event.bytes(self.prev_kv).len()).sum::<usize>();
-            if of_revision[0].revision >= limit || count > 0 && bytes > RESPONSE_BYTES {
+        for revision_events in events.chunk_by(|a, b| a.revision == b.revision) {
+            bytes +=
+                revision_events.iter().map(|event| event.bytes(self.prev_kv).len()).sum::<usize>();
+            if revision_events[0].revision >= limit || count > 0 && bytes > RESPONSE_BYTES {
                 break;
             }
-            count += of_revision.len();
+            count += revision_events.len();
         }
         count
     }
@@ -175,13 +188,13 @@ impl Watcher {
         if event.is_delete { !self.no_delete } else { !self.no_put }
     }
 
-    fn notify_of_progress(&mut self, call: &Call, frames: &mut Vec<u8>) -> Result<(), Status> {
-        let Some(notified) = self.notified else { return Ok(()) };
-        let is_overdue = (self.no_put || self.no_delete) && notified.elapsed() > NOTIFY_INTERVAL;
-        let header = self.feed().header.get();
-        let revision = self.cursor().next.get() - 1;
+    fn notify_progress(&mut self, call: &Call, frames: &mut Vec<u8>) -> Result<(), Status> {
+        let Some(notified_at) = self.notified_at else { return Ok(()) };
+        let is_overdue = (self.no_put || self.no_delete) && notified_at.elapsed() > NOTIFY_INTERVAL;
+        let header = self.broadcast().header.get();
+        let revision = self.cursor().next_revision.get() - 1;
         if (self.subscription.take_notification() || is_overdue) && revision <= header.revision {
-            self.notified = Some(Instant::now());
+            self.notified_at = Some(Instant::now());
             let header = &encode(&ResponseHeader { revision, ..header });
             call.append(
                 frames,
@@ -191,7 +204,7 @@ impl Watcher {
         Ok(())
     }
 
-    fn refused(&self, reason: &str) -> Result<WatchResponse, Status> {
+    fn on_rejection(&self, reason: &str) -> Result<WatchResponse, Status> {
         let outdated = [Error::InvalidAuthToken, Error::AuthOldRevision, Error::UserEmpty];
         if outdated.iter().any(|error| reason.ends_with(error.message())) {
             return Err(TOKEN_EXPIRED);

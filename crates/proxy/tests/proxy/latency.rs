@@ -58,7 +58,10 @@ fn a_burst_of_calls_takes_one_round_trip() {
                 }
                 expect_received(setup, rpc, before + 300).await?;
                 link.release();
-                assert_eq!(burst.join_all().await.into_iter().find_map(|it| it.err()), None);
+                assert_eq!(
+                    burst.join_all().await.into_iter().find_map(|result| result.err()),
+                    None
+                );
             }
         }
         Ok(())
@@ -66,15 +69,16 @@ fn a_burst_of_calls_takes_one_round_trip() {
 }
 
 #[test]
-fn renewals_do_not_wait_for_the_answers_to_earlier_ones() {
+fn keep_alives_do_not_wait_for_the_responses_to_earlier_ones() {
     run(async |setup| {
         let link = Link::new(&setup.member, true).await?;
         let (_, client) = proxy(&link.address, &[]).await?;
-        let renewal = |id| Bytes::from(LeaseKeepAliveRequest { id }.encode_to_vec());
-        let mut stream =
-            Relay::new(&client, None, false).stream(Rpc::LeaseKeepAlive, [renewal(1)]).await?;
+        let keep_alive_request = |id| Bytes::from(LeaseKeepAliveRequest { id }.encode_to_vec());
+        let mut stream = Relay::new(&client, None, false)
+            .stream(Rpc::LeaseKeepAlive, [keep_alive_request(1)])
+            .await?;
         link.hold();
-        (2..=5000).for_each(|id| stream.send(renewal(id)));
+        (2..=5000).for_each(|id| stream.send(keep_alive_request(id)));
         expect_received(setup, Rpc::LeaseKeepAlive, 5000).await?;
         link.release();
         for id in 1..=5000 {
@@ -86,7 +90,7 @@ fn renewals_do_not_wait_for_the_answers_to_earlier_ones() {
 }
 
 #[test]
-fn watchers_that_are_asked_for_together_share_a_round_trip_and_keep_their_order() {
+fn watchers_that_are_requested_together_share_a_round_trip_and_keep_their_order() {
     run(async |setup| {
         let link = Link::new(&setup.member, true).await?;
         let (_, client) = proxy(&link.address, &[]).await?;
@@ -127,7 +131,7 @@ fn watchers_are_created_without_a_quorum() {
 }
 
 #[test]
-fn a_watcher_starts_after_what_its_client_has_heard_of_unless_no_member_has_that() {
+fn a_watcher_starts_after_what_its_client_has_observed_unless_no_member_has_that() {
     run(async |ahead| {
         ahead.direct.put("k", "v").await?;
         let ahead = ahead.member.clone();
@@ -160,7 +164,7 @@ fn a_watcher_starts_after_what_its_client_has_heard_of_unless_no_member_has_that
 }
 
 #[test]
-fn a_progress_request_is_answered_however_late_and_holds_up_no_other_request() {
+fn a_progress_request_gets_a_response_however_late_and_holds_up_no_other_request() {
     run(async |setup| {
         let link = Link::new(&setup.member, true).await?;
         let (_, client) = proxy(&link.address, &[]).await?;
@@ -172,7 +176,7 @@ fn a_progress_request_is_answered_however_late_and_holds_up_no_other_request() {
         let reads = received(setup, Rpc::KvRange).await?;
         let questions = received(setup, Rpc::Watch).await?;
 
-        // The first round trip brings the revision. The second, in which the feed asks for
+        // The first round trip brings the revision. The second, in which the broadcast requests
         // progress, takes half a minute.
         link.hold();
         stream.send(ProgressRequest(WatchProgressRequest {}));

@@ -9,35 +9,35 @@ use api::etcdserverpb::ResponseHeader;
 use slab::Slab;
 use tokio::sync::Notify;
 
-use super::log::Log;
+use super::buffer::EventBuffer;
 use crate::grpc_proxy::key_range::KeyRange;
 
 /// The watchers of a client's stream that have pending updates.
-pub(super) struct Inbox {
+pub(super) struct ReadyQueue {
     token: Option<Arc<str>>,
     ids: RefCell<VecDeque<i64>>,
-    filled: Notify,
+    not_empty: Notify,
 }
 
-impl Inbox {
+impl ReadyQueue {
     pub(super) fn new(token: Option<Arc<str>>) -> Self {
-        Self { token, ids: RefCell::default(), filled: Notify::new() }
+        Self { token, ids: RefCell::default(), not_empty: Notify::new() }
     }
 
     /// Makes the cursor for a watcher of this stream.
-    pub(super) fn cursor(self: &Rc<Self>, id: i64, next: i64) -> Rc<Cursor> {
+    pub(super) fn cursor(self: &Rc<Self>, id: i64, next_revision: i64) -> Rc<Cursor> {
         Rc::new(Cursor {
             id,
-            next: Cell::new(next),
-            refusal: OnceCell::new(),
+            next_revision: Cell::new(next_revision),
+            rejection: OnceCell::new(),
             is_queued: Cell::new(false),
-            inbox: Rc::clone(self),
+            ready_queue: Rc::clone(self),
         })
     }
 
     pub(super) async fn wait(&self) {
         while self.is_empty() {
-            self.filled.notified().await;
+            self.not_empty.notified().await;
         }
     }
 
@@ -54,33 +54,33 @@ impl Inbox {
 pub(super) struct Cursor {
     pub(super) id: i64,
     /// The client has been sent all events before this revision, and none after.
-    pub(super) next: Cell<i64>,
-    /// Why a member has refused to watch with this watcher's token.
-    pub(super) refusal: OnceCell<String>,
-    /// Whether the ID is in the inbox.
+    pub(super) next_revision: Cell<i64>,
+    /// Why a member has rejected a watch with this watcher's token.
+    pub(super) rejection: OnceCell<String>,
+    /// Whether the ID is in the ready queue.
     pub(super) is_queued: Cell<bool>,
-    inbox: Rc<Inbox>,
+    ready_queue: Rc<ReadyQueue>,
 }
 
 impl Cursor {
     pub(super) fn token(&self) -> &Option<Arc<str>> {
-        &self.inbox.token
+        &self.ready_queue.token
     }
 
-    /// Wakes the watcher to poll its feed.
+    /// Wakes the watcher to poll its broadcast.
     pub(super) fn wake(&self) {
         if !self.is_queued.replace(true) {
-            if self.inbox.is_empty() {
-                self.inbox.filled.notify_one();
+            if self.ready_queue.is_empty() {
+                self.ready_queue.not_empty.notify_one();
             }
-            self.inbox.ids.borrow_mut().push_back(self.id);
+            self.ready_queue.ids.borrow_mut().push_back(self.id);
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The feed is connecting, or reads older events.
+    /// The broadcast is connecting, or reads older events.
     CatchingUp,
     /// It gets events as they happen.
     Current,
@@ -90,56 +90,57 @@ pub(super) enum Phase {
     Compacted(i64),
 }
 
-pub(super) struct Feed {
+pub(super) struct WatchBroadcast {
     pub(super) range: KeyRange,
-    pub(super) log: RefCell<Log>,
+    pub(super) buffer: RefCell<EventBuffer>,
     pub(super) cursors: RefCell<Slab<Rc<Cursor>>>,
     pub(super) phase: Cell<Phase>,
-    /// Whether no member has a leader. The feed then reads from one that has none.
+    /// Whether no member has a leader. The broadcast then reads from one that has none.
     pub(super) is_leaderless: Cell<bool>,
     /// The last header from a member.
     pub(super) header: Cell<ResponseHeader>,
     /// The number of periodic progress notifications so far.
     pub(super) notifications: Cell<u64>,
     /// The revision that a progress request waits for.
-    pub(super) wanted: Cell<i64>,
-    /// Whether there is an older feed of the same range, to which watchers should move.
+    pub(super) progress_target: Cell<i64>,
+    /// Whether there is an older broadcast of the same range, to which watchers should move.
     pub(super) is_duplicate: Cell<bool>,
     /// Notifies `upstream` that a watcher has subscribed, has caught up, or is waiting for
     /// progress.
     pub(super) demand: Notify,
 }
 
-impl Feed {
+impl WatchBroadcast {
     pub(super) fn new(
         range: KeyRange,
-        log: Log,
+        buffer: EventBuffer,
         header: ResponseHeader,
         is_duplicate: bool,
     ) -> Self {
         Self {
             range,
-            log: RefCell::new(log),
+            buffer: RefCell::new(buffer),
             cursors: RefCell::default(),
             phase: Cell::new(Phase::CatchingUp),
             is_leaderless: Cell::new(false),
             header: Cell::new(header),
             notifications: Cell::new(0),
-            wanted: Cell::new(0),
+            progress_target: Cell::new(0),
             is_duplicate: Cell::new(is_duplicate),
             demand: Notify::new(),
         }
     }
 
-    /// Whether the feed has, or will get, all events from this revision on.
+    /// Whether the broadcast has, or will get, all events from this revision on.
     pub(super) fn reaches_back_to(&self, revision: i64) -> bool {
-        self.log.borrow().first() <= revision && !matches!(self.phase.get(), Phase::Compacted(_))
+        self.buffer.borrow().first_revision() <= revision
+            && !matches!(self.phase.get(), Phase::Compacted(_))
     }
 
-    /// Makes the feed find out soon whether there are events up to this revision.
-    pub(super) fn hurry_to(&self, revision: i64) {
-        if revision > self.wanted.get() {
-            self.wanted.set(revision);
+    /// Makes the broadcast find out soon whether there are events up to this revision.
+    pub(super) fn request_progress_to(&self, revision: i64) {
+        if revision > self.progress_target.get() {
+            self.progress_target.set(revision);
             self.demand.notify_one();
         }
     }
@@ -150,16 +151,16 @@ impl Feed {
         let mut fastest = 0;
         for (_, cursor) in &*self.cursors.borrow() {
             cursor.wake();
-            slowest = slowest.min(cursor.next.get());
-            fastest = fastest.max(cursor.next.get());
+            slowest = slowest.min(cursor.next_revision.get());
+            fastest = fastest.max(cursor.next_revision.get());
         }
-        self.log.borrow_mut().trim(slowest, fastest);
+        self.buffer.borrow_mut().trim(slowest, fastest);
     }
 
     /// Whether the event buffer has capacity, or a watcher waits for more.
     pub(super) fn wants_events(&self) -> bool {
-        let log = self.log.borrow();
-        let is_waiting = |cursor: &Cursor| log.since(cursor.next.get()).is_empty();
-        !log.is_full() || self.cursors.borrow().iter().any(|(_, cursor)| is_waiting(cursor))
+        let buffer = self.buffer.borrow();
+        let is_waiting = |cursor: &Cursor| buffer.since(cursor.next_revision.get()).is_empty();
+        !buffer.is_full() || self.cursors.borrow().iter().any(|(_, cursor)| is_waiting(cursor))
     }
 }

@@ -18,7 +18,7 @@ use tracing::warn;
 
 use super::Proxy;
 use super::call::encode;
-use super::leasing::needs_user;
+use super::leasing::is_auth_required;
 use super::members::{Caller, Members};
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -34,45 +34,51 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn get(proxy: &Proxy, method: &Method, path: &str) -> Response<Bytes> {
     let members = &proxy.members;
-    let Some(wanted) = ProxyPage::find(path) else {
-        return page(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
+    let Some(route) = ProxyPage::find(path) else {
+        return http_response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     };
-    match wanted {
+    match route {
         ProxyPage::Metrics => Box::pin(member_metrics(members)).await,
         ProxyPage::OwnMetrics => {
-            let text = proxy.metrics.render(proxy.kv.cached_entries(), proxy.hub.coalesced());
-            page(StatusCode::OK, METRICS, text)
+            let text =
+                proxy.metrics.render(proxy.kv.cached_entries(), proxy.watch_ranges.coalesced());
+            http_response(StatusCode::OK, METRICS, text)
         }
         ProxyPage::Health | ProxyPage::OwnHealth if method != Method::GET => {
-            let mut page = page(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
-            page.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
-            page
+            let mut http_response =
+                http_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
+            http_response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+            http_response
         }
         ProxyPage::Health => health(check_read(members).await),
         ProxyPage::OwnHealth => health(check_read_and_watch(members).await),
     }
 }
 
-fn page(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Bytes> {
-    let mut page = Response::new(body.into());
-    *page.status_mut() = status;
-    page.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    page
+fn http_response(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> Response<Bytes> {
+    let mut http_response = Response::new(body.into());
+    *http_response.status_mut() = status;
+    http_response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    http_response
 }
 
 fn health(result: Result<(), String>) -> Response<Bytes> {
     match result {
-        Ok(()) => page(StatusCode::OK, TEXT, r#"{"health":"true","reason":""}"#),
+        Ok(()) => http_response(StatusCode::OK, TEXT, r#"{"health":"true","reason":""}"#),
         Err(reason) => {
             let body = serde_json::json!({ "health": "false", "reason": reason });
-            page(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{body}\n"))
+            http_response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{body}\n"))
         }
     }
 }
 
 async fn check_read(members: &Members) -> Result<(), String> {
     match members.client().with_timeout(READ_TIMEOUT).get(PROBE_KEY).count_only().await {
-        Err(error) if !needs_user(&error) => Err(format!("GET ERROR:{error}")),
+        Err(error) if !is_auth_required(&error) => Err(format!("GET ERROR:{error}")),
         _ => Ok(()),
     }
 }
@@ -93,15 +99,15 @@ async fn check_read_and_watch(members: &Members) -> Result<(), String> {
 /// The metrics of the first member that responds.
 async fn member_metrics(members: &Members) -> Response<Bytes> {
     let endpoints = members.client().endpoints();
-    let hurried = members.client().with_timeout(SCRAPE_TIMEOUT);
+    let with_timeout = members.client().with_timeout(SCRAPE_TIMEOUT);
     for (index, endpoint) in endpoints.iter().map(String::as_str).enumerate() {
-        let client = if index + 1 < endpoints.len() { &hurried } else { members.client() };
+        let client = if index + 1 < endpoints.len() { &with_timeout } else { members.client() };
         match scrape(client, endpoint).await {
-            Ok(text) => return page(StatusCode::OK, METRICS, text),
+            Ok(text) => return http_response(StatusCode::OK, METRICS, text),
             Err(error) => warn!(endpoint, error, "failed to read the metrics of a member"),
         }
     }
-    page(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "Internal server error\n")
+    http_response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "Internal server error\n")
 }
 
 async fn scrape(client: &Client, endpoint: &str) -> Result<Bytes, String> {

@@ -24,7 +24,7 @@ pub(super) fn policy(input: &Input) -> KeepalivePolicy {
     }
 }
 
-/// The timer on which a connection checks whether its client is silent.
+/// The timer on which a connection checks whether its client is idle or unresponsive.
 pub(super) fn timer(policy: &KeepalivePolicy) -> Interval {
     let shortest = policy.interval.min(policy.timeout);
     let mut timer = tokio::time::interval((shortest / 2).max(CHECK_INTERVAL_MIN));

@@ -31,7 +31,7 @@ async fn outcome(client: &Client, token: Option<&str>, rpc: Rpc) -> Result<Strin
 }
 
 #[test]
-fn a_refused_call_reaches_the_member_once() {
+fn a_rejected_call_reaches_the_member_once() {
     let with_jwt = |config: &mut Config| {
         let key = config.data_dir.join("secret");
         std::fs::create_dir_all(&config.data_dir).expect("a folder");
@@ -107,11 +107,11 @@ fn an_observer_continues_at_another_endpoint() {
 }
 
 #[test]
-fn leasing_passes_on_that_a_session_is_refused() {
+fn leasing_passes_on_that_a_session_is_rejected() {
     run(async |setup| {
         add_users(&setup.direct).await?;
         let leasing = client::leasing::Leasing::new(&setup.direct, "l/");
-        assert!(leasing.put("k", "v").await.is_err_and(|it| it.is(EtcdError::UserEmpty)));
+        assert!(leasing.put("k", "v").await.is_err_and(|error| error.is(EtcdError::UserEmpty)));
         Ok(())
     });
 }
@@ -127,7 +127,7 @@ fn listen_for_peers(config: &mut Config, port: &Port) {
 async fn start_learner(setup: &Setup, port: &Port) -> Result<Member> {
     let mut config = Config {
         name: "learner".into(),
-        data_dir: setup.folder.join("learner"),
+        data_dir: setup.dir.join("learner"),
         listen_client_urls: vec![Url::parse("http://127.0.0.1:0").expect("a URL")],
         initial_cluster_existing: true,
         unsafe_no_fsync: true,
@@ -137,7 +137,7 @@ async fn start_learner(setup: &Setup, port: &Port) -> Result<Member> {
     listen_for_peers(&mut config, port);
     let url = config.advertise_peer_urls[0].to_string();
     let members = setup.direct.member_add_as_learner([url]).await?.members;
-    let voter = members.iter().find(|it| !it.is_learner).ok_or("a voter")?;
+    let voter = members.iter().find(|member| !member.is_learner).ok_or("a voter")?;
     config.initial_cluster += &format!(",{}={}", voter.name, voter.peer_urls[0]);
     Ok(spawn_blocking(move || Member::start(&config).expect("a learner")).await?)
 }
@@ -150,8 +150,7 @@ fn streams_wait_for_a_voter_unless_a_learner_is_the_only_endpoint() {
     run_with(with_peers, async |setup| {
         let running = start_learner(setup, &learner_port).await?;
         let member = running.client_addresses()[0].clone();
-        let learner =
-            Setup { direct: connect(&member).await, member, folder: setup.folder.clone() };
+        let learner = Setup { direct: connect(&member).await, member, dir: setup.dir.clone() };
         let voter = Link::new(&setup.member, false).await?;
         let (_, client) = proxy(&format!("{},{}", voter.address, learner.member), &[]).await?;
         let renew = async |client| {
@@ -163,8 +162,9 @@ fn streams_wait_for_a_voter_unless_a_learner_is_the_only_endpoint() {
             voter.set_up(true);
             Result::Ok(())
         };
-        let renewal = async { Ok(renew(&client).await.map_err(|status| status.to_string())?) };
-        tokio::try_join!(renewal, return_voter)?;
+        let keep_alive_request =
+            async { Ok(renew(&client).await.map_err(|status| status.to_string())?) };
+        tokio::try_join!(keep_alive_request, return_voter)?;
 
         let (mut watch, _) = Watches::open(&client, None, watch_of("k", 2)).await?;
         setup.direct.put("k", "first").await?;

@@ -24,30 +24,30 @@ const OP_PUT: u32 = 2;
 const OP_DELETE: u32 = 3;
 const OP_TXN: u32 = 4;
 
-pub(super) struct Outline<'a> {
+pub(super) struct WriteSummary<'a> {
     request: &'a Bytes,
     /// The keys that the request writes or compares; `None` stands for all keys. A comparison that
     /// fails shows that the client has read an old value, so its next read must not come from the
     /// cache.
     pub(super) ranges: Option<Vec<KeyRange>>,
-    pub(super) writes: bool,
+    pub(super) has_writes: bool,
     /// The comparisons and operations, with those of nested transactions.
     pub(super) ops: usize,
     /// The sum of their depths. The time to encode a transaction grows with it.
-    pub(super) depths: usize,
+    pub(super) depth_sum: usize,
 }
 
-impl<'a> Outline<'a> {
+impl<'a> WriteSummary<'a> {
     /// Reads a put, a deletion or a transaction.
     pub(super) fn read(rpc: Rpc, request: &'a Bytes) -> Result<Self, DecodeError> {
-        let mut outline =
-            Self { request, ranges: Some(Vec::new()), writes: false, ops: 0, depths: 0 };
+        let mut summary =
+            Self { request, ranges: Some(Vec::new()), has_writes: false, ops: 0, depth_sum: 0 };
         match rpc {
-            Rpc::KvPut => outline.add_request(OP_PUT, request, 0)?,
-            Rpc::KvDeleteRange => outline.add_request(OP_DELETE, request, 0)?,
-            _ => outline.add_request(OP_TXN, request, 0)?,
+            Rpc::KvPut => summary.add_request(OP_PUT, request, 0)?,
+            Rpc::KvDeleteRange => summary.add_request(OP_DELETE, request, 0)?,
+            _ => summary.add_request(OP_TXN, request, 0)?,
         }
-        Ok(outline)
+        Ok(summary)
     }
 
     fn add_range(&mut self, key: &[u8], end: &[u8]) {
@@ -62,7 +62,7 @@ impl<'a> Outline<'a> {
     /// `kind` is the request's field in an operation, and `depth` the number of transactions around
     /// it.
     fn add_request(&mut self, kind: u32, request: &[u8], depth: usize) -> Result<(), DecodeError> {
-        self.writes |= matches!(kind, OP_PUT | OP_DELETE);
+        self.has_writes |= matches!(kind, OP_PUT | OP_DELETE);
         match kind {
             OP_RANGE => RangeRequestRef::decode(request).map(drop),
             OP_PUT => PutRequestRef::decode(request).map(|put| self.add_range(put.key, &[])),
@@ -82,7 +82,7 @@ impl<'a> Outline<'a> {
                 _ => continue,
             }
             self.ops += 1;
-            self.depths += depth;
+            self.depth_sum += depth;
         }
         Ok(())
     }
@@ -137,14 +137,14 @@ mod tests {
         let mut txn = txn_of(Request::RequestTxn(txn_of(Request::RequestDeleteRange(delete))));
         txn.compare.push(Compare { key: "a".into(), range_end: "b".into(), ..Compare::default() });
         let request = encode(&txn);
-        let outline = Outline::read(Rpc::KvTxn, &request).expect("valid");
-        assert!(outline.ranges == Some(vec![KeyRange::new(b"a", b"b"), KeyRange::new(b"c", b"d")]));
-        assert_eq!((outline.writes, outline.ops, outline.depths), (true, 3, 4));
+        let summary = WriteSummary::read(Rpc::KvTxn, &request).expect("valid");
+        assert!(summary.ranges == Some(vec![KeyRange::new(b"a", b"b"), KeyRange::new(b"c", b"d")]));
+        assert_eq!((summary.has_writes, summary.ops, summary.depth_sum), (true, 3, 4));
     }
 
     #[test]
     fn a_deletion_in_two_parts_may_touch_any_key() {
         let request = Bytes::from_static(b"\x12\x0a\x1a\x03\x0a\x01a\x1a\x03\x12\x01z");
-        assert!(Outline::read(Rpc::KvTxn, &request).expect("valid").ranges.is_none());
+        assert!(WriteSummary::read(Rpc::KvTxn, &request).expect("valid").ranges.is_none());
     }
 }

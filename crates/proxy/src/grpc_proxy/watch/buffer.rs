@@ -1,4 +1,4 @@
-//! A feed's event buffer. Each event is encoded once, and copied for the watchers.
+//! A broadcast's event buffer. Each event is encoded once, and copied for the watchers.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,16 +9,16 @@ use prost::Message as _;
 
 /// The bytes of fully consumed events that a buffer retains, for new watchers that start at a
 /// slightly earlier revision.
-const KEPT_BYTES: usize = 16 << 10;
+const RETAINED_BYTES: usize = 16 << 10;
 /// The maximum bytes that a buffer retains for slow watchers.
-const LOG_BYTES_MAX: usize = 4 << 20;
+const BUFFER_BYTES_MAX: usize = 4 << 20;
 /// A buffer retains this many revisions even if they exceed the byte limit, as etcd's proxy does,
 /// because a compaction cancels watchers whose events must be fetched again.
 const REVISIONS_MAX: usize = 1024;
 /// Retention by revision count applies only until all buffers together reach this size.
-const PLENTY_BYTES_MAX: usize = 192 << 20;
+const SOFT_TOTAL_BYTES_MAX: usize = 192 << 20;
 /// While all buffers together exceed this size, each retains only its latest events.
-const ALL_BYTES_MAX: usize = 256 << 20;
+const TOTAL_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
 pub(super) struct Event {
@@ -28,7 +28,7 @@ pub(super) struct Event {
     pub(super) header: Bytes,
     encoded: Vec<u8>,
     /// The length without the previous value, which is the last field.
-    short_len: usize,
+    len_without_prev_kv: usize,
 }
 
 impl Event {
@@ -42,12 +42,12 @@ impl Event {
             is_delete: event.r#type() == EventType::Delete,
             header: header.clone(),
             encoded: event.encode_to_vec(),
-            short_len: mvccpb::Event { prev_kv: None, ..event }.encoded_len(),
+            len_without_prev_kv: mvccpb::Event { prev_kv: None, ..event }.encoded_len(),
         }
     }
 
     pub(super) fn bytes(&self, prev_kv: bool) -> &[u8] {
-        if prev_kv { &self.encoded } else { &self.encoded[..self.short_len] }
+        if prev_kv { &self.encoded } else { &self.encoded[..self.len_without_prev_kv] }
     }
 
     fn size(&self) -> usize {
@@ -55,52 +55,53 @@ impl Event {
     }
 }
 
-/// Invariant: `events[dropped..]` has every event with a revision in `first..next`, in order.
-pub(super) struct Log {
-    first: i64,
-    next: i64,
+/// Invariant: `events[dropped..]` has every event with a revision in
+/// `first_revision..next_revision`, in order.
+pub(super) struct EventBuffer {
+    first_revision: i64,
+    next_revision: i64,
     events: Vec<Event>,
-    /// The number of emptied places at the front of `events`. They are removed when they are the
+    /// The number of emptied slots at the front of `events`. They are removed when they are the
     /// majority.
     dropped: usize,
     /// The revision at which the events of the last append begin.
-    newest: i64,
+    last_append_revision: i64,
     /// The number of revisions with events.
     revisions: usize,
     bytes: usize,
     /// The size of all event buffers of the proxy.
-    all_bytes: Rc<Cell<usize>>,
+    total_bytes: Rc<Cell<usize>>,
 }
 
-impl Log {
-    pub(super) fn new(first: i64, all_bytes: Rc<Cell<usize>>) -> Self {
+impl EventBuffer {
+    pub(super) fn new(first_revision: i64, total_bytes: Rc<Cell<usize>>) -> Self {
         Self {
-            first,
-            next: first,
+            first_revision,
+            next_revision: first_revision,
             events: Vec::new(),
             dropped: 0,
-            newest: first,
+            last_append_revision: first_revision,
             revisions: 0,
             bytes: 0,
-            all_bytes,
+            total_bytes,
         }
     }
 
-    pub(super) fn first(&self) -> i64 {
-        self.first
+    pub(super) fn first_revision(&self) -> i64 {
+        self.first_revision
     }
 
-    pub(super) fn next(&self) -> i64 {
-        self.next
+    pub(super) fn next_revision(&self) -> i64 {
+        self.next_revision
     }
 
     /// Appends those events of a member's response that are new. A response has all events of its
     /// revisions.
     pub(super) fn append(&mut self, events: impl Iterator<Item = Event>) {
-        let first_new = self.next;
+        let first_new = self.next_revision;
         for event in events.filter(|event| event.revision >= first_new) {
-            self.newest = first_new;
-            self.revisions += usize::from(event.revision >= self.next);
+            self.last_append_revision = first_new;
+            self.revisions += usize::from(event.revision >= self.next_revision);
             self.advance_past(event.revision);
             self.resize(self.bytes + event.size());
             self.events.push(event);
@@ -109,7 +110,7 @@ impl Log {
 
     /// Records that there are no further events up to this revision.
     pub(super) fn advance_past(&mut self, revision: i64) {
-        self.next = self.next.max(revision.saturating_add(1));
+        self.next_revision = self.next_revision.max(revision.saturating_add(1));
     }
 
     /// The events from this revision on.
@@ -119,24 +120,24 @@ impl Log {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        let all_bytes = self.all_bytes.get();
-        let may_grow = self.revisions <= REVISIONS_MAX && all_bytes <= PLENTY_BYTES_MAX;
-        self.bytes > LOG_BYTES_MAX && !may_grow || all_bytes > ALL_BYTES_MAX
+        let total_bytes = self.total_bytes.get();
+        let may_grow = self.revisions <= REVISIONS_MAX && total_bytes <= SOFT_TOTAL_BYTES_MAX;
+        self.bytes > BUFFER_BYTES_MAX && !may_grow || total_bytes > TOTAL_BYTES_MAX
     }
 
     /// Drops old events, given the cursors of the slowest and the fastest watcher. The fastest
     /// never loses one.
     pub(super) fn trim(&mut self, slowest: i64, fastest: i64) {
         while let Some(&Event { revision, .. }) = self.events.get(self.dropped) {
-            let is_unused = revision < slowest && self.bytes > KEPT_BYTES;
-            let is_in_the_way = revision < fastest.min(self.newest) && self.is_full();
-            if !is_unused && !is_in_the_way {
+            let is_unused = revision < slowest && self.bytes > RETAINED_BYTES;
+            let must_evict = revision < fastest.min(self.last_append_revision) && self.is_full();
+            if !is_unused && !must_evict {
                 break;
             }
             let event = std::mem::take(&mut self.events[self.dropped]);
             self.dropped += 1;
-            self.revisions -= usize::from(revision >= self.first);
-            self.first = revision + 1;
+            self.revisions -= usize::from(revision >= self.first_revision);
+            self.first_revision = revision + 1;
             self.resize(self.bytes - event.size());
         }
         if self.dropped > self.events.len() / 2 {
@@ -145,12 +146,12 @@ impl Log {
     }
 
     fn resize(&mut self, bytes: usize) {
-        self.all_bytes.set(self.all_bytes.get() - self.bytes + bytes);
+        self.total_bytes.set(self.total_bytes.get() - self.bytes + bytes);
         self.bytes = bytes;
     }
 }
 
-impl Drop for Log {
+impl Drop for EventBuffer {
     fn drop(&mut self) {
         self.resize(0);
     }

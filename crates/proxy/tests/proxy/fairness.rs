@@ -14,7 +14,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::{Result, Setup, eventually, method_count, metric, run, start, watch_of};
 
-/// Each range has 100 values of this size. The tests ask for more than a connection may queue.
+/// Each range has 100 values of this size. The tests request more than a connection may queue.
 const VALUE_BYTES: usize = 50_000;
 const RANGES: usize = 12;
 /// This many ranges exceed the 32 MiB at which further large ranges wait.
@@ -57,7 +57,7 @@ impl Connection {
             path,
             fields: &fields,
         };
-        let stream = self.http2.open(&head, false).map_err(|why| format!("{why:?}"))?;
+        let stream = self.http2.open(&head, false).map_err(|error| format!("{error:?}"))?;
         let mut frame = Vec::new();
         api::frame::encode_message(&mut frame, request).expect("a small request");
         self.http2.send_data(stream, &frame, rpc.method().kind != Kind::Bidi);
@@ -65,8 +65,8 @@ impl Connection {
         Ok(stream)
     }
 
-    /// Asks for each range twice, as a linearizable and as a serializable read.
-    async fn ask(&mut self, rpc: Rpc, ranges: &[RangeRequest]) -> Result<Vec<StreamId>> {
+    /// Requests each range twice, as a linearizable and as a serializable read.
+    async fn send_ranges(&mut self, rpc: Rpc, ranges: &[RangeRequest]) -> Result<Vec<StreamId>> {
         let mut streams = Vec::new();
         for range in ranges {
             for serializable in [false, true] {
@@ -80,12 +80,13 @@ impl Connection {
     /// Reads until each of these streams has got more data, and returns how many bytes that took.
     async fn read_until_update(&mut self, streams: &[StreamId]) -> Result<usize> {
         let before = self.received.clone();
-        self.read_until(streams, |it, stream| it.received.get(stream) != before.get(stream)).await
+        self.read_until(streams, |state, stream| state.received.get(stream) != before.get(stream))
+            .await
     }
 
     /// The same until each of them has ended.
     async fn read_to_end(&mut self, streams: &[StreamId]) -> Result<usize> {
-        self.read_until(streams, |it, stream| it.ended.contains(stream)).await
+        self.read_until(streams, |state, stream| state.ended.contains(stream)).await
     }
 
     async fn read_until(
@@ -140,7 +141,7 @@ fn list(name: &str) -> RangeRequest {
     RangeRequest { key, range_end, ..Default::default() }
 }
 
-/// Clogs a connection with ranges, then causes an event and asks for a write, a keep-alive and a
+/// Clogs a connection with ranges, then causes an event and sends a write, a keep-alive and a
 /// single key.
 async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) -> Result {
     fill(setup, "large", 100, VALUE_BYTES).await?;
@@ -158,11 +159,12 @@ async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) ->
     let get = connection.call(Rpc::KvRange, &get).await?;
     let put = PutRequest { key: "k".into(), ..Default::default() };
     let put = connection.call(Rpc::KvPut, &put).await?;
-    let renewal = connection.call(Rpc::LeaseKeepAlive, &LeaseKeepAliveRequest { id: 1 }).await?;
+    let keep_alive_request =
+        connection.call(Rpc::LeaseKeepAlive, &LeaseKeepAliveRequest { id: 1 }).await?;
     for (method, count) in [("Put", 1), ("Watch", 2), ("LeaseKeepAlive", 1), ("Range", 8)] {
         wait_for_responses(metrics, method, count).await?;
     }
-    let ahead = connection.read_until_update(&[watch, get, put, renewal]).await?;
+    let ahead = connection.read_until_update(&[watch, get, put, keep_alive_request]).await?;
     assert!(ahead < AHEAD_MAX, "{ahead} bytes came first");
     Ok(())
 }
@@ -182,7 +184,7 @@ async fn clogged_connection(setup: &Setup, metrics: (&str, &str)) -> Result<Conn
     Ok(connection)
 }
 
-/// Checks that the small calls end first, and that the large ones are answered as soon as the
+/// Checks that the small calls end first, and that the large ones are served as soon as the
 /// client reads.
 async fn expect_small_first(
     connection: &mut Connection,
@@ -202,20 +204,20 @@ async fn small_ranges_overtake_large_ones(setup: &Setup, metrics: (&str, &str)) 
     let mut connection = clogged_connection(setup, metrics).await?;
     let mut large = vec![list("many"); 65];
     large.extend([list("large"), RangeRequest { key: "huge/0".into(), ..Default::default() }]);
-    let large = connection.ask(Rpc::KvRange, &large).await?;
+    let large = connection.send_ranges(Rpc::KvRange, &large).await?;
     let mut small = vec![list("few")];
     for list in [list("large"), list("many")] {
         small.push(RangeRequest { limit: 1, ..list.clone() });
         small.push(RangeRequest { count_only: true, ..list.clone() });
         small.push(RangeRequest { keys_only: true, ..list });
     }
-    let small = connection.ask(Rpc::KvRange, &small).await?;
+    let small = connection.send_ranges(Rpc::KvRange, &small).await?;
 
-    let answered = CLOGGING_RANGES + small.len() as u64;
-    wait_for_responses(metrics, "Range", answered).await?;
-    assert_eq!(responses(metrics, "Range").await?, answered, "no large response is kept");
+    let served = CLOGGING_RANGES + small.len() as u64;
+    wait_for_responses(metrics, "Range", served).await?;
+    assert_eq!(responses(metrics, "Range").await?, served, "no large response is kept");
     expect_small_first(&mut connection, &small, &large).await?;
-    Ok(answered + large.len() as u64)
+    Ok(served + large.len() as u64)
 }
 
 async fn ranges_of_the_store(setup: &Setup) -> Result<f64> {
@@ -226,9 +228,10 @@ async fn ranges_of_the_store(setup: &Setup) -> Result<f64> {
 fn small_ranges_overtake_the_large_ones_of_a_member() {
     run(async |setup| {
         let before = ranges_of_the_store(setup).await?;
-        let asked = small_ranges_overtake_large_ones(setup, (&setup.member, "/metrics")).await?;
+        let requested =
+            small_ranges_overtake_large_ones(setup, (&setup.member, "/metrics")).await?;
         let counted = ranges_of_the_store(setup).await? - before;
-        assert_eq!(counted.to_string(), asked.to_string(), "a trial is not counted");
+        assert_eq!(counted.to_string(), requested.to_string(), "a trial is not counted");
         Ok(())
     });
 }
@@ -242,7 +245,7 @@ fn small_ranges_overtake_the_large_ones_of_a_proxy() {
 }
 
 #[test]
-fn a_proxy_puts_off_large_transactions_that_only_read() {
+fn a_proxy_defers_large_transactions_that_only_read() {
     run(async |setup| {
         let address = start("grpc-proxy", &setup.member, &[]).await?;
         let metrics = (address.as_str(), "/proxy/metrics");
@@ -271,10 +274,10 @@ fn small_range_streams_overtake_large_ones() {
         let before = ranges_of_the_store(setup).await?;
         // The second has so many keys that a worker thread reads it.
         let large = [list("large"), RangeRequest { range_end: "n".into(), ..list("large") }];
-        let large = connection.ask(Rpc::KvRangeStream, &large).await?;
+        let large = connection.send_ranges(Rpc::KvRangeStream, &large).await?;
         // These have one chunk and two.
         let small = [list("few"), RangeRequest { limit: 25, ..list("many") }];
-        let small = connection.ask(Rpc::KvRangeStream, &small).await?;
+        let small = connection.send_ranges(Rpc::KvRangeStream, &small).await?;
 
         wait_for_responses(metrics, "RangeStream", 6).await?;
         assert_eq!(responses(metrics, "RangeStream").await?, 6, "no large chunk is kept");
