@@ -29,7 +29,7 @@ const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const BINARY: HeaderValue = HeaderValue::from_static("application/octet-stream");
 const NOSNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 
-type Page = Response<Full<Bytes>>;
+type HttpResponse = Response<Full<Bytes>>;
 
 /// The HTTP API, with the parts of the member that it needs.
 #[derive(Clone, Debug)]
@@ -59,7 +59,7 @@ impl Api {
         let _ = serving.await;
     }
 
-    async fn handle_request(&self, request: Request<Incoming>) -> Page {
+    async fn handle_request(&self, request: Request<Incoming>) -> HttpResponse {
         let (head, body) = request.into_parts();
         let key = head.uri.to_string();
         match head.method {
@@ -68,21 +68,21 @@ impl Api {
                     let pair = Pair { key: key.into_bytes(), value: value.to_vec() };
                     self.propose(Proposal::Pair(pair.encode().into())).await
                 }
-                Err(why) => {
-                    log(&format!("Failed to read on PUT ({why})"));
+                Err(reason) => {
+                    log(&format!("Failed to read on PUT ({reason})"));
                     error(StatusCode::BAD_REQUEST, "Failed on PUT")
                 }
             },
             Method::GET => match self.store.get(key.as_bytes()) {
-                Some(value) => found(value),
+                Some(value) => value_response(value),
                 None => error(StatusCode::NOT_FOUND, "Failed to GET"),
             },
             Method::POST => match read(body).await {
                 Ok(url) => {
                     self.propose_change(&key, ConfChangeType::AddNode, url, "Failed on POST").await
                 }
-                Err(why) => {
-                    log(&format!("Failed to read on POST ({why})"));
+                Err(reason) => {
+                    log(&format!("Failed to read on POST ({reason})"));
                     error(StatusCode::BAD_REQUEST, "Failed on POST")
                 }
             },
@@ -104,8 +104,8 @@ impl Api {
         key: &str,
         change_type: ConfChangeType,
         context: Bytes,
-        refusal: &str,
-    ) -> Page {
+        error_message: &str,
+    ) -> HttpResponse {
         match parse_id(key) {
             Some(node_id) => {
                 let change = ConfChange { change_type, node_id, context, id: 0 };
@@ -113,19 +113,19 @@ impl Api {
             }
             None => {
                 log(&format!("Failed to convert ID for conf change ({key})"));
-                error(StatusCode::BAD_REQUEST, refusal)
+                error(StatusCode::BAD_REQUEST, error_message)
             }
         }
     }
 
     /// Passes a proposal to the member, and responds before it is committed. A read right after
     /// that may still return the old value.
-    async fn propose(&self, proposal: Proposal) -> Page {
+    async fn propose(&self, proposal: Proposal) -> HttpResponse {
         match self.proposals.send(proposal).await {
             Ok(()) => {
-                let mut page = Response::new(Full::default());
-                *page.status_mut() = StatusCode::NO_CONTENT;
-                page
+                let mut response = Response::new(Full::default());
+                *response.status_mut() = StatusCode::NO_CONTENT;
+                response
             }
             Err(_) => error(StatusCode::SERVICE_UNAVAILABLE, "the member is shutting down"),
         }
@@ -143,27 +143,27 @@ async fn read(body: Incoming) -> Result<Bytes, String> {
     Ok(body.to_bytes())
 }
 
-fn found(value: Bytes) -> Page {
+fn value_response(value: Bytes) -> HttpResponse {
     let kind = if std::str::from_utf8(&value).is_ok() { TEXT } else { BINARY };
-    let mut page = Response::new(Full::new(value));
-    page.headers_mut().insert(CONTENT_TYPE, kind);
-    page
+    let mut response = Response::new(Full::new(value));
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    response
 }
 
-fn error(status: StatusCode, text: &str) -> Page {
-    let mut page = Response::new(Full::from(format!("{text}\n")));
-    *page.status_mut() = status;
-    page.headers_mut().insert(CONTENT_TYPE, TEXT);
-    page.headers_mut().insert(NOSNIFF, HeaderValue::from_static("nosniff"));
-    page
+fn error(status: StatusCode, text: &str) -> HttpResponse {
+    let mut response = Response::new(Full::from(format!("{text}\n")));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, TEXT);
+    response.headers_mut().insert(NOSNIFF, HeaderValue::from_static("nosniff"));
+    response
 }
 
-fn wrong_method() -> Page {
-    let mut page = error(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed");
+fn wrong_method() -> HttpResponse {
+    let mut response = error(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed");
     for method in ["PUT", "GET", "POST", "DELETE"] {
-        page.headers_mut().append(ALLOW, HeaderValue::from_static(method));
+        response.headers_mut().append(ALLOW, HeaderValue::from_static(method));
     }
-    page
+    response
 }
 
 #[cfg(test)]

@@ -24,35 +24,35 @@ pub(crate) struct Opened {
     pub(crate) files: Files,
     pub(crate) storage: MemoryStorage,
     /// Whether a WAL existed before.
-    pub(crate) is_old: bool,
+    pub(crate) has_old_wal: bool,
 }
 
 /// Returns the paths of the directories `raftexample-<id>` (WAL) and `raftexample-<id>-snap`
 /// (snapshots).
-fn folders(id: u64) -> Result<(PathBuf, PathBuf), Error> {
-    let here = std::env::current_dir().map_err(|source| Error::Io {
+fn dirs(id: u64) -> Result<(PathBuf, PathBuf), Error> {
+    let current_dir = std::env::current_dir().map_err(|source| Error::Io {
         action: "find",
         path: PathBuf::from("."),
         source,
     })?;
     let name = format!("raftexample-{id}");
-    Ok((here.join(&name), here.join(format!("{name}-snap"))))
+    Ok((current_dir.join(&name), current_dir.join(format!("{name}-snap"))))
 }
 
 /// Opens the files of member `id`, or creates them.
 pub(crate) fn open(id: u64) -> Result<Opened, Error> {
     let disk = OsDisk;
-    let (wal_dir, snap_dir) = folders(id)?;
+    let (wal_dir, snap_dir) = dirs(id)?;
     disk.create_dir_all(&snap_dir, DIR_MODE).map_err(|source| Error::Io {
         action: "create",
         path: snap_dir.clone(),
         source,
     })?;
     let snapshotter = Snapshotter::new(disk, &snap_dir);
-    let is_old = wal::exists(&disk, &wal_dir)?;
+    let has_old_wal = wal::exists(&disk, &wal_dir)?;
     log(&format!("replaying WAL of member {id}"));
     let mut snapshot = None;
-    if is_old {
+    if has_old_wal {
         let records = wal::valid_snapshots(&disk, &wal_dir)?;
         snapshot = match snapshotter.load_newest_available(&records) {
             Ok(snapshot) => Some(snapshot),
@@ -72,7 +72,7 @@ pub(crate) fn open(id: u64) -> Result<Opened, Error> {
     }
     storage.set_hard_state(replay.hard_state);
     storage.append(&replay.entries);
-    Ok(Opened { files: Files { wal, snapshotter }, storage, is_old })
+    Ok(Opened { files: Files { wal, snapshotter }, storage, has_old_wal })
 }
 
 impl Files {

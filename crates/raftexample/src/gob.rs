@@ -34,13 +34,13 @@ impl Pair {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut message = Vec::with_capacity(self.key.len() + self.value.len() + 16);
         put_int(&mut message, TYPE_ID);
-        let mut before = 0;
+        let mut previous_number = 0;
         for (number, field) in [(1, &self.key), (2, &self.value)] {
             if !field.is_empty() {
-                put_uint(&mut message, number - before);
+                put_uint(&mut message, number - previous_number);
                 put_uint(&mut message, field.len() as u64);
                 message.extend_from_slice(field);
-                before = number;
+                previous_number = number;
             }
         }
         message.push(0);
@@ -82,9 +82,9 @@ struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or(Malformed("too short"))?;
+        let (head, rest) = self.0.split_at_checked(count).ok_or(Malformed("too short"))?;
         self.0 = rest;
-        Ok(taken)
+        Ok(head)
     }
 
     fn uint(&mut self) -> Result<u64, Malformed> {
@@ -118,11 +118,11 @@ impl<'a> Reader<'a> {
     ) -> Result<(), Malformed> {
         let mut number: u64 = 0;
         loop {
-            let distance = self.uint()?;
-            if distance == 0 {
+            let delta = self.uint()?;
+            if delta == 0 {
                 return Ok(());
             }
-            number = number.checked_add(distance).ok_or(Malformed("no such field"))?;
+            number = number.checked_add(delta).ok_or(Malformed("no such field"))?;
             read(self, number)?;
         }
     }
@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
     fn pair(&mut self, fields: &[Field]) -> Result<Pair, Malformed> {
         let mut pair = Pair::default();
         self.fields(|reader, number| {
-            let field = usize::try_from(number - 1).ok().and_then(|at| fields.get(at));
+            let field = usize::try_from(number - 1).ok().and_then(|index| fields.get(index));
             let value = reader.bytes()?.to_vec();
             match field.ok_or(Malformed("no such field"))? {
                 Field::Key => pair.key = value,

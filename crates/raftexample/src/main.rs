@@ -33,7 +33,7 @@ use transport::{
 };
 
 use crate::api::Api;
-use crate::member::{Ended, Inbox, Member};
+use crate::member::{Inbox, Member, StopReason};
 use crate::options::Options;
 use crate::store::Store;
 
@@ -61,37 +61,37 @@ fn main() -> ExitCode {
             log(options::usage(&program).trim_end());
             return ExitCode::SUCCESS;
         }
-        Err(UsageError::Message(why)) => {
-            log(&format!("{why}\n{}", options::usage(&program).trim_end()));
+        Err(UsageError::Message(reason)) => {
+            log(&format!("{reason}\n{}", options::usage(&program).trim_end()));
             return ExitCode::from(2);
         }
     };
     match run(&options) {
-        Ok(Ended::Removed) => {
-            log(&Ended::Removed.to_string());
+        Ok(StopReason::Removed) => {
+            log(&StopReason::Removed.to_string());
             ExitCode::SUCCESS
         }
-        Ok(ended) => {
-            log(&ended.to_string());
+        Ok(stop_reason) => {
+            log(&stop_reason.to_string());
             ExitCode::FAILURE
         }
-        Err(why) => {
-            log(&format!("raftexample: {why}"));
+        Err(reason) => {
+            log(&format!("raftexample: {reason}"));
             ExitCode::FAILURE
         }
     }
 }
 
 /// Runs the member until it ends.
-fn run(options: &Options) -> Result<Ended, String> {
-    let url = options.own_url().ok_or_else(|| {
+fn run(options: &Options) -> Result<StopReason, String> {
+    let url = options.local_url().ok_or_else(|| {
         format!("no member {} among the {} of -cluster", options.id, options.cluster.len())
     })?;
     let peers = listen_for_peers(url)?;
     let opened = files::open(options.id).map_err(|e| e.to_string())?;
 
     let (proposer, proposals) = mpsc::channel(PROPOSALS_MAX);
-    let (reporter, events) = mpsc::channel(EVENTS_MAX);
+    let (event_sender, events) = mpsc::channel(EVENTS_MAX);
     let config = Config {
         id: options.id,
         cluster_id: CLUSTER_ID,
@@ -105,7 +105,7 @@ fn run(options: &Options) -> Result<Ended, String> {
     };
     let snapshotter = opened.files.snapshotter.clone();
     let metrics = Metrics::new().map_err(|e| e.to_string())?;
-    let owner = Arc::new(Mailbox(reporter));
+    let owner = Arc::new(Mailbox(event_sender));
     let transport =
         Transport::start(config, owner, snapshotter, metrics).map_err(|e| e.to_string())?;
     let transport = Arc::new(transport);
@@ -114,8 +114,8 @@ fn run(options: &Options) -> Result<Ended, String> {
             .add_peer(id, std::slice::from_ref(url))
             .map_err(|e| format!("member {id}: {e}"))?;
     }
-    let accepted = Arc::clone(&transport);
-    spawn("accept", move || accept(&peers, &accepted))?;
+    let accept_transport = Arc::clone(&transport);
+    spawn("accept", move || accept(&peers, &accept_transport))?;
 
     let store = Arc::new(Store::default());
     let initial_members = (!options.join).then_some(options.cluster.len() as u64);
@@ -123,8 +123,8 @@ fn run(options: &Options) -> Result<Ended, String> {
     let member =
         Member::new(options.id, seed, initial_members, opened, transport, Arc::clone(&store));
     let member = member.map_err(|e| e.to_string())?;
-    let ended = start(member, Inbox { proposals, events })?;
-    serve(options.port, Api { store, proposals: proposer }, ended)
+    let stop_reason = start(member, Inbox { proposals, events })?;
+    serve(options.port, Api { store, proposals: proposer }, stop_reason)
 }
 
 fn listen_for_peers(url: &str) -> Result<TcpListener, String> {
@@ -156,27 +156,31 @@ fn runtime() -> Result<Runtime, String> {
 }
 
 /// Runs the member on a thread of its own. The receiver gets the reason why it stopped.
-fn start(member: Member, inbox: Inbox) -> Result<oneshot::Receiver<Ended>, String> {
-    let (sender, ended) = oneshot::channel();
+fn start(member: Member, inbox: Inbox) -> Result<oneshot::Receiver<StopReason>, String> {
+    let (sender, stop_reason) = oneshot::channel();
     let runtime = runtime()?;
     spawn("raft", move || {
         // The receiver is gone if the API could not be served.
         let _ = sender.send(runtime.block_on(member.run(inbox)));
     })?;
-    Ok(ended)
+    Ok(stop_reason)
 }
 
-fn serve(port: u16, api: Api, ended: oneshot::Receiver<Ended>) -> Result<Ended, String> {
+fn serve(
+    port: u16,
+    api: Api,
+    stop_reason: oneshot::Receiver<StopReason>,
+) -> Result<StopReason, String> {
     runtime()?.block_on(async {
         // Listen on IPv6 and IPv4 if the system has both, else on IPv4.
-        let everywhere = tokio::net::TcpListener::bind(("::", port)).await;
-        let listener = match everywhere {
+        let dual_stack = tokio::net::TcpListener::bind(("::", port)).await;
+        let listener = match dual_stack {
             Ok(listener) => Ok(listener),
             Err(_) => tokio::net::TcpListener::bind(("0.0.0.0", port)).await,
         };
         let listener = listener.map_err(|e| format!("listen tcp :{port}: {e}"))?;
         tokio::select! {
-            ended = ended => ended.map_err(|_| "the member's thread has panicked".to_owned()),
+            stop_reason = stop_reason => stop_reason.map_err(|_| "the member's thread has panicked".to_owned()),
             Err(err) = api.serve(listener) => Err(err.to_string()),
         }
     })

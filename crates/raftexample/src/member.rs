@@ -24,7 +24,7 @@ const TICK: Duration = Duration::from_millis(100);
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 const UNCOMMITTED_BYTES_MAX: u64 = 1 << 30;
 /// Maximum number of proposals that are accepted before the WAL is written.
-const PROPOSALS_PER_TURN: usize = 256;
+const PROPOSAL_BATCH_MAX: usize = 256;
 
 /// A request of the key-value API.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) enum Proposal {
 
 /// Why a member has stopped.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Ended {
+pub(crate) enum StopReason {
     /// It has applied its own removal, or another member has told it that the removal is applied.
     #[error("I've been removed from the cluster! Shutting down.")]
     Removed,
@@ -69,9 +69,9 @@ pub(crate) struct Member {
     transport: Arc<Transport>,
     store: Arc<Store>,
     conf_state: ConfState,
-    /// Index of the last snapshot; `applied` is the index of the last entry in the store.
+    /// Index of the last snapshot; `applied_index` is the index of the last entry in the store.
     snapshot_index: u64,
-    applied: u64,
+    applied_index: u64,
     /// Number of membership changes proposed so far, used as their IDs.
     changes: u64,
 }
@@ -86,8 +86,8 @@ impl Member {
         opened: Opened,
         transport: Arc<Transport>,
         store: Arc<Store>,
-    ) -> Result<Self, Ended> {
-        let Opened { files, storage, is_old } = opened;
+    ) -> Result<Self, StopReason> {
+        let Opened { files, storage, has_old_wal } = opened;
         let Snapshot { data, metadata } = storage.snapshot()?;
         if metadata.index > 0 {
             log(&format!(
@@ -103,7 +103,7 @@ impl Member {
             ..Config::new(id)
         };
         let mut node = RawNode::new(config, storage)?;
-        if let (false, Some(initial_members)) = (is_old, initial_members) {
+        if let (false, Some(initial_members)) = (has_old_wal, initial_members) {
             let peers: Vec<Peer> =
                 (1..=initial_members).map(|id| Peer { id, ..Peer::default() }).collect();
             node.bootstrap(&peers)?;
@@ -116,22 +116,22 @@ impl Member {
             store,
             conf_state: metadata.conf_state,
             snapshot_index: metadata.index,
-            applied: metadata.index,
+            applied_index: metadata.index,
             changes: 0,
         })
     }
 
     /// Runs the member until there is a reason to stop.
-    pub(crate) async fn run(mut self, mut inbox: Inbox) -> Ended {
+    pub(crate) async fn run(mut self, mut inbox: Inbox) -> StopReason {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            if let Err(ended) = self.handle_ready() {
-                return ended;
+            if let Err(stop_reason) = self.handle_ready() {
+                return stop_reason;
             }
             // While there is no leader, proposals stay in the queue.
             let has_leader = self.node.basic_status().soft_state.lead != raft::NONE;
-            let turn = tokio::select! {
+            let result = tokio::select! {
                 _ = ticks.tick() => { self.node.tick(); Ok(()) }
                 Some(event) = inbox.events.recv() => self.handle_events(event, &mut inbox.events),
                 Some(proposal) = inbox.proposals.recv(), if has_leader => {
@@ -139,15 +139,15 @@ impl Member {
                     Ok(())
                 }
             };
-            if let Err(ended) = turn {
-                return ended;
+            if let Err(stop_reason) = result {
+                return stop_reason;
             }
         }
     }
 
     fn handle_proposals(&mut self, first: Proposal, more: &mut mpsc::Receiver<Proposal>) {
         let rest = std::iter::from_fn(|| more.try_recv().ok());
-        for proposal in std::iter::once(first).chain(rest.take(PROPOSALS_PER_TURN)) {
+        for proposal in std::iter::once(first).chain(rest.take(PROPOSAL_BATCH_MAX)) {
             let proposed = match proposal {
                 Proposal::Pair(data) => self.node.propose(data),
                 Proposal::Change(change) => {
@@ -167,7 +167,7 @@ impl Member {
         &mut self,
         first: Event,
         more: &mut mpsc::Receiver<Event>,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), StopReason> {
         let mut next = Some(first);
         while let Some(event) = next {
             match event {
@@ -182,7 +182,7 @@ impl Member {
                 // The others send nothing more once they have applied the removal, so a member that
                 // is behind never learns that the entry is committed. DIFF(etcd): in etcd's
                 // raftexample, such a member keeps running.
-                Event::Removed => return Err(Ended::Removed),
+                Event::Removed => return Err(StopReason::Removed),
                 Event::Gone(_) => {}
             }
             next = more.try_recv().ok();
@@ -192,7 +192,7 @@ impl Member {
 
     /// Handles all pending work: first writes to disk, then sends messages, then applies entries to
     /// the store.
-    fn handle_ready(&mut self) -> Result<(), Ended> {
+    fn handle_ready(&mut self) -> Result<(), StopReason> {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             if let Some(snapshot) = &ready.snapshot {
@@ -223,24 +223,24 @@ impl Member {
             for entry in &ready.committed_entries {
                 self.apply_entry(entry)?;
             }
-            self.make_snapshot()?;
+            self.maybe_trigger_snapshot()?;
             self.node.advance(ready);
         }
         Ok(())
     }
 
-    fn apply_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), Ended> {
+    fn apply_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), StopReason> {
         let metadata = &snapshot.metadata;
         log(&format!("publishing snapshot at index {}", metadata.index));
         self.store.recover(&snapshot.data)?;
         self.conf_state = metadata.conf_state.clone();
         self.snapshot_index = metadata.index;
-        self.applied = metadata.index;
+        self.applied_index = metadata.index;
         log(&format!("finished publishing snapshot at index {}", metadata.index));
         Ok(())
     }
 
-    fn apply_entry(&mut self, entry: &Entry) -> Result<(), Ended> {
+    fn apply_entry(&mut self, entry: &Entry) -> Result<(), StopReason> {
         match entry.entry_type {
             // The first entry of each new leader is empty.
             EntryType::Normal if entry.data.is_empty() => {}
@@ -258,12 +258,12 @@ impl Member {
                 Err(err) => log(&format!("could not decode a change of members ({err})")),
             },
         }
-        self.applied = entry.index;
+        self.applied_index = entry.index;
         Ok(())
     }
 
     /// Applies a membership change. `url` is the peer URL of an added member.
-    fn apply_conf_change(&mut self, change: &ConfChangeV2, url: &[u8]) -> Result<(), Ended> {
+    fn apply_conf_change(&mut self, change: &ConfChangeV2, url: &[u8]) -> Result<(), StopReason> {
         match self.node.apply_conf_change(change) {
             Ok(conf_state) => self.conf_state = conf_state,
             // Every member gets the same error for this change, and keeps its configuration.
@@ -275,7 +275,7 @@ impl Member {
         for single in &change.changes {
             let id = single.node_id;
             match single.change_type {
-                ConfChangeType::RemoveNode if id == self.id => return Err(Ended::Removed),
+                ConfChangeType::RemoveNode if id == self.id => return Err(StopReason::Removed),
                 ConfChangeType::RemoveNode => self.transport.remove_peer(id),
                 ConfChangeType::AddNode if !url.is_empty() => {
                     let url = String::from_utf8_lossy(url).into_owned();
@@ -289,24 +289,24 @@ impl Member {
         Ok(())
     }
 
-    fn make_snapshot(&mut self) -> Result<(), Ended> {
-        if self.applied - self.snapshot_index <= SNAPSHOT_COUNT {
+    fn maybe_trigger_snapshot(&mut self) -> Result<(), StopReason> {
+        if self.applied_index - self.snapshot_index <= SNAPSHOT_COUNT {
             return Ok(());
         }
         log(&format!(
             "start snapshot [applied index: {} | last snapshot index: {}]",
-            self.applied, self.snapshot_index
+            self.applied_index, self.snapshot_index
         ));
         let data = self.store.snapshot();
         let conf_state = Some(self.conf_state.clone());
         let storage = self.node.storage_mut();
-        let snapshot = storage.create_snapshot(self.applied, conf_state, data)?.clone();
+        let snapshot = storage.create_snapshot(self.applied_index, conf_state, data)?.clone();
         self.files.save_snapshot(&snapshot)?;
-        let index = self.applied.saturating_sub(CATCH_UP_ENTRIES).max(1);
+        let index = self.applied_index.saturating_sub(CATCH_UP_ENTRIES).max(1);
         if self.node.storage_mut().compact(index).is_ok() {
             log(&format!("compacted log at index {index}"));
         }
-        self.snapshot_index = self.applied;
+        self.snapshot_index = self.applied_index;
         Ok(())
     }
 }

@@ -17,32 +17,47 @@ pub(crate) struct Options {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
+enum FlagName {
     Cluster,
     Id,
     Join,
     Port,
 }
 
-impl Known {
+impl FlagName {
     const ALL: [Self; 4] = [Self::Cluster, Self::Id, Self::Join, Self::Port];
 
-    /// Returns the default value, and the two lines of the usage text.
-    const fn describe(self) -> (&'static str, &'static str, &'static str) {
+    const fn default_value(self) -> &'static str {
         match self {
-            Self::Cluster => (
-                "http://127.0.0.1:9021",
-                "  -cluster string",
-                "comma separated cluster peers (default \"http://127.0.0.1:9021\")",
-            ),
-            Self::Id => ("1", "  -id int", "node ID (default 1)"),
-            Self::Join => ("false", "  -join", "join an existing cluster"),
-            Self::Port => ("9121", "  -port int", "key-value server port (default 9121)"),
+            Self::Cluster => "http://127.0.0.1:9021",
+            Self::Id => "1",
+            Self::Join => "false",
+            Self::Port => "9121",
+        }
+    }
+
+    /// The first line of the usage text.
+    const fn synopsis(self) -> &'static str {
+        match self {
+            Self::Cluster => "  -cluster string",
+            Self::Id => "  -id int",
+            Self::Join => "  -join",
+            Self::Port => "  -port int",
+        }
+    }
+
+    /// The second line of the usage text.
+    const fn description(self) -> &'static str {
+        match self {
+            Self::Cluster => "comma separated cluster peers (default \"http://127.0.0.1:9021\")",
+            Self::Id => "node ID (default 1)",
+            Self::Join => "join an existing cluster",
+            Self::Port => "key-value server port (default 9121)",
         }
     }
 }
 
-impl Flag for Known {
+impl Flag for FlagName {
     fn name(&self) -> &'static str {
         match self {
             Self::Cluster => "cluster",
@@ -69,9 +84,8 @@ impl Flag for Known {
 /// Returns the text of `-help` in Go's format.
 pub(crate) fn usage(program: &str) -> String {
     let mut text = format!("Usage of {program}:\n");
-    for flag in Known::ALL {
-        let (_, head, meaning) = flag.describe();
-        text += &format!("{head}\n    \t{meaning}\n");
+    for flag in FlagName::ALL {
+        text += &format!("{}\n    \t{}\n", flag.synopsis(), flag.description());
     }
     text
 }
@@ -79,22 +93,22 @@ pub(crate) fn usage(program: &str) -> String {
 impl Options {
     /// Parses the arguments after the program's name.
     pub(crate) fn parse(arguments: &[String]) -> Result<Self, UsageError> {
-        let find = |name: &str| Known::ALL.into_iter().find(|flag| flag.name() == name);
+        let find = |name: &str| FlagName::ALL.into_iter().find(|flag| flag.name() == name);
         let parsed = goflag::parse(arguments, find)?;
-        let text = |flag: Known| parsed.value(flag.name()).unwrap_or(flag.describe().0);
-        let message = |why: String| UsageError::Message(why);
+        let text = |flag: FlagName| parsed.value(flag.name()).unwrap_or(flag.default_value());
+        let message = |reason: String| UsageError::Message(reason);
         Ok(Self {
-            cluster: text(Known::Cluster).split(',').map(str::to_owned).collect(),
-            id: number(text(Known::Id)).map_err(message)?,
-            port: number(text(Known::Port)).map_err(message)?,
-            join: go::parse_bool(text(Known::Join)).unwrap_or_default(),
+            cluster: text(FlagName::Cluster).split(',').map(str::to_owned).collect(),
+            id: number(text(FlagName::Id)).map_err(message)?,
+            port: number(text(FlagName::Port)).map_err(message)?,
+            join: go::parse_bool(text(FlagName::Join)).unwrap_or_default(),
         })
     }
 
     /// Returns the peer URL of this member.
-    pub(crate) fn own_url(&self) -> Option<&str> {
-        let at = usize::try_from(self.id).ok()?.checked_sub(1)?;
-        self.cluster.get(at).map(String::as_str)
+    pub(crate) fn local_url(&self) -> Option<&str> {
+        let index = usize::try_from(self.id).ok()?.checked_sub(1)?;
+        self.cluster.get(index).map(String::as_str)
     }
 }
 

@@ -21,15 +21,15 @@ const FOUR: usize = 3;
 const CHECKS_PER_PROPOSAL: usize = 100;
 
 /// The status and body of a response.
-type Answer = (u16, String);
+type HttpResponse = (u16, String);
 
 /// Sends one request over a new connection.
-fn ask(port: &Port, request: &str) -> Option<Answer> {
+fn send_request(port: &Port, request: &str) -> Option<HttpResponse> {
     let mut socket = TcpStream::connect(port.address()).ok()?;
     socket.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut response = String::new();
+    socket.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
@@ -72,15 +72,15 @@ impl testkit::Member for Member {
 }
 
 impl Member {
-    fn ask(&self, method: &str, target: &str, body: &str) -> Answer {
+    fn send_request(&self, method: &str, target: &str, body: &str) -> HttpResponse {
         eventually(&format!("{method} {target}"), || {
-            ask(&self.port, &request(method, target, body))
+            send_request(&self.port, &request(method, target, body))
         })
     }
 
     fn has(&self, key: &str, value: &str) -> bool {
-        let answer = ask(&self.port, &request("GET", key, ""));
-        answer == Some((200, value.to_owned()))
+        let response = send_request(&self.port, &request("GET", key, ""));
+        response == Some((200, value.to_owned()))
     }
 
     /// Waits until the member has the value.
@@ -101,13 +101,13 @@ impl Member {
     }
 }
 
-/// Sends a request until it has had its effect. A proposal is answered before it is committed, and
-/// is silently lost if the leader changes or has crashed.
+/// Sends a request until it has had its effect. A proposal gets its response before it is
+/// committed, and is silently lost if the leader changes or has crashed.
 fn propose(member: &Member, [method, target, body]: [&str; 3], is_done: impl Fn() -> bool) {
     let mut checks = 0_usize;
     eventually(&format!("the effect of {method} {target}"), || {
         if checks.is_multiple_of(CHECKS_PER_PROPOSAL) {
-            assert_eq!(member.ask(method, target, body), (204, String::new()));
+            assert_eq!(member.send_request(method, target, body), (204, String::new()));
         }
         checks += 1;
         is_done().then_some(())
@@ -129,7 +129,7 @@ fn settle(cluster: &Cluster, through: usize) {
 
 /// What a member knows of another one.
 #[derive(Debug, PartialEq, Eq)]
-enum Standing {
+enum PeerStatus {
     Unknown,
     Known,
     Removed,
@@ -137,22 +137,22 @@ enum Standing {
 
 /// Requests a peer stream from a member as `other`. The request names no receiver, so it is always
 /// rejected.
-fn standing(cluster: &Cluster, number: usize, other: usize) -> Standing {
+fn peer_status(cluster: &Cluster, number: usize, other: usize) -> PeerStatus {
     let address = cluster.host.address(cluster.place(number).peer_port());
     let request = format!("GET /raft/stream/message/{}", other + 1);
     let headers = "X-Etcd-Cluster-ID: 1000\r\nX-Server-Version: 3.7.5\r\n";
     match http_with(address, &request, headers, "") {
-        (404, _) => Standing::Unknown,
-        (410, _) => Standing::Removed,
-        (412, text) if text.contains("to field mismatch") => Standing::Known,
-        answer => panic!("{answer:?}"),
+        (404, _) => PeerStatus::Unknown,
+        (410, _) => PeerStatus::Removed,
+        (412, text) if text.contains("to field mismatch") => PeerStatus::Known,
+        response => panic!("{response:?}"),
     }
 }
 
 /// Removes a member through another one, and waits until that one has applied the change.
 fn remove(cluster: &Cluster, through: usize, gone: usize) {
     propose(cluster.server(through), ["DELETE", &format!("/{}", gone + 1), ""], || {
-        standing(cluster, through, gone) == Standing::Removed
+        peer_status(cluster, through, gone) == PeerStatus::Removed
     });
 }
 
@@ -167,7 +167,7 @@ fn the_walk_through() {
     cluster.server(TWO).expect("/my-key", "bar");
 
     propose(cluster.server(ONE), ["POST", "/4", &cluster.peer_url(FOUR)], || {
-        standing(&cluster, ONE, FOUR) == Standing::Known
+        peer_status(&cluster, ONE, FOUR) == PeerStatus::Known
     });
     cluster.run(FOUR, 4);
     cluster.server(FOUR).expect("/my-key", "bar");
@@ -207,10 +207,10 @@ fn fill(member: &Member, numbers: std::ops::Range<usize>) {
     let mut socket = TcpStream::connect(member.port.address()).expect("a connection");
     let mut writer = socket.try_clone().expect("a handle");
     let writing = thread::spawn(move || writer.write_all(requests.as_bytes()));
-    let mut answers = String::new();
-    socket.read_to_string(&mut answers).expect("answers");
+    let mut responses = String::new();
+    socket.read_to_string(&mut responses).expect("answers");
     writing.join().expect("no panic").expect("written");
-    assert_eq!(answers.matches("204 No Content").count(), numbers.len());
+    assert_eq!(responses.matches("204 No Content").count(), numbers.len());
 }
 
 /// Puts keys until the member has compacted its log twice. A member that missed everything then
@@ -254,25 +254,28 @@ fn snapshots_and_replay() {
 }
 
 #[test]
-fn requests_that_cannot_be_answered() {
+fn requests_that_cannot_be_served() {
     let mut cluster = Cluster::start("requests", 1, &());
     let one = cluster.server_mut(ONE);
     let text = |text: &str| format!("{text}\n");
-    assert_eq!(one.ask("GET", "/none", ""), (404, text("Failed to GET")));
-    assert_eq!(one.ask("POST", "/four", "http://127.0.0.1:1"), (400, text("Failed on POST")));
-    assert_eq!(one.ask("DELETE", "/", ""), (400, text("Failed on DELETE")));
-    assert_eq!(one.ask("PATCH", "/key", ""), (405, text("Method not allowed")));
-    // This would remove the only member. The change is refused, and the member continues.
-    assert_eq!(one.ask("DELETE", "/1", "").0, 204);
+    assert_eq!(one.send_request("GET", "/none", ""), (404, text("Failed to GET")));
+    assert_eq!(
+        one.send_request("POST", "/four", "http://127.0.0.1:1"),
+        (400, text("Failed on POST"))
+    );
+    assert_eq!(one.send_request("DELETE", "/", ""), (400, text("Failed on DELETE")));
+    assert_eq!(one.send_request("PATCH", "/key", ""), (405, text("Method not allowed")));
+    // This would remove the only member. The change is rejected, and the member continues.
+    assert_eq!(one.send_request("DELETE", "/1", "").0, 204);
     one.wait_log("impossible change");
-    assert_eq!(one.ask("PUT", "/a?b=c", "with a query").0, 204);
+    assert_eq!(one.send_request("PUT", "/a?b=c", "with a query").0, 204);
     one.expect("/a?b=c", "with a query");
     let too_long = "PUT /long HTTP/1.1\r\nHost: a\r\nContent-Length: 17000000\r\n\r\n";
     let cut = format!("{too_long}{}", "x".repeat(100));
     let mut socket = TcpStream::connect(one.port.address()).expect("a connection");
     socket.write_all(cut.as_bytes()).expect("written");
     drop(socket);
-    assert_eq!(one.ask("GET", "/long", "").0, 404);
+    assert_eq!(one.send_request("GET", "/long", "").0, 404);
 }
 
 #[test]

@@ -48,8 +48,8 @@ fn other_descriptions_of_the_type() {
 }
 
 #[test]
-fn malformed_pairs_are_refused() {
-    for (bytes, why) in [
+fn malformed_pairs_are_rejected() {
+    for (bytes, reason) in [
         (&b""[..], "no value"),
         (TYPE, "no value"),
         (b"\x03\xff\x80\x00", "a value of an unknown type"),
@@ -58,7 +58,7 @@ fn malformed_pairs_are_refused() {
         (b"\xf8\xff\xff\xff\xff\xff\xff\xff\xff", "too short"),
         (b"\x04\x7f\x01\x01\x00", "a type that is not a struct"),
     ] {
-        assert_eq!(Pair::decode(bytes), Err(Malformed(why)), "{bytes:?}");
+        assert_eq!(Pair::decode(bytes), Err(Malformed(reason)), "{bytes:?}");
     }
 }
 
@@ -70,12 +70,12 @@ proptest! {
     }
 
     #[test]
-    fn hostile_bytes_are_refused_or_read(
+    fn hostile_bytes_are_rejected_or_read(
         mut bytes in prop::collection::vec(any::<u8>(), 0..80),
         at in 0_usize..80,
-        is_ours in any::<bool>(),
+        mutates_valid_pair in any::<bool>(),
     ) {
-        if is_ours {
+        if mutates_valid_pair {
             let good = pair("/key", "value").encode();
             let byte = bytes.first().copied().unwrap_or(0xff);
             bytes = good;

@@ -15,10 +15,10 @@ fn command_lines() {
     assert_eq!(parse(""), Ok(defaults));
     let options = parse("--id 2 --cluster http://a:1,http://b:2 -port=7 --join");
     let options = options.expect("flags");
-    assert_eq!(options.own_url(), Some("http://b:2"));
+    assert_eq!(options.local_url(), Some("http://b:2"));
     assert!(options.join && options.port == 7);
-    let refused = "invalid value \"70000\" for flag -port: value out of range";
-    assert_eq!(parse("--port 70000"), Err(UsageError::Message(refused.to_owned())));
-    assert_eq!(parse("--id 3").expect("flags").own_url(), None);
-    assert_eq!(parse("--id 0").expect("flags").own_url(), None);
+    let rejection = "invalid value \"70000\" for flag -port: value out of range";
+    assert_eq!(parse("--port 70000"), Err(UsageError::Message(rejection.to_owned())));
+    assert_eq!(parse("--id 3").expect("flags").local_url(), None);
+    assert_eq!(parse("--id 0").expect("flags").local_url(), None);
 }
