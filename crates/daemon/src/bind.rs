@@ -49,11 +49,11 @@ pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, BindError> {
     let Ok(port) = port.parse() else {
         return Err(BindError::unresolved(format!("address {port}: invalid port")));
     };
-    let found = dial::wait(dial::resolve_host(host, port, LOOKUP_TIMEOUT));
-    let found = found.map_err(BindError::unresolved)?;
+    let addresses = dial::wait(dial::resolve_host(host, port, LOOKUP_TIMEOUT));
+    let addresses = addresses.map_err(BindError::unresolved)?;
     // As in Go, IPv4 is preferred.
-    let address = found.iter().find(|address| address.is_ipv4()).unwrap_or(&found[0]);
-    bind(*address, reuse_port).map_err(|error| failed("tcp", url.address(), &error))
+    let address = addresses.iter().find(|address| address.is_ipv4()).unwrap_or(&addresses[0]);
+    bind(*address, reuse_port).map_err(|error| bind_error("tcp", url.address(), &error))
 }
 
 /// Binds the path of a Unix socket. A socket file that no process listens on is left over from a
@@ -73,10 +73,10 @@ pub fn unix(path: &str) -> Result<UnixListener, BindError> {
         listener.set_nonblocking(true)?;
         Ok(listener)
     });
-    bound.map_err(|error| failed("unix", path, &error))
+    bound.map_err(|error| bind_error("unix", path, &error))
 }
 
-fn failed(network: &str, address: &str, error: &io::Error) -> BindError {
+fn bind_error(network: &str, address: &str, error: &io::Error) -> BindError {
     let reason = match error.kind() {
         io::ErrorKind::AddrInUse => "bind: address already in use".to_owned(),
         io::ErrorKind::AddrNotAvailable => "bind: cannot assign requested address".to_owned(),

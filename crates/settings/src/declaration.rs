@@ -241,7 +241,7 @@ impl Declaration {
             Kind::Uint32 => format!("a whole number from 0 to {}", u32::MAX),
             Kind::Duration => "a duration like 100ms or 1h30m".to_owned(),
             Kind::Urls => "URLs like http://127.0.0.1:2379".to_owned(),
-            Kind::Choice(words) => format!("one of {}", words.join(", ")),
+            Kind::Choice(choices) => format!("one of {}", choices.join(", ")),
         }
     }
 
@@ -249,7 +249,7 @@ impl Declaration {
     #[must_use]
     pub fn description(&self) -> String {
         match self.destination {
-            Destination::Nowhere(why) => format!("{} Without effect: {why}.", self.help),
+            Destination::Nowhere(reason) => format!("{} Without effect: {reason}.", self.help),
             _ => self.help.to_owned(),
         }
     }
@@ -291,9 +291,9 @@ impl Declaration {
     }
 
     /// Only these strings are valid.
-    pub(crate) const fn one_of(self, words: &'static [&'static str]) -> Self {
+    pub(crate) const fn one_of(self, choices: &'static [&'static str]) -> Self {
         assert!(matches!(self.kind, Kind::Text), "only a text can be a choice");
-        Self { kind: Kind::Choice(words), ..self }
+        Self { kind: Kind::Choice(choices), ..self }
     }
 
     pub(crate) const fn in_section(self, section: FileSection, key: &'static str) -> Self {

@@ -11,7 +11,7 @@ macro_rules! declare {
             $(derived($($($derived:ident).+),+))?
             $(extra($getter:ident, $setter:ident))?
             $(program($part:ident))?
-            $(nowhere($why:expr))?;
+            $(nowhere($reason:expr))?;
     )*})*) => {
         $($(
             #[doc = concat!("The setting `", $name, "`.")]
@@ -28,7 +28,7 @@ macro_rules! declare {
                     $($crate::Destination::Derived(stringify!($($($derived).+),+)))?
                     $($crate::Destination::Extra(stringify!($getter)))?
                     $($crate::Destination::Program(stringify!($part)))?
-                    $($crate::Destination::Nowhere($why))?
+                    $($crate::Destination::Nowhere($reason))?
                 )$(.$option($($argument),*))*,
                 value_type: std::marker::PhantomData,
             };
@@ -66,11 +66,11 @@ macro_rules! declare {
                 Self { $($($($getter: values.get(&$item),)?)*)* }
             }
 
-            /// Takes the settings that can change at runtime from `wanted`.
+            /// Takes the settings that can change at runtime from `requested`.
             #[doc(hidden)]
-            pub fn take_changeable(&mut self, wanted: &Self) {
+            pub fn take_changeable(&mut self, requested: &Self) {
                 $($($(if $item.is_changeable() {
-                    self.$getter = wanted.$getter();
+                    self.$getter = requested.$getter();
                 })?)*)*
             }
         }

@@ -13,8 +13,8 @@
 //! ```
 //! use settings::{Values, table};
 //!
-//! let most: usize = Values::default().get(&table::MAX_TXN_OPS);
-//! assert_eq!(most, 128);
+//! let max_ops: usize = Values::default().get(&table::MAX_TXN_OPS);
+//! assert_eq!(max_ops, 128);
 //! ```
 
 mod declaration;

@@ -117,7 +117,7 @@ impl<S: From<String>> Type for Optional<S> {
     const KIND: Kind = Kind::Text;
 
     fn read(text: &str) -> Option<Option<S>> {
-        Some((!text.is_empty()).then(|| text.to_owned().into()))
+        Some(if text.is_empty() { None } else { Some(text.to_owned().into()) })
     }
 }
 
@@ -130,8 +130,8 @@ impl Type for List {
     const KIND: Kind = Kind::List;
 
     fn read(text: &str) -> Option<Vec<String>> {
-        let words = text.split(',').map(str::trim);
-        Some(words.filter(|word| !word.is_empty()).map(str::to_owned).collect())
+        let items = text.split(',').map(str::trim);
+        Some(items.filter(|item| !item.is_empty()).map(str::to_owned).collect())
     }
 }
 

@@ -21,7 +21,7 @@ pub enum Source {
     },
 }
 
-/// A value that was given for a setting.
+/// An assignment: a value that the user has set for a setting, and its source.
 #[derive(Clone, Debug)]
 pub struct Given {
     /// The setting.
@@ -90,8 +90,8 @@ impl Values {
     /// All given strings of a setting, in order.
     pub fn all<'a>(&'a self, setting: &Declaration) -> impl Iterator<Item = &'a str> + use<'a> {
         let name = setting.name;
-        let given = self.0.iter().filter(move |given| given.setting.name == name);
-        given.map(|given| given.text.as_str())
+        let assignments = self.0.iter().filter(move |assignment| assignment.setting.name == name);
+        assignments.map(|assignment| assignment.text.as_str())
     }
 
     /// Whether a string or a boolean is given, and is neither empty nor the default.
@@ -104,8 +104,8 @@ impl Values {
     }
 
     /// Replaces all values of a setting with this one.
-    pub fn replace(&mut self, given: Given) {
-        self.0.retain(|old| old.setting != given.setting);
-        self.0.push(given);
+    pub fn replace(&mut self, assignment: Given) {
+        self.0.retain(|old| old.setting != assignment.setting);
+        self.0.push(assignment);
     }
 }

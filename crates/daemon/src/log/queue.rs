@@ -12,7 +12,7 @@ pub(super) const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// The maximum size of a multi-line batch. On Linux, a pipe write of this size is atomic.
 const BATCH_BYTES_MAX: usize = 4096;
 /// The capacity, in lines, that a queue keeps after a burst.
-const CAPACITY_KEPT: usize = 256;
+const RETAINED_CAPACITY: usize = 256;
 
 /// A formatted line, and those parts of it that the journal keeps as fields.
 pub(super) struct Line {
@@ -45,7 +45,7 @@ pub(super) struct Timeouts {
 /// The lines that wait for one output. Its lock is never held during a write.
 pub(super) struct Queue {
     state: Mutex<State>,
-    filled: Condvar,
+    not_empty: Condvar,
     progressed: Condvar,
     dropped: Arc<AtomicU64>,
 }
@@ -56,7 +56,7 @@ struct State {
     bytes: usize,
     /// How many lines were ever queued.
     accepted: u64,
-    /// How many of those were written, or refused by the output.
+    /// How many of those were written, or rejected by the output.
     finished: u64,
     finished_at: Option<Instant>,
     /// A flush has timed out, and the output has taken nothing since. The next flush need not wait
@@ -70,7 +70,7 @@ impl Queue {
     pub(super) fn new(dropped: Arc<AtomicU64>) -> Self {
         Self {
             state: Mutex::default(),
-            filled: Condvar::new(),
+            not_empty: Condvar::new(),
             progressed: Condvar::new(),
             dropped,
         }
@@ -87,7 +87,7 @@ impl Queue {
         state.accepted += 1;
         state.lines.push_back(Arc::clone(line));
         drop(state);
-        self.filled.notify_one();
+        self.not_empty.notify_one();
     }
 
     /// Waits for lines, and takes the oldest ones. Returns `None` once the queue is closed and
@@ -98,8 +98,8 @@ impl Queue {
             if state.is_closed {
                 return None;
             }
-            state.lines.shrink_to(CAPACITY_KEPT);
-            self.filled.wait(&mut state);
+            state.lines.shrink_to(RETAINED_CAPACITY);
+            self.not_empty.wait(&mut state);
         }
         let mut count = 0;
         let mut bytes = 0;
@@ -126,15 +126,15 @@ impl Queue {
     }
 
     /// Waits until the writer is done with the lines that are queued now. The timeouts count from
-    /// `begun`, so that those of several queues do not add up.
-    pub(super) fn flush(&self, begun: Instant, timeouts: Timeouts) {
+    /// `started_at`, so that those of several queues do not add up.
+    pub(super) fn flush(&self, started_at: Instant, timeouts: Timeouts) {
         let mut state = self.state.lock();
         let target = state.accepted;
         while state.finished < target && !state.is_stalled {
-            let quiet_since = state.finished_at.unwrap_or(begun).max(begun);
-            let mut deadline = quiet_since + timeouts.stall;
+            let last_progress = state.finished_at.unwrap_or(started_at).max(started_at);
+            let mut deadline = last_progress + timeouts.stall;
             if let Some(total) = timeouts.total {
-                deadline = deadline.min(begun + total);
+                deadline = deadline.min(started_at + total);
             }
             if Instant::now() >= deadline {
                 state.is_stalled = true;
@@ -147,6 +147,6 @@ impl Queue {
     /// Lets the writer exit after the last line.
     pub(super) fn close(&self) {
         self.state.lock().is_closed = true;
-        self.filled.notify_one();
+        self.not_empty.notify_one();
     }
 }

@@ -21,7 +21,7 @@ use jiff::{SignedDuration, Timestamp};
 
 /// The format of the time in the name of a backup.
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
-const COMPRESSED: &str = ".gz";
+const GZIP_SUFFIX: &str = ".gz";
 /// The permissions of a file that has no predecessor, and of new directories.
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o755;
@@ -50,7 +50,7 @@ pub struct RotatedFile {
     max: u64,
     zone: TimeZone,
     /// Wakes the thread that compresses and removes backups.
-    full: SyncSender<()>,
+    wake_cleaner: SyncSender<()>,
 }
 
 impl RotatedFile {
@@ -68,17 +68,17 @@ impl RotatedFile {
         let len = file.metadata()?.len();
         let zone = if rotation.is_local_time { TimeZone::system() } else { TimeZone::UTC };
         // One waiting signal is enough, because the thread looks at all files.
-        let (full, wakes) = mpsc::sync_channel(1);
+        let (wake_cleaner, wakeups) = mpsc::sync_channel(1);
         let cleaner =
             Cleaner { path: path.to_owned(), rotation: rotation.clone(), zone: zone.clone() };
         thread::Builder::new().name("log-files".to_owned()).spawn(move || {
             // An earlier process may have left backups.
             cleaner.clean_up();
-            while wakes.recv().is_ok() {
+            while wakeups.recv().is_ok() {
                 cleaner.clean_up();
             }
         })?;
-        Ok(Self { path: path.to_owned(), file, len, max, zone, full })
+        Ok(Self { path: path.to_owned(), file, len, max, zone, wake_cleaner })
     }
 
     /// Writes whole lines, or nothing. Rotates the file first if they do not fit.
@@ -117,7 +117,7 @@ impl RotatedFile {
     fn rotate(&mut self) -> io::Result<()> {
         match fs::metadata(&self.path) {
             Ok(old) if may_rename(&self.path, &old) => {
-                fs::rename(&self.path, self.free_backup_path())?;
+                fs::rename(&self.path, self.unused_backup_path())?;
                 self.file = open_to_append(&self.path, old.permissions().mode())?;
                 // Only root may change the owner of a file.
                 let _ = std::os::unix::fs::fchown(&self.file, Some(old.uid()), Some(old.gid()));
@@ -127,11 +127,11 @@ impl RotatedFile {
             _ => self.file = open_to_append(&self.path, FILE_MODE)?,
         }
         self.len = 0;
-        let _ = self.full.try_send(());
+        let _ = self.wake_cleaner.try_send(());
         Ok(())
     }
 
-    fn free_backup_path(&self) -> PathBuf {
+    fn unused_backup_path(&self) -> PathBuf {
         let mut now = Timestamp::now();
         let mut backup = backup_path(&self.path, &self.zone, now);
         // Two rotations may happen within a millisecond.
@@ -159,9 +159,9 @@ fn open_to_append(path: &Path, mode: u32) -> io::Result<File> {
 fn may_rename(path: &Path, target: &Metadata) -> bool {
     let is_standard_stream = || {
         [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().any(|stream| {
-            let found = stream.try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
+            let metadata = stream.try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
             // If in doubt, the link is not renamed.
-            found.ok().is_none_or(|found| is_same_file(&found, target))
+            metadata.ok().is_none_or(|metadata| is_same_file(&metadata, target))
         })
     };
     target.is_file() && !(path.is_symlink() && is_standard_stream())
@@ -183,9 +183,9 @@ fn name_parts(path: &Path) -> (String, String) {
 }
 
 fn backup_path(path: &Path, zone: &TimeZone, now: Timestamp) -> PathBuf {
-    let (before, after) = name_parts(path);
+    let (prefix, suffix) = name_parts(path);
     let time = zone.to_datetime(now).strftime(TIME_FORMAT).to_string();
-    path.with_file_name(format!("{before}{time}{after}"))
+    path.with_file_name(format!("{prefix}{time}{suffix}"))
 }
 
 /// Compresses and removes backups.
@@ -215,7 +215,7 @@ impl Cleaner {
             let is_old = self.rotation.max_days > 0 && self.age(now, time) > self.rotation.max_days;
             if times.len() > max_backups || is_old {
                 let _ = fs::remove_file(path);
-            } else if self.rotation.compresses && !path.to_string_lossy().ends_with(COMPRESSED) {
+            } else if self.rotation.compresses && !path.to_string_lossy().ends_with(GZIP_SUFFIX) {
                 let _ = compress(&path);
             }
         }
@@ -231,7 +231,7 @@ impl Cleaner {
 
     /// The backups, with the times in their names.
     fn backups(&self) -> io::Result<Vec<(DateTime, PathBuf)>> {
-        let (before, after) = name_parts(&self.path);
+        let (prefix, suffix) = name_parts(&self.path);
         let dir = match self.path.parent() {
             Some(dir) if !dir.as_os_str().is_empty() => dir,
             _ => Path::new("."),
@@ -239,8 +239,8 @@ impl Cleaner {
         let mut backups = Vec::new();
         for entry in fs::read_dir(dir)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            let time = name.strip_suffix(COMPRESSED).unwrap_or(&name);
-            let time = time.strip_prefix(&before).and_then(|rest| rest.strip_suffix(&after));
+            let time = name.strip_suffix(GZIP_SUFFIX).unwrap_or(&name);
+            let time = time.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(&suffix));
             let time = time.and_then(|time| DateTime::strptime("%Y-%m-%dT%H-%M-%S%.f", time).ok());
             if let Some(time) = time {
                 backups.push((time, dir.join(name)));
@@ -254,7 +254,7 @@ impl Cleaner {
 fn compress(path: &Path) -> io::Result<()> {
     let mut source = File::open(path)?;
     let mut target = path.as_os_str().to_owned();
-    target.push(COMPRESSED);
+    target.push(GZIP_SUFFIX);
     let mode = source.metadata()?.permissions().mode();
     let file =
         OpenOptions::new().create(true).write(true).truncate(true).mode(mode).open(&target)?;
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_makes_room_and_no_line_is_lost() {
+    fn a_full_file_is_rotated_and_no_line_is_lost() {
         let dir = TestDir::new("full");
         let path = dir.0.join("new/etcd.log");
         let rotation = Rotation::default();

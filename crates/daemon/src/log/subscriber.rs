@@ -44,12 +44,12 @@ impl Log {
 
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let is_wanted = if metadata.target() == HTTP2_FIELDS_TARGET {
+        let is_enabled = if metadata.target() == HTTP2_FIELDS_TARGET {
             self.http2_debug
         } else {
             *metadata.level() <= self.level()
         };
-        !metadata.is_span() && is_wanted
+        !metadata.is_span() && is_enabled
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -10,7 +10,7 @@ use super::sink::Sink;
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
-pub(super) const PATIENT: Timeouts = Timeouts { stall: HOUR, total: None };
+pub(super) const LONG_TIMEOUTS: Timeouts = Timeouts { stall: HOUR, total: None };
 
 pub(super) fn flush_with(timeouts: Timeouts) {
     with_log(|log| log.writers.flush(timeouts)).expect("a log");
@@ -72,7 +72,7 @@ fn stuck_outputs_hold_up_neither_the_caller_nor_another_output_nor_a_flush() {
         assert_eq!(lines.next().expect("a line").expect("text"), text);
     }
     assert!(log.writers.dropped.load(Ordering::Relaxed) > 0);
-    log.writers.flush(Timeouts { stall: Duration::from_millis(1), ..PATIENT });
+    log.writers.flush(Timeouts { stall: Duration::from_millis(1), ..LONG_TIMEOUTS });
 }
 
 #[test]
@@ -85,9 +85,9 @@ fn a_late_reader_gets_a_whole_queue_in_order_and_the_fatal_line_and_the_rest_is_
     let log = log_to(vec![Output::File(fifo.0.clone())], None);
     (0..KEPT + 7).for_each(|number| log.writers.push(line("info", &text(number))));
     log.writers.push(line("fatal", "why"));
-    log.writers.flush(Timeouts { total: Some(Duration::ZERO), ..PATIENT });
+    log.writers.flush(Timeouts { total: Some(Duration::ZERO), ..LONG_TIMEOUTS });
     // The output is known to be stalled, so this does not wait.
-    log.writers.flush(PATIENT);
+    log.writers.flush(LONG_TIMEOUTS);
 
     let lines = fifo.open().lines().take(KEPT + 1).map(|line| line.expect("text"));
     assert!(lines.eq((0..KEPT).map(text).chain(["why".to_owned()])));
@@ -104,7 +104,7 @@ fn after_a_flush_all_outputs_have_a_burst_of_several_threads_in_the_same_order()
             scope.spawn(move || (0..10_000).for_each(|_| writers.push(line("debug", name))));
         }
     });
-    writers.flush(PATIENT);
+    writers.flush(LONG_TIMEOUTS);
     let [first, second] = paths.map(|path| fs::read_to_string(&path.0).expect("a file"));
     assert!(first.lines().count() == 30_000 && first == second);
 }
@@ -151,7 +151,7 @@ fn a_list_is_an_array_and_what_looks_like_one_is_a_string() {
             none = ?List::new([0_u8; 0]),
             "m"
         );
-        flush_with(PATIENT);
+        flush_with(LONG_TIMEOUTS);
     });
     let line = fs::read_to_string(&path).expect("the line");
     fs::remove_file(&path).expect("removed");

@@ -66,8 +66,8 @@ impl Writers {
 
     /// Waits until the lines that are queued now are written.
     pub(super) fn flush(&self, timeouts: Timeouts) {
-        let begun = Instant::now();
-        self.queues().for_each(|queue| queue.flush(begun, timeouts));
+        let started_at = Instant::now();
+        self.queues().for_each(|queue| queue.flush(started_at, timeouts));
     }
 
     /// Standard error comes last, because other outputs may pass lines to it.
@@ -114,7 +114,7 @@ fn is_out_of_space(err: &io::Error) -> bool {
     matches!(err.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Starts the thread of the journal. A line that the journal refuses goes to `fallback`.
+/// Starts the thread of the journal. A line that the journal rejects goes to `fallback`.
 fn start_journal(journal: Journal, queue: Arc<Queue>, fallback: Arc<Queue>) -> io::Result<()> {
     spawn(move || {
         while let Some(batch) = queue.next_batch() {

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
 use super::Journal;
-use crate::log::tests::{PATIENT, flush_with};
+use crate::log::tests::{LONG_TIMEOUTS, flush_with};
 use crate::log::{Format, Log, LogOptions, Writers};
 
 /// Receives an entry as journald does: in a datagram, or in a file that comes with an empty one.
@@ -48,7 +48,7 @@ fn the_journal_gets_lines_of_any_length_also_after_its_restart() {
     for text in ["a\nPRIORITY=0".to_owned(), "b".repeat(1 << 20)] {
         let socket = listen();
         tracing::warn!("{text}");
-        flush_with(PATIENT);
+        flush_with(LONG_TIMEOUTS);
         let mut fields = receive_entry(&socket);
         let message = fields.pop().expect("a message");
         assert!(message.starts_with("MESSAGE=") && message.ends_with(&format!("\t{text}\n")));
