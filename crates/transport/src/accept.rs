@@ -40,33 +40,33 @@ pub(crate) async fn open_socket(
         stream.set_nonblocking(true)?;
         tokio::net::UnixStream::from_std(stream)
     };
-    let failed = |error: io::Error| info!(%error, "{REJECTED}");
+    let log_failure = |error: io::Error| info!(%error, "{REJECTED}");
     let is_secure = is_secure || matches!(socket, Socket::Tls(_));
     if is_secure && tls.is_none() {
-        failed(io::Error::other("no certificate for this listener"));
+        log_failure(io::Error::other("no certificate for this listener"));
         return None;
     }
     let secure = if is_secure { tls } else { None };
     let (address, remote, accepted) = match socket {
         Socket::Tcp(stream) | Socket::Tls(stream) => {
-            let stream = open(stream).map_err(failed).ok()?;
+            let stream = open(stream).map_err(log_failure).ok()?;
             let address = stream.peer_addr().ok();
             let Some(tls) = secure else {
                 return Some((Box::new(stream), Caller { address, common_name: None }));
             };
             (
                 address,
-                address.map(|at| at.to_string()).unwrap_or_default(),
+                address.map(|socket_address| socket_address.to_string()).unwrap_or_default(),
                 tls.accept(stream).await,
             )
         }
         Socket::Unix(stream) => {
-            let stream = open_unix(stream).map_err(failed).ok()?;
+            let stream = open_unix(stream).map_err(log_failure).ok()?;
             let Some(tls) = secure else { return Some((Box::new(stream), Caller::default())) };
             (None, "@".to_owned(), tls.accept(stream).await)
         }
     };
     let (connection, common_name) =
-        accepted.map_err(|refused| refused.log(&remote, REJECTED)).ok()?;
+        accepted.map_err(|rejection| rejection.log(&remote, REJECTED)).ok()?;
     Some((connection, Caller { address, common_name }))
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::mpsc;
 
-use crate::renewals::KeepAliveBody;
+use crate::keep_alive_batch::KeepAliveBody;
 
 /// A body that is sent.
 #[derive(Debug)]
@@ -16,9 +16,9 @@ pub(crate) enum OutBody {
     /// A body that is fully in memory, sent with a `Content-Length`.
     Full(Option<Bytes>),
     /// A body that is streamed in chunks. An error aborts the connection.
-    Parts(mpsc::Receiver<io::Result<Bytes>>),
+    Chunks(mpsc::Receiver<io::Result<Bytes>>),
     /// The first keep-alive results, and those that are still pending.
-    Renewals(Option<Bytes>, KeepAliveBody),
+    KeepAlives(Option<Bytes>, KeepAliveBody),
 }
 
 impl OutBody {
@@ -27,7 +27,7 @@ impl OutBody {
     }
 
     pub(crate) fn full(bytes: Bytes) -> Self {
-        Self::Full((!bytes.is_empty()).then_some(bytes))
+        Self::Full(if bytes.is_empty() { None } else { Some(bytes) })
     }
 }
 
@@ -41,13 +41,13 @@ impl Body for OutBody {
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match self.get_mut() {
             Self::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Self::Parts(parts) => {
-                parts.poll_recv(cx).map(|part| part.map(|part| part.map(Frame::data)))
+            Self::Chunks(chunks) => {
+                chunks.poll_recv(cx).map(|chunk| chunk.map(|chunk| chunk.map(Frame::data)))
             }
-            Self::Renewals(first, rest) => {
-                let part =
+            Self::KeepAlives(first, rest) => {
+                let chunk =
                     if first.is_some() { Poll::Ready(first.take()) } else { rest.poll_chunk(cx) };
-                part.map(|part| part.map(|part| Ok(Frame::data(part))))
+                chunk.map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
             }
         }
     }
@@ -61,7 +61,7 @@ impl Body for OutBody {
             Self::Full(bytes) => {
                 SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
             }
-            Self::Parts(_) | Self::Renewals(..) => SizeHint::default(),
+            Self::Chunks(_) | Self::KeepAlives(..) => SizeHint::default(),
         }
     }
 }

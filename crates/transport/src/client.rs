@@ -16,7 +16,7 @@ use crate::Config;
 use crate::body::OutBody;
 use crate::connect::connect;
 use crate::incoming::{MinThroughput, ReadTimeouts, read_body};
-use crate::io::Timed;
+use crate::io::WriteTimeoutIo;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
@@ -47,7 +47,7 @@ impl ClientConnection {
     ) -> io::Result<Self> {
         let connection = connect(url, tls, dial_timeout).await?;
         let host = host(url)?;
-        let io = TokioIo::new(Timed::new(connection, write_timeout));
+        let io = TokioIo::new(WriteTimeoutIo::new(connection, write_timeout));
         let (sender, connection) =
             http1::Builder::new().handshake(io).await.map_err(io::Error::other)?;
         let driver = tokio::spawn(async move {
@@ -125,7 +125,7 @@ pub(crate) fn to_io(err: hyper::Error) -> io::Error {
 }
 
 /// Fails with etcd's error message when `future` takes longer than `timeout`.
-pub(crate) async fn within<T>(
+pub(crate) async fn with_timeout<T>(
     timeout: Duration,
     future: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
@@ -199,7 +199,7 @@ impl Call {
     /// If the member is unreachable, or the response is too long or takes too long.
     pub async fn send(self) -> io::Result<Answer> {
         let timeout = self.timeout;
-        within(timeout, self.exchange()).await
+        with_timeout(timeout, self.exchange()).await
     }
 
     /// Like [`Call::send`], but blocks a thread without a runtime. For use before the member's
@@ -236,7 +236,7 @@ impl Call {
         let (head, mut body) = response.into_parts();
         // The caller limits the time of the whole exchange.
         let timeouts =
-            ReadTimeouts { silence: self.timeout, min_throughput: MinThroughput::default() };
+            ReadTimeouts { idle_timeout: self.timeout, min_throughput: MinThroughput::default() };
         let body = read_body(&mut body, self.answer_bytes_max, timeouts)
             .await
             .map_err(io::Error::other)?;

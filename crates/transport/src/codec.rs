@@ -58,22 +58,22 @@ pub fn is_link_heartbeat(message: &Message) -> bool {
 struct ReadBuffer(BytesMut);
 
 impl ReadBuffer {
-    fn push(&mut self, part: &[u8]) {
-        self.0.extend_from_slice(part);
+    fn push(&mut self, chunk: &[u8]) {
+        self.0.extend_from_slice(chunk);
     }
 
     /// Takes a big-endian `u64`, if all its bytes are there.
-    fn number(&mut self) -> Option<u64> {
-        let number = self.peek_number()?;
+    fn read_u64(&mut self) -> Option<u64> {
+        let value = self.peek_u64()?;
         self.0.advance(8);
-        Some(number)
+        Some(value)
     }
 
-    fn peek_number(&self) -> Option<u64> {
+    fn peek_u64(&self) -> Option<u64> {
         self.0.first_chunk().copied().map(u64::from_be_bytes)
     }
 
-    fn byte(&mut self) -> Option<u8> {
+    fn read_u8(&mut self) -> Option<u8> {
         let byte = *self.0.first()?;
         self.0.advance(1);
         Some(byte)
@@ -81,8 +81,8 @@ impl ReadBuffer {
 
     /// Takes a length and the bytes that it announces, if all of them are there. A length above
     /// `max` is an error as soon as it is read.
-    fn sized(&mut self, max: u64) -> Result<Option<Bytes>, CodecError> {
-        let Some(len) = self.peek_number() else { return Ok(None) };
+    fn read_length_prefixed(&mut self, max: u64) -> Result<Option<Bytes>, CodecError> {
+        let Some(len) = self.peek_u64() else { return Ok(None) };
         if len > max {
             return Err(CodecError::LimitExceeded);
         }

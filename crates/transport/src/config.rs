@@ -36,6 +36,6 @@ pub struct Config {
 
 impl Config {
     pub(crate) const fn read_timeouts(&self) -> ReadTimeouts {
-        ReadTimeouts { silence: self.read_timeout, min_throughput: self.pace }
+        ReadTimeouts { idle_timeout: self.read_timeout, min_throughput: self.pace }
     }
 }

@@ -47,11 +47,11 @@ async fn open(
     tls: Option<&Tls>,
     timeout: Duration,
 ) -> io::Result<Box<dyn Connection>> {
-    let for_handshake = timeout.max(HANDSHAKE_TIMEOUT_MIN);
+    let handshake_timeout = timeout.max(HANDSHAKE_TIMEOUT_MIN);
     let needs_tls = || io::Error::new(io::ErrorKind::Unsupported, "no TLS was set up for peers");
     let address = url.address();
     if url.is_unix() {
-        let stream = within(timeout, UnixStream::connect(address)).await?;
+        let stream = with_timeout(timeout, UnixStream::connect(address)).await?;
         if url.is_secure() {
             // As in etcd, the socket of `unixs://name:port` needs a certificate for that name. A
             // path has no name.
@@ -59,7 +59,11 @@ async fn open(
                 Some((host, _)) if !address.contains('/') => host,
                 _ => "localhost",
             };
-            return within(for_handshake, tls.ok_or_else(needs_tls)?.connect(host, stream)).await;
+            return with_timeout(
+                handshake_timeout,
+                tls.ok_or_else(needs_tls)?.connect(host, stream),
+            )
+            .await;
         }
         return Ok(Box::new(stream));
     }
@@ -69,10 +73,13 @@ async fn open(
         return Ok(Box::new(stream));
     }
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    within(for_handshake, tls.ok_or_else(needs_tls)?.connect(host, stream)).await
+    with_timeout(handshake_timeout, tls.ok_or_else(needs_tls)?.connect(host, stream)).await
 }
 
-async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(
+    limit: Duration,
+    step: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     let result = tokio::time::timeout(limit, step).await;
     result.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
-use crate::client::{Answer, Call, ClientConnection, within};
+use crate::client::{Answer, Call, ClientConnection, with_timeout};
 use crate::config::DEFAULT_IO_TIMEOUT;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
@@ -22,7 +22,7 @@ use crate::url::PeerUrl;
 const REQUESTS_MAX: usize = 32;
 /// The maximum number of extra connections to one URL for hedged requests, which are sent when a
 /// pooled connection is unresponsive.
-const SPARES_MAX: usize = 4;
+const HEDGED_CONNECTIONS_MAX: usize = 4;
 /// The maximum RTT, unless the owner allows more: etcd's default election timeout.
 const ROUND_TRIP: Duration = Duration::from_secs(1);
 /// How often the connections are replaced. Both sides check certificates and revocation lists only
@@ -59,7 +59,7 @@ struct Pool {
     options: Options,
     state: Mutex<PoolState>,
     requests: Arc<Semaphore>,
-    spares: Semaphore,
+    hedge_permits: Semaphore,
 }
 
 #[derive(Debug)]
@@ -76,14 +76,14 @@ struct PoolState {
 struct PooledConnection {
     connection: ClientConnection,
     opened_at: Instant,
-    _counted: Counted,
+    _count_guard: CountGuard,
 }
 
 /// Counts a connection in [`Options::open`] until it is dropped.
 #[derive(Debug)]
-struct Counted(Arc<AtomicUsize>);
+struct CountGuard(Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for CountGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -92,10 +92,11 @@ impl Drop for Counted {
 /// A connection, and the response headers that arrive on it.
 type PendingResponse = (PooledConnection, Response<Incoming>);
 
-/// A connection on which a response is being read. It is closed unless [`InUse::keep`] is called.
+/// A connection on which a response is being read. It is closed unless [`CheckedOut::release`] is
+/// called.
 #[derive(Debug)]
-pub(crate) struct InUse {
-    kept: PooledConnection,
+pub(crate) struct CheckedOut {
+    pooled: PooledConnection,
     pool: Arc<Pool>,
     _permit: OwnedSemaphorePermit,
 }
@@ -139,21 +140,24 @@ impl Connections {
     /// # Errors
     /// Those of [`Call::send`]. The wait for a free connection counts towards the timeout.
     pub async fn send(&self, call: Call) -> io::Result<Answer> {
-        within(call.timeout, async {
-            let (in_use, response) = self.begin(&call).await?;
-            let answer = call.read_response(response).await?;
-            in_use.keep();
-            Ok(answer)
+        with_timeout(call.timeout, async {
+            let (checked_out, response) = self.start_request(&call).await?;
+            let result = call.read_response(response).await?;
+            checked_out.release();
+            Ok(result)
         })
         .await
     }
 
     /// Sends a request and waits for the response headers, without a timeout.
-    pub(crate) async fn begin(&self, call: &Call) -> io::Result<(InUse, Response<Incoming>)> {
+    pub(crate) async fn start_request(
+        &self,
+        call: &Call,
+    ) -> io::Result<(CheckedOut, Response<Incoming>)> {
         let pool = self.pool(&call.url);
         let permit = Arc::clone(&pool.requests).acquire_owned().await.map_err(io::Error::other)?;
-        let (kept, response) = pool.send_request(call).await?;
-        Ok((InUse { kept, pool, _permit: permit }, response))
+        let (pooled, response) = pool.send_request(call).await?;
+        Ok((CheckedOut { pooled, pool, _permit: permit }, response))
     }
 
     fn pool(&self, url: &PeerUrl) -> Arc<Pool> {
@@ -167,7 +171,7 @@ impl Connections {
             options: self.options.clone(),
             state: Mutex::new(PoolState { idle: Vec::new(), replaced_at: now, used_at: now }),
             requests: Arc::new(Semaphore::new(self.options.requests_max)),
-            spares: Semaphore::new(SPARES_MAX),
+            hedge_permits: Semaphore::new(HEDGED_CONNECTIONS_MAX),
         });
         pools.insert(url.clone(), Arc::clone(&pool));
         tokio::spawn(maintain(Arc::downgrade(&self.pools), url.clone()));
@@ -195,21 +199,21 @@ async fn maintain(pools: Weak<Pools>, url: PeerUrl) -> Option<()> {
 
 impl Pool {
     async fn send_request(&self, call: &Call) -> io::Result<PendingResponse> {
-        let kept = match self.take_idle() {
-            Some(kept) => kept,
+        let pooled = match self.take_idle() {
+            Some(pooled) => pooled,
             None => tokio::select! {
                 biased;
                 opened = self.open(call.timeout) => return opened?.send_request(call).await,
-                kept = self.wait_for_idle() => kept,
+                pooled = self.wait_for_idle() => pooled,
             },
         };
-        let opened_at = kept.opened_at;
+        let opened_at = pooled.opened_at;
         tokio::select! {
             biased;
-            result = self.send_on_pooled(kept, call) => return result,
-            result = self.send_after_silence(opened_at, call) => {
-                if let Some(asked) = result? {
-                    return Ok(asked);
+            result = self.send_on_pooled(pooled, call) => return result,
+            result = self.send_hedged(opened_at, call) => {
+                if let Some(pending) = result? {
+                    return Ok(pending);
                 }
             }
         }
@@ -220,11 +224,11 @@ impl Pool {
     /// retried.
     async fn send_on_pooled(
         &self,
-        kept: PooledConnection,
+        pooled: PooledConnection,
         call: &Call,
     ) -> io::Result<PendingResponse> {
-        match kept.send_request(call).await {
-            Ok(asked) => Ok(asked),
+        match pooled.send_request(call).await {
+            Ok(pending) => Ok(pending),
             Err(_) => self.open(call.timeout).await?.send_request(call).await,
         }
     }
@@ -232,44 +236,44 @@ impl Pool {
     /// Sends a hedged request on a new connection if the one from `opened_at` is unresponsive. A
     /// connection that a firewall has dropped looks like a slow peer, so the first request stays
     /// open, and the first response wins. Returns `None` if the unresponsive connection has been
-    /// retired, so that a new one can replace it without counting as a spare.
-    async fn send_after_silence(
+    /// retired, so that a new one can replace it without counting as an extra connection.
+    async fn send_hedged(
         &self,
         opened_at: Instant,
         call: &Call,
     ) -> io::Result<Option<PendingResponse>> {
         sleep(self.options.round_trip * 3 / 2).await;
-        let _spare = self.spares.acquire().await.map_err(io::Error::other)?;
+        let _permit = self.hedge_permits.acquire().await.map_err(io::Error::other)?;
         if opened_at < self.state.lock().replaced_at {
             return Ok(None);
         }
-        let asked = self.open(call.timeout).await?.send_request(call).await?;
+        let (connection, response) = self.open(call.timeout).await?.send_request(call).await?;
         // The older ones are probably broken in the same way.
-        self.retire_before(asked.0.opened_at);
-        Ok(Some(asked))
+        self.retire_before(connection.opened_at);
+        Ok(Some((connection, response)))
     }
 
     async fn open(&self, timeout: Duration) -> io::Result<PooledConnection> {
         let opened_at = Instant::now();
         let Options { tls, open, .. } = &self.options;
         open.fetch_add(1, Ordering::Relaxed);
-        let counted = Counted(Arc::clone(open));
+        let count_guard = CountGuard(Arc::clone(open));
         // The state of a handshake is large, and most requests need none.
         let opening = Box::pin(ClientConnection::open(&self.url, tls.as_ref(), timeout, timeout));
-        Ok(PooledConnection { connection: opening.await?, opened_at, _counted: counted })
+        Ok(PooledConnection { connection: opening.await?, opened_at, _count_guard: count_guard })
     }
 
     fn take_idle(&self) -> Option<PooledConnection> {
         let mut state = self.state.lock();
-        std::iter::from_fn(|| state.idle.pop()).find(|kept| kept.connection.is_usable())
+        std::iter::from_fn(|| state.idle.pop()).find(|pooled| pooled.connection.is_usable())
     }
 
     /// Polls for an idle connection, in case dialling a new one hangs.
     async fn wait_for_idle(&self) -> PooledConnection {
         loop {
             sleep(self.options.round_trip / 2).await;
-            if let Some(kept) = self.take_idle() {
-                return kept;
+            if let Some(pooled) = self.take_idle() {
+                return pooled;
             }
         }
     }
@@ -283,19 +287,19 @@ impl Pool {
     /// Opens a connection, and then retires the older ones. If dialling fails, they are kept, so
     /// that a DNS outage does not make leases expire. They are not kept after a TLS rejection.
     async fn replace_connections(&self) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         match self.open(DEFAULT_IO_TIMEOUT.max(self.options.round_trip * 2)).await {
-            Ok(kept) => self.state.lock().idle.push(kept),
+            Ok(pooled) => self.state.lock().idle.push(pooled),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
             Err(_) => return,
         }
-        self.retire_before(begun);
+        self.retire_before(started_at);
     }
 
     fn retire_before(&self, time: Instant) {
         let mut state = self.state.lock();
         state.replaced_at = state.replaced_at.max(time);
-        state.idle.retain(|kept| kept.opened_at >= time);
+        state.idle.retain(|pooled| pooled.opened_at >= time);
     }
 }
 
@@ -306,13 +310,13 @@ impl PooledConnection {
     }
 }
 
-impl InUse {
+impl CheckedOut {
     /// Returns the connection to the pool. The response must have been read to its end.
-    pub(crate) fn keep(self) {
+    pub(crate) fn release(self) {
         let mut state = self.pool.state.lock();
         state.used_at = Instant::now();
-        if self.kept.opened_at >= state.replaced_at {
-            state.idle.push(self.kept);
+        if self.pooled.opened_at >= state.replaced_at {
+            state.idle.push(self.pooled);
         }
     }
 }

@@ -32,7 +32,8 @@ pub enum Event {
     Removed,
 }
 
-/// Receives the events and requests of the transport. The methods must not block.
+/// The server's callbacks, like the `Raft` interface of etcd's rafthttp: they receive the events
+/// and requests of the transport. The methods must not block.
 pub trait Owner: Send + Sync + 'static {
     /// Accepts an event, or returns it if the owner's queue is full. A returned message is dropped,
     /// which Raft tolerates; any other event is retried.
@@ -54,9 +55,9 @@ pub trait Owner: Send + Sync + 'static {
         None
     }
 
-    /// Metadata that peers must have before they accept this member's next messages. Whenever it
-    /// changes, it is sent ahead of those messages on each connection, in a form that etcd ignores.
-    /// It should be short.
+    /// Handshake metadata that peers must have before they accept this member's next messages.
+    /// Whenever it changes, it is sent ahead of those messages on each connection, in a form that
+    /// etcd ignores. It should be short.
     ///
     /// [`Transport::send`](crate::Transport::send) calls this on the thread of its caller.
     fn introduction(&self) -> Bytes {
@@ -192,7 +193,7 @@ pub enum Request {
     LeaseTimeToLive {
         /// The lease's ID.
         id: i64,
-        /// Whether the lease's keys are wanted.
+        /// Whether the lease's keys are requested.
         keys: bool,
         /// The remaining time, or why it is not known.
         reply: oneshot::Sender<Result<LeaseTtl, LeaseRefusal>>,

@@ -21,13 +21,15 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use crate::event::Caller;
-use crate::io::{Connection, Timed};
+use crate::io::{Connection, WriteTimeoutIo};
 use crate::response::{
     HttpResponse, TEXT, content, error, redirect, with_cluster_id, wrong_method,
 };
 use crate::shared::Shared;
-use crate::stream_writer::Requested;
-use crate::{donation, pages, probe, raft_pages, renewals, snapshot, times_to_live};
+use crate::stream_writer::StreamRequest;
+use crate::{
+    endpoints, keep_alive_batch, probe, raft_endpoints, repair_source, snapshot, times_to_live,
+};
 
 /// The idle timeout and request header timeout, unless the read or dial timeout is longer. Members
 /// probe each other over persistent connections, one second before the read timeout.
@@ -37,17 +39,17 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// served on the thread `snapshots`. It moves back with the next request of another kind, because
 /// etcd uses the same connection for Raft messages.
 ///
-/// A request for a stream takes the connection out of hyper permanently. Unless `is_kept` is set,
-/// the connection ends after one request.
+/// A request for a stream takes the connection out of hyper permanently. Unless `keep_alive` is
+/// set, the connection ends after one request.
 pub(crate) async fn serve(
     shared: Arc<Shared>,
     connection: Box<dyn Connection>,
     caller: Caller,
-    is_kept: bool,
+    keep_alive: bool,
 ) {
     let (has_snapshot, mut changes) = watch::channel(false);
     let mut serving =
-        Box::pin(serve_requests(Arc::clone(&shared), connection, caller, is_kept, has_snapshot));
+        Box::pin(serve_requests(Arc::clone(&shared), connection, caller, keep_alive, has_snapshot));
     let stream = loop {
         if let Some(stream) = run_until(&mut serving, &mut changes, true).await {
             break stream;
@@ -57,26 +59,26 @@ pub(crate) async fn serve(
         });
         match moved.await {
             Ok((Some(stream), ..)) => break stream,
-            Ok((None, back, flag)) => (serving, changes) = (back, flag),
+            Ok((None, future, receiver)) => (serving, changes) = (future, receiver),
             Err(_) => return,
         }
     };
-    if let Some((requested, connection)) = stream
-        && let Err(err) = requested.serve(connection).await
+    if let Some((stream_request, connection)) = stream
+        && let Err(err) = stream_request.serve(connection).await
     {
         debug!(error = %err, "a connection of a peer ended");
     }
 }
 
-/// Runs `serving` until `flag` has the value `wanted`. Returns its result if it ends before that.
+/// Runs `serving` until `flag` has the value `expected`. Returns its result if it ends before that.
 async fn run_until<T>(
     serving: impl Future<Output = T>,
     flag: &mut watch::Receiver<bool>,
-    wanted: bool,
+    expected: bool,
 ) -> Option<T> {
     tokio::select! {
         biased;
-        true = async { flag.wait_for(|value| *value == wanted).await.is_ok() } => None,
+        true = async { flag.wait_for(|value| *value == expected).await.is_ok() } => None,
         result = serving => Some(result),
     }
 }
@@ -87,10 +89,10 @@ async fn serve_requests(
     shared: Arc<Shared>,
     connection: Box<dyn Connection>,
     caller: Caller,
-    is_kept: bool,
+    keep_alive: bool,
     has_snapshot: watch::Sender<bool>,
-) -> Option<(Requested, Timed)> {
-    let io = TokioIo::new(Timed::new(connection, shared.config.write_timeout));
+) -> Option<(StreamRequest, WriteTimeoutIo)> {
+    let io = TokioIo::new(WriteTimeoutIo::new(connection, shared.config.write_timeout));
     let mut stopped = shared.stopped.subscribe();
     let stream = Mutex::new(None);
     let service = service_fn(|request: Request<Incoming>| {
@@ -109,7 +111,7 @@ async fn serve_requests(
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
         .half_close(true)
-        .keep_alive(is_kept)
+        .keep_alive(keep_alive)
         .header_read_timeout(
             HEADER_TIMEOUT.max(shared.config.read_timeout).max(shared.config.dial_timeout),
         )
@@ -123,9 +125,10 @@ async fn serve_requests(
         }
         match Pin::new(&mut serving).poll(cx) {
             Poll::Ready(result) => Poll::Ready(result.map(|()| None)),
-            Poll::Pending => {
-                stream.lock().take().map_or(Poll::Pending, |it| Poll::Ready(Ok(Some(it))))
-            }
+            Poll::Pending => stream
+                .lock()
+                .take()
+                .map_or(Poll::Pending, |stream_request| Poll::Ready(Ok(Some(stream_request)))),
         }
     });
     let result =
@@ -143,7 +146,7 @@ async fn handle_request(
     shared: &Arc<Shared>,
     request: Request<Incoming>,
     caller: &Caller,
-    stream: &Mutex<Option<Requested>>,
+    stream: &Mutex<Option<StreamRequest>>,
 ) -> HttpResponse {
     let (head, mut body) = request.into_parts();
     let method = &head.method;
@@ -151,58 +154,59 @@ async fn handle_request(
     if let Some(location) = api::path::redirect(path, head.uri.query()) {
         return redirect(method, &location);
     }
-    let Some(page) = PeerPage::find(path) else {
+    let Some(endpoint) = PeerPage::find(path) else {
         let with_slash = format!("{path}/");
         return match PeerPage::find(&with_slash) {
             Some(_) => redirect(method, &with_slash),
             None => error(StatusCode::NOT_FOUND, "404 page not found"),
         };
     };
-    let rest = path.strip_prefix(page.path()).unwrap_or_default();
-    match page {
+    let rest = path.strip_prefix(endpoint.path()).unwrap_or_default();
+    match endpoint {
         PeerPage::Message => {
             if method != Method::POST {
                 return wrong_method(Some("POST"));
             }
-            with_cluster_id(shared, raft_pages::message(shared, &head.headers, &mut body).await)
+            with_cluster_id(shared, raft_endpoints::message(shared, &head.headers, &mut body).await)
         }
-        PeerPage::Stream => match raft_pages::stream(shared, &head, rest) {
-            Ok(requested) => {
-                *stream.lock() = Some(requested);
+        PeerPage::Stream => match raft_endpoints::stream(shared, &head, rest) {
+            Ok(stream_request) => {
+                *stream.lock() = Some(stream_request);
                 pending().await
             }
-            Err(page) => *page,
+            Err(response) => *response,
         },
         PeerPage::ResumeSnapshot if method == Method::GET => {
-            raft_pages::snapshot_offset(shared, &head.headers)
+            raft_endpoints::snapshot_offset(shared, &head.headers)
         }
         PeerPage::Snapshot | PeerPage::ResumeSnapshot => {
             if method != Method::POST {
-                raft_pages::count_unknown_snapshot(shared);
+                raft_endpoints::count_unknown_snapshot(shared);
                 return wrong_method(Some("POST"));
             }
-            with_cluster_id(shared, raft_pages::snapshot(shared, &head.headers, body).await)
+            with_cluster_id(shared, raft_endpoints::snapshot(shared, &head.headers, body).await)
         }
-        PeerPage::Probe => content(TEXT, probe::page(Timestamp::now())),
-        PeerPage::Version => pages::version(shared, method).await,
-        PeerPage::Members => pages::members(shared, method).await,
+        PeerPage::Probe => content(TEXT, probe::response_body(Timestamp::now())),
+        PeerPage::Version => endpoints::version(shared, method).await,
+        PeerPage::Members => endpoints::members(shared, method).await,
         PeerPage::Promote => {
-            pages::promote(shared, method, rest, head.headers.get(AUTHORIZATION), caller).await
+            endpoints::promote(shared, method, rest, head.headers.get(AUTHORIZATION), caller).await
         }
-        PeerPage::HashKv => pages::hash_kv(shared, method, &head.headers, &mut body).await,
-        PeerPage::History => pages::history(shared, method).await,
+        PeerPage::HashKv => endpoints::hash_kv(shared, method, &head.headers, &mut body).await,
+        PeerPage::History => endpoints::history(shared, method).await,
         PeerPage::Rows | PeerPage::Database => {
-            donation::serve(shared.owner.donor(), page, method, &head.headers, &mut body).await
+            repair_source::serve(shared.owner.donor(), endpoint, method, &head.headers, &mut body)
+                .await
         }
-        PeerPage::DefragTurn => pages::defrag_turn(shared, method),
-        PeerPage::DowngradeEnabled => pages::downgrade_enabled(shared, method).await,
-        PeerPage::LeaseRenew if head.headers.contains_key(renewals::MANY) => {
-            pages::lease_renew_many(shared, method, &mut body).await
+        PeerPage::DefragTurn => endpoints::defrag_slot(shared, method),
+        PeerPage::DowngradeEnabled => endpoints::downgrade_enabled(shared, method).await,
+        PeerPage::LeaseRenew if head.headers.contains_key(keep_alive_batch::BATCH_HEADER) => {
+            endpoints::lease_renew_many(shared, method, &mut body).await
         }
-        PeerPage::LeaseRenew => pages::lease_renew(shared, method, &mut body).await,
-        PeerPage::LeaseTimeToLive if head.headers.contains_key(times_to_live::MANY) => {
-            pages::lease_time_to_live_many(shared, method, &mut body).await
+        PeerPage::LeaseRenew => endpoints::lease_renew(shared, method, &mut body).await,
+        PeerPage::LeaseTimeToLive if head.headers.contains_key(times_to_live::BATCH_HEADER) => {
+            endpoints::lease_time_to_live_many(shared, method, &mut body).await
         }
-        PeerPage::LeaseTimeToLive => pages::lease_time_to_live(shared, method, &mut body).await,
+        PeerPage::LeaseTimeToLive => endpoints::lease_time_to_live(shared, method, &mut body).await,
     }
 }

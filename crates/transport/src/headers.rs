@@ -47,7 +47,7 @@ impl fmt::Display for Incompatible {
 
 /// Why another member rejects a request from this one, with etcd's error messages.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RefusedByPeer {
+pub(crate) enum RejectedByPeer {
     #[error("the member has been permanently removed from the cluster")]
     Removed,
     #[error("{INCOMPATIBLE_VERSION}")]
@@ -58,7 +58,7 @@ pub(crate) enum RefusedByPeer {
     PreconditionFailed(String),
 }
 
-impl RefusedByPeer {
+impl RejectedByPeer {
     /// Reads the body of a response with the status "precondition failed".
     pub(crate) fn from_precondition(body: &[u8]) -> Self {
         let text = String::from_utf8_lossy(body);
@@ -94,7 +94,10 @@ pub(crate) fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item
 /// Reads an ID as etcd writes it: hexadecimal.
 pub(crate) fn parse_id(text: &str) -> Option<u64> {
     // Rust's parser would accept a sign.
-    text.bytes().all(|b| b.is_ascii_hexdigit()).then(|| u64::from_str_radix(text, 16).ok())?
+    if !text.bytes().all(|b| b.is_ascii_hexdigit()) {
+        return None;
+    }
+    u64::from_str_radix(text, 16).ok()
 }
 
 /// Sets the headers that every request to a Raft endpoint carries.
@@ -114,7 +117,7 @@ pub(crate) fn identify(config: &Config, headers: &mut HeaderMap) {
 /// The sender's URLs, if it names any.
 pub(crate) fn peer_urls(headers: &HeaderMap) -> Option<Vec<String>> {
     let urls = text(headers, &PEER_URLS);
-    (!urls.is_empty()).then(|| urls.split(',').map(str::to_owned).collect())
+    if urls.is_empty() { None } else { Some(urls.split(',').map(str::to_owned).collect()) }
 }
 
 /// The version in the header `name`; `None` if it is malformed.
@@ -138,18 +141,18 @@ pub(crate) fn check(
     let too_high = minimum.is_none_or(|minimum| minimum.cluster() > local.cluster());
     if too_low || too_high {
         let remote = text(headers, &SERVER_FROM);
-        let shown = server.map_or_else(String::new, |server| server.to_string());
-        let which = if too_low { "remote" } else { "local" };
+        let server_version = server.map_or_else(String::new, |server| server.to_string());
+        let side = if too_low { "remote" } else { "local" };
         warn!(
             "local-member-id" = hex(config.id),
             "local-member-cluster-id" = hex(config.cluster_id),
             "local-member-server-version" = config.version,
             "local-member-server-minimum-cluster-version" = "3.0.0",
             "remote-peer-server-name" = remote,
-            "remote-peer-server-version" = shown,
+            "remote-peer-server-version" = server_version,
             "remote-peer-server-minimum-cluster-version" = text(headers, &MIN_CLUSTER_VERSION),
             error = format!(
-                "{which} version is too low: remote[{remote}]={shown}, local={}",
+                "{side} version is too low: remote[{remote}]={server_version}, local={}",
                 config.version
             ),
             "failed version compatibility check"

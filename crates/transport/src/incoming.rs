@@ -8,7 +8,7 @@ use hyper::body::{Body, Incoming};
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::client::{to_io, within};
+use crate::client::{to_io, with_timeout};
 
 /// The largest response to Raft requests that is read.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -35,7 +35,7 @@ impl Default for MinThroughput {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadTimeouts {
     /// The idle timeout.
-    pub(crate) silence: Duration,
+    pub(crate) idle_timeout: Duration,
     pub(crate) min_throughput: MinThroughput,
 }
 
@@ -43,23 +43,27 @@ pub(crate) struct ReadTimeouts {
 #[derive(Debug)]
 pub(crate) struct InBody<'a> {
     body: &'a mut Incoming,
-    silence: Duration,
+    idle_timeout: Duration,
     meter: Meter,
 }
 
 impl<'a> InBody<'a> {
     pub(crate) fn new(body: &'a mut Incoming, timeouts: ReadTimeouts) -> Self {
-        Self { body, silence: timeouts.silence, meter: Meter::new(timeouts.min_throughput) }
+        Self {
+            body,
+            idle_timeout: timeouts.idle_timeout,
+            meter: Meter::new(timeouts.min_throughput),
+        }
     }
 
     /// The next chunk, `None` at the end.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        let begun = Instant::now();
-        let part = within(self.silence, next_chunk(self.body)).await?;
-        if let Some(part) = &part {
-            self.meter.count(part.len(), begun.elapsed())?;
+        let started_at = Instant::now();
+        let chunk = with_timeout(self.idle_timeout, next_chunk(self.body)).await?;
+        if let Some(chunk) = &chunk {
+            self.meter.count(chunk.len(), started_at.elapsed())?;
         }
-        Ok(part)
+        Ok(chunk)
     }
 }
 
@@ -102,8 +106,8 @@ where
             None => return Ok(None),
             Some(Err(err)) => return Err(to_io(err)),
             Some(Ok(frame)) => {
-                if let Ok(part) = frame.into_data() {
-                    return Ok(Some(part));
+                if let Ok(chunk) = frame.into_data() {
+                    return Ok(Some(chunk));
                 }
             }
         }
@@ -125,15 +129,15 @@ pub(crate) async fn read_body(
     limit: usize,
     timeouts: ReadTimeouts,
 ) -> Result<Bytes, BodyError> {
-    let mut whole = BytesMut::new();
+    let mut buffer = BytesMut::new();
     let mut body = InBody::new(body, timeouts);
-    while let Some(part) = body.next().await? {
-        if part.len() > limit - whole.len() {
+    while let Some(chunk) = body.next().await? {
+        if chunk.len() > limit - buffer.len() {
             return Err(BodyError::TooLong(limit));
         }
-        whole.extend_from_slice(&part);
+        buffer.extend_from_slice(&chunk);
     }
-    Ok(whole.freeze())
+    Ok(buffer.freeze())
 }
 
 /// Reads the body of a response to Raft requests, which is empty or a line of text.
@@ -146,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_that_comes_at_one_byte_a_second_is_given_up() {
+    fn a_body_that_arrives_at_one_byte_a_second_times_out() {
         let second = Duration::from_secs(1);
         let last_second = |bytes_a_second: usize| {
             let mut meter = Meter::new(MinThroughput::default());

@@ -20,19 +20,19 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 /// A connection on which a write fails if the other side does not read for `write_timeout`.
 ///
 /// Reads have no deadline here: only the reader knows whether an idle connection is an error.
-pub(crate) struct Timed {
+pub(crate) struct WriteTimeoutIo {
     connection: Box<dyn Connection>,
     write_timeout: Duration,
     write_deadline: Option<Pin<Box<Sleep>>>,
 }
 
-impl std::fmt::Debug for Timed {
+impl std::fmt::Debug for WriteTimeoutIo {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Timed").finish_non_exhaustive()
+        f.debug_struct("WriteTimeoutIo").finish_non_exhaustive()
     }
 }
 
-impl Timed {
+impl WriteTimeoutIo {
     pub(crate) fn new(connection: Box<dyn Connection>, write_timeout: Duration) -> Self {
         Self { connection, write_timeout, write_deadline: None }
     }
@@ -55,7 +55,7 @@ impl Timed {
     }
 }
 
-impl AsyncRead for Timed {
+impl AsyncRead for WriteTimeoutIo {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -65,7 +65,7 @@ impl AsyncRead for Timed {
     }
 }
 
-impl AsyncWrite for Timed {
+impl AsyncWrite for WriteTimeoutIo {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -78,9 +78,9 @@ impl AsyncWrite for Timed {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
+        buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let poll = Pin::new(&mut self.connection).poll_write_vectored(cx, parts);
+        let poll = Pin::new(&mut self.connection).poll_write_vectored(cx, buffers);
         self.guard(cx, poll)
     }
 

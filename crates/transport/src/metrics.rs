@@ -9,7 +9,7 @@ use prometheus::{
 };
 
 /// How many former members keep their series in the metrics. DIFF(etcd): in etcd, all do.
-pub(crate) const FORMER_MEMBERS_MAX: usize = 8;
+pub(crate) const RECENTLY_REMOVED_MAX: usize = 8;
 
 /// The collectors; cheap to clone. A field has the metric's name without `etcd_`, and without
 /// `network_`.

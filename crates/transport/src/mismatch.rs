@@ -50,35 +50,42 @@ impl Mismatches {
 /// and what to do.
 pub(crate) async fn advice(config: &Config, url: &PeerUrl) -> String {
     let call = Call::get(url.clone(), "/members", config.dial_timeout);
-    let answer = call.with_tls(config.tls.as_ref()).send().await;
-    let members = answer.ok().and_then(|answer| cluster::members_from_json(&answer.body).ok());
+    let response = call.with_tls(config.tls.as_ref()).send().await;
+    let members =
+        response.ok().and_then(|response| cluster::members_from_json(&response.body).ok());
     let members = members.unwrap_or_default();
-    let mut known = shell::Placeholders::default().with("URL", shell::word(&config.urls.join(",")));
-    if let Some(own) = find_own(&config.urls, &members) {
-        known = known.with("ID", format!("{:x}", own.id)).with("NAME", shell::word(&own.name));
+    let mut placeholders =
+        shell::Placeholders::default().with("URL", shell::word(&config.urls.join(",")));
+    if let Some(local) = find_local_member(&config.urls, &members) {
+        placeholders = placeholders
+            .with("ID", format!("{:x}", local.id))
+            .with("NAME", shell::word(&local.name));
     }
-    known.fill(advice_for(&config.urls, &members))
+    placeholders.fill(advice_for(&config.urls, &members))
 }
 
-fn find_own<'a>(own_urls: &[String], theirs: &'a [Member]) -> Option<&'a Member> {
-    theirs.iter().find(|member| member.peer_urls.iter().any(|url| own_urls.contains(url)))
+fn find_local_member<'a>(
+    local_urls: &[String],
+    remote_members: &'a [Member],
+) -> Option<&'a Member> {
+    remote_members.iter().find(|member| member.peer_urls.iter().any(|url| local_urls.contains(url)))
 }
 
 /// The advice for the member with these peer URLs, given the members of the other cluster.
-fn advice_for(own_urls: &[String], theirs: &[Member]) -> &'static str {
+fn advice_for(local_urls: &[String], remote_members: &[Member]) -> &'static str {
     // A member publishes its client URLs once its cluster has a leader.
     let has_served = |member: &Member| !member.client_urls.is_empty();
-    if !theirs.iter().any(has_served) {
+    if !remote_members.iter().any(has_served) {
         return "the two members differ in --initial-cluster-token or --initial-cluster, or the other one was added and \
                 started without --initial-cluster-state=existing. These flags count only with an empty data directory: \
                 stop the member that has the wrong ones, correct them, move its data directory away, and start it again";
     }
-    match find_own(own_urls, theirs) {
-        Some(own) if own.name.is_empty() => {
+    match find_local_member(local_urls, remote_members) {
+        Some(local) if local.name.is_empty() => {
             "the other cluster has added this member, which has founded a cluster of its own instead of joining. Stop \
              this member, move its data directory away, and start it with --initial-cluster-state=existing"
         }
-        Some(own) if !has_served(own) => {
+        Some(local) if !has_served(local) => {
             "the other members were founded with another --initial-cluster-token or --initial-cluster. Stop this \
              member, give it their values, move its data directory away, and start it again"
         }
@@ -102,13 +109,13 @@ mod tests {
     #[test]
     fn a_mismatch_is_logged_once_in_a_while_and_many_cannot_flood_the_log() {
         let mismatches = Mismatches::default();
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let logged = |now| {
             let senders = (0..1000).map(|id| Mismatch::Request { sender: Some(id / 2) });
             senders.filter(|mismatch| mismatches.claim_log_line(*mismatch, now)).count()
         };
-        assert_eq!(logged(begun), LOGGED_MAX);
-        assert_eq!(logged(begun + REPEAT_INTERVAL / 2), 0);
-        assert_eq!(logged(begun + REPEAT_INTERVAL), LOGGED_MAX);
+        assert_eq!(logged(started_at), LOGGED_MAX);
+        assert_eq!(logged(started_at + REPEAT_INTERVAL / 2), 0);
+        assert_eq!(logged(started_at + REPEAT_INTERVAL), LOGGED_MAX);
     }
 }

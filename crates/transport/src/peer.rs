@@ -19,7 +19,7 @@ use crate::probe;
 use crate::shared::Shared;
 use crate::status::{Failure, Status};
 use crate::stream_reader::Reader;
-use crate::stream_writer::{Sent, StreamType, Writer};
+use crate::stream_writer::{SendOutcome, StreamType, Writer};
 use crate::url::{PeerUrl, Picker};
 
 /// Another member of the cluster.
@@ -36,12 +36,12 @@ pub(crate) struct Peer {
     tasks: Mutex<Vec<AbortHandle>>,
     /// The tasks that probe the peer's URLs; they are restarted when the URLs change.
     probes: Mutex<Vec<AbortHandle>>,
-    port: Mutex<Port>,
+    port: Mutex<PortState>,
 }
 
 /// The observed state of the peer's port since [`Event::Gone`] was last reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Port {
+enum PortState {
     Unknown,
     /// It has served a stream.
     Open,
@@ -70,7 +70,7 @@ impl Peer {
             pipeline: Mutex::new(Some(pipeline.start())),
             tasks: Mutex::default(),
             probes: Mutex::default(),
-            port: Mutex::new(Port::Unknown),
+            port: Mutex::new(PortState::Unknown),
         });
         for stream in [StreamType::Append, StreamType::Message] {
             info!(
@@ -133,7 +133,7 @@ impl Peer {
     }
 
     /// Registers a task that is aborted when the peer is stopped.
-    pub(crate) fn own(&self, task: AbortHandle) {
+    pub(crate) fn register_task(&self, task: AbortHandle) {
         let mut tasks = self.tasks.lock();
         tasks.retain(|task| !task.is_finished());
         tasks.push(task);
@@ -172,30 +172,30 @@ impl Peer {
         let msg_type = message.msg_type;
         let from = message.from;
         let mut name = "pipeline";
-        let mut sent = Sent::NotAttached(message);
+        let mut outcome = SendOutcome::NotAttached(message);
         // A snapshot would delay the messages after it in a stream.
         if msg_type != MessageType::Snap {
             if msg_type == MessageType::App
-                && let Sent::NotAttached(message) = sent
+                && let SendOutcome::NotAttached(message) = outcome
             {
                 name = "streamMsgAppV2";
-                sent = self.appends.send(message);
+                outcome = self.appends.send(message);
             }
-            if let Sent::NotAttached(message) = sent {
+            if let SendOutcome::NotAttached(message) = outcome {
                 name = "streamMsg";
-                sent = self.messages.send(message);
+                outcome = self.messages.send(message);
             }
         }
-        if let Sent::NotAttached(message) = sent {
+        if let SendOutcome::NotAttached(message) = outcome {
             name = "pipeline";
             let pipeline = self.pipeline.lock();
             let Some(pipeline) = &*pipeline else { return };
-            sent = match pipeline.try_send(message) {
-                Ok(()) => Sent::Yes,
-                Err(_) => Sent::Full,
+            outcome = match pipeline.try_send(message) {
+                Ok(()) => SendOutcome::Queued,
+                Err(_) => SendOutcome::Full,
             };
         }
-        if matches!(sent, Sent::Yes) {
+        if matches!(outcome, SendOutcome::Queued) {
             return;
         }
         self.shared.report(Event::Unreachable(self.id));
@@ -228,15 +228,15 @@ impl Peer {
 
     /// Records that a stream from the peer was opened.
     pub(crate) fn on_stream_opened(&self) {
-        *self.port.lock() = Port::Open;
+        *self.port.lock() = PortState::Open;
     }
 
     /// Handles a connection that could not be opened.
     pub(crate) fn on_dial_failed(&self, err: &io::Error) {
         let mut port = self.port.lock();
-        if *port != Port::Unknown {
+        if *port != PortState::Unknown {
             let is_refused = err.kind() == io::ErrorKind::ConnectionRefused;
-            *port = if is_refused { Port::Closed } else { Port::Open };
+            *port = if is_refused { PortState::Closed } else { PortState::Open };
         }
         drop(port);
         self.report_if_gone();
@@ -250,8 +250,8 @@ impl Peer {
             return;
         }
         let mut port = self.port.lock();
-        if *port == Port::Closed {
-            *port = Port::Unknown;
+        if *port == PortState::Closed {
+            *port = PortState::Unknown;
             drop(port);
             self.shared.report(Event::Gone(self.id));
         }

@@ -14,9 +14,9 @@ use tokio::sync::{Mutex, mpsc};
 use tracing::{error, info};
 
 use crate::body::OutBody;
-use crate::client::{ClientConnection, SendError, within};
+use crate::client::{ClientConnection, SendError, with_timeout};
 use crate::event::Event;
-use crate::headers::{self, RefusedByPeer};
+use crate::headers::{self, RejectedByPeer};
 use crate::hex;
 use crate::incoming::read_response;
 use crate::mismatch::Mismatch;
@@ -36,7 +36,7 @@ const POST_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PostError {
     #[error(transparent)]
-    Refused(#[from] RefusedByPeer),
+    Rejected(#[from] RejectedByPeer),
     #[error("unexpected http status {status} while posting to {url:?}")]
     Status { status: String, url: String },
     /// Nothing of the request was sent.
@@ -71,7 +71,7 @@ impl Pipeline {
         let messages = Arc::new(Mutex::new(messages));
         let pipeline = Arc::new(self);
         for _ in 0..CONNECTIONS {
-            let worker = Arc::clone(&pipeline).work(Arc::clone(&messages));
+            let worker = Arc::clone(&pipeline).run_worker(Arc::clone(&messages));
             pipeline.shared.handle.spawn(worker);
         }
         info!(
@@ -82,7 +82,7 @@ impl Pipeline {
         sender
     }
 
-    async fn work(self: Arc<Self>, messages: Arc<Mutex<mpsc::Receiver<Message>>>) {
+    async fn run_worker(self: Arc<Self>, messages: Arc<Mutex<mpsc::Receiver<Message>>>) {
         let mut connection = None;
         loop {
             let Some(message) = messages.lock().await.recv().await else { return };
@@ -125,7 +125,7 @@ impl Pipeline {
         }
         if let Err(err) = &result {
             self.picker.unreachable(&url);
-            if matches!(err, PostError::Refused(RefusedByPeer::Removed)) {
+            if matches!(err, PostError::Rejected(RejectedByPeer::Removed)) {
                 self.shared.report(Event::Removed);
             }
         }
@@ -146,8 +146,9 @@ impl Pipeline {
             None => ClientConnection::open_for_raft(url, config).await?,
         };
         let open = connection.insert(opened);
-        let answer = within(POST_TIMEOUT, async { Ok(open.try_send(request).await) }).await??;
-        let (head, mut body) = answer.into_parts();
+        let response =
+            with_timeout(POST_TIMEOUT, async { Ok(open.try_send(request).await) }).await??;
+        let (head, mut body) = response.into_parts();
         let text = read_response(&mut body, config).await?;
         check_response(&self.shared, self.to, url, "/raft", head.status, &head.headers, &text)
     }
@@ -180,7 +181,7 @@ pub(crate) fn check_response(
     url: &PeerUrl,
     path: &str,
     status: StatusCode,
-    answer: &HeaderMap,
+    response_headers: &HeaderMap,
     text: &[u8],
 ) -> Result<(), PostError> {
     match status {
@@ -188,17 +189,17 @@ pub(crate) fn check_response(
         // DIFF(etcd): etcd takes any 403 as a sign that it was removed, even one from a wrong
         // address.
         StatusCode::FORBIDDEN if contains(text, b"removed member") => {
-            Err(RefusedByPeer::Removed.into())
+            Err(RejectedByPeer::Removed.into())
         }
         StatusCode::PRECONDITION_FAILED => {
-            let refused = RefusedByPeer::from_precondition(text);
-            let cluster = headers::text(answer, &headers::CLUSTER_ID);
+            let rejection = RejectedByPeer::from_precondition(text);
+            let cluster = headers::text(response_headers, &headers::CLUSTER_ID);
             let mismatch = Mismatch::Post { cluster: headers::parse_id(cluster) };
-            match refused {
-                RefusedByPeer::IncompatibleVersion => {
+            match rejection {
+                RejectedByPeer::IncompatibleVersion => {
                     error!("remote-peer-id" = hex(to), "request sent was ignored by peer");
                 }
-                RefusedByPeer::ClusterIdMismatch
+                RejectedByPeer::ClusterIdMismatch
                     if shared.mismatches.claim_log_line(mismatch, Instant::now()) =>
                 {
                     error!(
@@ -210,7 +211,7 @@ pub(crate) fn check_response(
                 }
                 _ => {}
             }
-            Err(refused.into())
+            Err(rejection.into())
         }
         other => Err(PostError::Status {
             status: other.canonical_reason().unwrap_or_default().to_owned(),
@@ -219,6 +220,6 @@ pub(crate) fn check_response(
     }
 }
 
-fn contains(text: &[u8], part: &[u8]) -> bool {
-    text.windows(part.len()).any(|window| window == part)
+fn contains(text: &[u8], needle: &[u8]) -> bool {
+    text.windows(needle.len()).any(|window| window == needle)
 }

@@ -21,7 +21,7 @@ use crate::url::PeerUrl;
 pub(crate) const PATH: &str = api::page::PeerPage::Probe.path();
 /// How often the results of the probes are checked: when the peer is healthy, and when it is not.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(30);
-const MONITOR_INTERVAL_BAD: Duration = Duration::from_secs(5);
+const MONITOR_INTERVAL_UNHEALTHY: Duration = Duration::from_secs(5);
 /// A larger difference between the clocks is logged as a warning.
 const DRIFT_MAX_NANOS: i128 = 1_000_000_000;
 /// etcd probes over two kinds of connections, which have these names in its log.
@@ -40,11 +40,11 @@ struct Health {
 impl Health {
     /// Records a successful probe. The round-trip time is smoothed as in TCP: a new value has a
     /// weight of one eighth.
-    fn record(&mut self, rtt: Duration, theirs: Timestamp, ours: Timestamp) {
+    fn record(&mut self, rtt: Duration, remote_time: Timestamp, local_time: Timestamp) {
         let last = if self.smoothed_rtt.is_zero() { rtt } else { self.smoothed_rtt };
         self.smoothed_rtt = (last * 7 + rtt) / 8;
-        let half = (self.smoothed_rtt / 2).as_nanos() as i128;
-        self.clock_drift = ours.as_nanosecond() - theirs.as_nanosecond() - half;
+        let one_way = (self.smoothed_rtt / 2).as_nanos() as i128;
+        self.clock_drift = local_time.as_nanosecond() - remote_time.as_nanosecond() - one_way;
         self.is_healthy = true;
         self.error.clear();
     }
@@ -76,16 +76,18 @@ pub(crate) fn period(config: &Config) -> Duration {
 
 async fn probe(shared: Arc<Shared>, urls: Vec<PeerUrl>, health: Arc<Mutex<Health>>) {
     let connections = Connections::new(shared.config.tls.as_ref());
-    let mut at = 0;
-    let mut begun = Instant::now();
+    let mut url_index = 0;
+    let mut started_at = Instant::now();
     loop {
-        sleep_until(shared.probes.after(begun)).await;
-        begun = Instant::now();
-        match send_probe(&connections, &urls[at], shared.config.read_timeout).await {
-            Ok(theirs) => health.lock().record(begun.elapsed(), theirs, Timestamp::now()),
+        sleep_until(shared.probes.after(started_at)).await;
+        started_at = Instant::now();
+        match send_probe(&connections, &urls[url_index], shared.config.read_timeout).await {
+            Ok(remote_time) => {
+                health.lock().record(started_at.elapsed(), remote_time, Timestamp::now())
+            }
             Err(err) => {
                 health.lock().record_failure(err.to_string());
-                at = (at + 1) % urls.len();
+                url_index = (url_index + 1) % urls.len();
             }
         }
     }
@@ -96,23 +98,23 @@ async fn send_probe(
     url: &PeerUrl,
     timeout: Duration,
 ) -> io::Result<Timestamp> {
-    let answer = connections.send(Call::get(url.clone(), PATH, timeout)).await?;
-    if answer.status != 200 {
-        let status = answer.status;
+    let response = connections.send(Call::get(url.clone(), PATH, timeout)).await?;
+    if response.status != 200 {
+        let status = response.status;
         return Err(io::Error::other(format!(
             "got unexpected HTTP status code {status} from {url}{PATH}"
         )));
     }
-    let page: Page = serde_json::from_slice(&answer.body).map_err(io::Error::other)?;
-    if !page.ok {
+    let body: ProbeBody = serde_json::from_slice(&response.body).map_err(io::Error::other)?;
+    if !body.ok {
         return Err(io::Error::other("not OK"));
     }
-    page.now.parse().map_err(|_| io::Error::other("not a time"))
+    body.now.parse().map_err(|_| io::Error::other("not a time"))
 }
 
 /// The body of a probe response.
 #[derive(Debug, serde::Deserialize)]
-struct Page {
+struct ProbeBody {
     #[serde(rename = "OK")]
     ok: bool,
     #[serde(rename = "Now")]
@@ -120,12 +122,12 @@ struct Page {
 }
 
 /// Builds the body of this member's probe response.
-pub(crate) fn page(now: Timestamp) -> String {
+pub(crate) fn response_body(now: Timestamp) -> String {
     format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n")
 }
 
 /// Formats a duration for the log. Below a minute it looks as in etcd's log.
-fn short(duration: Duration) -> String {
+fn format_duration(duration: Duration) -> String {
     if duration.is_zero() { "0s".to_owned() } else { format!("{duration:?}") }
 }
 
@@ -137,7 +139,7 @@ async fn monitor(
 ) {
     let rtt = shared.metrics.peer_round_trip_time_seconds.with_label_values(&[&hex(id)]);
     // The first check comes early, so that errors are logged soon.
-    let mut interval = MONITOR_INTERVAL_BAD;
+    let mut interval = MONITOR_INTERVAL_UNHEALTHY;
     loop {
         sleep(interval).await;
         let health = health.lock();
@@ -147,20 +149,20 @@ async fn monitor(
             warn!(
                 "round-tripper-name" = round_tripper,
                 "remote-peer-id" = hex(id),
-                rtt = short(health.smoothed_rtt),
+                rtt = format_duration(health.smoothed_rtt),
                 error,
                 "prober detected unhealthy status"
             );
         }
-        interval = if health.is_healthy { MONITOR_INTERVAL } else { MONITOR_INTERVAL_BAD };
+        interval = if health.is_healthy { MONITOR_INTERVAL } else { MONITOR_INTERVAL_UNHEALTHY };
         if health.clock_drift > DRIFT_MAX_NANOS {
             let drift = u64::try_from(health.clock_drift).unwrap_or(u64::MAX);
             let drift = Duration::from_nanos(drift);
             warn!(
                 "round-tripper-name" = round_tripper,
                 "remote-peer-id" = hex(id),
-                "clock-drift" = short(drift),
-                rtt = short(health.smoothed_rtt),
+                "clock-drift" = format_duration(drift),
+                rtt = format_duration(health.smoothed_rtt),
                 "prober found high clock drift"
             );
         }
@@ -174,7 +176,7 @@ mod tests {
 
     use jiff::Timestamp;
 
-    use super::{Health, Page, page};
+    use super::{Health, ProbeBody, response_body};
 
     #[test]
     fn a_probe_is_an_eighth_of_the_smoothed_time() {
@@ -191,13 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn the_page_can_be_read_back() {
+    fn the_probe_response_can_be_read_back() {
         let now = Timestamp::new(1_790_000_000, 120_000_000).expect("a time");
-        let text = page(now);
+        let text = response_body(now);
         assert_eq!(text, "{\"OK\":true,\"Now\":\"2026-09-21T14:13:20.12Z\"}\n");
-        let page: Page = serde_json::from_str(&text).expect("JSON");
-        assert!(page.ok);
-        assert_eq!(page.now.parse().ok(), Some(now));
+        let response_body: ProbeBody = serde_json::from_str(&text).expect("JSON");
+        assert!(response_body.ok);
+        assert_eq!(response_body.now.parse().ok(), Some(now));
     }
 
     #[test]

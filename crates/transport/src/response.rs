@@ -20,11 +20,11 @@ const NOSNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 
 /// An error as etcd sends it: a line of text.
 pub(crate) fn error(status: StatusCode, text: &str) -> HttpResponse {
-    let mut page = Response::new(OutBody::full(Bytes::from(format!("{text}\n"))));
-    *page.status_mut() = status;
-    page.headers_mut().insert(CONTENT_TYPE, TEXT);
-    page.headers_mut().insert(NOSNIFF, HeaderValue::from_static("nosniff"));
-    page
+    let mut response = Response::new(OutBody::full(Bytes::from(format!("{text}\n"))));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, TEXT);
+    response.headers_mut().insert(NOSNIFF, HeaderValue::from_static("nosniff"));
+    response
 }
 
 /// Like [`error`], for returning early.
@@ -34,31 +34,31 @@ pub(crate) fn early(status: StatusCode, text: &str) -> EarlyResponse {
 
 /// Redirects to the path that the request should have had.
 pub(crate) fn redirect(method: &Method, location: &str) -> HttpResponse {
-    let mut page = match *method {
+    let mut response = match *method {
         Method::GET => content(HTML, api::path::redirect_page(location)),
         Method::HEAD => content(HTML, ""),
         _ => Response::new(OutBody::empty()),
     };
-    *page.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
     if let Ok(location) = HeaderValue::from_str(location) {
-        page.headers_mut().insert(LOCATION, location);
+        response.headers_mut().insert(LOCATION, location);
     }
-    page
+    response
 }
 
 /// A 405 response, with an `Allow` header where etcd sends one.
 pub(crate) fn wrong_method(allowed: Option<&'static str>) -> HttpResponse {
-    let mut page = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+    let mut response = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
     if let Some(allowed) = allowed {
-        page.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
     }
-    page
+    response
 }
 
 pub(crate) fn content(content_type: HeaderValue, body: impl Into<Bytes>) -> HttpResponse {
-    let mut page = Response::new(OutBody::full(body.into()));
-    page.headers_mut().insert(CONTENT_TYPE, content_type);
-    page
+    let mut response = Response::new(OutBody::full(body.into()));
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
 }
 
 pub(crate) fn json(body: String) -> HttpResponse {
@@ -66,15 +66,15 @@ pub(crate) fn json(body: String) -> HttpResponse {
 }
 
 /// Adds the header `X-Etcd-Cluster-ID`, which most responses have.
-pub(crate) fn with_cluster_id(shared: &Shared, mut page: HttpResponse) -> HttpResponse {
+pub(crate) fn with_cluster_id(shared: &Shared, mut response: HttpResponse) -> HttpResponse {
     if let Ok(id) = HeaderValue::from_str(&hex(shared.config.cluster_id)) {
-        page.headers_mut().insert(headers::CLUSTER_ID, id);
+        response.headers_mut().insert(headers::CLUSTER_ID, id);
     }
-    page
+    response
 }
 
 pub(crate) fn no_content() -> HttpResponse {
-    let mut page = Response::new(OutBody::empty());
-    *page.status_mut() = StatusCode::NO_CONTENT;
-    page
+    let mut response = Response::new(OutBody::empty());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    response
 }

@@ -61,7 +61,7 @@ impl From<tls::Error> for TlsError {
     fn from(error: tls::Error) -> Self {
         match error {
             tls::Error::Open(path, error) => Self::File(path, error.to_string()),
-            tls::Error::Content(path, what) => Self::File(path, what),
+            tls::Error::Content(path, reason) => Self::File(path, reason),
             error => Self::Setup(error.to_string()),
         }
     }

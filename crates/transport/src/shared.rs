@@ -12,13 +12,13 @@ use tracing::{info, warn};
 
 use crate::Config;
 use crate::event::{Event, Owner};
-use crate::grid::Grid;
 use crate::hex;
-use crate::metrics::{FORMER_MEMBERS_MAX, Metrics};
+use crate::metrics::{Metrics, RECENTLY_REMOVED_MAX};
 use crate::mismatch::Mismatches;
 use crate::peer::{Peer, Remote};
+use crate::schedule::AlignedSchedule;
 use crate::snapshot::Store;
-use crate::snapshot::resume::Latest;
+use crate::snapshot::resume::LatestTransfer;
 use crate::url::PeerUrl;
 
 /// The delay before an event is retried when the owner's queue was full.
@@ -38,10 +38,10 @@ pub(crate) struct Shared {
     /// The runtime of the thread `snapshots`.
     pub(crate) snapshots: Handle,
     /// When streams send link heartbeats and check their read timeouts.
-    pub(crate) heartbeats: Grid,
+    pub(crate) heartbeats: AlignedSchedule,
     /// When the peers are probed.
-    pub(crate) probes: Grid,
-    pub(crate) latest_transfer: Latest,
+    pub(crate) probes: AlignedSchedule,
+    pub(crate) latest_transfer: LatestTransfer,
     pub(crate) members: RwLock<Members>,
     pub(crate) mismatches: Mismatches,
     /// Becomes true at shutdown.
@@ -65,13 +65,13 @@ pub(crate) struct Members {
     pub(crate) removed: BTreeSet<u64>,
     /// The most recently removed peers, oldest first. They keep their series in the
     /// metrics.
-    former: VecDeque<u64>,
+    recently_removed: VecDeque<u64>,
     pub(crate) is_stopped: bool,
 }
 
 /// Why a message is not passed to Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refused {
+pub(crate) enum Rejected {
     #[error("cannot process message from removed member")]
     Removed,
     #[error("cannot process message to mismatch member")]
@@ -83,7 +83,7 @@ pub(crate) enum Refused {
 pub(crate) enum MessageOutcome {
     Delivered,
     Full,
-    Refused(Refused),
+    Rejected(Rejected),
 }
 
 impl Shared {
@@ -95,7 +95,7 @@ impl Shared {
                 "removed-member-id" = hex(message.from),
                 "rejected Raft message from removed member"
             );
-            return MessageOutcome::Refused(Refused::Removed);
+            return MessageOutcome::Rejected(Rejected::Removed);
         }
         if message.to != self.config.id {
             warn!(
@@ -103,7 +103,7 @@ impl Shared {
                 "mismatch-member-id" = hex(message.to),
                 "rejected Raft message to mismatch member"
             );
-            return MessageOutcome::Refused(Refused::Mismatch);
+            return MessageOutcome::Rejected(Rejected::Mismatch);
         }
         if message.msg_type.is_local() {
             // Dropped without an error, as in etcd. Honest peers never send messages of local
@@ -131,7 +131,7 @@ impl Shared {
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 match shared.owner.event(event) {
                     None => return,
-                    Some(back) => event = back,
+                    Some(returned) => event = returned,
                 }
             }
         });
@@ -150,12 +150,13 @@ impl Shared {
     pub(crate) fn retire(&self, peer: &Peer) {
         peer.stop();
         let mut members = self.members.write();
-        members.former.push_back(peer.id);
-        if members.former.len() > FORMER_MEMBERS_MAX {
-            members.former.pop_front();
+        members.recently_removed.push_back(peer.id);
+        if members.recently_removed.len() > RECENTLY_REMOVED_MAX {
+            members.recently_removed.pop_front();
         }
-        self.metrics
-            .remove_peers(&|id| members.removed.contains(&id) && !members.former.contains(&id));
+        self.metrics.remove_peers(&|id| {
+            members.removed.contains(&id) && !members.recently_removed.contains(&id)
+        });
     }
 
     /// The label of member `id` in the metrics.

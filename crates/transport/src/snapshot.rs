@@ -21,18 +21,18 @@ pub(crate) const PATH: &str = api::page::PeerPage::Snapshot.path();
 /// How many chunks of a database may wait for the socket or the disk.
 pub(crate) const CHUNKS_MAX: usize = 4;
 /// The size of the chunks in which a database is read.
-pub(crate) const PART_BYTES: usize = 256 << 10;
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
 /// Stores the databases that are received.
 pub(crate) trait Store: Send + Sync {
     /// Creates the file for the snapshot at `index`, unless there is not enough disk space for
     /// `bytes`.
-    fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn Incomplete>, wal::Error>;
+    fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn PartialFile>, wal::Error>;
 }
 
 /// A database that is being received.
-pub(crate) trait Incomplete: Send {
-    fn write(&mut self, part: &[u8]) -> Result<(), wal::Error>;
+pub(crate) trait PartialFile: Send {
+    fn write(&mut self, chunk: &[u8]) -> Result<(), wal::Error>;
     fn finish(self: Box<Self>) -> Result<u64, wal::Error>;
     fn abort(self: Box<Self>);
 }
@@ -51,16 +51,16 @@ impl<D: platform::Disk> SnapshotDir<D> {
 }
 
 impl<D: platform::Disk> Store for SnapshotDir<D> {
-    fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn Incomplete>, wal::Error> {
+    fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn PartialFile>, wal::Error> {
         self.snapshotter.check_room(bytes)?;
         let unique = self.received.fetch_add(1, Ordering::Relaxed);
         Ok(Box::new(self.snapshotter.receive_db(index, unique)?))
     }
 }
 
-impl<D: platform::Disk> Incomplete for DbFile<D> {
-    fn write(&mut self, part: &[u8]) -> Result<(), wal::Error> {
-        Self::write(self, part)
+impl<D: platform::Disk> PartialFile for DbFile<D> {
+    fn write(&mut self, chunk: &[u8]) -> Result<(), wal::Error> {
+        Self::write(self, chunk)
     }
 
     fn finish(self: Box<Self>) -> Result<u64, wal::Error> {

@@ -18,7 +18,7 @@ use crate::client::{AGENT, host};
 use crate::codec::{AppendDecoder, CodecError, MessageDecoder, is_link_heartbeat};
 use crate::connect::connect;
 use crate::event::Event;
-use crate::headers::{self, RefusedByPeer};
+use crate::headers::{self, RejectedByPeer};
 use crate::hex;
 use crate::mismatch::{self, Mismatch};
 use crate::peer::Peer;
@@ -38,7 +38,7 @@ enum DialError {
     #[error("peer {peer} failed to find local node {local}")]
     NotFound { peer: String, local: String },
     #[error(transparent)]
-    Refused(#[from] RefusedByPeer),
+    Rejected(#[from] RejectedByPeer),
     #[error("unhandled http status {0}")]
     Status(u16),
     #[error(transparent)]
@@ -69,10 +69,10 @@ enum Decoder {
 }
 
 impl Decoder {
-    fn push(&mut self, part: &[u8]) {
+    fn push(&mut self, chunk: &[u8]) {
         match self {
-            Self::Append(decoder) => decoder.push(part),
-            Self::Message(decoder) => decoder.push(part),
+            Self::Append(decoder) => decoder.push(chunk),
+            Self::Message(decoder) => decoder.push(chunk),
         }
     }
 
@@ -105,7 +105,7 @@ impl Reader {
             "started stream reader with remote peer"
         );
         loop {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             match self.dial().await {
                 Ok(response) => self.read_all(response).await,
                 Err(DialError::UnsupportedStreamType) => {}
@@ -117,7 +117,7 @@ impl Reader {
                     }
                 }
             }
-            sleep_until(begun + DIAL_INTERVAL).await;
+            sleep_until(started_at + DIAL_INTERVAL).await;
         }
     }
 
@@ -140,12 +140,13 @@ impl Reader {
             "dial stream reader"
         );
         let connection = connect(url, config.tls.as_ref(), config.dial_timeout).await?;
-        let mut fields = HeaderMap::new();
-        headers::identify(config, &mut fields);
-        fields.insert(headers::RAFT_TO, hex(self.peer.id).parse().map_err(io::Error::other)?);
-        fields.insert(HOST, host(url)?);
-        fields.insert(USER_AGENT, AGENT);
-        let request = headers::head(&format!("GET {path} HTTP/1.1"), &fields);
+        let mut request_headers = HeaderMap::new();
+        headers::identify(config, &mut request_headers);
+        request_headers
+            .insert(headers::RAFT_TO, hex(self.peer.id).parse().map_err(io::Error::other)?);
+        request_headers.insert(HOST, host(url)?);
+        request_headers.insert(USER_AGENT, AGENT);
+        let request = headers::head(&format!("GET {path} HTTP/1.1"), &request_headers);
         let checks = self.peer.shared().heartbeats;
         let mut response =
             Response::request(connection, &request, config.read_timeout, checks).await?;
@@ -156,7 +157,7 @@ impl Reader {
             StatusCode::OK => Ok(response),
             StatusCode::GONE => {
                 self.peer.shared().report(Event::Removed);
-                Err(RefusedByPeer::Removed.into())
+                Err(RejectedByPeer::Removed.into())
             }
             StatusCode::NOT_FOUND => {
                 let peer = hex(self.peer.id);
@@ -165,36 +166,41 @@ impl Reader {
             }
             StatusCode::PRECONDITION_FAILED => {
                 let text = response.text(config.pace).await.map_err(io::Error::other)?;
-                let refused = RefusedByPeer::from_precondition(&text);
-                let their_cluster = headers::text(&response.fields, &headers::CLUSTER_ID);
-                self.log_refused(&refused, url, their_cluster).await;
-                Err(refused.into())
+                let rejection = RejectedByPeer::from_precondition(&text);
+                let remote_cluster_id = headers::text(&response.fields, &headers::CLUSTER_ID);
+                self.log_rejection(&rejection, url, remote_cluster_id).await;
+                Err(rejection.into())
             }
             other => Err(DialError::Status(other.as_u16())),
         }
     }
 
-    async fn log_refused(&self, refused: &RefusedByPeer, url: &PeerUrl, their_cluster: &str) {
+    async fn log_rejection(
+        &self,
+        rejection: &RejectedByPeer,
+        url: &PeerUrl,
+        remote_cluster_id: &str,
+    ) {
         let config = self.peer.config();
         let mismatches = &self.peer.shared().mismatches;
-        let mismatch = Mismatch::Stream { cluster: headers::parse_id(their_cluster) };
-        match refused {
-            RefusedByPeer::IncompatibleVersion => warn!(
+        let mismatch = Mismatch::Stream { cluster: headers::parse_id(remote_cluster_id) };
+        match rejection {
+            RejectedByPeer::IncompatibleVersion => warn!(
                 "local-member-id" = hex(config.id),
                 "remote-peer-id" = hex(self.peer.id),
-                error = refused.to_string(),
+                error = rejection.to_string(),
                 "request sent was ignored by remote peer due to server version incompatibility"
             ),
-            RefusedByPeer::ClusterIdMismatch
+            RejectedByPeer::ClusterIdMismatch
                 if mismatches.claim_log_line(mismatch, Instant::now().into_std()) =>
             {
                 let advice = mismatch::advice(config, url).await;
                 warn!(
                     "remote-peer-id" = hex(self.peer.id),
-                    "remote-peer-cluster-id" = their_cluster,
+                    "remote-peer-cluster-id" = remote_cluster_id,
                     "local-member-id" = hex(config.id),
                     "local-member-cluster-id" = hex(config.cluster_id),
-                    error = refused.to_string(),
+                    error = rejection.to_string(),
                     "remote-peer-url" = %url,
                     advice,
                     "request sent was ignored by remote peer due to cluster ID mismatch"
@@ -238,11 +244,11 @@ impl Reader {
         let received = self.peer.metrics().peer_received_bytes_total.with_label_values(&[&from]);
         let mut introduction = Vec::new();
         loop {
-            let Some(part) = response.next_chunk().await? else {
+            let Some(chunk) = response.next_chunk().await? else {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "EOF").into());
             };
-            received.inc_by(part.len() as u64);
-            decoder.push(part);
+            received.inc_by(chunk.len() as u64);
+            decoder.push(chunk);
             while let Some(message) = decoder.next_message()? {
                 if !is_link_heartbeat(&message) {
                     if self.peer.shared().admits(self.peer.id, &introduction) {
@@ -274,7 +280,9 @@ impl Reader {
                 let from = hex(self.peer.id);
                 self.peer.metrics().peer_received_failures_total.with_label_values(&[&from]).inc();
             }
-            MessageOutcome::Refused(why) => warn!(error = %why, "failed to process Raft message"),
+            MessageOutcome::Rejected(reason) => {
+                warn!(error = %reason, "failed to process Raft message")
+            }
         }
     }
 }

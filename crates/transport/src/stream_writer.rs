@@ -5,15 +5,15 @@
 //! wake. The stream's task writes what that thread leaves, sends link heartbeats, and notices the
 //! end of the connection.
 //!
-//! A thread that writes takes the [`Wire`] out of the stream's state, and gives it back afterwards.
-//! So no lock of the stream is held during a write or a call of the owner, and a thread that finds
-//! the wire gone just leaves its messages in the queue.
+//! A thread that writes takes the [`ChunkWriter`] out of the stream's state, and puts it back
+//! afterwards. So no lock of the stream is held during a write or a call of the owner, and a thread
+//! that finds the writer gone just leaves its messages in the queue.
 //!
 //! A proxy may half-close the connection after the request, and keep reading. Only a write
 //! distinguishes that from a fully closed connection, so the task then sends link heartbeats, at
 //! once and then with exponential backoff.
 
-mod wire;
+mod chunk_writer;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -30,12 +30,12 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::{info, warn};
 
-use self::wire::Wire;
+use self::chunk_writer::ChunkWriter;
 use crate::codec::link_heartbeat;
 use crate::config::DEFAULT_IO_TIMEOUT;
 use crate::event::Event;
 use crate::hex;
-use crate::io::Timed;
+use crate::io::WriteTimeoutIo;
 use crate::peer::Peer;
 use crate::shared::Shared;
 use crate::status::Failure;
@@ -45,15 +45,15 @@ pub const STREAM_MESSAGES_MAX: usize = 4096;
 
 /// The size at which no more messages are added to a chunk. A larger message is left to the
 /// stream's task.
-const PART_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// An empty queue keeps capacity for this many messages.
-const KEPT_MESSAGES_MAX: usize = 256;
+const RETAINED_CAPACITY: usize = 256;
 
 /// A half-closed stream that has accepted writes for this long is assumed to have a reader.
-const DOUBT_TIME: Duration = DEFAULT_IO_TIMEOUT;
-/// The first pause between the link heartbeats that test a half-closed stream.
-const PROBE_PAUSE_MIN: Duration = Duration::from_millis(1);
+const HALF_CLOSE_PROBE_PERIOD: Duration = DEFAULT_IO_TIMEOUT;
+/// The first interval between the link heartbeats that test a half-closed stream.
+const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// The two kinds of streams. Between two members there is one of each kind in each direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl StreamType {
 
 /// A peer's request for a stream that was accepted.
 #[derive(Debug)]
-pub(crate) struct Requested {
+pub(crate) struct StreamRequest {
     pub(crate) peer: Arc<Peer>,
     pub(crate) stream: StreamType,
     /// The response headers.
@@ -92,10 +92,10 @@ pub(crate) struct Requested {
     pub(crate) is_chunked: bool,
 }
 
-impl Requested {
+impl StreamRequest {
     /// Responds to the request, and serves the stream until it ends. A stream of the same kind that
     /// is still open is closed.
-    pub(crate) async fn serve(self, connection: Timed) -> io::Result<()> {
+    pub(crate) async fn serve(self, connection: WriteTimeoutIo) -> io::Result<()> {
         let task = Task::attach(self, connection);
         let mut heartbeat = pin!(sleep_until(task.peer.shared().heartbeats.after(Instant::now())));
         poll_fn(|cx| task.poll(cx, heartbeat.as_mut())).await
@@ -103,8 +103,8 @@ impl Requested {
 }
 
 /// What became of a message.
-pub(crate) enum Sent {
-    Yes,
+pub(crate) enum SendOutcome {
+    Queued,
     /// The queue is full.
     Full,
     /// The peer does not have the stream open.
@@ -116,7 +116,7 @@ pub(crate) enum Sent {
 pub(crate) struct Writer {
     slot: Mutex<Slot>,
     /// Whether a message was queued since the last [`Writer::flush`].
-    is_touched: AtomicBool,
+    is_dirty: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -127,22 +127,22 @@ struct Slot {
 
 impl Writer {
     /// Queues a message. [`Writer::flush`] must follow.
-    pub(crate) fn send(&self, message: Message) -> Sent {
+    pub(crate) fn send(&self, message: Message) -> SendOutcome {
         let slot = self.slot.lock();
-        let Some(stream) = &slot.attached else { return Sent::NotAttached(message) };
+        let Some(stream) = &slot.attached else { return SendOutcome::NotAttached(message) };
         let mut state = stream.0.lock();
         if state.messages.len() >= STREAM_MESSAGES_MAX {
-            return Sent::Full;
+            return SendOutcome::Full;
         }
         state.messages.push_back(message);
-        self.is_touched.store(true, Ordering::Release);
-        Sent::Yes
+        self.is_dirty.store(true, Ordering::Release);
+        SendOutcome::Queued
     }
 
     /// Writes one chunk of the queued messages without waiting, and leaves the rest to the stream's
     /// task.
     pub(crate) fn flush(&self, shared: &Shared) {
-        if !self.is_touched.swap(false, Ordering::AcqRel) {
+        if !self.is_dirty.swap(false, Ordering::AcqRel) {
             return;
         }
         let stream = self.slot.lock().attached.clone();
@@ -158,7 +158,7 @@ impl Writer {
     /// Whether the peer has the stream open, and is not suspected of having closed it.
     pub(crate) fn has_reader(&self) -> bool {
         let slot = self.slot.lock();
-        slot.attached.as_ref().is_some_and(|stream| stream.0.lock().doubted_for().is_none())
+        slot.attached.as_ref().is_some_and(|stream| stream.0.lock().probing_for().is_none())
     }
 
     /// Ends the stream after the messages in its queue, and any later stream at once. Returns
@@ -166,18 +166,18 @@ impl Writer {
     pub(crate) fn finish(&self) -> bool {
         let mut slot = self.slot.lock();
         slot.is_finished = true;
-        slot.attached.take().inspect(|stream| stream.end(Ending::Drained)).is_some()
+        slot.attached.take().inspect(|stream| stream.end(CloseMode::Drain)).is_some()
     }
 
     /// Lets `stream` take the next messages. Returns whether it replaces another stream.
     fn attach(&self, stream: &Arc<Stream>) -> bool {
         let mut slot = self.slot.lock();
         if slot.is_finished {
-            stream.end(Ending::Drained);
+            stream.end(CloseMode::Drain);
             return false;
         }
-        let before = slot.attached.replace(Arc::clone(stream));
-        before.inspect(|before| before.end(Ending::Cut)).is_some()
+        let previous = slot.attached.replace(Arc::clone(stream));
+        previous.inspect(|previous| previous.end(CloseMode::Abort)).is_some()
     }
 
     /// Forgets a stream that has ended, unless a new stream has replaced it.
@@ -188,11 +188,11 @@ impl Writer {
 
 /// How this side ends a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+enum CloseMode {
     /// After the messages in the queue.
-    Drained,
+    Drain,
     /// Without the messages in the queue.
-    Cut,
+    Abort,
 }
 
 /// One open stream, shared by its task and the threads that send.
@@ -202,84 +202,95 @@ struct Stream(Mutex<State>);
 #[derive(Debug)]
 struct State {
     messages: VecDeque<Message>,
-    ending: Option<Ending>,
+    close_mode: Option<CloseMode>,
     /// `None` while a thread uses it.
-    wire: Option<Box<Wire>>,
+    chunk_writer: Option<Box<ChunkWriter>>,
     task: Waker,
-    /// Whether the task has found the wire in use, and waits for it.
-    is_wire_wanted: bool,
+    /// Whether the task has found the chunk writer in use, and waits for it.
+    is_task_waiting: bool,
     /// When the peer half-closed the connection.
     half_closed_at: Option<Instant>,
 }
 
 impl State {
-    /// How long it has been uncertain whether the peer reads the stream; `None` if there is no
-    /// doubt.
-    fn doubted_for(&self) -> Option<Duration> {
-        self.half_closed_at.map(|at| at.elapsed()).filter(|time| *time < DOUBT_TIME)
+    /// How long the stream has been probed since the peer half-closed it; `None` if it is not being
+    /// probed.
+    fn probing_for(&self) -> Option<Duration> {
+        self.half_closed_at.map(|at| at.elapsed()).filter(|time| *time < HALF_CLOSE_PROBE_PERIOD)
     }
 }
 
 impl Stream {
-    fn end(&self, how: Ending) {
+    fn end(&self, mode: CloseMode) {
         let mut state = self.0.lock();
-        state.ending = Some(how);
+        state.close_mode = Some(mode);
         state.task.wake_by_ref();
     }
 
     fn flush(&self, shared: &Shared) {
         let mut state = self.0.lock();
-        // The task already waits for a wire that is not idle.
-        let Some(mut wire) = state.wire.take_if(|wire| wire.is_idle()) else { return };
+        // The task already waits for a writer that is not idle.
+        let Some(mut chunk_writer) =
+            state.chunk_writer.take_if(|chunk_writer| chunk_writer.is_idle())
+        else {
+            return;
+        };
         let count = state.messages.len();
         drop(state);
-        self.fill(&mut wire, shared, count, |message| message.encoded_len() <= PART_BYTES);
+        self.fill(&mut chunk_writer, shared, count, |message| message.encoded_len() <= CHUNK_BYTES);
         // A full send buffer starts the write timeout, which needs the runtime.
         let _runtime = shared.handle.enter();
         // If the caller is a task, tokio's cooperative scheduling budget must not defer the write.
         let write = unconstrained(poll_fn(|cx| {
-            wire.write(cx);
+            chunk_writer.write(cx);
             Poll::Ready(())
         }));
         let _ = pin!(write).poll(&mut Context::from_waker(Waker::noop()));
-        let is_unfinished = !wire.is_idle();
-        self.give_back(wire, is_unfinished);
+        let is_unfinished = !chunk_writer.is_idle();
+        self.return_writer(chunk_writer, is_unfinished);
     }
 
     /// Builds a chunk from the first `count` messages, or as many of them as fit. It ends before a
-    /// message that `takes` refuses.
+    /// message that `accepts` rejects.
     ///
     /// The messages are counted before the introduction is read, so none travels with an
     /// introduction older than itself.
-    fn fill(&self, wire: &mut Wire, shared: &Shared, count: usize, takes: fn(&Message) -> bool) {
-        for at in 0..count {
-            let Some(message) = self.pop_if(takes) else { break };
-            if at == 0 {
-                wire.introduce(shared.owner.introduction());
+    fn fill(
+        &self,
+        chunk_writer: &mut ChunkWriter,
+        shared: &Shared,
+        count: usize,
+        accepts: fn(&Message) -> bool,
+    ) {
+        for index in 0..count {
+            let Some(message) = self.pop_if(accepts) else { break };
+            if index == 0 {
+                chunk_writer.push_introduction(shared.owner.introduction());
             }
-            wire.push(&message);
-            if wire.chunk_len() >= PART_BYTES {
+            chunk_writer.push(&message);
+            if chunk_writer.chunk_len() >= CHUNK_BYTES {
                 break;
             }
         }
-        wire.seal();
+        chunk_writer.finish_chunk();
     }
 
-    fn pop_if(&self, takes: fn(&Message) -> bool) -> Option<Message> {
+    fn pop_if(&self, accepts: fn(&Message) -> bool) -> Option<Message> {
         let messages = &mut self.0.lock().messages;
-        if takes(messages.front()?) { messages.pop_front() } else { None }
+        if accepts(messages.front()?) { messages.pop_front() } else { None }
     }
 
-    /// Returns the wire, and wakes the task if there is work for it, or if `needs_task` is set.
-    fn give_back(&self, wire: Box<Wire>, needs_task: bool) {
+    /// Puts the writer back, and wakes the task if there is work for it or `needs_task` is set.
+    fn return_writer(&self, chunk_writer: Box<ChunkWriter>, needs_task: bool) {
         let mut state = self.0.lock();
-        let has_work = wire.is_idle() && (!state.messages.is_empty() || state.ending.is_some());
-        state.wire = Some(wire);
+        let has_work =
+            chunk_writer.is_idle() && (!state.messages.is_empty() || state.close_mode.is_some());
+        state.chunk_writer = Some(chunk_writer);
         if state.messages.is_empty() {
-            state.messages.shrink_to(KEPT_MESSAGES_MAX);
+            state.messages.shrink_to(RETAINED_CAPACITY);
         }
-        let was_wanted = std::mem::take(&mut state.is_wire_wanted);
-        if was_wanted || has_work || needs_task {
+        let was_task_waiting = std::mem::take(&mut state.is_task_waiting);
+        if was_task_waiting || has_work || needs_task {
             let task = state.task.clone();
             drop(state);
             task.wake();
@@ -296,17 +307,19 @@ struct Task {
 }
 
 impl Task {
-    fn attach(requested: Requested, connection: Timed) -> Self {
-        let Requested { peer, stream: kind, head, is_chunked } = requested;
+    fn attach(request: StreamRequest, connection: WriteTimeoutIo) -> Self {
+        let StreamRequest { peer, stream: kind, head, is_chunked } = request;
         let local = hex(peer.local_id());
         let remote = hex(peer.id);
         let sent_bytes = peer.metrics().peer_sent_bytes_total.with_label_values(&[&remote]);
         let stream = Arc::new(Stream(Mutex::new(State {
             messages: VecDeque::new(),
-            ending: None,
-            wire: Some(Box::new(Wire::new(connection, kind, head, is_chunked, sent_bytes))),
+            close_mode: None,
+            chunk_writer: Some(Box::new(ChunkWriter::new(
+                connection, kind, head, is_chunked, sent_bytes,
+            ))),
             task: Waker::noop().clone(),
-            is_wire_wanted: false,
+            is_task_waiting: false,
             half_closed_at: None,
         })));
         if peer.writer(kind).attach(&stream) {
@@ -332,38 +345,38 @@ impl Task {
     fn poll(&self, cx: &mut Context<'_>, mut heartbeat: Pin<&mut Sleep>) -> Poll<io::Result<()>> {
         let mut state = self.stream.0.lock();
         state.task.clone_from(cx.waker());
-        let Some(mut wire) = state.wire.take() else {
-            state.is_wire_wanted = true;
+        let Some(mut chunk_writer) = state.chunk_writer.take() else {
+            state.is_task_waiting = true;
             return Poll::Pending;
         };
         let count = state.messages.len();
-        let ending = state.ending;
-        let doubted_for = state.doubted_for();
+        let close_mode = state.close_mode;
+        let probing_for = state.probing_for();
         drop(state);
         let needs_heartbeat =
-            self.poll_heartbeat(cx, heartbeat.as_mut(), wire.written_at(), doubted_for);
-        if wire.is_idle() {
-            match (ending, count) {
-                (Some(Ending::Cut), _) | (Some(Ending::Drained), 0) => wire.close(),
+            self.poll_heartbeat(cx, heartbeat.as_mut(), chunk_writer.written_at(), probing_for);
+        if chunk_writer.is_idle() {
+            match (close_mode, count) {
+                (Some(CloseMode::Abort), _) | (Some(CloseMode::Drain), 0) => chunk_writer.close(),
                 (None, 0) if needs_heartbeat => {
-                    wire.push(&link_heartbeat());
-                    wire.seal();
+                    chunk_writer.push(&link_heartbeat());
+                    chunk_writer.finish_chunk();
                 }
-                _ => self.stream.fill(&mut wire, self.peer.shared(), count, |_| true),
+                _ => self.stream.fill(&mut chunk_writer, self.peer.shared(), count, |_| true),
             }
         }
-        wire.write(cx);
-        let was_half_closed = wire.is_half_closed();
-        let end = wire.poll_end(cx);
-        if wire.is_half_closed() && !was_half_closed {
-            // The wire has asked for another poll, which finds the timer due.
+        chunk_writer.write(cx);
+        let was_half_closed = chunk_writer.is_half_closed();
+        let end = chunk_writer.poll_end(cx);
+        if chunk_writer.is_half_closed() && !was_half_closed {
+            // The writer has asked for another poll, which finds the timer due.
             let now = Instant::now();
             self.stream.0.lock().half_closed_at = Some(now);
             heartbeat.reset(now);
             self.peer.report_if_gone();
         }
         if end.is_pending() {
-            self.stream.give_back(wire, false);
+            self.stream.return_writer(chunk_writer, false);
         }
         end
     }
@@ -377,16 +390,16 @@ impl Task {
         cx: &mut Context<'_>,
         mut timer: Pin<&mut Sleep>,
         written_at: Instant,
-        doubted_for: Option<Duration>,
+        probing_for: Option<Duration>,
     ) -> bool {
         let mut is_due = false;
         while timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
             let next = self.peer.shared().heartbeats.after(now);
-            let probe = doubted_for.map(|time| now + time.max(PROBE_PAUSE_MIN));
+            let probe = probing_for.map(|time| now + time.max(PROBE_INTERVAL_MIN));
             timer.as_mut().reset(probe.map_or(next, |probe| probe.min(next)));
-            let silence_max = self.peer.config().read_timeout.min(DEFAULT_IO_TIMEOUT) / 2;
-            is_due = probe.is_some() || next.duration_since(written_at) > silence_max;
+            let idle_max = self.peer.config().read_timeout.min(DEFAULT_IO_TIMEOUT) / 2;
+            is_due = probe.is_some() || next.duration_since(written_at) > idle_max;
         }
         is_due
     }
@@ -396,10 +409,10 @@ impl Drop for Task {
     fn drop(&mut self) {
         self.peer.writer(self.kind).detach(&self.stream);
         let state = self.stream.0.lock();
-        let is_lost = state.ending.is_none();
-        let are_left = !state.messages.is_empty();
+        let is_lost = state.close_mode.is_none();
+        let has_unsent = !state.messages.is_empty();
         drop(state);
-        if are_left || is_lost {
+        if has_unsent || is_lost {
             self.peer.shared().report(Event::Unreachable(self.peer.id));
         }
         if !is_lost {

@@ -1,10 +1,10 @@
 //! Batches `LeaseTimeToLive` queries into one request to `/leases/internal`. DIFF(etcd): etcd sends
 //! a request for each lease.
 //!
-//! The body is etcd's `LeaseInternalRequest` once for each lease, and the header [`MANY`] says so.
-//! Protobuf merges them into the last one, so a member that does not know the header responds to
-//! that as usual. A member that knows it echoes it, and sends a record for each lease as soon as it
-//! has a definitive response.
+//! The body is etcd's `LeaseInternalRequest` once for each lease, and the header [`BATCH_HEADER`]
+//! says so. Protobuf merges them into the last one, so a member that does not know the header
+//! responds to that as usual. A member that knows it echoes it, and sends a record for each lease
+//! as soon as it has a definitive response.
 
 use std::io;
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::body::OutBody;
-use crate::client::{Call, within};
+use crate::client::{Call, with_timeout};
 use crate::connections::Connections;
+use crate::endpoints::time_to_live_response;
 use crate::event::{LeaseRefusal, LeaseTtl, Owner, Request};
 use crate::incoming::next_chunk;
-use crate::pages::time_to_live_response;
-use crate::renewals::{LeasesPerRequest, MANY_VALUE};
+use crate::keep_alive_batch::{BATCH_HEADER_VALUE, LeasesPerRequest};
 use crate::response::HttpResponse;
 use crate::url::PeerUrl;
 
 /// The header that marks a batched request and its response.
-pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-times-to-live");
+pub(crate) const BATCH_HEADER: HeaderName = HeaderName::from_static("x-quorate-times-to-live");
 
 /// A record begins with the position of the lease in the request in two bytes, and a length in
 /// four, both big-endian. Then etcd's `LeaseInternalResponse` follows, or nothing if the lease does
@@ -62,7 +62,7 @@ pub(crate) struct TtlRequest {
 impl Connections {
     /// Queries the leader at `url` for the TTLs of up to
     /// [`RENEWALS_PER_REQUEST_MAX`](crate::RENEWALS_PER_REQUEST_MAX) leases, each with whether its
-    /// keys are wanted. `on_answer` gets the position and the response of each lease as that
+    /// keys are requested. `on_response` gets the position and the response of each lease as that
     /// arrives; `None` if the lease does not exist. A lease may have no response in the end.
     ///
     /// # Errors
@@ -73,32 +73,32 @@ impl Connections {
         url: PeerUrl,
         leases: &[(i64, bool)],
         timeout: Duration,
-        mut on_answer: impl FnMut(usize, Option<LeaseTtl>),
+        mut on_response: impl FnMut(usize, Option<LeaseTtl>),
     ) -> io::Result<LeasesPerRequest> {
         let all = leases.iter().map(|&(id, keys)| TtlRequest { id, keys }).collect();
         let call = Call {
             method: Method::POST,
-            headers: vec![(MANY, MANY_VALUE)],
+            headers: vec![(BATCH_HEADER, BATCH_HEADER_VALUE)],
             content: Some(("application/protobuf", TtlRequests { all }.encode_to_vec().into())),
             answer_bytes_max: RESPONSE_BYTES_MAX,
             ..Call::get(url, PeerPage::LeaseTimeToLive.path(), timeout)
         };
-        within(timeout, async {
-            let (in_use, response) = self.begin(&call).await?;
-            if response.status() == 200 && response.headers().contains_key(MANY) {
-                read_records(response.into_body(), leases, on_answer).await?;
-                in_use.keep();
+        with_timeout(timeout, async {
+            let (checked_out, response) = self.start_request(&call).await?;
+            if response.status() == 200 && response.headers().contains_key(BATCH_HEADER) {
+                read_records(response.into_body(), leases, on_response).await?;
+                checked_out.release();
                 return Ok(LeasesPerRequest::Many);
             }
-            let answer = call.read_response(response).await?;
-            in_use.keep();
+            let single = call.read_response(response).await?;
+            checked_out.release();
             let position = leases.len().saturating_sub(1);
-            let lease = match answer.status {
-                200 => Some(read_lease(answer.body, leases.get(position).map(|(id, _)| *id))?),
+            let lease = match single.status {
+                200 => Some(read_lease(single.body, leases.get(position).map(|(id, _)| *id))?),
                 404 => None,
                 status => return Err(io::Error::other(format!("status {status}"))),
             };
-            on_answer(position, lease);
+            on_response(position, lease);
             Ok(LeasesPerRequest::One)
         })
         .await
@@ -106,8 +106,8 @@ impl Connections {
 }
 
 /// Reads etcd's response to a query.
-fn read_lease(answer: Bytes, requested_id: Option<i64>) -> io::Result<LeaseTtl> {
-    let lease = LeaseInternalResponse::decode(answer)?.lease_time_to_live_response;
+fn read_lease(body: Bytes, requested_id: Option<i64>) -> io::Result<LeaseTtl> {
+    let lease = LeaseInternalResponse::decode(body)?.lease_time_to_live_response;
     let Some(LeaseTimeToLiveResponse { ttl, granted_ttl, keys, .. }) =
         lease.filter(|lease| requested_id == Some(lease.id))
     else {
@@ -120,27 +120,27 @@ fn read_lease(answer: Bytes, requested_id: Option<i64>) -> io::Result<LeaseTtl> 
 async fn read_records(
     mut body: Incoming,
     leases: &[(i64, bool)],
-    mut on_answer: impl FnMut(usize, Option<LeaseTtl>),
+    mut on_response: impl FnMut(usize, Option<LeaseTtl>),
 ) -> io::Result<()> {
     let mut unread = BytesMut::new();
-    let mut is_open = vec![true; leases.len()];
-    while let Some(part) = next_chunk(&mut body).await? {
-        unread.extend_from_slice(&part);
+    let mut is_pending = vec![true; leases.len()];
+    while let Some(chunk) = next_chunk(&mut body).await? {
+        unread.extend_from_slice(&chunk);
         while let Some(mut head) = unread.get(..RECORD_HEADER_BYTES) {
             let position = usize::from(head.get_u16());
             let length = head.get_u32() as usize;
-            if is_open.get(position) != Some(&true) || length > RESPONSE_BYTES_MAX {
+            if is_pending.get(position) != Some(&true) || length > RESPONSE_BYTES_MAX {
                 return Err(io::Error::other("the answer has an invalid record"));
             }
             if unread.len() < RECORD_HEADER_BYTES + length {
                 break;
             }
-            is_open[position] = false;
+            is_pending[position] = false;
             unread.advance(RECORD_HEADER_BYTES);
-            let answer = unread.split_to(length).freeze();
+            let record = unread.split_to(length).freeze();
             let requested_id = leases.get(position).map(|(id, _)| *id);
-            let lease = (length > 0).then(|| read_lease(answer, requested_id));
-            on_answer(position, lease.transpose()?);
+            let lease = if length > 0 { Some(read_lease(record, requested_id)?) } else { None };
+            on_response(position, lease);
         }
     }
     Ok(())
@@ -151,21 +151,22 @@ struct Responder {
     owner: Arc<dyn Owner>,
     records: mpsc::Sender<io::Result<Bytes>>,
     key_lists: Semaphore,
-    /// Whether more lists of keys are wanted than may be read at once.
-    is_crowded: bool,
+    /// Whether more lists of keys are requested than may be read at once.
+    is_oversubscribed: bool,
 }
 
 impl Responder {
-    async fn answer(
+    async fn respond(
         self: Arc<Self>,
         position: u16,
         TtlRequest { id, keys }: TtlRequest,
     ) -> Option<()> {
         // A query for a missing lease waits for a quorum. Query without keys first, so that it
         // holds no permit while it waits.
-        let asks_first = !keys || self.is_crowded;
-        let mut lease = if asks_first { self.query_owner(id, false).await? } else { None };
-        let reads_keys = keys && (lease.is_some() || !asks_first);
+        let queries_without_keys = !keys || self.is_oversubscribed;
+        let mut lease =
+            if queries_without_keys { self.query_owner(id, false).await? } else { None };
+        let reads_keys = keys && (lease.is_some() || !queries_without_keys);
         let _permit = if reads_keys { self.key_lists.acquire().await.ok() } else { None };
         if self.records.is_closed() {
             return None;
@@ -173,20 +174,20 @@ impl Responder {
         if reads_keys {
             lease = self.query_owner(id, true).await?;
         }
-        let answer = lease.map(|lease| time_to_live_response(id, lease)).unwrap_or_default();
-        let mut record = BytesMut::with_capacity(RECORD_HEADER_BYTES + answer.len());
+        let encoded = lease.map(|lease| time_to_live_response(id, lease)).unwrap_or_default();
+        let mut record = BytesMut::with_capacity(RECORD_HEADER_BYTES + encoded.len());
         record.put_u16(position);
-        record.put_u32(answer.len().try_into().ok()?);
-        record.put(answer);
+        record.put_u32(encoded.len().try_into().ok()?);
+        record.put(encoded);
         self.records.send(Ok(record.freeze())).await.ok()
     }
 
     /// `Some(None)` if the lease does not exist, and `None` if the owner has no definitive
     /// response.
     async fn query_owner(&self, id: i64, keys: bool) -> Option<Option<LeaseTtl>> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         self.owner.request(Request::LeaseTimeToLive { id, keys, reply });
-        match answer.await.ok()? {
+        match receiver.await.ok()? {
             Ok(lease) => Some(Some(lease)),
             Err(LeaseRefusal::NotFound) => Some(None),
             Err(_) => None,
@@ -197,16 +198,17 @@ impl Responder {
 /// Queries the owner about the leases, and returns the response, whose records follow.
 pub(crate) fn serve(owner: &Arc<dyn Owner>, ttl_requests: Vec<TtlRequest>) -> HttpResponse {
     let (records, body) = mpsc::channel(KEY_LISTS_MAX);
-    let answering = Arc::new(Responder {
+    let responder = Arc::new(Responder {
         owner: Arc::clone(owner),
         records,
         key_lists: Semaphore::new(KEY_LISTS_MAX),
-        is_crowded: ttl_requests.iter().filter(|question| question.keys).count() > KEY_LISTS_MAX,
+        is_oversubscribed: ttl_requests.iter().filter(|request| request.keys).count()
+            > KEY_LISTS_MAX,
     });
-    for (question, position) in ttl_requests.into_iter().zip(0..=u16::MAX) {
-        tokio::spawn(Arc::clone(&answering).answer(position, question));
+    for (request, position) in ttl_requests.into_iter().zip(0..=u16::MAX) {
+        tokio::spawn(Arc::clone(&responder).respond(position, request));
     }
-    let mut page = Response::new(OutBody::Parts(body));
-    page.headers_mut().insert(MANY, MANY_VALUE);
-    page
+    let mut response = Response::new(OutBody::Chunks(body));
+    response.headers_mut().insert(BATCH_HEADER, BATCH_HEADER_VALUE);
+    response
 }

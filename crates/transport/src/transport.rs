@@ -17,7 +17,6 @@ use crate::accept::{Socket, open_socket};
 use crate::client::{Answer, Call};
 use crate::config::Config;
 use crate::event::{Caller, Event, Owner};
-use crate::grid::Grid;
 use crate::handler;
 use crate::hex;
 use crate::io::Connection;
@@ -25,8 +24,9 @@ use crate::metrics::Metrics;
 use crate::mismatch::Mismatches;
 use crate::peer::Peer;
 use crate::probe;
+use crate::schedule::AlignedSchedule;
 use crate::shared::{Members, Shared};
-use crate::snapshot::resume::Latest;
+use crate::snapshot::resume::LatestTransfer;
 use crate::snapshot::send::{self, Outgoing};
 use crate::snapshot::thread::SnapshotThread;
 use crate::snapshot::{OutSnapshot, SnapshotDb, SnapshotDir};
@@ -66,15 +66,15 @@ impl Transport {
             .build()?;
         let snapshots = SnapshotThread::start()?;
         let shared = Arc::new(Shared {
-            heartbeats: Grid::new(origin, config.read_timeout / 3),
-            probes: Grid::new(origin, probe::period(&config)),
+            heartbeats: AlignedSchedule::new(origin, config.read_timeout / 3),
+            probes: AlignedSchedule::new(origin, probe::period(&config)),
             config,
             owner,
             store: Arc::new(SnapshotDir::new(snapshotter)),
             metrics,
             handle: runtime.handle().clone(),
             snapshots: snapshots.handle().clone(),
-            latest_transfer: Latest::default(),
+            latest_transfer: LatestTransfer::default(),
             members: RwLock::new(Members::default()),
             mismatches: Mismatches::default(),
             stopped: watch::Sender::new(false),
@@ -140,7 +140,7 @@ impl Transport {
             return;
         };
         let task = self.shared.snapshots.spawn(send::send(Arc::clone(&peer), snapshot));
-        peer.own(task.abort_handle());
+        peer.register_task(task.abort_handle());
         let shared = Arc::clone(&self.shared);
         self.shared.handle.spawn(async move {
             // The task is aborted if the peer is removed. The owner needs a result then too,
@@ -172,7 +172,7 @@ impl Transport {
         &self,
         socket: Socket,
         is_secure: bool,
-        is_kept: bool,
+        keep_alive: bool,
         guard: impl Send + 'static,
     ) {
         let served = self.served.clone();
@@ -181,7 +181,7 @@ impl Transport {
             if let Some((connection, caller)) =
                 open_socket(shared.config.tls.as_ref(), socket, is_secure).await
             {
-                handler::serve(shared, connection, caller, is_kept).await;
+                handler::serve(shared, connection, caller, keep_alive).await;
             }
             drop((served, guard));
         });
@@ -268,10 +268,11 @@ impl Transport {
             members.removed.insert(id);
             members.remotes.remove(&id);
         }
-        let gone: Vec<u64> = members.peers.keys().filter(|id| !ids.contains(id)).copied().collect();
-        let gone: Vec<_> = gone.iter().filter_map(|id| members.peers.remove(id)).collect();
+        let departed: Vec<u64> =
+            members.peers.keys().filter(|id| !ids.contains(id)).copied().collect();
+        let departed: Vec<_> = departed.iter().filter_map(|id| members.peers.remove(id)).collect();
         drop(members);
-        gone.iter().for_each(|peer| self.shared.retire(peer));
+        departed.iter().for_each(|peer| self.shared.retire(peer));
         for (id, urls) in peers {
             self.add_peer(*id, urls)?;
             self.update_peer(*id, urls)?;

@@ -81,7 +81,7 @@ enum Step {
     Count,
     Entries {
         entries: Vec<Entry>,
-        left: u64,
+        remaining: u64,
         /// How many bytes the remaining entries may have.
         bytes_left: u64,
     },
@@ -91,7 +91,7 @@ enum Step {
 /// Reads what [`AppendEncoder`] writes.
 #[derive(Debug)]
 pub struct AppendDecoder {
-    arrived: ReadBuffer,
+    buffer: ReadBuffer,
     step: Step,
     context: Context,
     local: u64,
@@ -104,7 +104,7 @@ impl AppendDecoder {
     #[must_use]
     pub fn new(local: u64, remote: u64) -> Self {
         Self {
-            arrived: ReadBuffer::default(),
+            buffer: ReadBuffer::default(),
             step: Step::Type,
             context: Context::default(),
             local,
@@ -113,8 +113,8 @@ impl AppendDecoder {
     }
 
     /// Buffers received bytes.
-    pub fn push(&mut self, part: &[u8]) {
-        self.arrived.push(part);
+    pub fn push(&mut self, chunk: &[u8]) {
+        self.buffer.push(chunk);
     }
 
     /// The next message; `None` while it is not complete.
@@ -124,7 +124,7 @@ impl AppendDecoder {
     pub fn next_message(&mut self) -> Result<Option<Message>, CodecError> {
         loop {
             match &mut self.step {
-                Step::Type => match self.arrived.byte() {
+                Step::Type => match self.buffer.read_u8() {
                     None => return Ok(None),
                     Some(LINK_HEARTBEAT) => return Ok(Some(link_heartbeat())),
                     Some(APP_ENTRIES) => self.step = Step::Count,
@@ -132,27 +132,29 @@ impl AppendDecoder {
                     Some(other) => return Err(CodecError::UnknownType(other)),
                 },
                 Step::Count => {
-                    let Some(left) = self.arrived.number() else { return Ok(None) };
-                    if left > ENTRIES_MAX {
+                    let Some(remaining) = self.buffer.read_u64() else { return Ok(None) };
+                    if remaining > ENTRIES_MAX {
                         return Err(CodecError::LimitExceeded);
                     }
                     let entries = Vec::new();
-                    self.step = Step::Entries { entries, left, bytes_left: MESSAGE_BYTES_MAX };
+                    self.step = Step::Entries { entries, remaining, bytes_left: MESSAGE_BYTES_MAX };
                 }
-                Step::Entries { left: 0, entries, .. } => {
-                    let Some(commit) = self.arrived.number() else { return Ok(None) };
+                Step::Entries { remaining: 0, entries, .. } => {
+                    let Some(commit) = self.buffer.read_u64() else { return Ok(None) };
                     let entries = std::mem::take(entries);
                     self.step = Step::Type;
-                    return self.continued(entries, commit).map(Some);
+                    return self.expand_short_form(entries, commit).map(Some);
                 }
-                Step::Entries { entries, left, bytes_left } => {
-                    let Some(bytes) = self.arrived.sized(*bytes_left)? else { return Ok(None) };
+                Step::Entries { entries, remaining, bytes_left } => {
+                    let Some(bytes) = self.buffer.read_length_prefixed(*bytes_left)? else {
+                        return Ok(None);
+                    };
                     *bytes_left -= bytes.len() as u64;
-                    *left -= 1;
+                    *remaining -= 1;
                     entries.push(Entry::decode(bytes)?);
                 }
                 Step::Message => {
-                    let Some(bytes) = self.arrived.sized(MESSAGE_BYTES_MAX)? else {
+                    let Some(bytes) = self.buffer.read_length_prefixed(MESSAGE_BYTES_MAX)? else {
                         return Ok(None);
                     };
                     self.step = Step::Type;
@@ -165,7 +167,11 @@ impl AppendDecoder {
     }
 
     /// Builds the message whose short form has these entries and this commit index.
-    fn continued(&mut self, entries: Vec<Entry>, commit: u64) -> Result<Message, CodecError> {
+    fn expand_short_form(
+        &mut self,
+        entries: Vec<Entry>,
+        commit: u64,
+    ) -> Result<Message, CodecError> {
         let Context { term, index } = self.context;
         let last = index.checked_add(entries.len() as u64).ok_or(CodecError::IndexOverflow)?;
         self.context.index = last;

@@ -23,7 +23,7 @@ impl MessageEncoder {
 /// Reads what [`MessageEncoder`] writes.
 #[derive(Debug)]
 pub struct MessageDecoder {
-    arrived: ReadBuffer,
+    buffer: ReadBuffer,
     bytes_max: u64,
 }
 
@@ -31,18 +31,18 @@ impl MessageDecoder {
     /// Creates a decoder for a stream of messages.
     #[must_use]
     pub fn stream() -> Self {
-        Self { arrived: ReadBuffer::default(), bytes_max: MESSAGE_BYTES_MAX }
+        Self { buffer: ReadBuffer::default(), bytes_max: MESSAGE_BYTES_MAX }
     }
 
     /// Creates a decoder for the single message before a database.
     #[must_use]
     pub fn snapshot() -> Self {
-        Self { arrived: ReadBuffer::default(), bytes_max: SNAPSHOT_MESSAGE_BYTES_MAX }
+        Self { buffer: ReadBuffer::default(), bytes_max: SNAPSHOT_MESSAGE_BYTES_MAX }
     }
 
     /// Buffers received bytes.
-    pub fn push(&mut self, part: &[u8]) {
-        self.arrived.push(part);
+    pub fn push(&mut self, chunk: &[u8]) {
+        self.buffer.push(chunk);
     }
 
     /// The next message; `None` while it is not complete.
@@ -51,7 +51,9 @@ impl MessageDecoder {
     /// [`CodecError::LimitExceeded`], [`CodecError::Malformed`]. The stream can't be decoded any
     /// further then.
     pub fn next_message(&mut self) -> Result<Option<Message>, CodecError> {
-        let Some(bytes) = self.arrived.sized(self.bytes_max)? else { return Ok(None) };
+        let Some(bytes) = self.buffer.read_length_prefixed(self.bytes_max)? else {
+            return Ok(None);
+        };
         Ok(Some(Message::decode(bytes)?))
     }
 
@@ -59,12 +61,12 @@ impl MessageDecoder {
     /// reports `EOF`, and otherwise `unexpected EOF`.
     #[must_use]
     pub fn is_between(&self) -> bool {
-        matches!(self.arrived.0.len(), 0 | 8)
+        matches!(self.buffer.0.len(), 0 | 8)
     }
 
     /// The bytes after the last message, which are the beginning of the database.
     #[must_use]
     pub fn into_rest(self) -> Bytes {
-        self.arrived.0.freeze()
+        self.buffer.0.freeze()
     }
 }

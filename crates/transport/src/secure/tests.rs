@@ -28,10 +28,10 @@ fn issue(
     names: &[&str],
     trusted: &Authority,
 ) -> TlsFiles {
-    let mut wanted = params("member", names);
+    let mut expected = params("member", names);
     // A certificate that names no purposes is good for both directions.
-    wanted.extended_key_usages.clear();
-    let (cert, key) = issuer.sign(&wanted);
+    expected.extended_key_usages.clear();
+    let (cert, key) = issuer.sign(&expected);
     TlsFiles {
         cert: write(dir, &format!("{name}.crt"), &cert),
         key: write(dir, &format!("{name}.key"), &key),
@@ -98,19 +98,19 @@ fn members_of_one_authority_speak() {
 }
 
 #[test]
-fn untrusted_certificates_are_refused_on_both_sides() {
+fn untrusted_certificates_are_rejected_on_both_sides() {
     let dir = Scratch::new("tls");
-    let ours = Authority::new(AUTHORITY);
-    let theirs = Authority::new(AUTHORITY);
+    let local = Authority::new(AUTHORITY);
+    let remote = Authority::new(AUTHORITY);
     let load = |files: &TlsFiles| Tls::load(files).expect("files that fit");
-    let member = load(&issue(&ours, &dir, "member", HERE, &ours));
-    let stranger = load(&issue(&theirs, &dir, "stranger", HERE, &ours));
+    let member = load(&issue(&local, &dir, "member", HERE, &local));
+    let stranger = load(&issue(&remote, &dir, "stranger", HERE, &local));
     let (served, called) = exchange(&member, &stranger, "localhost");
     assert!(served.is_err() && called.is_err(), "a client of another authority");
     let (served, called) = exchange(&stranger, &member, "localhost");
     assert!(served.is_err() && called.is_err(), "a server of another authority");
     let elsewhere = ["elsewhere.invalid", "192.0.2.1"];
-    let elsewhere = load(&issue(&ours, &dir, "elsewhere", &elsewhere, &ours));
+    let elsewhere = load(&issue(&local, &dir, "elsewhere", &elsewhere, &local));
     let (_, called) = exchange(&elsewhere, &member, "localhost");
     assert!(called.is_err(), "a server that is not who was called");
 }
@@ -187,7 +187,7 @@ fn unusable_tls_files_are_reported() {
 }
 
 #[test]
-fn invalid_handshakes_are_refused() {
+fn invalid_handshakes_are_rejected() {
     let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
     let server = Tls::load(&issue(&authority, &dir, "server", HERE, &authority));
@@ -239,15 +239,15 @@ async fn distrust_takes_effect(is_at_server: bool) {
     let changed = if is_at_server { &server } else { &client };
     changed.replace(&load("changed", &Authority::new(AUTHORITY)));
     let mut ticks = tokio::time::interval(Duration::from_millis(100));
-    let asking = async {
+    let request_task = async {
         while connections.send(call.clone()).await.is_ok() {
             ticks.tick().await;
         }
     };
-    tokio::time::timeout(LIMIT, asking).await.expect("a refusal");
+    tokio::time::timeout(LIMIT, request_task).await.expect("a refusal");
 }
 
 #[tokio::test]
-async fn new_files_of_either_side_take_effect_on_kept_connections() {
+async fn new_files_of_either_side_take_effect_on_pooled_connections() {
     tokio::join!(distrust_takes_effect(true), distrust_takes_effect(false));
 }

@@ -15,22 +15,23 @@ pub(super) struct Progress {
     peer: u64,
     /// The size of the database; etcd does not announce it.
     total: Option<u64>,
-    /// The time of the last report, and the bytes that were done then.
-    last: (Instant, u64),
+    reported_at: Instant,
+    reported_bytes: u64,
 }
 
 impl Progress {
     pub(super) fn new(verb: &'static str, peer: u64, total: Option<u64>, done: u64) -> Self {
-        Self { verb, peer, total, last: (Instant::now(), done) }
+        Self { verb, peer, total, reported_at: Instant::now(), reported_bytes: done }
     }
 
     pub(super) fn update(&mut self, done: u64) {
-        let took = self.last.0.elapsed();
+        let took = self.reported_at.elapsed();
         if took < INTERVAL {
             return;
         }
-        let rate = (done - self.last.1) as f64 / took.as_secs_f64();
-        self.last = (Instant::now(), done);
+        let rate = (done - self.reported_bytes) as f64 / took.as_secs_f64();
+        self.reported_at = Instant::now();
+        self.reported_bytes = done;
         info!(
             "remote-peer-id" = hex(self.peer),
             done = human_size(done),

@@ -10,16 +10,16 @@ use hyper::body::Incoming;
 use raft::{Message, MessageType};
 use tracing::{info, warn};
 
-use super::save::{Announced, SaveError, save};
+use super::save::{SaveError, TransferHeader, save};
 use super::{InFlight, human_size, index_of};
 use crate::codec::{CodecError, MessageDecoder};
 use crate::hex;
 use crate::incoming::InBody;
-use crate::shared::{MessageOutcome, Refused, Shared};
+use crate::shared::{MessageOutcome, Rejected, Shared};
 
 /// How long the response is delayed if the disk is full, because the leader sends the next snapshot
 /// at once.
-const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
+const DISK_FULL_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a received snapshot is rejected, with etcd's error message.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub(crate) enum ReceiveError {
     #[error("failed to save KV snapshot ({0})")]
     Save(Box<SaveError>),
     #[error("failed to process raft message ({0})")]
-    Refused(Refused),
+    Rejected(Rejected),
     #[error("failed to process raft message (receiving buffer is full)")]
     Full,
 }
@@ -54,7 +54,7 @@ impl ReceiveError {
     pub(crate) const fn status(&self) -> StatusCode {
         match self {
             Self::Decode(_) | Self::WrongType => StatusCode::BAD_REQUEST,
-            Self::Save(_) | Self::Refused(_) | Self::Full => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Save(_) | Self::Rejected(_) | Self::Full => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 }
@@ -65,7 +65,7 @@ pub(crate) async fn receive(
     headers: &HeaderMap,
     mut body: Incoming,
 ) -> Result<(), ReceiveError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let metrics = &shared.metrics;
     let mut body = InBody::new(&mut body, shared.config.read_timeouts());
     let (message, rest) =
@@ -87,7 +87,7 @@ pub(crate) async fn receive(
     );
     let in_flight =
         InFlight::new(metrics.snapshot_receive_inflights_total.with_label_values(&[&from]));
-    let saved = save(shared, Announced::new(&message, headers), rest, &mut body).await;
+    let saved = save(shared, TransferHeader::new(&message, headers), rest, &mut body).await;
     drop(in_flight);
     let bytes = match saved {
         Ok(bytes) => bytes,
@@ -102,7 +102,7 @@ pub(crate) async fn receive(
             fail();
             if matches!(err, SaveError::DiskFull(_)) {
                 shared.owner.snapshot_found_no_room();
-                tokio::time::sleep(DISK_FULL_PAUSE).await;
+                tokio::time::sleep(DISK_FULL_DELAY).await;
             }
             return Err(ReceiveError::Save(Box::new(err)));
         }
@@ -114,10 +114,10 @@ pub(crate) async fn receive(
         "incoming-snapshot-index" = index,
         "incoming-snapshot-size-bytes" = bytes,
         "incoming-snapshot-size" = human_size(bytes),
-        "download-took" = ?begun.elapsed(),
+        "download-took" = ?started_at.elapsed(),
         "received and saved database snapshot"
     );
-    deliver(shared, message, &from, begun)
+    deliver(shared, message, &from, started_at)
 }
 
 fn report_undecodable(shared: &Shared, err: &DecodeError) {
@@ -152,7 +152,7 @@ fn deliver(
     shared: &Arc<Shared>,
     message: Message,
     from: &str,
-    begun: Instant,
+    started_at: Instant,
 ) -> Result<(), ReceiveError> {
     let metrics = &shared.metrics;
     match shared.deliver(message) {
@@ -161,10 +161,10 @@ fn deliver(
             metrics
                 .snapshot_receive_total_duration_seconds
                 .with_label_values(&[from])
-                .observe(begun.elapsed().as_secs_f64());
+                .observe(started_at.elapsed().as_secs_f64());
             Ok(())
         }
-        MessageOutcome::Refused(why) => Err(ReceiveError::Refused(why)),
+        MessageOutcome::Rejected(reason) => Err(ReceiveError::Rejected(reason)),
         MessageOutcome::Full => {
             metrics.snapshot_receive_failures.with_label_values(&[from]).inc();
             Err(ReceiveError::Full)
@@ -179,10 +179,10 @@ async fn read_message(body: &mut InBody<'_>) -> Result<(Message, Bytes), DecodeE
         if let Some(message) = decoder.next_message()? {
             return Ok((message, decoder.into_rest()));
         }
-        let Some(part) = body.next().await? else {
+        let Some(chunk) = body.next().await? else {
             let is_between = decoder.is_between();
             return Err(if is_between { DecodeError::Eof } else { DecodeError::UnexpectedEof });
         };
-        decoder.push(&part);
+        decoder.push(&chunk);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! POST /raft/snapshot          id, size           the message and the database, as etcd expects them; the connection breaks
-//! GET  /raft/snapshot/resume   id, size           the answer has the offset: how many bytes the receiver has
+//! GET  /raft/snapshot/resume   id, size           the response has the offset: how many bytes the receiver has
 //! POST /raft/snapshot/resume   id, size, offset   the message and the rest of the database
 //! ```
 //!
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 
-use super::save::Partial;
+use super::save::PartialSnapshot;
 use crate::client::Call;
 use crate::headers;
 use crate::peer::Peer;
@@ -35,7 +35,7 @@ const RETRY_TIME: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the receiver keeps a partial file. The sender may notice a broken connection much later
 /// than the receiver.
-pub(super) const KEEP_TIME: Duration = Duration::from_secs(120);
+pub(super) const PARTIAL_RETENTION: Duration = Duration::from_secs(120);
 
 /// Identifies the sending of one snapshot, over any number of connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,13 +57,13 @@ pub(crate) enum TransferState {
 /// The transfer that the receiver began last. No other can be resumed, so at most one partial file
 /// waits on the disk. Files that the methods return are the caller's to continue or to remove.
 #[derive(Default)]
-pub(crate) struct Latest(Mutex<Slot>);
+pub(crate) struct LatestTransfer(Mutex<Slot>);
 
 #[derive(Default)]
 struct Slot {
     transfer: Option<Transfer>,
     /// The file of `transfer` while it has no connection, and since when.
-    parked: Option<(Partial, Instant)>,
+    parked: Option<(PartialSnapshot, Instant)>,
 }
 
 impl Transfer {
@@ -85,21 +85,25 @@ pub(super) fn number(headers: &HeaderMap, name: &HeaderName) -> Option<u64> {
     headers::text(headers, name).parse().ok()
 }
 
-impl Latest {
+impl LatestTransfer {
     /// Records a new transfer; `None` if it can't be resumed. Returns the file of the previous one.
-    pub(super) fn begin(&self, transfer: Option<Transfer>) -> Option<Partial> {
-        let before = std::mem::replace(&mut *self.0.lock(), Slot { transfer, parked: None });
-        before.parked.map(|(partial, _)| partial)
+    pub(super) fn start(&self, transfer: Option<Transfer>) -> Option<PartialSnapshot> {
+        let previous = std::mem::replace(&mut *self.0.lock(), Slot { transfer, parked: None });
+        previous.parked.map(|(partial, _)| partial)
     }
 
     /// Records that a transfer has succeeded, or has failed permanently.
-    pub(super) fn end(&self, transfer: Option<Transfer>) {
+    pub(super) fn finish(&self, transfer: Option<Transfer>) {
         self.0.lock().transfer.take_if(|latest| Some(*latest) == transfer);
     }
 
     /// Keeps the file of a transfer whose connection broke, or returns it if the transfer can't be
     /// resumed.
-    pub(super) fn park(&self, transfer: Option<Transfer>, partial: Partial) -> Option<Partial> {
+    pub(super) fn park(
+        &self,
+        transfer: Option<Transfer>,
+        partial: PartialSnapshot,
+    ) -> Option<PartialSnapshot> {
         let mut slot = self.0.lock();
         if transfer.is_none() || slot.transfer != transfer || slot.parked.is_some() {
             return Some(partial);
@@ -108,14 +112,14 @@ impl Latest {
         None
     }
 
-    /// Takes the parked file if `is_wanted` says so, given the file and how long it has waited.
+    /// Takes the parked file if `predicate` says so, given the file and how long it has waited.
     pub(super) fn take_if(
         &self,
-        is_wanted: impl FnOnce(&Partial, Duration) -> bool,
-    ) -> Option<Partial> {
-        let taken =
-            self.0.lock().parked.take_if(|(partial, since)| is_wanted(partial, since.elapsed()));
-        taken.map(|(partial, _)| partial)
+        predicate: impl FnOnce(&PartialSnapshot, Duration) -> bool,
+    ) -> Option<PartialSnapshot> {
+        let parked =
+            self.0.lock().parked.take_if(|(partial, since)| predicate(partial, since.elapsed()));
+        parked.map(|(partial, _)| partial)
     }
 
     pub(crate) fn state_of(&self, transfer: Transfer) -> TransferState {
@@ -133,14 +137,14 @@ impl Latest {
 pub(super) async fn find_offset(
     peer: &Peer,
     transfer: Transfer,
-    stuck_since: Instant,
+    stalled_since: Instant,
 ) -> Option<u64> {
-    while stuck_since.elapsed() < RETRY_TIME {
+    while stalled_since.elapsed() < RETRY_TIME {
         tokio::time::sleep(RETRY_INTERVAL).await;
         let url = peer.picker.pick();
         match query_state(peer, url.clone(), transfer).await {
-            Ok(TransferState::At(offset)) => return (offset <= transfer.size).then_some(offset),
-            Ok(TransferState::Unknown) => return None,
+            Ok(TransferState::At(offset)) if offset <= transfer.size => return Some(offset),
+            Ok(TransferState::At(_) | TransferState::Unknown) => return None,
             Ok(TransferState::Busy) => {}
             // The receiver's process has exited, and its next startup removes the partial file.
             Err(err) if err.kind() == io::ErrorKind::ConnectionRefused => return None,
@@ -152,15 +156,15 @@ pub(super) async fn find_offset(
 
 async fn query_state(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Result<TransferState> {
     let config = peer.config();
-    let mut all = HeaderMap::from_iter(transfer.headers());
-    headers::identify(config, &mut all);
+    let mut request_headers = HeaderMap::from_iter(transfer.headers());
+    headers::identify(config, &mut request_headers);
     let timeout = config.dial_timeout.saturating_add(config.read_timeout);
     let mut call = Call::get(url, PATH, timeout).with_tls(config.tls.as_ref());
-    call.headers.extend(all.iter().map(|(name, value)| (name.clone(), value.clone())));
-    let answer = call.send().await?;
-    Ok(match number(&answer.headers, &OFFSET) {
+    call.headers.extend(request_headers.iter().map(|(name, value)| (name.clone(), value.clone())));
+    let response = call.send().await?;
+    Ok(match number(&response.headers, &OFFSET) {
         Some(offset) => TransferState::At(offset),
-        None if answer.status == StatusCode::CONFLICT => TransferState::Busy,
+        None if response.status == StatusCode::CONFLICT => TransferState::Busy,
         None => TransferState::Unknown,
     })
 }

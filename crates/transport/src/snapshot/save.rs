@@ -10,8 +10,8 @@ use raft::Message;
 use tokio::sync::mpsc;
 
 use super::progress::Progress;
-use super::resume::{self, KEEP_TIME, Transfer};
-use super::{CHUNKS_MAX, Incomplete, index_of};
+use super::resume::{self, PARTIAL_RETENTION, Transfer};
+use super::{CHUNKS_MAX, PartialFile, index_of};
 use crate::incoming::InBody;
 use crate::metrics::Metrics;
 use crate::shared::Shared;
@@ -49,14 +49,14 @@ impl From<wal::Error> for SaveError {
 }
 
 /// What a request says about the bytes that follow.
-pub(super) struct Announced {
+pub(super) struct TransferHeader {
     message: Message,
     transfer: Option<Transfer>,
     /// Where in the database the bytes begin, if the request resumes a transfer.
     offset: Option<u64>,
 }
 
-impl Announced {
+impl TransferHeader {
     pub(super) fn new(message: &Message, headers: &HeaderMap) -> Self {
         let offset = resume::number(headers, &resume::OFFSET);
         Self { message: message.clone(), transfer: Transfer::from_headers(headers), offset }
@@ -64,55 +64,55 @@ impl Announced {
 }
 
 /// A partially received database.
-pub(super) struct Partial {
+pub(super) struct PartialSnapshot {
     message: Message,
     transfer: Option<Transfer>,
-    file: Box<dyn Incomplete>,
+    file: Box<dyn PartialFile>,
     len: u64,
     /// The first [`DATABASE_HEAD`] bytes.
     head: Vec<u8>,
-    begun: Instant,
+    started_at: Instant,
 }
 
 /// The chunks of a body, and `None` after the last. If the channel closes before that, the
 /// connection broke.
-type Parts = mpsc::Receiver<Option<Bytes>>;
+type Chunks = mpsc::Receiver<Option<Bytes>>;
 
-/// Saves `part` and the rest of the body; returns the size of the database.
+/// Saves `chunk` and the rest of the body; returns the size of the database.
 pub(super) async fn save(
     shared: &Arc<Shared>,
-    announced: Announced,
-    mut part: Bytes,
+    header: TransferHeader,
+    mut chunk: Bytes,
     body: &mut InBody<'_>,
 ) -> Result<u64, SaveError> {
-    let (parts, received) = mpsc::channel(CHUNKS_MAX);
-    let for_writer = Arc::clone(shared);
+    let (chunks, received) = mpsc::channel(CHUNKS_MAX);
+    let writer_shared = Arc::clone(shared);
     // The writer also finishes cleanly if this future is dropped with its connection.
-    let writer = shared.snapshots.spawn_blocking(move || write(&for_writer, announced, received));
+    let writer = shared.snapshots.spawn_blocking(move || write(&writer_shared, header, received));
     let read = loop {
         // Sending fails if the disk has failed; the writer has the error.
-        if !part.is_empty() && parts.send(Some(part)).await.is_err() {
+        if !chunk.is_empty() && chunks.send(Some(chunk)).await.is_err() {
             break Ok(());
         }
         match body.next().await {
-            Ok(Some(next)) => part = next,
+            Ok(Some(next)) => chunk = next,
             Ok(None) => {
-                let _ = parts.send(None).await;
+                let _ = chunks.send(None).await;
                 break Ok(());
             }
             Err(err) => break Err(SaveError::Connection(err)),
         }
     };
-    drop(parts);
+    drop(chunks);
     read.and(writer.await.unwrap_or(Err(SaveError::Stopped)))
 }
 
 /// Writes the chunks of one request. Afterwards the file is complete, parked or removed.
-fn write(shared: &Arc<Shared>, announced: Announced, parts: Parts) -> Result<u64, SaveError> {
-    let mut partial = Partial::open(shared, announced)?;
-    match partial.append(parts).and_then(|()| partial.check()) {
+fn write(shared: &Arc<Shared>, header: TransferHeader, chunks: Chunks) -> Result<u64, SaveError> {
+    let mut partial = PartialSnapshot::open(shared, header)?;
+    match partial.append(chunks).and_then(|()| partial.check()) {
         Ok(()) => {
-            shared.latest_transfer.end(partial.transfer);
+            shared.latest_transfer.finish(partial.transfer);
             partial.finish(&shared.metrics)
         }
         Err(SaveError::Stopped) => {
@@ -126,39 +126,43 @@ fn write(shared: &Arc<Shared>, announced: Announced, parts: Parts) -> Result<u64
     }
 }
 
-impl Partial {
+impl PartialSnapshot {
     pub(super) const fn len(&self) -> u64 {
         self.len
     }
 
     /// Creates the file, or reuses the one that the request resumes.
-    fn open(shared: &Shared, announced: Announced) -> Result<Self, SaveError> {
-        let Announced { message, transfer, offset } = announced;
+    fn open(shared: &Shared, header: TransferHeader) -> Result<Self, SaveError> {
+        let TransferHeader { message, transfer, offset } = header;
         let latest = &shared.latest_transfer;
         if let Some(offset) = offset {
-            let wanted = (transfer, offset, &message);
-            let parked = latest.take_if(|it, _| (it.transfer, it.len, &it.message) == wanted);
+            let expected = (transfer, offset, &message);
+            let parked = latest.take_if(|partial, _| {
+                (partial.transfer, partial.len, &partial.message) == expected
+            });
             return parked.ok_or(SaveError::NotResumable);
         }
-        if let Some(previous) = latest.begin(transfer) {
+        if let Some(previous) = latest.start(transfer) {
             previous.file.abort();
         }
         let size = transfer.map_or(0, |transfer| transfer.size);
-        let file =
-            shared.store.create(index_of(&message), size).inspect_err(|_| latest.end(transfer))?;
-        Ok(Self { message, transfer, file, len: 0, head: Vec::new(), begun: Instant::now() })
+        let file = shared
+            .store
+            .create(index_of(&message), size)
+            .inspect_err(|_| latest.finish(transfer))?;
+        Ok(Self { message, transfer, file, len: 0, head: Vec::new(), started_at: Instant::now() })
     }
 
-    fn append(&mut self, mut parts: Parts) -> Result<(), SaveError> {
+    fn append(&mut self, mut chunks: Chunks) -> Result<(), SaveError> {
         let size = self.transfer.map(|transfer| transfer.size);
         let mut progress = Progress::new("receiving", self.message.from, size, self.len);
-        while let Some(part) = parts.blocking_recv().ok_or(SaveError::Stopped)? {
-            self.len += part.len() as u64;
+        while let Some(chunk) = chunks.blocking_recv().ok_or(SaveError::Stopped)? {
+            self.len += chunk.len() as u64;
             if size.is_some_and(|size| self.len > size) {
                 return Err(SaveError::WrongSize);
             }
-            self.head.extend(part.iter().take(DATABASE_HEAD - self.head.len()));
-            self.file.write(&part)?;
+            self.head.extend(chunk.iter().take(DATABASE_HEAD - self.head.len()));
+            self.file.write(&chunk)?;
             progress.update(self.len);
         }
         Ok(())
@@ -177,31 +181,34 @@ impl Partial {
     }
 
     fn finish(self, metrics: &Metrics) -> Result<u64, SaveError> {
-        let complete = Instant::now();
+        let sync_started_at = Instant::now();
         let bytes = self.file.finish()?;
-        metrics.snap_db_fsync_duration_seconds.observe(complete.elapsed().as_secs_f64());
-        metrics.snap_db_save_total_duration_seconds.observe(self.begun.elapsed().as_secs_f64());
+        metrics.snap_db_fsync_duration_seconds.observe(sync_started_at.elapsed().as_secs_f64());
+        metrics
+            .snap_db_save_total_duration_seconds
+            .observe(self.started_at.elapsed().as_secs_f64());
         Ok(bytes)
     }
 
-    /// Keeps the file for [`KEEP_TIME`] if its transfer can be resumed, and removes it otherwise.
+    /// Keeps the file for [`PARTIAL_RETENTION`] if its transfer can be resumed, and removes it
+    /// otherwise.
     fn park(self, shared: &Arc<Shared>) {
-        if let Some(refused) = shared.latest_transfer.park(self.transfer, self) {
-            return refused.discard(shared);
+        if let Some(unresumable) = shared.latest_transfer.park(self.transfer, self) {
+            return unresumable.discard(shared);
         }
         shared.snapshots.spawn(expire(Arc::clone(shared)));
     }
 
     fn discard(self, shared: &Shared) {
-        shared.latest_transfer.end(self.transfer);
+        shared.latest_transfer.finish(self.transfer);
         self.file.abort();
     }
 }
 
 /// Removes the file that was just parked, unless its sender comes back in time.
 async fn expire(shared: Arc<Shared>) {
-    tokio::time::sleep(KEEP_TIME).await;
-    if let Some(partial) = shared.latest_transfer.take_if(|_, waited| waited >= KEEP_TIME) {
+    tokio::time::sleep(PARTIAL_RETENTION).await;
+    if let Some(partial) = shared.latest_transfer.take_if(|_, waited| waited >= PARTIAL_RETENTION) {
         tokio::task::spawn_blocking(move || partial.discard(&shared));
     }
 }

@@ -11,12 +11,12 @@ use tracing::{info, warn};
 
 use super::progress::Progress;
 use super::resume::{self, Transfer};
-use super::{CHUNKS_MAX, InFlight, PART_BYTES, PATH, human_size, index_of};
+use super::{CHUNK_BYTES, CHUNKS_MAX, InFlight, PATH, human_size, index_of};
 use crate::body::OutBody;
 use crate::client::ClientConnection;
 use crate::codec::MessageEncoder;
 use crate::event::Event;
-use crate::headers::RefusedByPeer;
+use crate::headers::RejectedByPeer;
 use crate::hex;
 use crate::incoming::read_response;
 use crate::peer::Peer;
@@ -54,7 +54,7 @@ pub trait SnapshotDb: Send + 'static {
     ///
     /// # Errors
     /// If the disk fails; the snapshot is then aborted.
-    fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize>;
+    fn read_at(&mut self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 }
 
 /// A snapshot that is being sent.
@@ -93,29 +93,29 @@ impl Outgoing {
     fn read_chunks(
         mut self,
         mut offset: u64,
-        parts: &mpsc::Sender<io::Result<Bytes>>,
+        chunks: &mpsc::Sender<io::Result<Bytes>>,
     ) -> Option<Self> {
         let mut progress = Progress::new("sending", self.message.to, Some(self.db_bytes), offset);
-        let mut part = Vec::new();
-        MessageEncoder::encode(&self.message, &mut part);
-        while !part.is_empty() && parts.blocking_send(Ok(part.into())).is_ok() {
+        let mut chunk = Vec::new();
+        MessageEncoder::encode(&self.message, &mut chunk);
+        while !chunk.is_empty() && chunks.blocking_send(Ok(chunk.into())).is_ok() {
             progress.update(offset);
-            part = self.read_chunk(offset).map_err(|err| parts.blocking_send(Err(err))).ok()?;
-            offset += part.len() as u64;
+            chunk = self.read_chunk(offset).map_err(|err| chunks.blocking_send(Err(err))).ok()?;
+            offset += chunk.len() as u64;
         }
         Some(self)
     }
 
     fn read_chunk(&mut self, offset: u64) -> io::Result<Vec<u8>> {
-        let mut part = vec![0; PART_BYTES];
+        let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let read = match &mut self.db {
-                Source::Once(db) => db.read(&mut part),
-                Source::Resumable(db, _) => db.read_at(&mut part, offset),
+                Source::Once(db) => db.read(&mut chunk),
+                Source::Resumable(db, _) => db.read_at(&mut chunk, offset),
             };
             if !read.as_ref().is_err_and(|err| err.kind() == io::ErrorKind::Interrupted) {
-                part.truncate(read?);
-                return Ok(part);
+                chunk.truncate(read?);
+                return Ok(chunk);
             }
         }
     }
@@ -123,7 +123,7 @@ impl Outgoing {
 
 /// Sends a snapshot, and returns whether the receiver has it.
 pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let index = index_of(&snapshot.message);
     let to = hex(peer.id);
     let bytes = snapshot.db_bytes + snapshot.message.encoded_len() as u64;
@@ -154,7 +154,7 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus 
             metrics
                 .snapshot_send_total_duration_seconds
                 .with_label_values(&[&to])
-                .observe(begun.elapsed().as_secs_f64());
+                .observe(started_at.elapsed().as_secs_f64());
             SnapshotStatus::Finish
         }
         Err(err) => {
@@ -166,7 +166,7 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus 
                 error = %err,
                 "failed to send database snapshot"
             );
-            if matches!(err, PostError::Refused(RefusedByPeer::Removed)) {
+            if matches!(err, PostError::Rejected(RejectedByPeer::Removed)) {
                 peer.shared().report(Event::Removed);
             }
             peer.deactivate(Failure { source: "sendMsgSnap", action: "post" }, err);
@@ -183,32 +183,32 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus 
 async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), PostError> {
     let transfer = snapshot.transfer();
     let mut offset = None;
-    let mut stuck_since = None;
+    let mut stalled_since = None;
     loop {
-        let (sender, parts) = mpsc::channel(CHUNKS_MAX);
-        let reading =
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+        let read_task =
             tokio::task::spawn_blocking(move || snapshot.read_chunks(offset.unwrap_or(0), &sender));
         let url = peer.picker.pick();
-        let Err(err) = post(peer, &url, transfer, offset, OutBody::Parts(parts)).await else {
+        let Err(err) = post(peer, &url, transfer, offset, OutBody::Chunks(chunks)).await else {
             return Ok(());
         };
         peer.picker.unreachable(&url);
-        let may_have_part = match err {
-            PostError::Refused(_) => false,
+        let may_be_resumable = match err {
+            PostError::Rejected(_) => false,
             PostError::Unsent(_) => offset.is_some(),
             // A proxy reports a broken connection with a status, and so does a receiver that has
             // waited too long.
             PostError::Io(_) | PostError::Status { .. } => true,
         };
-        if !may_have_part {
+        if !may_be_resumable {
             return Err(err);
         }
         let Some(transfer) = transfer else { return Err(err) };
-        let Ok(Some(readable)) = reading.await else { return Err(err) };
-        let since = *stuck_since.get_or_insert_with(Instant::now);
+        let Ok(Some(readable)) = read_task.await else { return Err(err) };
+        let since = *stalled_since.get_or_insert_with(Instant::now);
         let Some(next) = resume::find_offset(peer, transfer, since).await else { return Err(err) };
         if Some(next) > offset {
-            stuck_since = None;
+            stalled_since = None;
         }
         snapshot = readable;
         offset = Some(next);

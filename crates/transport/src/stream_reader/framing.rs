@@ -10,7 +10,7 @@ use crate::headers;
 
 /// The maximum number of bytes between the data of two chunks, where the size and the extensions
 /// are.
-const GAP_BYTES_MAX: usize = 16 << 10;
+const CHUNK_HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// How a body is delimited, and how far it is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(super) enum Framing {
     /// Within the data of a chunk, of which this many bytes are left.
     Chunk(u64),
     /// Before the data of a chunk.
-    Gap {
+    ChunkHeader {
         expected: Expected,
         size: u64,
         len: usize,
@@ -50,7 +50,11 @@ impl Framing {
                 return Err(invalid("unexpected transfer encoding"));
             }
             let is_chunked = coding.eq_ignore_ascii_case(b"chunked");
-            return Ok(if is_chunked { Self::gap(Expected::FirstDigit) } else { Self::UntilClose });
+            return Ok(if is_chunked {
+                Self::chunk_header(Expected::FirstDigit)
+            } else {
+                Self::UntilClose
+            });
         }
         let mut lengths = headers::items(fields, CONTENT_LENGTH).map(|text| {
             // Rust's parser would accept a sign.
@@ -63,8 +67,8 @@ impl Framing {
         }
     }
 
-    const fn gap(expected: Expected) -> Self {
-        Self::Gap { expected, size: 0, len: 0 }
+    const fn chunk_header(expected: Expected) -> Self {
+        Self::ChunkHeader { expected, size: 0, len: 0 }
     }
 
     /// Whether the body is complete. Trailers are never read, because the connection carries
@@ -77,24 +81,31 @@ impl Framing {
     /// empty if all bytes are taken without data, or if the body has ended.
     pub(super) fn next_data(&mut self, bytes: &[u8]) -> io::Result<Range<usize>> {
         let mut start = 0;
-        while let (Self::Gap { expected, size, len }, Some(&byte)) = (*self, bytes.get(start)) {
-            *self = Self::after_gap_byte(expected, size, len + 1, byte)?;
+        while let (Self::ChunkHeader { expected, size, len }, Some(&byte)) =
+            (*self, bytes.get(start))
+        {
+            *self = Self::after_header_byte(expected, size, len + 1, byte)?;
             start += 1;
         }
         let mut len = bytes.len() - start;
-        if let Self::Length(left) | Self::Chunk(left) = self {
-            len = len.min(usize::try_from(*left).unwrap_or(usize::MAX));
-            *left -= len as u64;
+        if let Self::Length(remaining) | Self::Chunk(remaining) = self {
+            len = len.min(usize::try_from(*remaining).unwrap_or(usize::MAX));
+            *remaining -= len as u64;
         }
         if *self == Self::Chunk(0) {
-            *self = Self::gap(Expected::DataCr);
+            *self = Self::chunk_header(Expected::DataCr);
         }
         Ok(start..start + len)
     }
 
-    fn after_gap_byte(expected: Expected, mut size: u64, len: usize, byte: u8) -> io::Result<Self> {
+    fn after_header_byte(
+        expected: Expected,
+        mut size: u64,
+        len: usize,
+        byte: u8,
+    ) -> io::Result<Self> {
         use Expected::{Blank, DataCr, DataLf, Digit, Extension, FirstDigit, SizeLf};
-        if len > GAP_BYTES_MAX {
+        if len > CHUNK_HEADER_BYTES_MAX {
             return Err(invalid("header line too long"));
         }
         let expected = match (expected, byte, char::from(byte).to_digit(16)) {
@@ -115,7 +126,7 @@ impl Framing {
             }
             _ => return Err(invalid("malformed chunked encoding")),
         };
-        Ok(Self::Gap { expected, size, len })
+        Ok(Self::ChunkHeader { expected, size, len })
     }
 }
 
@@ -129,7 +140,7 @@ mod tests {
 
     use super::*;
 
-    const CHUNKED: Framing = Framing::gap(Expected::FirstDigit);
+    const CHUNKED: Framing = Framing::chunk_header(Expected::FirstDigit);
 
     /// The data in `pieces`, and whether the body has ended.
     fn decode<'a>(
@@ -168,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_and_endless_lines_are_refused() {
+    fn malformed_and_endless_lines_are_rejected() {
         let error = |body: &str| decode(CHUNKED, [body.as_bytes()]).expect_err(body);
         for body in
             ["\r\n", " 1", "+1", "0x1", "1 1", "1\n", "1;a\n", "1\rx", "1\r\nab", "1\r\na\rx"]
@@ -177,7 +188,7 @@ mod tests {
         }
         assert_eq!(error("10000000000000000"), "http chunk length too large");
         for (start, filler) in [("0", "0"), ("1", " "), ("1;", "x")] {
-            let line = format!("{start}{}", filler.repeat(GAP_BYTES_MAX));
+            let line = format!("{start}{}", filler.repeat(CHUNK_HEADER_BYTES_MAX));
             assert_eq!(error(&line), "header line too long");
         }
     }

@@ -12,10 +12,10 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::framing::{Framing, invalid};
-use crate::client::{timed_out, within};
-use crate::grid::Grid;
+use crate::client::{timed_out, with_timeout};
 use crate::incoming::{BodyError, Meter, MinThroughput, RESPONSE_BYTES_MAX};
 use crate::io::Connection;
+use crate::schedule::AlignedSchedule;
 
 /// The buffer begins with the first size, and doubles whenever a read fills it. The second size
 /// also limits the response headers.
@@ -34,28 +34,28 @@ pub(super) struct Response {
 
 impl Response {
     /// Sends `request`, and reads the response headers. That, and each later chunk, may take
-    /// `timeout`. `checks` must have a shorter period.
+    /// `timeout`. `check_schedule` must have a shorter period.
     pub(super) async fn request(
         mut connection: Box<dyn Connection>,
         request: &[u8],
         timeout: Duration,
-        checks: Grid,
+        check_schedule: AlignedSchedule,
     ) -> io::Result<Self> {
-        let begun = Instant::now();
-        within(timeout, async {
+        let started_at = Instant::now();
+        with_timeout(timeout, async {
             connection.write_all(request).await?;
             connection.flush().await
         })
         .await?;
-        let timer = Box::pin(sleep_until(checks.after(begun)));
+        let timer = Box::pin(sleep_until(check_schedule.after(started_at)));
         let buffer = vec![0; BUFFER_BYTES_MIN];
-        let mut input = Input { connection, buffer, unread: 0..0, timeout, checks, timer };
+        let mut input = Input { connection, buffer, unread: 0..0, timeout, check_schedule, timer };
         loop {
             let Some((len, version, status, fields)) = parse_head(input.unread())? else {
                 if input.unread.len() == BUFFER_BYTES_MAX {
                     return Err(invalid("message head is too large"));
                 }
-                if input.read(begun).await? == 0 {
+                if input.read(started_at).await? == 0 {
                     return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "EOF"));
                 }
                 continue;
@@ -65,7 +65,7 @@ impl Response {
                 let framing = Framing::new(version, &fields)?;
                 return Ok(Self { status, fields, framing, input });
             }
-            if begun.elapsed() >= timeout {
+            if started_at.elapsed() >= timeout {
                 return Err(timed_out());
             }
         }
@@ -73,7 +73,7 @@ impl Response {
 
     /// The next bytes of the body; `None` at its end.
     pub(super) async fn next_chunk(&mut self) -> io::Result<Option<&[u8]>> {
-        let mut begun = None;
+        let mut started_at = None;
         loop {
             let data = self.framing.next_data(self.input.unread())?;
             let start = self.input.unread.start;
@@ -84,7 +84,7 @@ impl Response {
             if self.framing.is_ended() {
                 return Ok(None);
             }
-            if self.input.read(*begun.get_or_insert_with(Instant::now)).await? == 0 {
+            if self.input.read(*started_at.get_or_insert_with(Instant::now)).await? == 0 {
                 return match self.framing {
                     Framing::UntilClose => Ok(None),
                     _ => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "unexpected EOF")),
@@ -94,17 +94,20 @@ impl Response {
     }
 
     /// Reads the whole body of an error response, which is a line of text.
-    pub(super) async fn text(&mut self, pace: MinThroughput) -> Result<Vec<u8>, BodyError> {
+    pub(super) async fn text(
+        &mut self,
+        min_throughput: MinThroughput,
+    ) -> Result<Vec<u8>, BodyError> {
         let mut text = Vec::new();
-        let mut meter = Meter::new(pace);
+        let mut meter = Meter::new(min_throughput);
         loop {
-            let begun = Instant::now();
-            let Some(part) = self.next_chunk().await? else { return Ok(text) };
-            meter.count(part.len(), begun.elapsed())?;
-            if text.len() + part.len() > RESPONSE_BYTES_MAX {
+            let started_at = Instant::now();
+            let Some(chunk) = self.next_chunk().await? else { return Ok(text) };
+            meter.count(chunk.len(), started_at.elapsed())?;
+            if text.len() + chunk.len() > RESPONSE_BYTES_MAX {
                 return Err(BodyError::TooLong(RESPONSE_BYTES_MAX));
             }
-            text.extend_from_slice(part);
+            text.extend_from_slice(chunk);
         }
     }
 }
@@ -133,9 +136,9 @@ struct Input {
     buffer: Vec<u8>,
     unread: Range<usize>,
     timeout: Duration,
-    checks: Grid,
-    /// Reads never reset it. It fires at the points of `checks`, when the thread wakes anyway, and
-    /// at the end of the timeout.
+    check_schedule: AlignedSchedule,
+    /// Reads never reset it. It fires at the points of `check_schedule`, when the thread wakes
+    /// anyway, and at the end of the timeout.
     timer: Pin<Box<Sleep>>,
 }
 
@@ -145,11 +148,11 @@ impl Input {
     }
 
     /// Reads more bytes after the unread ones, and returns their number. The timeout counts from
-    /// `begun`.
+    /// `started_at`.
     ///
     /// After a read that does not fill the buffer, tokio waits for the socket's next event without
     /// another system call. That holds under TLS too.
-    async fn read(&mut self, begun: Instant) -> io::Result<usize> {
+    async fn read(&mut self, started_at: Instant) -> io::Result<usize> {
         if self.unread.end == self.buffer.len() {
             self.buffer.resize(BUFFER_BYTES_MAX.min(2 * self.buffer.len()), 0);
             // More data has probably arrived. Yield first, because another task may have to drain
@@ -167,11 +170,13 @@ impl Input {
             loop {
                 ready!(self.timer.as_mut().poll(cx));
                 let now = Instant::now();
-                let left = self.timeout.saturating_sub(now - begun);
-                if left.is_zero() {
+                let remaining = self.timeout.saturating_sub(now - started_at);
+                if remaining.is_zero() {
                     return Poll::Ready(Err(timed_out()));
                 }
-                self.timer.as_mut().reset(now + left.min(self.checks.after(now) - now));
+                self.timer
+                    .as_mut()
+                    .reset(now + remaining.min(self.check_schedule.after(now) - now));
             }
         })
         .await
@@ -193,15 +198,20 @@ mod tests {
         ends: bool,
         timeout: Duration,
     ) -> io::Result<Response> {
-        let (ours, mut theirs) = tokio::io::duplex(step);
+        let (local, mut remote) = tokio::io::duplex(step);
         let bytes = bytes.to_owned();
         tokio::spawn(async move {
-            if theirs.write_all(bytes.as_bytes()).await.is_ok() && !ends {
+            if remote.write_all(bytes.as_bytes()).await.is_ok() && !ends {
                 std::future::pending::<()>().await;
             }
         });
-        Response::request(Box::new(ours), b"", timeout, Grid::new(Instant::now(), timeout / 3))
-            .await
+        Response::request(
+            Box::new(local),
+            b"",
+            timeout,
+            AlignedSchedule::new(Instant::now(), timeout / 3),
+        )
+        .await
     }
 
     /// The body of a response, or the text of its error.
@@ -235,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn heads_and_refusals_are_bounded() {
+    async fn headers_and_error_bodies_are_bounded() {
         let filler = "x".repeat(BUFFER_BYTES_MAX);
         let cases = [
             (format!("HTTP/1.1 200 OK\r\nA: {}\r\n\r\nb", &filler[100..]), "b"),
@@ -249,12 +259,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silence_ends_a_response_after_the_whole_timeout() {
+    async fn an_idle_response_ends_after_the_full_timeout() {
         let timeout = Duration::from_millis(60);
         for bytes in ["", CHUNKED, &format!("{CHUNKED}2\r\na")] {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             assert_eq!(outcome(bytes, 100, false, timeout).await, "i/o timeout");
-            assert!(begun.elapsed() >= timeout);
+            assert!(started_at.elapsed() >= timeout);
         }
     }
 

@@ -97,8 +97,8 @@ fn unhex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(|pair| value(pair[0]) << 4 | value(pair[1])).collect()
 }
 
-fn appends(captured: &[&str], ours: u64, etcd: u64) -> Vec<Message> {
-    let mut decoder = AppendDecoder::new(ours, etcd);
+fn appends(captured: &[&str], local: u64, etcd: u64) -> Vec<Message> {
+    let mut decoder = AppendDecoder::new(local, etcd);
     let mut messages = Vec::new();
     for part in captured {
         decoder.push(&unhex(part));
@@ -116,11 +116,11 @@ fn message(captured: &str) -> Message {
 
 /// Checks that each message continues the previous one, and that no commit index exceeds the
 /// entries that were sent.
-fn check_appends(messages: &[Message], ours: u64, etcd: u64) {
+fn check_appends(messages: &[Message], local: u64, etcd: u64) {
     let mut last = messages[0].index;
     for message in messages {
         assert_eq!(message.msg_type, MessageType::App);
-        assert_eq!((message.from, message.to), (etcd, ours));
+        assert_eq!((message.from, message.to), (etcd, local));
         assert_eq!((message.term, message.log_term, message.index), (2, 2, last));
         for entry in &message.entries {
             last += 1;

@@ -112,7 +112,7 @@ fn appends_of_a_leader_are_etcds() {
 }
 
 #[test]
-fn lengths_beyond_the_limit_are_refused_at_once() {
+fn lengths_beyond_the_limit_are_rejected_at_once() {
     let cases = [
         ("03", CodecError::UnknownType(3)),
         ("02 0000000020000001", CodecError::LimitExceeded),

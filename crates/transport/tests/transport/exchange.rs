@@ -140,13 +140,13 @@ fn a_member_that_is_not_known_yet_is_answered_by_the_pipeline() {
     two.add(&one);
     two.transport.send([message(MessageType::Vote, 2, 1)]);
     assert_eq!(one.wait_message().msg_type, MessageType::Vote);
-    let answer = message(MessageType::VoteResp, 1, 2);
-    one.transport.send([answer.clone()]);
-    assert_eq!(two.wait_message(), answer);
+    let response = message(MessageType::VoteResp, 1, 2);
+    one.transport.send([response.clone()]);
+    assert_eq!(two.wait_message(), response);
 }
 
 #[test]
-fn a_removed_member_is_told() {
+fn a_removed_member_is_notified() {
     let (one, two) = pair();
     one.transport.remove_peer(2);
     two.wait(|event| matches!(event, Event::Removed).then_some(()));
@@ -207,7 +207,7 @@ fn a_member_whose_process_ends_is_gone() {
 fn messages_that_overflow_a_queue_are_dropped_and_reported() {
     let one = Node::start(1);
     // A listener that accepts and never responds.
-    let (_silent, url) = listen();
+    let (_unresponsive, url) = listen();
     one.transport.add_peer(2, &[url]).expect("a URL");
     let message = message(MessageType::Heartbeat, 1, 2);
     one.transport.send(vec![message; transport::PIPELINE_MESSAGES_MAX + 5]);
@@ -215,7 +215,7 @@ fn messages_that_overflow_a_queue_are_dropped_and_reported() {
 }
 
 #[test]
-fn an_owner_without_room_hears_of_a_snapshot_later() {
+fn an_owner_with_a_full_queue_gets_the_snapshot_event_later() {
     let one = Node::start(1);
     one.owner.is_full.store(true, Ordering::Relaxed);
     one.transport.send_snapshot(outgoing(&snapshot(1, 2, 7), &[]));
@@ -240,8 +240,8 @@ impl Fake {
                 let len = connection.read(&mut head).unwrap_or(0);
                 let head = String::from_utf8_lossy(&head[..len]).into_owned();
                 let line = head.lines().next().unwrap_or_default().to_owned();
-                let answer = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\nTransfer-Encoding: chunked\r\n\r\n";
-                let _ = connection.write_all(answer.as_bytes());
+                let response = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\nTransfer-Encoding: chunked\r\n\r\n";
+                let _ = connection.write_all(response.as_bytes());
                 let _ = connection.write_all(stream);
                 open.push(connection);
                 if sender.send(line).is_err() {
@@ -262,7 +262,7 @@ impl Fake {
 }
 
 #[test]
-fn a_silent_stream_is_given_up_and_asked_for_again() {
+fn an_unresponsive_stream_is_closed_and_redialled() {
     let fake = Fake::start(b"");
     let one = Node::start_with(1, CLUSTER, Duration::from_millis(300), MinThroughput::default());
     one.transport.add_peer(2, std::slice::from_ref(&fake.url)).expect("a URL");
@@ -270,7 +270,7 @@ fn a_silent_stream_is_given_up_and_asked_for_again() {
 }
 
 #[test]
-fn a_stream_of_garbage_is_given_up_and_asked_for_again() {
+fn a_stream_of_garbage_is_closed_and_redialled() {
     // An unknown message type; bytes that are an unknown type on one stream and a length of 2^63 on
     // the other; and a body that is not chunked.
     for stream in [b"1\r\n\x09\r\n".as_slice(), b"9\r\n\x80\0\0\0\0\0\0\0\0\r\n", b"junk"] {

@@ -81,7 +81,7 @@ async fn serve(socket: TcpStream, react: impl Fn(usize) -> Reaction) -> Option<(
         }
         socket.read_exact(&mut vec![0; length]).await.ok()?;
         match react(number) {
-            Reaction::Answer(answer) => socket.write_all(answer).await.ok()?,
+            Reaction::Answer(response) => socket.write_all(response).await.ok()?,
             Reaction::Close => break,
             Reaction::Ignore => {}
         }
@@ -94,12 +94,12 @@ async fn renew(
     url: &PeerUrl,
     ids: &[i64],
 ) -> (Option<LeasesPerRequest>, Vec<(usize, Option<i64>)>) {
-    let mut answers = Vec::new();
-    let on_answers = |new: Vec<transport::Renewed>| {
-        answers.extend(new.iter().map(|answer| (answer.position, answer.ttl)));
+    let mut responses = Vec::new();
+    let on_responses = |new: Vec<transport::Renewed>| {
+        responses.extend(new.iter().map(|response| (response.position, response.ttl)));
     };
-    let result = Connections::new(None).renew(url.clone(), ids, LIMIT, on_answers).await;
-    (result.ok(), answers)
+    let result = Connections::new(None).renew(url.clone(), ids, LIMIT, on_responses).await;
+    (result.ok(), responses)
 }
 
 /// Requests TTLs. Returns the result, and the position and the number of keys of each response, by
@@ -108,13 +108,14 @@ async fn times_to_live(
     url: &PeerUrl,
     leases: &[(i64, bool)],
 ) -> (Option<LeasesPerRequest>, Vec<(usize, Option<usize>)>) {
-    let mut answers = Vec::new();
-    let on_answer = |position: usize, lease: Option<transport::LeaseTtl>| {
-        answers.push((position, lease.map(|lease| lease.keys.len())));
+    let mut responses = Vec::new();
+    let on_response = |position: usize, lease: Option<transport::LeaseTtl>| {
+        responses.push((position, lease.map(|lease| lease.keys.len())));
     };
-    let result = Connections::new(None).times_to_live(url.clone(), leases, LIMIT, on_answer).await;
-    answers.sort_unstable();
-    (result.ok(), answers)
+    let result =
+        Connections::new(None).times_to_live(url.clone(), leases, LIMIT, on_response).await;
+    responses.sort_unstable();
+    (result.ok(), responses)
 }
 
 #[tokio::test]
@@ -138,20 +139,20 @@ async fn a_busy_connection_is_replaced_but_only_when_a_new_one_is_open() {
     connections.send(unreachable.call()).await.expect("an answer");
     unreachable.acceptor.abort();
     let mut ticks = tokio::time::interval(Duration::from_millis(50));
-    let asking = async {
+    let request_task = async {
         while reachable.ended.try_recv().is_err() {
             ticks.tick().await;
             connections.send(reachable.call()).await.expect("an answer");
             connections.send(unreachable.call()).await.expect("an answer");
         }
     };
-    timeout(LIMIT, asking).await.expect("a closed connection");
+    timeout(LIMIT, request_task).await.expect("a closed connection");
     connections.send(unreachable.call()).await.expect("an answer");
     assert_eq!(unreachable.accepted(), 1);
 }
 
 #[tokio::test]
-async fn a_kept_connection_that_is_closed_or_silent_costs_no_error() {
+async fn a_pooled_connection_that_is_closed_or_unresponsive_costs_no_error() {
     for failure in [Reaction::Close, Reaction::Ignore] {
         let react = move |number| if number == 0 { Reaction::Answer(OK) } else { failure };
         let mut peer = Peer::start(react).await;
@@ -172,37 +173,37 @@ async fn a_request_that_fails_on_a_new_connection_is_not_repeated() {
 }
 
 #[tokio::test]
-async fn a_silent_peer_gets_few_connections_and_holds_up_no_other() {
-    let silent = Peer::start(|_| Reaction::Ignore).await;
+async fn an_unresponsive_peer_gets_few_connections_and_holds_up_no_other() {
+    let unresponsive = Peer::start(|_| Reaction::Ignore).await;
     let healthy = Peer::start(|_| Reaction::Answer(OK)).await;
     let connections = Connections::new(None);
     let mut waiting = JoinSet::new();
     for _ in 0..200 {
         let connections = connections.clone();
-        let call = silent.call();
+        let call = unresponsive.call();
         waiting.spawn(async move { connections.send(call).await });
     }
     connections.send(healthy.call()).await.expect("an answer");
-    let impatient = Call { timeout: Duration::from_millis(200), ..silent.call() };
+    let impatient = Call { timeout: Duration::from_millis(200), ..unresponsive.call() };
     let error = connections.send(impatient).await.expect_err("no answer");
     assert_eq!(error.kind(), ErrorKind::TimedOut);
-    assert!(silent.accepted() <= 32, "{}", silent.accepted());
+    assert!(unresponsive.accepted() <= 32, "{}", unresponsive.accepted());
 }
 
 #[tokio::test]
 async fn counted_connections_make_no_request_wait() {
     const REQUESTS: usize = 100;
-    let silent = Peer::start(|_| Reaction::Ignore).await;
+    let unresponsive = Peer::start(|_| Reaction::Ignore).await;
     let open = Arc::new(AtomicUsize::new(0));
     let connections = Connections::new(None).counted_in(Arc::clone(&open));
     let mut waiting = JoinSet::new();
     for _ in 0..REQUESTS {
         let connections = connections.clone();
-        let call = silent.call();
+        let call = unresponsive.call();
         waiting.spawn(async move { connections.send(call).await });
     }
     let accepting = async {
-        while silent.accepted() < REQUESTS {
+        while unresponsive.accepted() < REQUESTS {
             tokio::task::yield_now().await;
         }
     };
@@ -221,16 +222,16 @@ async fn a_connection_that_is_served_once_says_so_and_ends() {
     let accepted = listener.accept().await.expect("a connection").0;
     node.transport.serve_once(Socket::Tcp(accepted.into_std().expect("a socket")), false, ());
     socket.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("a request");
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.expect("an answer");
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.expect("an answer");
     assert!(
-        answer.starts_with("HTTP/1.1 200 ") && answer.contains("connection: close"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 200 ") && response.contains("connection: close"),
+        "{response}"
     );
 }
 
 #[tokio::test]
-async fn one_request_asks_for_many_times_to_live() {
+async fn one_request_queries_many_ttls() {
     let node = Node::start(1);
     let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
     // The node rejects the third.
@@ -246,7 +247,7 @@ async fn one_request_asks_for_many_times_to_live() {
 }
 
 #[tokio::test]
-async fn the_time_to_live_from_etcd_is_about_the_last_lease_and_wrong_answers_are_errors() {
+async fn the_time_to_live_from_etcd_is_about_the_last_lease_and_wrong_responses_are_errors() {
     let one = Some(LeasesPerRequest::One);
     #[rustfmt::skip]
     let cases: [(&[u8], _, &[_]); 7] = [
@@ -258,10 +259,10 @@ async fn the_time_to_live_from_etcd_is_about_the_last_lease_and_wrong_answers_ar
         (b"HTTP/1.1 200 OK\r\nX-Quorate-Times-To-Live: 1\r\nContent-Length: 6\r\n\r\n\0\0\xff\0\0\0", None, &[]),
         (b"HTTP/1.1 200 OK\r\nX-Quorate-Times-To-Live: 1\r\nContent-Length: 12\r\n\r\n\0\0\0\0\0\0\0\0\0\0\0\0", None, &[(0, None)]),
     ];
-    for (answer, result, answers) in cases {
-        let peer = Peer::start(move |_| Reaction::Answer(answer)).await;
+    for (response, result, responses) in cases {
+        let peer = Peer::start(move |_| Reaction::Answer(response)).await;
         let leases = [(7, true), (8, false)];
-        assert_eq!(times_to_live(&peer.url, &leases).await, (result, answers.to_vec()));
+        assert_eq!(times_to_live(&peer.url, &leases).await, (result, responses.to_vec()));
     }
 }
 
@@ -269,35 +270,37 @@ async fn the_time_to_live_from_etcd_is_about_the_last_lease_and_wrong_answers_ar
 async fn one_request_renews_many_leases() {
     let node = Node::start(1);
     let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
-    let (result, answers) = renew(&url, &[1, 0, 1, i64::MIN]).await;
+    let (result, responses) = renew(&url, &[1, 0, 1, i64::MIN]).await;
     assert_eq!(result, Some(LeasesPerRequest::Many));
-    assert_eq!(answers, [(0, Some(60)), (1, None), (2, Some(60)), (3, None)]);
-    let (_, answers) = renew(&url, &[-1; RENEWALS_PER_REQUEST_MAX]).await;
-    assert_eq!(answers.len(), RENEWALS_PER_REQUEST_MAX);
+    assert_eq!(responses, [(0, Some(60)), (1, None), (2, Some(60)), (3, None)]);
+    let (_, responses) = renew(&url, &[-1; RENEWALS_PER_REQUEST_MAX]).await;
+    assert_eq!(responses.len(), RENEWALS_PER_REQUEST_MAX);
     assert_eq!(renew(&url, &[1; RENEWALS_PER_REQUEST_MAX + 1]).await, (None, vec![]));
 }
 
 #[tokio::test]
-async fn a_slow_renewal_does_not_delay_the_others_of_its_request() {
+async fn a_slow_keep_alive_does_not_delay_the_others_of_its_request() {
     let node = Node::start(1);
     let url = PeerUrl::parse(&node.urls()[0]).expect("a URL");
     let mut parts = Vec::new();
     // The slow ones end only after the response to the other has arrived: the last with a TTL, the
     // first with none.
-    let on_answers = |answers: Vec<transport::Renewed>| {
-        parts.push(answers.iter().map(|it| (it.position, it.ttl)).collect::<Vec<_>>());
-        let mut slow = std::mem::take(&mut *node.owner.slow_renewals.lock());
+    let on_responses = |responses: Vec<transport::Renewed>| {
+        parts.push(
+            responses.iter().map(|renewed| (renewed.position, renewed.ttl)).collect::<Vec<_>>(),
+        );
+        let mut slow = std::mem::take(&mut *node.owner.slow_keep_alives.lock());
         if let Some(reply) = slow.pop() {
             reply.send(Ok(5)).expect("an open request");
         }
     };
     let ids = [SLOW_LEASE, 1, SLOW_LEASE];
-    Connections::new(None).renew(url, &ids, LIMIT, on_answers).await.expect("an answer");
+    Connections::new(None).renew(url, &ids, LIMIT, on_responses).await.expect("an answer");
     assert_eq!(parts, [[(1, Some(60))], [(2, Some(5))]]);
 }
 
 #[tokio::test]
-async fn the_answer_of_etcd_is_about_the_last_lease_and_wrong_answers_are_errors() {
+async fn the_response_of_etcd_is_about_the_last_lease_and_wrong_responses_are_errors() {
     let one = Some(LeasesPerRequest::One);
     #[rustfmt::skip]
     let cases: [(&[u8], _, &[_]); 7] = [
@@ -309,8 +312,8 @@ async fn the_answer_of_etcd_is_about_the_last_lease_and_wrong_answers_are_errors
         (b"HTTP/1.1 200 OK\r\nX-Quorate-Renewals: 1\r\nContent-Length: 10\r\n\r\n\0\x02\0\0\0\0\0\0\0\x01", None, &[]),
         (b"HTTP/1.1 200 OK\r\nX-Quorate-Renewals: 1\r\nContent-Length: 21\r\n\r\n\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0", None, &[]),
     ];
-    for (answer, result, answers) in cases {
-        let peer = Peer::start(move |_| Reaction::Answer(answer)).await;
-        assert_eq!(renew(&peer.url, &[7, 8]).await, (result, answers.to_vec()));
+    for (response, result, responses) in cases {
+        let peer = Peer::start(move |_| Reaction::Answer(response)).await;
+        assert_eq!(renew(&peer.url, &[7, 8]).await, (result, responses.to_vec()));
     }
 }

@@ -18,13 +18,13 @@ fn expect_only_admitted_messages(one: &Node, two: &Node) {
     for msg_type in [MessageType::App, MessageType::Vote] {
         for (index, text) in [(1, "ours"), (2, "theirs"), (3, "ours")] {
             introduce(one, text);
-            let refusals = || two.owner.refusals.load(Ordering::Relaxed);
-            let before = refusals();
+            let rejections = || two.owner.rejections.load(Ordering::Relaxed);
+            let before = rejections();
             let sent = Message { term: 3, log_term: 3, index, ..message(msg_type, 1, 2) };
             one.transport.send(vec![sent.clone()]);
             match text {
                 "ours" => assert_eq!(two.wait_message(), sent),
-                _ => eventually("a refusal", || (refusals() > before).then_some(())),
+                _ => eventually("a refusal", || (rejections() > before).then_some(())),
             }
         }
     }
@@ -54,7 +54,7 @@ fn the_receiver_of_a_snapshot_learns_the_introduction_of_its_sender() {
 }
 
 #[test]
-fn a_refused_snapshot_leaves_no_database() {
+fn a_rejected_snapshot_leaves_no_database() {
     let (one, two) = pair();
     introduce(&one, "theirs");
     one.transport.send_snapshot(outgoing(&snapshot(1, 2, 9), &database(1000)));

@@ -31,10 +31,10 @@ pub(crate) const SLOW_LEASE: i64 = 3;
 pub(crate) struct Recorder {
     events: Sender<Event>,
     pub(crate) is_full: AtomicBool,
-    pub(crate) slow_renewals: Mutex<Vec<oneshot::Sender<Result<i64, LeaseRefusal>>>>,
+    pub(crate) slow_keep_alives: Mutex<Vec<oneshot::Sender<Result<i64, LeaseRefusal>>>>,
     /// It admits only members with the same introduction.
     pub(crate) introduction: Mutex<Bytes>,
-    pub(crate) refusals: AtomicUsize,
+    pub(crate) rejections: AtomicUsize,
     /// The introduction that came with the last snapshot.
     pub(crate) expected: Mutex<Vec<u8>>,
 }
@@ -53,7 +53,7 @@ impl Owner for Recorder {
 
     fn admits(&self, _: u64, introduction: &[u8]) -> bool {
         let admits = self.introduction() == introduction;
-        self.refusals.fetch_add(usize::from(!admits), Ordering::Relaxed);
+        self.rejections.fetch_add(usize::from(!admits), Ordering::Relaxed);
         admits
     }
 
@@ -86,7 +86,9 @@ impl Owner for Recorder {
             // Never answered, as by a server that stops.
             Request::DowngradeEnabled { .. } => {}
             Request::LeaseRenew { id: 1, reply } => drop(reply.send(Ok(60))),
-            Request::LeaseRenew { id: SLOW_LEASE, reply } => self.slow_renewals.lock().push(reply),
+            Request::LeaseRenew { id: SLOW_LEASE, reply } => {
+                self.slow_keep_alives.lock().push(reply)
+            }
             Request::LeaseRenew { reply, .. } => drop(reply.send(Err(LeaseRefusal::NotFound))),
             Request::LeaseTimeToLive { id: 0, reply, .. } => {
                 drop(reply.send(Err(LeaseRefusal::NotFound)));
@@ -152,9 +154,9 @@ impl Node {
         let owner = Arc::new(Recorder {
             events: sender,
             is_full: AtomicBool::new(false),
-            slow_renewals: Mutex::default(),
+            slow_keep_alives: Mutex::default(),
             introduction: Mutex::default(),
-            refusals: AtomicUsize::new(0),
+            rejections: AtomicUsize::new(0),
             expected: Mutex::default(),
         });
         let disk = MemDisk::new();
@@ -290,9 +292,9 @@ impl Node {
     pub(crate) fn ask(&self, request: &str) -> String {
         let mut stream = TcpStream::connect(&self.address).expect("a connection");
         stream.write_all(request.as_bytes()).expect("a request");
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).expect("an answer");
-        String::from_utf8(answer).expect("text")
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).expect("an answer");
+        String::from_utf8(response).expect("text")
     }
 }
 

@@ -62,13 +62,13 @@ fn requests_are_answered_as_by_etcd() {
     let one = Node::start(1);
     one.transport.remove_peer(5);
     one.transport.add_peer(2, &["http://127.0.0.1:1".to_owned()]).expect("a URL");
-    for (line, headers, body, answer) in CASES {
+    for (line, headers, body, response) in CASES {
         let length = body.len();
         let request = format!(
             "{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
         );
         let got = one.ask(&request);
-        for part in *answer {
+        for part in *response {
             assert!(got.contains(part), "{line} {headers:?} {body:?}\nwithout {part:?}:\n{got}");
         }
     }

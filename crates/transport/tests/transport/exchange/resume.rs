@@ -122,9 +122,9 @@ impl<'a> Post<'a> {
         if self.breaks {
             stream.shutdown(Shutdown::Write).expect("an open connection");
         }
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer");
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("an answer");
+        response
     }
 }
 
@@ -185,8 +185,11 @@ fn a_receiver_with_a_full_disk_explains_keeps_its_data_and_takes_the_snapshot_la
     let own = two.disk.open(Path::new("/member/snap/db"), Open::Create(0o600)).expect("a file");
     own.write_all_at(b"own data", 0).expect("room");
     two.disk.set_capacity(Some(2000));
-    let answer = Post::whole(&db).send(&two);
-    assert!(answer.contains("the disk is too full") && answer.contains("Free space"), "{answer}");
+    let response = Post::whole(&db).send(&two);
+    assert!(
+        response.contains("the disk is too full") && response.contains("Free space"),
+        "{response}"
+    );
     two.wait_files(&["db"]);
     two.wait_no_message();
     assert_eq!(read(&two.disk, "/member/snap/db"), b"own data");
@@ -197,7 +200,7 @@ fn a_receiver_with_a_full_disk_explains_keeps_its_data_and_takes_the_snapshot_la
 
 #[test]
 fn a_snapshot_to_a_member_that_is_removed_meanwhile_is_reported() {
-    let (_silent, url) = listen();
+    let (_unresponsive, url) = listen();
     let one = sender(url, &database(3000));
     one.transport.remove_peer(2);
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Failure);

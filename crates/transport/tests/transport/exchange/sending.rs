@@ -103,9 +103,9 @@ impl Pipe {
         Self::open_with(node, "HTTP/1.1").0
     }
 
-    fn allow(&self, room: usize) {
+    fn allow(&self, capacity: usize) {
         let mut state = self.0.lock();
-        state.room = room;
+        state.room = capacity;
         state.writer.take().into_iter().for_each(Waker::wake);
     }
 
@@ -170,9 +170,9 @@ fn sender(change: impl FnOnce(&mut Config)) -> (Node, TcpListener) {
         config.write_timeout = config.read_timeout;
         change(config);
     });
-    let (silent, url) = listen();
+    let (unresponsive, url) = listen();
     node.transport.add_peer(2, &[url]).expect("a URL");
-    (node, silent)
+    (node, unresponsive)
 }
 
 /// Numbered messages for member 2, each with `len` bytes of context.
@@ -184,7 +184,7 @@ fn numbered(count: usize, len: usize) -> Vec<Message> {
 
 #[test]
 fn the_calling_thread_writes_all_its_messages_at_once() {
-    let (node, _silent) = sender(|_| {});
+    let (node, _unresponsive) = sender(|_| {});
     for count in [10, 100] {
         let pipe = Pipe::open(&node);
         let sent = numbered(count, 10);
@@ -196,7 +196,7 @@ fn the_calling_thread_writes_all_its_messages_at_once() {
 
 #[test]
 fn the_calling_thread_leaves_large_amounts_to_the_transport() {
-    let (node, _silent) = sender(|_| {});
+    let (node, _unresponsive) = sender(|_| {});
     for (count, len) in [(200, 1000), (2000, 1000), (1, 200_000), (1, 2_000_000)] {
         let pipe = Pipe::open(&node);
         let sent = numbered(count, len);
@@ -208,11 +208,11 @@ fn the_calling_thread_leaves_large_amounts_to_the_transport() {
 
 #[test]
 fn a_write_that_ends_at_any_byte_is_continued() {
-    let (node, _silent) = sender(|_| {});
+    let (node, _unresponsive) = sender(|_| {});
     let sent = numbered(2, 3);
-    for room in 0..120 {
+    for capacity in 0..120 {
         let pipe = Pipe::open(&node);
-        pipe.allow(room);
+        pipe.allow(capacity);
         sent.iter().for_each(|message| node.transport.send([message.clone()]));
         settle(&node);
         pipe.allow(usize::MAX);
@@ -222,7 +222,7 @@ fn a_write_that_ends_at_any_byte_is_continued() {
 
 #[test]
 fn messages_of_several_threads_keep_their_order() {
-    let (node, _silent) = sender(|_| {});
+    let (node, _unresponsive) = sender(|_| {});
     let pipe = Pipe::open(&node);
     let transport = &node.transport;
     thread::scope(|scope| {
@@ -240,7 +240,7 @@ fn messages_of_several_threads_keep_their_order() {
 
 #[test]
 fn a_stalled_reader_gets_a_full_queue_and_no_more() {
-    let (node, _silent) = sender(|_| {});
+    let (node, _unresponsive) = sender(|_| {});
     let pipe = Pipe::open(&node);
     let sent = numbered(STREAM_MESSAGES_MAX + 2, 0);
     pipe.allow(0);
@@ -257,7 +257,7 @@ fn a_stalled_reader_gets_a_full_queue_and_no_more() {
 
 #[test]
 fn a_stream_is_lost_when_it_stalls_fails_or_is_closed() {
-    let (node, _silent) = sender(|config| config.write_timeout = Duration::from_millis(50));
+    let (node, _unresponsive) = sender(|config| config.write_timeout = Duration::from_millis(50));
     let troubles: [fn(&Node, &Pipe); 3] = [
         |node, pipe| {
             pipe.allow(5);
@@ -280,7 +280,7 @@ fn a_stream_is_lost_when_it_stalls_fails_or_is_closed() {
 
 #[test]
 fn a_half_closed_stream_goes_on_until_a_write_fails() {
-    let (node, _silent) = sender(|_| {});
+    let (node, _unresponsive) = sender(|_| {});
     for is_with_request in [true, false] {
         let pipe = Pipe::default();
         pipe.0.lock().is_closed = is_with_request;
@@ -312,8 +312,8 @@ fn a_peer_with_a_closed_port_is_gone_only_when_it_leaves_its_own_streams() {
         let mut head = [0; 2048];
         let len = connection.read(&mut head).expect("a request");
         if head[..len].starts_with(b"GET /raft/stream/") {
-            let answer = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\n\r\n";
-            connection.write_all(answer).expect("an answer");
+            let response = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.5\r\n\r\n";
+            connection.write_all(response).expect("an answer");
             streams.push(connection);
         }
     }
@@ -329,7 +329,7 @@ fn a_peer_with_a_closed_port_is_gone_only_when_it_leaves_its_own_streams() {
 
 #[test]
 fn a_new_request_ends_the_old_stream_without_its_queue() {
-    let (node, _silent) = sender(|_| {});
+    let (node, _unresponsive) = sender(|_| {});
     let old = Pipe::open(&node);
     let sent = numbered(3, 0);
     old.allow(0);
@@ -345,7 +345,7 @@ fn a_new_request_ends_the_old_stream_without_its_queue() {
 
 #[test]
 fn a_proxy_that_speaks_http_1_0_gets_no_chunks() {
-    let (node, _silent) = sender(|_| {});
+    let (node, _unresponsive) = sender(|_| {});
     let (_, head) = Pipe::open_with(&node, "HTTP/1.1");
     assert!(head.starts_with("HTTP/1.1 200 OK\r\n") && head.ends_with("\r\n\r\n"), "{head}");
     for field in ["transfer-encoding: chunked", "x-server-version: 3.7.5", "cluster-id: c1", " GMT"]
@@ -365,19 +365,19 @@ fn a_proxy_that_speaks_http_1_0_gets_no_chunks() {
 
 #[test]
 fn an_idle_stream_carries_link_heartbeats() {
-    let (node, _silent) = sender(|config| config.read_timeout = Duration::from_millis(300));
+    let (node, _unresponsive) = sender(|config| config.read_timeout = Duration::from_millis(300));
     assert!(Pipe::open(&node).wait_messages(3).iter().all(is_link_heartbeat));
 }
 
 #[test]
 fn more_than_a_socket_takes_arrives_over_tls() {
-    let folder = Scratch::new("streams");
+    let dir = Scratch::new("streams");
     let authority = Authority::new("peers");
     let (cert, key) = authority.sign(&params("member", HERE));
     let [cert, key, trusted_ca] =
         [("cert", cert), ("key", key), ("ca", authority.pem)].map(|(name, text)| {
-            std::fs::write(folder.join(name), text).expect("a file");
-            folder.join(name)
+            std::fs::write(dir.join(name), text).expect("a file");
+            dir.join(name)
         });
     let files = TlsFiles { cert, key, trusted_ca, min: TlsVersion::V12, max: TlsVersion::V13 };
     let tls = Tls::load(&files).expect("valid files");

@@ -22,10 +22,10 @@ fn trickle(address: &str, path: &str, begin: &[u8]) -> thread::JoinHandle<String
     stream.write_all(begin).expect("the begin of a body");
     let mut receiver = stream.try_clone().expect("a socket");
     let answered = thread::spawn(move || {
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         // A server that stops reading resets the connection after its response.
-        let _ = receiver.read_to_end(&mut answer);
-        String::from_utf8(answer).expect("text")
+        let _ = receiver.read_to_end(&mut response);
+        String::from_utf8(response).expect("text")
     });
     thread::spawn(move || {
         while !answered.is_finished() && stream.write_all(b"x").is_ok() {
@@ -65,14 +65,14 @@ fn a_trickling_request_times_out() {
     let db = database(300_000);
     one.transport.send_snapshot(outgoing(&fast, &db));
     assert_eq!(two.wait_message(), fast);
-    let answers = slow.map(|slow| slow.join().expect("an answer"));
-    for (answer, parts) in answers.iter().zip([
+    let responses = slow.map(|slow| slow.join().expect("an answer"));
+    for (response, parts) in responses.iter().zip([
         ["HTTP/1.1 500 ", "failed to save KV snapshot (the body comes too slowly)\n"],
         ["HTTP/1.1 400 ", "failed to decode raft message (the body comes too slowly)\n"],
         ["HTTP/1.1 400 ", "error reading raft message\n"],
         ["HTTP/1.1 400 ", "error reading body\n"],
     ]) {
-        assert!(parts.iter().all(|part| answer.contains(part)), "{parts:?}: {answer}");
+        assert!(parts.iter().all(|part| response.contains(part)), "{parts:?}: {response}");
     }
     two.wait_files(&["0000000000001234.snap.db"]);
     assert_eq!((arriving.get(), failures.get()), (0, 1));

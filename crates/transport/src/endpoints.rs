@@ -21,7 +21,7 @@ use crate::event::{
 use crate::headers::{self, CLUSTER_ID_MISMATCH};
 use crate::hex;
 use crate::incoming::{BodyError, read_body};
-use crate::renewals::{self, LeaseIds, RENEWALS_PER_REQUEST_MAX};
+use crate::keep_alive_batch::{self, LeaseIds, RENEWALS_PER_REQUEST_MAX};
 use crate::response::{
     EarlyResponse, HttpResponse, TEXT, content, early, error, json, with_cluster_id, wrong_method,
 };
@@ -48,8 +48,8 @@ async fn await_reply<T>(reply: oneshot::Receiver<T>) -> Result<T, EarlyResponse>
 }
 
 /// Converts a result to a response, whether it is a success or an error.
-fn either(result: Result<HttpResponse, EarlyResponse>) -> HttpResponse {
-    result.unwrap_or_else(|page| *page)
+fn into_response(result: Result<HttpResponse, EarlyResponse>) -> HttpResponse {
+    result.unwrap_or_else(|response| *response)
 }
 
 pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResponse {
@@ -58,9 +58,9 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResponse {
     }
     let versions = match query_owner(shared, |reply| Request::Version { reply }).await {
         Ok(versions) => versions,
-        Err(page) => return *page,
+        Err(response) => return *response,
     };
-    let mut page = json(format!(
+    let mut response = json(format!(
         "{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
         shared.config.version,
         versions.cluster.as_deref().unwrap_or("not_decided"),
@@ -68,15 +68,15 @@ pub(crate) async fn version(shared: &Shared, method: &Method) -> HttpResponse {
     ));
     // DIFF(etcd): etcd has none of these headers.
     if let Some(max) = shared.owner.max_learners() {
-        page.headers_mut().insert(MAX_LEARNERS_HEADER, max.into());
+        response.headers_mut().insert(MAX_LEARNERS_HEADER, max.into());
     }
     if let Some(value) = shared.owner.standby().and_then(|text| text.try_into().ok()) {
-        page.headers_mut().insert(STANDBY_HEADER, value);
+        response.headers_mut().insert(STANDBY_HEADER, value);
     }
     if shared.owner.awaits_redundancy() {
-        page.headers_mut().insert(AWAITS_REDUNDANCY_HEADER, HeaderValue::from_static("true"));
+        response.headers_mut().insert(AWAITS_REDUNDANCY_HEADER, HeaderValue::from_static("true"));
     }
-    page
+    response
 }
 
 pub(crate) async fn members(shared: &Shared, method: &Method) -> HttpResponse {
@@ -84,12 +84,12 @@ pub(crate) async fn members(shared: &Shared, method: &Method) -> HttpResponse {
         return wrong_method(Some("GET"));
     }
     let members = query_owner(shared, |reply| Request::Members { reply }).await;
-    let mut page = either(members.map(|members| json(members + "\n")));
+    let mut response = into_response(members.map(|members| json(members + "\n")));
     // DIFF(etcd): etcd has no such header.
     if let Some(id) = shared.owner.successor().and_then(|id| hex(id).try_into().ok()) {
-        page.headers_mut().insert(SUCCESSOR_HEADER, id);
+        response.headers_mut().insert(SUCCESSOR_HEADER, id);
     }
-    with_cluster_id(shared, page)
+    with_cluster_id(shared, response)
 }
 
 pub(crate) async fn promote(
@@ -102,7 +102,7 @@ pub(crate) async fn promote(
     if method != Method::POST {
         return wrong_method(Some("POST"));
     }
-    with_cluster_id(shared, either(promote_id(shared, id_text, token, caller).await))
+    with_cluster_id(shared, into_response(promote_id(shared, id_text, token, caller).await))
 }
 
 async fn promote_id(
@@ -112,20 +112,20 @@ async fn promote_id(
     caller: &Caller,
 ) -> Result<HttpResponse, EarlyResponse> {
     let is_number = !id_text.is_empty() && id_text.bytes().all(|b| b.is_ascii_digit());
-    let id = is_number.then(|| id_text.parse::<u64>().ok()).flatten();
+    let id = if is_number { id_text.parse::<u64>().ok() } else { None };
     let Some(id) = id else {
         let text = format!("member {id_text} not found in cluster");
         return Err(early(StatusCode::NOT_FOUND, &text));
     };
     let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
-    let (reply, answer) = oneshot::channel();
+    let (reply, receiver) = oneshot::channel();
     shared.owner.request_from(Request::Promote { id, token, reply }, caller.clone());
-    match await_reply(answer).await? {
+    match await_reply(receiver).await? {
         Ok(members) => Ok(json(members + "\n")),
-        Err(refusal) => {
-            warn!("member-id" = hex(id), error = refusal.text, "failed to promote a member");
-            let status = StatusCode::from_u16(refusal.status);
-            Err(early(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), &refusal.text))
+        Err(rejection) => {
+            warn!("member-id" = hex(id), error = rejection.text, "failed to promote a member");
+            let status = StatusCode::from_u16(rejection.status);
+            Err(early(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), &rejection.text))
         }
     }
 }
@@ -155,11 +155,11 @@ impl HashKv {
     /// # Errors
     /// If `bytes` are not such a response.
     pub fn from_json(bytes: &[u8]) -> Result<Self, impl std::error::Error + use<>> {
-        serde_json::from_slice(bytes).map(|answer: HashKvResponse| Self {
-            revision: answer.header.revision,
-            hash: answer.hash,
-            compact_revision: answer.compact_revision,
-            hash_revision: answer.hash_revision,
+        serde_json::from_slice(bytes).map(|response: HashKvResponse| Self {
+            revision: response.header.revision,
+            hash: response.hash,
+            compact_revision: response.compact_revision,
+            hash_revision: response.hash_revision,
         })
     }
 
@@ -196,11 +196,11 @@ pub(crate) async fn hash_kv(
     if method != Method::GET {
         return wrong_method(Some("GET"));
     }
-    either(hash_kv_at(shared, headers, body).await)
+    into_response(hash_kv_at(shared, headers, body).await)
 }
 
 /// Checks the cluster ID in the headers, if there is one.
-fn check_cluster_if_given(shared: &Shared, headers: &HeaderMap) -> Result<(), EarlyResponse> {
+fn check_optional_cluster_id(shared: &Shared, headers: &HeaderMap) -> Result<(), EarlyResponse> {
     let id = headers::text(headers, &headers::CLUSTER_ID);
     if id.is_empty() || id == hex(shared.config.cluster_id) {
         return Ok(());
@@ -213,7 +213,7 @@ async fn hash_kv_at(
     headers: &HeaderMap,
     body: &mut Incoming,
 ) -> Result<HttpResponse, EarlyResponse> {
-    check_cluster_if_given(shared, headers)?;
+    check_optional_cluster_id(shared, headers)?;
     let bytes = read_body(body, REQUEST_BYTES_MAX, shared.config.read_timeouts())
         .await
         .map_err(|_| early(StatusCode::BAD_REQUEST, "error reading body"))?;
@@ -223,7 +223,7 @@ async fn hash_kv_at(
     })?;
     let revision = request.revision;
     match query_owner(shared, |reply| Request::HashKv { revision, reply }).await? {
-        Ok(answer) => Ok(with_cluster_id(shared, json(answer.to_json()))),
+        Ok(hash) => Ok(with_cluster_id(shared, json(hash.to_json()))),
         Err(text) => {
             warn!("requested-revision" = revision, error = text, "failed to get hashKV");
             Err(early(StatusCode::BAD_REQUEST, &text))
@@ -236,12 +236,12 @@ pub(crate) async fn history(shared: &Shared, method: &Method) -> HttpResponse {
     match shared.owner.history() {
         None => error(StatusCode::NOT_FOUND, "404 page not found"),
         Some(_) if method != Method::GET => wrong_method(Some("GET")),
-        Some(reply) => either(await_reply(reply).await.map(|page| json(page + "\n"))),
+        Some(reply) => into_response(await_reply(reply).await.map(|body| json(body + "\n"))),
     }
 }
 
 // DIFF(etcd): etcd has no such endpoint.
-pub(crate) fn defrag_turn(shared: &Shared, method: &Method) -> HttpResponse {
+pub(crate) fn defrag_slot(shared: &Shared, method: &Method) -> HttpResponse {
     match shared.owner.defrag_turn() {
         None => error(StatusCode::NOT_FOUND, "404 page not found"),
         Some(_) if method != Method::GET => wrong_method(Some("GET")),
@@ -253,14 +253,14 @@ pub(crate) async fn downgrade_enabled(shared: &Shared, method: &Method) -> HttpR
     if method != Method::GET {
         return wrong_method(Some("GET"));
     }
-    let page = match query_owner(shared, |reply| Request::DowngradeEnabled { reply }).await {
+    let response = match query_owner(shared, |reply| Request::DowngradeEnabled { reply }).await {
         Ok(Ok(enabled)) => content(HeaderValue::from_static("text/plain"), enabled.to_string()),
         Ok(Err(text)) => {
             error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed linearized read: {text}"))
         }
-        Err(page) => *page,
+        Err(response) => *response,
     };
-    with_cluster_id(shared, page)
+    with_cluster_id(shared, response)
 }
 
 /// Reads and decodes the body of a request about a lease.
@@ -280,13 +280,13 @@ async fn lease_request<M: prost::Message + Default>(
     M::decode(bytes).map_err(|_| early(StatusCode::BAD_REQUEST, "error unmarshalling request"))
 }
 
-fn lease_refused(refusal: LeaseRefusal, not_primary: StatusCode) -> HttpResponse {
-    let status = match refusal {
+fn lease_error_response(rejection: LeaseRefusal, not_primary: StatusCode) -> HttpResponse {
+    let status = match rejection {
         LeaseRefusal::NotFound => StatusCode::NOT_FOUND,
         LeaseRefusal::NotPrimary => not_primary,
         LeaseRefusal::Timeout => StatusCode::REQUEST_TIMEOUT,
     };
-    error(status, &refusal.to_string())
+    error(status, &rejection.to_string())
 }
 
 pub(crate) async fn lease_renew(
@@ -296,16 +296,16 @@ pub(crate) async fn lease_renew(
 ) -> HttpResponse {
     let request: LeaseKeepAliveRequest = match lease_request(shared, method, body).await {
         Ok(request) => request,
-        Err(page) => return *page,
+        Err(response) => return *response,
     };
     let id = request.id;
     match query_owner(shared, |reply| Request::LeaseRenew { id, reply }).await {
         Ok(Ok(ttl)) => {
-            let answer = LeaseKeepAliveResponse { header: None, id, ttl };
-            content(PROTOBUF, Bytes::from(answer.encode_to_vec()))
+            let keep_alive = LeaseKeepAliveResponse { header: None, id, ttl };
+            content(PROTOBUF, Bytes::from(keep_alive.encode_to_vec()))
         }
-        Ok(Err(refusal)) => lease_refused(refusal, StatusCode::BAD_REQUEST),
-        Err(page) => *page,
+        Ok(Err(rejection)) => lease_error_response(rejection, StatusCode::BAD_REQUEST),
+        Err(response) => *response,
     }
 }
 
@@ -318,8 +318,8 @@ pub(crate) async fn lease_renew_many(
         Ok(LeaseIds { ids }) if ids.len() > RENEWALS_PER_REQUEST_MAX => {
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
-        Ok(LeaseIds { ids }) => renewals::serve(&*shared.owner, ids).await,
-        Err(page) => *page,
+        Ok(LeaseIds { ids }) => keep_alive_batch::serve(&*shared.owner, ids).await,
+        Err(response) => *response,
     }
 }
 
@@ -330,30 +330,30 @@ pub(crate) async fn lease_time_to_live(
 ) -> HttpResponse {
     let request: LeaseInternalRequest = match lease_request(shared, method, body).await {
         Ok(request) => request,
-        Err(page) => return *page,
+        Err(response) => return *response,
     };
     let request = request.lease_time_to_live_request.unwrap_or_default();
     let id = request.id;
     let keys = request.keys;
     match query_owner(shared, |reply| Request::LeaseTimeToLive { id, keys, reply }).await {
-        Ok(Ok(found)) => content(PROTOBUF, time_to_live_response(id, found)),
-        Ok(Err(refusal)) => lease_refused(refusal, StatusCode::INTERNAL_SERVER_ERROR),
-        Err(page) => *page,
+        Ok(Ok(lease)) => content(PROTOBUF, time_to_live_response(id, lease)),
+        Ok(Err(rejection)) => lease_error_response(rejection, StatusCode::INTERNAL_SERVER_ERROR),
+        Err(response) => *response,
     }
 }
 
 /// etcd's response about the TTL of a lease that exists.
-pub(crate) fn time_to_live_response(id: i64, found: LeaseTtl) -> Bytes {
-    let answer = LeaseInternalResponse {
+pub(crate) fn time_to_live_response(id: i64, lease: LeaseTtl) -> Bytes {
+    let response = LeaseInternalResponse {
         lease_time_to_live_response: Some(LeaseTimeToLiveResponse {
             header: Some(ResponseHeader::default()),
             id,
-            ttl: found.ttl,
-            granted_ttl: found.granted_ttl,
-            keys: found.keys.into_iter().map(Into::into).collect(),
+            ttl: lease.ttl,
+            granted_ttl: lease.granted_ttl,
+            keys: lease.keys.into_iter().map(Into::into).collect(),
         }),
     };
-    answer.encode_to_vec().into()
+    response.encode_to_vec().into()
 }
 
 pub(crate) async fn lease_time_to_live_many(
@@ -366,7 +366,7 @@ pub(crate) async fn lease_time_to_live_many(
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
         Ok(TtlRequests { all }) => times_to_live::serve(&shared.owner, all),
-        Err(page) => *page,
+        Err(response) => *response,
     }
 }
 

@@ -13,12 +13,12 @@ const SLOTTED_MILLIS_MIN: u128 = 16 * SLOT_MILLIS;
 
 /// Evenly spaced points in time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Grid {
+pub(crate) struct AlignedSchedule {
     origin: Instant,
     period_millis: u128,
 }
 
-impl Grid {
+impl AlignedSchedule {
     /// `origin` should be the time just before the runtime was built, because tokio counts its
     /// slots from there.
     pub(crate) fn new(origin: Instant, period: Duration) -> Self {
@@ -45,11 +45,11 @@ mod tests {
     fn timers_that_start_at_different_times_end_at_the_same_points() {
         let origin = Instant::now();
         let points = |period| {
-            let grid = Grid::new(origin, Duration::from_millis(period));
+            let schedule = AlignedSchedule::new(origin, Duration::from_millis(period));
             let times = (0..3 * period).map(|at| origin + Duration::from_millis(at));
             let points = times.map(|time| {
-                assert!(grid.after(time) > time);
-                (grid.after(time) - origin).as_millis()
+                assert!(schedule.after(time) > time);
+                (schedule.after(time) - origin).as_millis()
             });
             Vec::from_iter(points.collect::<BTreeSet<_>>())
         };

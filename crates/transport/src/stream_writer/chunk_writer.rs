@@ -10,14 +10,14 @@ use raft::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use super::{PART_BYTES, StreamType};
+use super::{CHUNK_BYTES, StreamType};
 use crate::codec::{AppendEncoder, MessageEncoder, link_heartbeat};
-use crate::io::Timed;
+use crate::io::WriteTimeoutIo;
 
 /// The space reserved for the chunk-size line: 16 hexadecimal digits and CRLF.
 const SIZE_LINE_BYTES: usize = 18;
 /// A buffer that has grown beyond this size is freed when it is written.
-const KEPT_BYTES_MAX: usize = 4 * PART_BYTES;
+const RETAINED_BYTES_MAX: usize = 4 * CHUNK_BYTES;
 
 #[derive(Debug)]
 enum Encoder {
@@ -40,8 +40,8 @@ enum Phase {
 
 /// Encodes batches of messages, and writes each batch as one chunk of the response.
 #[derive(Debug)]
-pub(super) struct Wire {
-    connection: Timed,
+pub(super) struct ChunkWriter {
+    connection: WriteTimeoutIo,
     is_chunked: bool,
     encoder: Encoder,
     /// The introduction that was sent last.
@@ -55,10 +55,10 @@ pub(super) struct Wire {
     sent_bytes: IntCounter,
 }
 
-impl Wire {
+impl ChunkWriter {
     /// Begins with the response headers.
     pub(super) fn new(
-        connection: Timed,
+        connection: WriteTimeoutIo,
         stream: StreamType,
         head: Vec<u8>,
         is_chunked: bool,
@@ -101,7 +101,7 @@ impl Wire {
         self.buffer.len().saturating_sub(SIZE_LINE_BYTES)
     }
 
-    /// Adds a message to the chunk. The wire must be idle.
+    /// Adds a message to the chunk. The writer must be idle.
     pub(super) fn push(&mut self, message: &Message) {
         if self.buffer.is_empty() {
             self.buffer.resize(SIZE_LINE_BYTES, 0);
@@ -114,7 +114,7 @@ impl Wire {
 
     /// Adds the owner's introduction if it has changed. It travels in a link heartbeat, which etcd
     /// drops unread.
-    pub(super) fn introduce(&mut self, context: Bytes) {
+    pub(super) fn push_introduction(&mut self, context: Bytes) {
         if context != self.introduction {
             self.introduction = context.clone();
             self.push(&Message { context, ..link_heartbeat() });
@@ -122,7 +122,7 @@ impl Wire {
     }
 
     /// Ends the chunk, unless it is empty.
-    pub(super) fn seal(&mut self) {
+    pub(super) fn finish_chunk(&mut self) {
         let len = self.chunk_len();
         if len == 0 {
             return;
@@ -142,7 +142,7 @@ impl Wire {
         self.buffer.extend_from_slice(b"\r\n");
     }
 
-    /// Ends the body. The wire must be idle.
+    /// Ends the body. The writer must be idle.
     pub(super) fn close(&mut self) {
         if self.is_chunked {
             self.buffer.extend_from_slice(b"0\r\n\r\n");
@@ -150,7 +150,7 @@ impl Wire {
         self.phase = Phase::Closing;
     }
 
-    /// Writes as much as the connection takes now. [`Wire::poll_end`] reports a failure.
+    /// Writes as much as the connection takes now. [`ChunkWriter::poll_end`] reports a failure.
     pub(super) fn write(&mut self, cx: &mut Context<'_>) {
         if !matches!(self.phase, Phase::Writing) {
             return;
@@ -175,14 +175,15 @@ impl Wire {
         }
         self.unsent = 0;
         self.buffer.clear();
-        if self.buffer.capacity() > KEPT_BYTES_MAX {
+        if self.buffer.capacity() > RETAINED_BYTES_MAX {
             self.buffer = Vec::new();
         }
         // TLS buffers what the socket has not accepted.
         Pin::new(&mut self.connection).poll_flush(cx)
     }
 
-    /// Ready when the connection has ended: by [`Wire::close`], or by a failed write or read.
+    /// Ready when the connection has ended: by [`ChunkWriter::close`], or by a failed write or
+    /// read.
     pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &self.phase {
             Phase::Failed(err) => Poll::Ready(Err(io::Error::new(err.kind(), err.to_string()))),
@@ -212,19 +213,20 @@ mod tests {
 
     #[test]
     fn the_buffer_is_reused_unless_a_large_message_has_grown_it() {
-        let connection = Timed::new(Box::new(tokio::io::empty()), Duration::MAX);
+        let connection = WriteTimeoutIo::new(Box::new(tokio::io::empty()), Duration::MAX);
         let sent_bytes = IntCounter::new("sent", "bytes").expect("a counter");
-        let mut wire = Wire::new(connection, StreamType::Message, Vec::new(), true, sent_bytes);
+        let mut chunk_writer =
+            ChunkWriter::new(connection, StreamType::Message, Vec::new(), true, sent_bytes);
         let mut capacity_after = |len| {
-            wire.push(&Message { context: vec![0; len].into(), ..Message::default() });
-            wire.seal();
-            wire.write(&mut Context::from_waker(Waker::noop()));
-            assert!(wire.is_idle());
-            wire.buffer.capacity()
+            chunk_writer.push(&Message { context: vec![0; len].into(), ..Message::default() });
+            chunk_writer.finish_chunk();
+            chunk_writer.write(&mut Context::from_waker(Waker::noop()));
+            assert!(chunk_writer.is_idle());
+            chunk_writer.buffer.capacity()
         };
-        let kept = capacity_after(PART_BYTES);
-        assert!(kept > PART_BYTES);
+        let kept = capacity_after(CHUNK_BYTES);
+        assert!(kept > CHUNK_BYTES);
         assert_eq!(capacity_after(10), kept);
-        assert_eq!(capacity_after(10 * PART_BYTES), 0);
+        assert_eq!(capacity_after(10 * CHUNK_BYTES), 0);
     }
 }

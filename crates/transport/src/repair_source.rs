@@ -15,12 +15,12 @@ use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use crate::body::OutBody;
-use crate::client::{ClientConnection, within};
+use crate::client::{ClientConnection, with_timeout};
 use crate::codec::MESSAGE_BYTES_MAX;
 use crate::headers::{self, CLUSTER_ID, CLUSTER_ID_MISMATCH};
 use crate::incoming::{InBody, ReadTimeouts, read_body};
 use crate::response::{EarlyResponse, HttpResponse, content, early, error, wrong_method};
-use crate::snapshot::{CHUNKS_MAX, PART_BYTES};
+use crate::snapshot::{CHUNK_BYTES, CHUNKS_MAX};
 use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};
 
 const BINARY: &str = "application/octet-stream";
@@ -38,7 +38,7 @@ pub trait Donor: Send + Sync + 'static {
     fn cluster_id(&self) -> u64;
 
     /// Serves a [`Call::rows`] request.
-    fn rows(&self, question: &[u8]) -> Bytes;
+    fn rows(&self, request: &[u8]) -> Bytes;
 
     /// Its database, and the revision at which other members can verify it. `None` if it offers no
     /// database.
@@ -50,18 +50,18 @@ pub trait Donor: Send + Sync + 'static {
 impl Call {
     /// A request for the key-value pairs of a corrupted database page.
     #[must_use]
-    pub fn rows(url: PeerUrl, cluster_id: u64, question: Bytes, timeout: Duration) -> Self {
+    pub fn rows(url: PeerUrl, cluster_id: u64, request: Bytes, timeout: Duration) -> Self {
         Self {
-            content: Some((BINARY, question)),
+            content: Some((BINARY, request)),
             answer_bytes_max: MESSAGE_BYTES_MAX as usize,
             ..Self::to_donor(url, PeerPage::Rows, cluster_id, timeout)
         }
     }
 
-    fn to_donor(url: PeerUrl, page: PeerPage, cluster_id: u64, timeout: Duration) -> Self {
+    fn to_donor(url: PeerUrl, endpoint: PeerPage, cluster_id: u64, timeout: Duration) -> Self {
         let id = HeaderValue::try_from(hex(cluster_id)).expect("an id is ASCII");
         let headers = vec![(CLUSTER_ID, id)];
-        Self { method: Method::POST, headers, ..Self::get(url, page.path(), timeout) }
+        Self { method: Method::POST, headers, ..Self::get(url, endpoint.path(), timeout) }
     }
 }
 
@@ -90,11 +90,14 @@ impl Download {
     ) -> io::Result<Self> {
         let mut connection = ClientConnection::open(&url, tls, timeout, timeout).await?;
         let request = Call::to_donor(url, PeerPage::Database, cluster_id, timeout).request()?;
-        let (head, body) = within(timeout, connection.send(request)).await?.into_parts();
+        let (head, body) = with_timeout(timeout, connection.send(request)).await?.into_parts();
         let revision = headers::text(&head.headers, &REVISION).parse().ok();
-        match revision.zip(headers::text(&head.headers, &BYTES).parse().ok()) {
-            Some((revision, bytes)) => Ok(Self { revision, bytes, body, _connection: connection }),
-            None => Err(io::Error::other(format!("status {}", head.status))),
+        let bytes = headers::text(&head.headers, &BYTES).parse().ok();
+        match (revision, bytes) {
+            (Some(revision), Some(bytes)) => {
+                Ok(Self { revision, bytes, body, _connection: connection })
+            }
+            _ => Err(io::Error::other(format!("status {}", head.status))),
         }
     }
 
@@ -108,11 +111,11 @@ impl Download {
     ) -> io::Result<()> {
         let mut body = InBody::new(&mut self.body, timeouts(STALL_MAX));
         let mut offset = 0;
-        while let Some(part) = body.next().await?
-            && part.len() as u64 <= self.bytes - offset
+        while let Some(chunk) = body.next().await?
+            && chunk.len() as u64 <= self.bytes - offset
         {
-            write(&part, offset)?;
-            offset += part.len() as u64;
+            write(&chunk, offset)?;
+            offset += chunk.len() as u64;
         }
         match offset == self.bytes {
             true => Ok(()),
@@ -121,14 +124,14 @@ impl Download {
     }
 }
 
-fn timeouts(silence: Duration) -> ReadTimeouts {
-    ReadTimeouts { silence, min_throughput: MinThroughput::default() }
+fn timeouts(idle: Duration) -> ReadTimeouts {
+    ReadTimeouts { idle_timeout: idle, min_throughput: MinThroughput::default() }
 }
 
 /// Handles a request for [`PeerPage::Rows`] or [`PeerPage::Database`].
 pub(crate) async fn serve(
     donor: Option<Arc<dyn Donor>>,
-    page: PeerPage,
+    endpoint: PeerPage,
     method: &Method,
     headers: &HeaderMap,
     body: &mut Incoming,
@@ -140,11 +143,11 @@ pub(crate) async fn serve(
     if headers::text(headers, &CLUSTER_ID) != hex(donor.cluster_id()) {
         return error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH);
     }
-    let answer = match page {
+    let result = match endpoint {
         PeerPage::Rows => rows(donor, body).await,
         _ => database(donor).await,
     };
-    answer.unwrap_or_else(|page| *page)
+    result.unwrap_or_else(|early| *early)
 }
 
 fn unavailable() -> EarlyResponse {
@@ -152,30 +155,30 @@ fn unavailable() -> EarlyResponse {
 }
 
 async fn rows(donor: Arc<dyn Donor>, body: &mut Incoming) -> Result<HttpResponse, EarlyResponse> {
-    let question = read_body(body, REQUEST_BYTES_MAX, timeouts(DEFAULT_IO_TIMEOUT)).await;
-    let question = question.map_err(|_| early(StatusCode::BAD_REQUEST, "error reading body"))?;
-    let rows = spawn_blocking(move || donor.rows(&question)).await.map_err(|_| unavailable())?;
+    let request = read_body(body, REQUEST_BYTES_MAX, timeouts(DEFAULT_IO_TIMEOUT)).await;
+    let request = request.map_err(|_| early(StatusCode::BAD_REQUEST, "error reading body"))?;
+    let rows = spawn_blocking(move || donor.rows(&request)).await.map_err(|_| unavailable())?;
     Ok(content(HeaderValue::from_static(BINARY), rows))
 }
 
 async fn database(donor: Arc<dyn Donor>) -> Result<HttpResponse, EarlyResponse> {
-    let given = spawn_blocking(move || donor.database()).await.ok().flatten();
-    let (mut database, revision) = given.ok_or_else(unavailable)?;
-    let (sender, parts) = mpsc::channel(CHUNKS_MAX);
-    let mut page = Response::new(OutBody::Parts(parts));
-    page.headers_mut().extend([(REVISION, revision.into()), (BYTES, database.size().into())]);
+    let offered = spawn_blocking(move || donor.database()).await.ok().flatten();
+    let (mut database, revision) = offered.ok_or_else(unavailable)?;
+    let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+    let mut response = Response::new(OutBody::Chunks(chunks));
+    response.headers_mut().extend([(REVISION, revision.into()), (BYTES, database.size().into())]);
     spawn_blocking(move || {
         let mut offset = 0;
         loop {
-            let mut part = vec![0; PART_BYTES];
-            let read = database.read_at(&mut part, offset);
+            let mut chunk = vec![0; CHUNK_BYTES];
+            let read = database.read_at(&mut chunk, offset);
             let len = *read.as_ref().unwrap_or(&0);
-            part.truncate(len);
+            chunk.truncate(len);
             offset += len as u64;
-            if sender.blocking_send(read.map(|_| part.into())).is_err() || len == 0 {
+            if sender.blocking_send(read.map(|_| chunk.into())).is_err() || len == 0 {
                 return;
             }
         }
     });
-    Ok(page)
+    Ok(response)
 }

@@ -14,8 +14,8 @@ use hyper_util::rt::TokioIo;
 
 use crate::accept::open_socket;
 use crate::headers::{self, CLUSTER_ID, MIN_CLUSTER_VERSION, RAFT_TO, SERVER_FROM, SERVER_VERSION};
-use crate::io::Timed;
-use crate::{Call, DEFAULT_IO_TIMEOUT, Donor, PeerUrl, Socket, Tls, donation, hex, response};
+use crate::io::WriteTimeoutIo;
+use crate::{Call, DEFAULT_IO_TIMEOUT, Donor, PeerUrl, Socket, Tls, hex, repair_source, response};
 
 impl Call {
     /// A request that delivers one Raft message. The receiver responds with status 204 if it
@@ -69,7 +69,7 @@ pub async fn decline_or_donate(
     donor: Option<Arc<dyn Donor>>,
 ) -> Declined {
     let declined = OnceLock::new();
-    let page = |request: http::Request<Incoming>| {
+    let handler = |request: http::Request<Incoming>| {
         let id = |name| headers::parse_id(headers::text(request.headers(), &name));
         declined.get_or_init(|| Declined {
             peer_urls: headers::peer_urls(request.headers()),
@@ -81,18 +81,24 @@ pub async fn decline_or_donate(
             Ok::<_, Infallible>(match donor {
                 None => response::error(StatusCode::SERVICE_UNAVAILABLE, text),
                 donor => {
-                    donation::serve(donor, PeerPage::Rows, &head.method, &head.headers, &mut body)
-                        .await
+                    repair_source::serve(
+                        donor,
+                        PeerPage::Rows,
+                        &head.method,
+                        &head.headers,
+                        &mut body,
+                    )
+                    .await
                 }
             })
         }
     };
-    let answer = async {
+    let serve = async {
         let (connection, _) = open_socket(tls, socket, tls.is_some()).await?;
-        let io = TokioIo::new(Timed::new(connection, DEFAULT_IO_TIMEOUT));
-        http1::Builder::new().keep_alive(false).serve_connection(io, service_fn(page)).await.ok()
+        let io = TokioIo::new(WriteTimeoutIo::new(connection, DEFAULT_IO_TIMEOUT));
+        http1::Builder::new().keep_alive(false).serve_connection(io, service_fn(handler)).await.ok()
     };
     // If this fails, the other side retries.
-    let _ = tokio::time::timeout(DEFAULT_IO_TIMEOUT, answer).await;
+    let _ = tokio::time::timeout(DEFAULT_IO_TIMEOUT, serve).await;
     declined.into_inner().unwrap_or_default()
 }

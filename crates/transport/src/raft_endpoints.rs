@@ -26,18 +26,19 @@ use crate::response::{
 use crate::shared::{MessageOutcome, Shared};
 use crate::snapshot::receive;
 use crate::snapshot::resume::{self, Transfer, TransferState};
-use crate::stream_writer::{Requested, StreamType};
+use crate::stream_writer::{StreamRequest, StreamType};
 
 /// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a
 /// sender that is not known yet. Returns the introduction.
 fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, EarlyResponse> {
     headers::check(&shared.config, &shared.mismatches, headers)
-        .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;
+        .map_err(|reason| early(StatusCode::PRECONDITION_FAILED, &reason.to_string()))?;
     let Some(id) = headers::parse_id(headers::text(headers, &headers::SERVER_FROM)) else {
         return Ok(Vec::new());
     };
     let introduction = BASE64.decode(headers::text(headers, &headers::INTRODUCTION).as_bytes());
-    let Some(introduction) = introduction.ok().filter(|it| shared.admits(id, it)) else {
+    let Some(introduction) = introduction.ok().filter(|metadata| shared.admits(id, metadata))
+    else {
         return Err(early(StatusCode::CONFLICT, "the two members have different histories"));
     };
     if let Some(urls) = headers::peer_urls(headers) {
@@ -52,39 +53,43 @@ pub(crate) async fn message(
     headers: &HeaderMap,
     body: &mut Incoming,
 ) -> HttpResponse {
-    if let Err(page) = check(shared, headers) {
-        return *page;
+    if let Err(response) = check(shared, headers) {
+        return *response;
     }
     let from = headers::parse_id(headers::text(headers, &headers::SERVER_FROM));
     let from = shared.label(from.unwrap_or(0));
-    let refuse = |err: &dyn Display, step: &str, answer: &str| {
+    let reject = |err: &dyn Display, step: &str, text: &str| {
         warn!("local-member-id" = hex(shared.config.id), error = %err, "failed to {step} Raft message");
         shared.metrics.peer_received_failures_total.with_label_values(&[&from]).inc();
-        error(StatusCode::BAD_REQUEST, answer)
+        error(StatusCode::BAD_REQUEST, text)
     };
     let limit = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
     let bytes = match read_body(body, limit, shared.config.read_timeouts()).await {
         Ok(bytes) => bytes,
-        Err(err) => return refuse(&err, "read", "error reading raft message"),
+        Err(err) => return reject(&err, "read", "error reading raft message"),
     };
     let len = bytes.len() as u64;
     let message = match Message::decode(bytes) {
         Ok(message) => message,
-        Err(err) => return refuse(&err, "unmarshal", "error unmarshalling raft message"),
+        Err(err) => return reject(&err, "unmarshal", "error unmarshalling raft message"),
     };
     let label = shared.label(message.from);
     shared.metrics.peer_received_bytes_total.with_label_values(&[&label]).inc_by(len);
     match shared.deliver(message) {
         MessageOutcome::Delivered => no_content(),
-        MessageOutcome::Refused(why) => not_processed(shared, &why.to_string()),
+        MessageOutcome::Rejected(reason) => not_processed(shared, &reason.to_string()),
         MessageOutcome::Full => not_processed(shared, "receiving buffer is full"),
     }
 }
 
 /// etcd intends to return 403 if the sender was removed or the message is for another member, but
 /// it returns 500 then too.
-fn not_processed(shared: &Shared, why: &str) -> HttpResponse {
-    warn!("local-member-id" = hex(shared.config.id), error = why, "failed to process Raft message");
+fn not_processed(shared: &Shared, reason: &str) -> HttpResponse {
+    warn!(
+        "local-member-id" = hex(shared.config.id),
+        error = reason,
+        "failed to process Raft message"
+    );
     error(StatusCode::INTERNAL_SERVER_ERROR, "error processing raft message")
 }
 
@@ -101,9 +106,9 @@ pub(crate) async fn snapshot(
 ) -> HttpResponse {
     match check(shared, headers) {
         Ok(introduction) => shared.owner.expect_snapshot(&introduction),
-        Err(page) => {
+        Err(response) => {
             count_unknown_snapshot(shared);
-            return *page;
+            return *response;
         }
     }
     match receive::receive(shared, headers, body).await {
@@ -114,8 +119,8 @@ pub(crate) async fn snapshot(
 
 /// `GET /raft/snapshot/resume`: where a transfer whose connection broke can continue.
 pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> HttpResponse {
-    if let Err(page) = check(shared, headers) {
-        return *page;
+    if let Err(response) = check(shared, headers) {
+        return *response;
     }
     let transfer = Transfer::from_headers(headers);
     match transfer
@@ -124,9 +129,9 @@ pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> Http
         TransferState::Unknown => error(StatusCode::NOT_FOUND, "unknown transfer"),
         TransferState::Busy => error(StatusCode::CONFLICT, "the previous connection is still open"),
         TransferState::At(offset) => {
-            let mut page = no_content();
-            page.headers_mut().insert(resume::OFFSET, offset.into());
-            page
+            let mut response = no_content();
+            response.headers_mut().insert(resume::OFFSET, offset.into());
+            response
         }
     }
 }
@@ -136,34 +141,38 @@ pub(crate) fn stream(
     shared: &Arc<Shared>,
     request: &Parts,
     rest: &str,
-) -> Result<Requested, EarlyResponse> {
+) -> Result<StreamRequest, EarlyResponse> {
     if request.method != Method::GET {
         return Err(Box::new(wrong_method(Some("GET"))));
     }
-    let identified = |mut page: HttpResponse| {
+    let with_identity = |mut response: HttpResponse| {
         if let Ok(version) = HeaderValue::from_str(&shared.config.version) {
-            page.headers_mut().insert(headers::SERVER_VERSION, version);
+            response.headers_mut().insert(headers::SERVER_VERSION, version);
         }
-        with_cluster_id(shared, page)
+        with_cluster_id(shared, response)
     };
-    let (peer, stream) =
-        find_stream(shared, &request.headers, rest).map_err(|page| Box::new(identified(*page)))?;
-    let mut page = identified(Response::new(OutBody::empty()));
-    let fields = page.headers_mut();
+    let (peer, stream) = find_stream(shared, &request.headers, rest)
+        .map_err(|response| Box::new(with_identity(*response)))?;
+    let mut response = with_identity(Response::new(OutBody::empty()));
+    let response_headers = response.headers_mut();
     let is_chunked = request.version != Version::HTTP_10;
     if is_chunked {
-        fields.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        response_headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
-    if headers::items(&request.headers, CONNECTION).any(|it| it.eq_ignore_ascii_case(b"close")) {
-        fields.insert(CONNECTION, HeaderValue::from_static("close"));
+    if headers::items(&request.headers, CONNECTION)
+        .any(|option| option.eq_ignore_ascii_case(b"close"))
+    {
+        response_headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
     let date = DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::now());
     if let Some(date) = date.ok().and_then(|date| date.parse().ok()) {
-        fields.insert(DATE, date);
+        response_headers.insert(DATE, date);
     }
-    let head =
-        headers::head(if is_chunked { "HTTP/1.1 200 OK" } else { "HTTP/1.0 200 OK" }, fields);
-    Ok(Requested { peer, stream, head, is_chunked })
+    let head = headers::head(
+        if is_chunked { "HTTP/1.1 200 OK" } else { "HTTP/1.0 200 OK" },
+        response_headers,
+    );
+    Ok(StreamRequest { peer, stream, head, is_chunked })
 }
 
 fn find_stream(
@@ -173,7 +182,7 @@ fn find_stream(
 ) -> Result<(Arc<Peer>, StreamType), EarlyResponse> {
     let local = hex(shared.config.id);
     headers::check(&shared.config, &shared.mismatches, headers)
-        .map_err(|why| early(StatusCode::PRECONDITION_FAILED, &why.to_string()))?;
+        .map_err(|reason| early(StatusCode::PRECONDITION_FAILED, &reason.to_string()))?;
     let (stream, from) = match rest.split_once('/') {
         Some(("msgapp", from)) if !from.contains('/') => (StreamType::Append, from),
         Some(("message", from)) if !from.contains('/') => (StreamType::Message, from),

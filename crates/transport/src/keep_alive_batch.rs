@@ -1,10 +1,10 @@
 //! Batches lease keep-alives into one request to `/leases`. DIFF(etcd): etcd sends a request for
 //! each lease.
 //!
-//! The body is etcd's `LeaseKeepAliveRequest` once for each lease, and the header [`MANY`] says so.
-//! In protobuf the last value of a field wins, so a member that does not know the header renews the
-//! last lease, and responds as usual. A member that knows it echoes it, and sends a record for each
-//! lease as soon as it has the result, so a slow keep-alive delays no other.
+//! The body is etcd's `LeaseKeepAliveRequest` once for each lease, and the header [`BATCH_HEADER`]
+//! says so. In protobuf the last value of a field wins, so a member that does not know the header
+//! renews the last lease, and responds as usual. A member that knows it echoes it, and sends a
+//! record for each lease as soon as it has the result, so a slow keep-alive delays no other.
 
 use std::io;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::body::OutBody;
-use crate::client::{Answer, Call, within};
+use crate::client::{Answer, Call, with_timeout};
 use crate::connections::Connections;
 use crate::event::{LeaseRefusal, Owner, Request};
 use crate::incoming::next_chunk;
@@ -32,8 +32,8 @@ use crate::url::PeerUrl;
 pub const RENEWALS_PER_REQUEST_MAX: usize = 1024;
 
 /// The header that marks a batched request and its response.
-pub(crate) const MANY: HeaderName = HeaderName::from_static("x-quorate-renewals");
-pub(crate) const MANY_VALUE: HeaderValue = HeaderValue::from_static("1");
+pub(crate) const BATCH_HEADER: HeaderName = HeaderName::from_static("x-quorate-renewals");
+pub(crate) const BATCH_HEADER_VALUE: HeaderValue = HeaderValue::from_static("1");
 
 /// A record has the position of the lease in the request in two bytes, and the new TTL in eight,
 /// both big-endian.
@@ -41,7 +41,7 @@ const RECORD_BYTES: usize = 10;
 /// In place of a TTL: the lease does not exist.
 const NOT_FOUND: i64 = -1;
 /// In place of a TTL: the member can't renew the lease now.
-const REFUSED: i64 = -2;
+const REJECTED: i64 = -2;
 
 /// The body of a request.
 #[derive(prost::Message)]
@@ -71,8 +71,8 @@ pub enum LeasesPerRequest {
 
 impl Connections {
     /// Sends the leader at `url` keep-alives for up to [`RENEWALS_PER_REQUEST_MAX`] leases.
-    /// `on_answers` gets the responses as they arrive. A lease that has none in the end may or may
-    /// not be renewed.
+    /// `on_responses` gets the responses as they arrive. A lease that has none in the end may or
+    /// may not be renewed.
     ///
     /// # Errors
     /// If the member is unreachable, rejects the request as a whole, or has not finished within
@@ -82,25 +82,25 @@ impl Connections {
         url: PeerUrl,
         ids: &[i64],
         timeout: Duration,
-        mut on_answers: impl FnMut(Vec<Renewed>),
+        mut on_responses: impl FnMut(Vec<Renewed>),
     ) -> io::Result<LeasesPerRequest> {
         let content = LeaseIds { ids: ids.to_vec() }.encode_to_vec();
         let call = Call {
             method: Method::POST,
-            headers: vec![(MANY, MANY_VALUE)],
+            headers: vec![(BATCH_HEADER, BATCH_HEADER_VALUE)],
             content: Some(("application/protobuf", content.into())),
             ..Call::get(url, PeerPage::LeaseRenew.path(), timeout)
         };
-        within(timeout, async {
-            let (in_use, response) = self.begin(&call).await?;
-            if response.status() == 200 && response.headers().contains_key(MANY) {
-                read_records(response.into_body(), ids.len(), on_answers).await?;
-                in_use.keep();
+        with_timeout(timeout, async {
+            let (checked_out, response) = self.start_request(&call).await?;
+            if response.status() == 200 && response.headers().contains_key(BATCH_HEADER) {
+                read_records(response.into_body(), ids.len(), on_responses).await?;
+                checked_out.release();
                 return Ok(LeasesPerRequest::Many);
             }
-            let answer = call.read_response(response).await?;
-            in_use.keep();
-            on_answers(vec![read_single(&answer, ids)?]);
+            let single = call.read_response(response).await?;
+            checked_out.release();
+            on_responses(vec![read_single(&single, ids)?]);
             Ok(LeasesPerRequest::One)
         })
         .await
@@ -108,12 +108,12 @@ impl Connections {
 }
 
 /// Reads etcd's response, which is about the last of `ids`.
-fn read_single(answer: &Answer, ids: &[i64]) -> io::Result<Renewed> {
+fn read_single(http_response: &Answer, ids: &[i64]) -> io::Result<Renewed> {
     let position = ids.len().saturating_sub(1);
-    match answer.status {
+    match http_response.status {
         404 => Ok(Renewed { position, ttl: None }),
         200 => {
-            let response = LeaseKeepAliveResponse::decode(&*answer.body)?;
+            let response = LeaseKeepAliveResponse::decode(&*http_response.body)?;
             if ids.last() != Some(&response.id) {
                 return Err(io::Error::other("the answer is about another lease"));
             }
@@ -127,28 +127,28 @@ fn read_single(answer: &Answer, ids: &[i64]) -> io::Result<Renewed> {
 async fn read_records(
     mut body: Incoming,
     count: usize,
-    mut on_answers: impl FnMut(Vec<Renewed>),
+    mut on_responses: impl FnMut(Vec<Renewed>),
 ) -> io::Result<()> {
     let mut unread = BytesMut::new();
     let mut bytes_left = count * RECORD_BYTES;
-    while let Some(part) = next_chunk(&mut body).await? {
+    while let Some(chunk) = next_chunk(&mut body).await? {
         let too_long = || io::Error::other("more answers than leases");
-        bytes_left = bytes_left.checked_sub(part.len()).ok_or_else(too_long)?;
-        unread.extend_from_slice(&part);
-        let mut answers = Vec::with_capacity(unread.len() / RECORD_BYTES);
+        bytes_left = bytes_left.checked_sub(chunk.len()).ok_or_else(too_long)?;
+        unread.extend_from_slice(&chunk);
+        let mut responses = Vec::with_capacity(unread.len() / RECORD_BYTES);
         while unread.len() >= RECORD_BYTES {
             let position = usize::from(unread.get_u16());
             if position >= count {
                 return Err(io::Error::other("the answer is about another lease"));
             }
             match unread.get_i64() {
-                NOT_FOUND => answers.push(Renewed { position, ttl: None }),
-                ttl @ 0.. => answers.push(Renewed { position, ttl: Some(ttl) }),
+                NOT_FOUND => responses.push(Renewed { position, ttl: None }),
+                ttl @ 0.. => responses.push(Renewed { position, ttl: Some(ttl) }),
                 _ => {}
             }
         }
-        if !answers.is_empty() {
-            on_answers(answers);
+        if !responses.is_empty() {
+            on_responses(responses);
         }
     }
     Ok(())
@@ -180,7 +180,7 @@ impl KeepAliveBody {
             records.put_i64(match result {
                 Some(Ok(ttl)) => ttl,
                 Some(Err(LeaseRefusal::NotFound)) => NOT_FOUND,
-                _ => REFUSED,
+                _ => REJECTED,
             });
             false
         });
@@ -190,16 +190,16 @@ impl KeepAliveBody {
 
 /// Passes the keep-alives to the owner, and returns the response as soon as it has a record.
 pub(crate) async fn serve(owner: &dyn Owner, ids: Vec<i64>) -> HttpResponse {
-    let begin = |(id, position)| {
+    let start = |(id, position)| {
         let (reply, receiver) = oneshot::channel();
         owner.request(Request::LeaseRenew { id, reply });
         (position, receiver)
     };
-    let mut rest = KeepAliveBody(ids.into_iter().zip(0..=u16::MAX).map(begin).collect());
+    let mut rest = KeepAliveBody(ids.into_iter().zip(0..=u16::MAX).map(start).collect());
     let first = std::future::poll_fn(|cx| rest.poll_chunk(cx)).await;
     let body =
-        if rest.0.is_empty() { OutBody::Full(first) } else { OutBody::Renewals(first, rest) };
-    let mut page = Response::new(body);
-    page.headers_mut().insert(MANY, MANY_VALUE);
-    page
+        if rest.0.is_empty() { OutBody::Full(first) } else { OutBody::KeepAlives(first, rest) };
+    let mut response = Response::new(body);
+    response.headers_mut().insert(BATCH_HEADER, BATCH_HEADER_VALUE);
+    response
 }
